@@ -1,10 +1,11 @@
 //! The way from a route to the runtime: questions with their reply channels.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
@@ -190,7 +191,8 @@ pub type EventReceiver = mpsc::Receiver<(String, Arc<str>)>;
 pub type EventSource = Arc<dyn Fn(&EventQuery) -> Result<EventReceiver, String> + Send + Sync>;
 
 /// Gives the Prometheus text.
-pub type MetricsSource = Arc<dyn Fn() -> String + Send + Sync>;
+pub type MetricsSource =
+    Arc<dyn Fn() -> Pin<Box<dyn Future<Output = String> + Send>> + Send + Sync>;
 
 /// What the routes know of the daemon.
 #[derive(Clone)]
@@ -203,6 +205,8 @@ pub struct Handle {
     pub metrics: MetricsSource,
     /// The status as it is now, for those who watch: a document of JSON.
     pub live: watch::Sender<Arc<str>>,
+    /// Told when somebody begins to watch.
+    pub watched: Arc<Notify>,
 }
 
 impl Handle {

@@ -304,6 +304,7 @@ async fn live(State(shared): State<RouteState>) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, "too many streams\n").into_response();
     };
     let documents = shared.handle.live.subscribe();
+    shared.handle.watched.notify_one();
     let events =
         futures_util::stream::unfold((documents, permit), |(mut documents, permit)| async {
             documents.changed().await.ok()?;
@@ -355,7 +356,7 @@ fn last_event(headers: &HeaderMap) -> Option<String> {
 }
 
 async fn metrics(State(shared): State<RouteState>) -> Response {
-    let text = (shared.handle.metrics)();
+    let text = (shared.handle.metrics)().await;
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 

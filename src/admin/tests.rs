@@ -93,7 +93,8 @@ fn handle(status: Option<Status>) -> Handle {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
-    Handle { asks, events, metrics: Arc::new(|| "vipward_term 1\n".to_owned()), live }
+    let metrics: MetricsSource = Arc::new(|| Box::pin(async { "vipward_term 1\n".to_owned() }));
+    Handle { asks, events, metrics, live, watched: Arc::default() }
 }
 
 fn hosts() -> Hosts {

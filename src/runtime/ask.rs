@@ -1,19 +1,20 @@
-//! Answers the admin interface's questions, and shows the core's state to the metrics.
+//! Answers the admin interface's questions.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use vipward_core::{NodeId, Status, Timestamp};
 use vipward_manifest::DiffDocument;
 
-use super::balanced::{self, Measured};
+use super::balanced;
+use super::gauges::Gauges;
 use super::heart::Ask;
 use super::journals::Journals;
 use super::live;
 use super::manifests::OverLinks;
 use super::seamless;
-use super::signals::{self, Signals};
+use super::signals::Signals;
 use crate::admin::{
     self, CheckReport, EventQuery, EventSource, ExplainDocument, Finding, Handle, MetricsSource,
     Severity, StatusDocument, Surroundings,
@@ -29,15 +30,12 @@ use crate::journal::{Journal, Query, parse_since};
 use crate::lvs;
 use crate::names::Names;
 use crate::seamless::View;
-use crate::telemetry::Metrics;
 use crate::transport::{self, Stats};
 
 /// The core's loop answers in microseconds; if it takes this long, it does not turn.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// So long a peer that is not heard may take to answer a question.
 const ANSWER: Duration = Duration::from_secs(3);
-/// How often the gauges follow the core.
-const OBSERVE: Duration = Duration::from_secs(1);
 /// Questions that may wait.
 const QUESTIONS: usize = 64;
 
@@ -46,12 +44,12 @@ pub(crate) struct Runtime {
     pub(super) heart: mpsc::Sender<Ask>,
     pub(super) names: watch::Receiver<Arc<Names>>,
     pub(super) stats: Arc<Stats>,
-    cloud: Cloud,
+    pub(super) cloud: Cloud,
     arbiter: Option<Arbiter>,
     reasons: Reasons,
     pub(super) journals: Arc<Journals>,
     consistency: Consistency<OverLinks>,
-    lvs: watch::Receiver<Option<Arc<lvs::View>>>,
+    pub(super) lvs: watch::Receiver<Option<Arc<lvs::View>>>,
     pub(super) signals: Signals,
     pub(super) drills: Archive,
     member: bool,
@@ -281,14 +279,16 @@ impl Runtime {
 }
 
 /// What the admin interface holds on to, and the task that answers it.
-pub(crate) fn handle(
+pub(super) fn handle(
     runtime: Arc<Runtime>,
     journal: Journal,
-    metrics: Metrics,
+    gauges: Arc<Gauges>,
 ) -> (Handle, impl Future<Output = ()> + Send) {
     let (asks, mut questions) = mpsc::channel(QUESTIONS);
     let live = watch::Sender::new(Arc::from(""));
-    let showing = live::show(Arc::clone(&runtime), journal.clone(), live.clone());
+    let watched = Arc::new(Notify::new());
+    let showing =
+        live::show(Arc::clone(&runtime), journal.clone(), live.clone(), Arc::clone(&watched));
     let events: EventSource = Arc::new(move |query| {
         let EventQuery { since, after, follow } = query.clone();
         // A reader with an id that is not ours gets what comes from now on.
@@ -296,7 +296,7 @@ pub(crate) fn handle(
         let query = Query { since, after, follow };
         journal.stream(&query).map_err(|error| error.to_string())
     });
-    let metrics: MetricsSource = Arc::new(move || metrics.render());
+    let metrics: MetricsSource = Arc::new(move || Box::pin(Arc::clone(&gauges).render()));
     let answering = async move {
         while let Some(ask) = questions.recv().await {
             let runtime = Arc::clone(&runtime);
@@ -307,24 +307,5 @@ pub(crate) fn handle(
     let both = async move {
         tokio::join!(answering, showing);
     };
-    (Handle { asks, events, metrics, live }, both)
-}
-
-/// Keeps the gauges up to date.
-pub(crate) async fn observe(runtime: Arc<Runtime>, metrics: Metrics) {
-    let mut measured = Measured::default();
-    let mut pace = tokio::time::interval(OBSERVE);
-    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        pace.tick().await;
-        if let Some(status) = runtime.status().await {
-            let names = Arc::clone(&runtime.names.borrow());
-            metrics.observe_status(&status, &names);
-        }
-        measured.observe(runtime.lvs.borrow().as_deref(), &metrics);
-        signals::measure(runtime.signals.view.borrow().as_deref(), &metrics);
-        if let Some(left) = runtime.cloud.mover().ec2().and_then(Ec2::credentials_expiry) {
-            metrics.credentials_expiry(left);
-        }
-    }
+    (Handle { asks, events, metrics, live, watched }, both)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::ask::Runtime;
@@ -19,6 +19,7 @@ pub(super) async fn show(
     runtime: Arc<Runtime>,
     journal: Journal,
     documents: watch::Sender<Arc<str>>,
+    watched: Arc<Notify>,
 ) {
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -26,7 +27,8 @@ pub(super) async fn show(
     let Ok(mut happened) = journal.stream(&follow) else { return };
     loop {
         tokio::select! {
-            _ = pace.tick() => {}
+            () = watched.notified() => continue,
+            _ = pace.tick(), if documents.receiver_count() > 0 => {}
             line = happened.recv() => {
                 if line.is_none() {
                     // It was dropped as too slow: this machine stood still.

@@ -16,7 +16,7 @@
 //! `reload` and `start` do what their names say, `ask` answers the admin interface, `orders` what operators
 //! order there, `live` keeps pages up to date, `journals` reads those of all nodes, `certificates` keeps
 //! those of the links fresh, `balanced` shows what LVS does, `signals` how well the machine is, `identity` finds out which
-//! node this is.
+//! node this is, `gauges` shows the state to the metrics.
 
 mod addresses;
 mod alarm;
@@ -25,6 +25,7 @@ mod balanced;
 mod certificates;
 mod crowding;
 mod drills;
+mod gauges;
 mod heart;
 mod identity;
 mod journals;

@@ -18,6 +18,7 @@ use super::ask::{self, Runtime};
 use super::certificates::Certificates;
 use super::crowding::Crowding;
 use super::drills::{self, Drills};
+use super::gauges::Gauges;
 use super::heart::Happened;
 use super::identity::{Identified, identify_at_start};
 use super::journals::Journals;
@@ -57,6 +58,8 @@ const HOOKS: usize = 256;
 const COMPARISONS: usize = 8;
 /// How long the first cloud call waits until ids and credentials are known.
 const SETTLE: Duration = Duration::from_secs(1);
+/// How long a thread for work that blocks waits for more: longer than from one look at the machine to the next.
+const THREADS_KEPT: Duration = Duration::from_secs(25);
 /// How long the end waits for what is still to be written.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
@@ -134,6 +137,7 @@ pub fn run(options: &RunOptions) -> Result<(), RunError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("vipward")
+        .thread_keep_alive(THREADS_KEPT)
         .enable_all()
         .build()
         .map_err(|source| RunError::System { what: "start a thread", source })?;
@@ -376,9 +380,8 @@ impl Daemon {
             asked_of_hand,
             self.inputs.clone(),
         ));
-        self.serve_admin(&runtime, metrics.clone()).await?;
+        self.serve_admin(&runtime, metrics).await?;
         self.spawn_preflight(&runtime);
-        self.spawn(ask::observe(Arc::clone(&runtime), metrics));
         tracing::info!(node = %name, boot = %self.boot, version = crate::VERSION, "running");
         let reloads = reload::Reloads {
             path: options.config.clone(),
@@ -569,7 +572,11 @@ impl Daemon {
     async fn serve_admin(&self, runtime: &Arc<Runtime>, metrics: Metrics) -> Result<(), RunError> {
         let config = &self.identified.config.admin;
         let counted = metrics.clone();
-        let (handle, answers) = ask::handle(Arc::clone(runtime), self.journal.clone(), metrics);
+        let gauges = Gauges::new(Arc::clone(runtime), metrics);
+        if self.telemetry.has_collector() {
+            self.spawn(Arc::clone(&gauges).keep_fresh());
+        }
+        let (handle, answers) = ask::handle(Arc::clone(runtime), self.journal.clone(), gauges);
         let socket = admin::bind_unix(&config.socket).await?;
         let listener = admin::bind_tcp(config.listen).await?;
         self.spawn(answers);

@@ -156,6 +156,12 @@ impl Telemetry {
         &self.metrics
     }
 
+    /// Whether metrics and traces are sent anywhere.
+    #[must_use]
+    pub fn has_collector(&self) -> bool {
+        self.otlp.is_some()
+    }
+
     /// What makes traces.
     #[must_use]
     pub fn traces(&self) -> &Traces {

@@ -1,4 +1,4 @@
-//! What a collector is sent of a failover.
+//! What a collector is sent: of a failover, and at rest.
 
 use std::sync::mpsc;
 
@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use tonic::{Request, Response, Status};
 
-use crate::fixture::{Plan, wait_until};
+use crate::fixture::{Cluster, Plan, wait_until};
 
 /// A span as it came, and from which node.
 #[derive(Debug)]
@@ -70,18 +70,23 @@ impl TraceService for Collector {
     }
 }
 
-#[test]
-fn a_failover_is_one_trace_over_all_nodes() {
+/// A cluster that sends to these routes, for as long as the runtime lives.
+fn start_with_collector(routes: axum::Router) -> (tokio::runtime::Runtime, Cluster) {
     let plan = Plan::new();
     let address = plan.endpoint().ip();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let (spans, received) = mpsc::sync_channel(10_000);
-    let service = tonic::service::Routes::new(TraceServiceServer::new(Collector(spans)));
     let listener = runtime.block_on(tokio::net::TcpListener::bind((address, 0))).unwrap();
     let collector = listener.local_addr().unwrap();
-    runtime.spawn(async move { axum::serve(listener, service.into_axum_router()).await });
+    runtime.spawn(async move { axum::serve(listener, routes).await });
     let endpoint = format!("log = \"text\"\notlp_endpoint = \"http://{collector}\"");
-    let mut cluster = plan.with("log = \"text\"", &endpoint).start();
+    (runtime, plan.with("log = \"text\"", &endpoint).start())
+}
+
+#[test]
+fn a_failover_is_one_trace_over_all_nodes() {
+    let (spans, received) = mpsc::sync_channel(10_000);
+    let service = tonic::service::Routes::new(TraceServiceServer::new(Collector(spans)));
+    let (_collector, mut cluster) = start_with_collector(service.into_axum_router());
     cluster.wait_leads(0);
     cluster.kill(0);
     cluster.wait_leads(1);
@@ -110,4 +115,17 @@ fn a_failover_is_one_trace_over_all_nodes() {
     // Reads go on all the time, and none of them failed.
     let read = |it: &&Received| it.about("operation").is_some_and(|it| it.starts_with("Describe"));
     assert_eq!(all.iter().filter(read).count(), 0, "{all:#?}");
+}
+
+#[test]
+fn gauges_reach_a_collector_although_nobody_scrapes_them() {
+    let (bodies, received) = mpsc::channel();
+    let routes = axum::Router::new().fallback(|body: bytes::Bytes| async move {
+        let _ = bodies.send(body);
+    });
+    let (_collector, mut cluster) = start_with_collector(routes);
+    cluster.wait_leads(0);
+    wait_until("the roles are sent", || {
+        received.try_iter().any(|body| String::from_utf8_lossy(&body).contains("vipward_role"))
+    });
 }
