@@ -58,7 +58,12 @@ impl Writer {
 
     pub(super) fn run(mut self, items: &Receiver<Item>) {
         loop {
-            match items.recv_timeout(IDLE) {
+            let item = if self.unsynced || self.lost.is_some() {
+                items.recv_timeout(IDLE)
+            } else {
+                items.recv().map_err(RecvTimeoutError::from)
+            };
+            match item {
                 Ok(Item::Line { after, seq, line }) => {
                     if let Some(Lost { count, last_seq }) = after {
                         let before = self.lost.map_or(0, |lost| lost.count);

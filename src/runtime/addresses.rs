@@ -21,6 +21,11 @@ pub(super) async fn watch(identified: Identified, inputs: mpsc::Sender<Input>) {
     let mut told = Vec::new();
     loop {
         sleep(PACE).await;
+        // Which ones it has is only for the sentence, and dearer to ask than whether one is missing.
+        let has_all = config::missing_addresses(config, me, &[]).is_empty();
+        if has_all && told.is_empty() {
+            continue;
+        }
         let has: Vec<IpAddr> = own_addresses().await;
         let missing = config::missing_addresses(config, me, &has);
         let problems: Vec<Arc<str>> =

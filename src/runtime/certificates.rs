@@ -126,8 +126,9 @@ impl Certificates {
         loop {
             pace.tick().await;
             let this = Arc::clone(&self);
+            let has_files = self.tls.borrow().identity().is_some();
             // A disk that hangs holds up this look, and nothing else.
-            if tokio::task::spawn_blocking(move || this.look()).await.is_err() {
+            if has_files && tokio::task::spawn_blocking(move || this.look()).await.is_err() {
                 return;
             }
             let problems = self.problems(&stats, &Arc::clone(&names.borrow()));
