@@ -3,10 +3,10 @@
 //! The runtime's own timers wake a thread several times for one deadline beyond 64 ms, and round it up to the next
 //! millisecond.
 
+use std::future::poll_fn;
 use std::io;
 use std::time::Duration;
 
-use rustix::io::Errno;
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -51,17 +51,16 @@ impl Alarm {
             }
             self.set = Some(deadline);
         }
-        while let Ok(mut ready) = self.timer.readable().await {
-            match rustix::io::read(ready.get_inner(), &mut [0; 8]) {
-                // It was set anew since it rang.
-                Err(Errno::AGAIN) => ready.clear_ready(),
-                Ok(_) | Err(_) => break,
-            }
-        }
+        // It is not read: to set it again does the same.
+        let _ = poll_fn(|context| self.timer.poll_read_ready(context)).await;
         self.set = None;
     }
 
     fn set_to(&self, left: Duration) -> rustix::io::Result<()> {
+        // That it rang for another deadline is forgotten.
+        let _ = self
+            .timer
+            .try_io(Interest::READABLE, |_| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
         let none = Timespec { tv_sec: 0, tv_nsec: 0 };
         let seconds = i64::try_from(left.as_secs()).unwrap_or(i64::MAX);
         let once = Timespec { tv_sec: seconds, tv_nsec: left.subsec_nanos().into() };
@@ -87,5 +86,16 @@ mod tests {
             assert!(clock::now() >= deadline && late < Duration::from_secs(10), "{late:?}");
         }
         alarm.wait(start).await; // It has passed.
+    }
+
+    #[tokio::test]
+    async fn ringing_that_nobody_waited_for_does_not_end_the_next_wait() {
+        let mut alarm = Alarm::new().unwrap();
+        let given_up = alarm.wait(clock::now() + Duration::from_millis(10));
+        let _ = tokio::time::timeout(Duration::ZERO, given_up).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let deadline = clock::now() + Duration::from_millis(50);
+        alarm.wait(deadline).await;
+        assert!(clock::now() >= deadline);
     }
 }

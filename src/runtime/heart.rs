@@ -124,7 +124,6 @@ impl Heart {
             .inspect_err(|error| tracing::warn!(%error, "no timer of the kernel's; deadlines are met less exactly"))
             .ok();
         loop {
-            let deadline = self.node.next_deadline();
             let input = tokio::select! {
                 biased;
                 // Messages before timers: after a pause, what arrived meanwhile is heard first.
@@ -133,7 +132,7 @@ impl Heart {
                     Some(input) => input,
                     None => continue,
                 },
-                () = sleep_until(&mut alarm, deadline) => {
+                deadline = next_deadline(&mut alarm, &self.node) => {
                     (self.hands.stalled)(clock::now().since(deadline));
                     Input::DeadlineReached
                 }
@@ -290,9 +289,10 @@ fn ended(call: CallId, outcome: CallOutcome) -> Input {
     Input::CallFinished { call, outcome, request_id: None, took: Duration::ZERO }
 }
 
-/// Sleeps until the boot-time clock shows `deadline`. The runtime's timer stops in suspend, so it
-/// wakes late after one: the core then sees by its own clock what has lapsed.
-async fn sleep_until(alarm: &mut Option<Alarm>, deadline: Timestamp) {
+/// Sleeps until the core's next deadline, which is only asked for when no input waits. The runtime's timer
+/// stops in suspend, so it wakes late after one: the core then sees by its own clock what has lapsed.
+async fn next_deadline(alarm: &mut Option<Alarm>, node: &Node) -> Timestamp {
+    let deadline = node.next_deadline();
     match alarm {
         Some(alarm) => alarm.wait(deadline).await,
         None => {
@@ -300,4 +300,5 @@ async fn sleep_until(alarm: &mut Option<Alarm>, deadline: Timestamp) {
             tokio::time::sleep(left.min(Duration::from_secs(3_600))).await;
         }
     }
+    deadline
 }
