@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac as _};
 use sha2::Sha256;
 
-use super::header::Envelope;
+use super::header::{Envelope, boot_text};
 
 /// A key is at least so long.
 const KEY_BYTES: usize = 32;
@@ -134,10 +134,8 @@ impl Scope<'_> {
     /// Every field with its length before it, so that no two requests sign alike.
     fn absorb(&self, mut key: Hmac<Sha256>) -> Hmac<Sha256> {
         let envelope = self.envelope;
-        let (major, minor) = envelope.version;
-        let version = format!("{major}.{minor}");
-        let boot = envelope.boot.to_string();
-        let to_boot = envelope.to_boot.map_or(String::new(), |boot| boot.to_string());
+        let version = envelope.version_text();
+        let (boot, to_boot) = (boot_text(envelope.boot), envelope.to_boot.map(boot_text));
         let fields: [&[u8]; 12] = [
             b"vipward request",
             version.as_bytes(),
@@ -148,8 +146,8 @@ impl Scope<'_> {
             envelope.from.as_bytes(),
             envelope.to.as_bytes(),
             &[envelope.link.0],
-            boot.as_bytes(),
-            to_boot.as_bytes(),
+            &boot,
+            to_boot.as_ref().map_or(&[], |boot| boot),
             &envelope.sequence.to_be_bytes(),
         ];
         for field in fields {
@@ -236,6 +234,13 @@ mod tests {
         assert!(!keys.verify_answer(409, b"{}", &mac, &answer));
         assert!(!keys.verify_answer(200, b"[]", &mac, &answer));
         assert!(!keys.verify_answer(200, b"{}", &answer, &answer));
+    }
+
+    #[test]
+    fn a_boot_is_signed_as_bodies_write_it() {
+        for boot in [0, 0xab, u128::MAX - 1].map(BootId) {
+            assert_eq!(boot_text(boot), boot.to_string().as_bytes());
+        }
     }
 
     #[test]

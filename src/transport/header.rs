@@ -1,7 +1,5 @@
 //! The headers of a request: who says it to whom, in which lives, over which link.
 
-use std::fmt::{Display, Write};
-
 use bytes::BytesMut;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use vipward_core::{BootId, LinkId};
@@ -52,27 +50,30 @@ pub(super) struct Envelope {
 impl Envelope {
     /// Writes the headers. `None` if a name cannot be in one: it has control characters.
     pub(super) fn write(&self, mac: &Mac, headers: &mut HeaderMap) -> Option<()> {
-        let (major, minor) = self.version;
-        let (version, mac) = (format_args!("{major}.{minor}"), mac.encode());
-        let texts: [(HeaderName, &dyn Display); 8] = [
-            (VERSION, &version),
-            (CLUSTER, &self.cluster),
-            (FROM, &self.from),
-            (TO, &self.to),
-            (LINK, &self.link.0),
-            (BOOT, &self.boot),
-            (SEQUENCE, &self.sequence),
-            (MAC, &mac),
-        ];
+        let (version, mac) = (self.version_text(), mac.encode());
+        let (mut link, mut sequence) = (itoa::Buffer::new(), itoa::Buffer::new());
         let mut value = BytesMut::with_capacity(TEXTS);
-        for (name, text) in texts {
-            write!(value, "{text}").ok()?;
-            headers.insert(name, HeaderValue::from_maybe_shared(value.split().freeze()).ok()?);
-        }
-        if let Some(boot) = self.to_boot {
-            headers.insert(TO_BOOT, HeaderValue::from_str(&boot.to_string()).ok()?);
-        }
-        Some(())
+        let mut put = |name: HeaderName, text: &[u8]| {
+            value.extend_from_slice(text);
+            headers.append(name, HeaderValue::from_maybe_shared(value.split().freeze()).ok()?);
+            Some(())
+        };
+        put(VERSION, version.as_bytes())?;
+        put(CLUSTER, self.cluster.as_bytes())?;
+        put(FROM, self.from.as_bytes())?;
+        put(TO, self.to.as_bytes())?;
+        put(LINK, link.format(self.link.0).as_bytes())?;
+        put(BOOT, &boot_text(self.boot))?;
+        put(SEQUENCE, sequence.format(self.sequence).as_bytes())?;
+        put(MAC, mac.as_bytes())?;
+        self.to_boot.map_or(Some(()), |boot| put(TO_BOOT, &boot_text(boot)))
+    }
+
+    /// The version as it is written and signed.
+    pub(super) fn version_text(&self) -> String {
+        let (major, minor) = self.version;
+        let mut digits = itoa::Buffer::new();
+        String::new() + digits.format(major) + "." + digits.format(minor)
     }
 
     /// Reads the headers. `None` if one is missing or not what it should be.
@@ -104,6 +105,13 @@ impl Envelope {
     }
 }
 
+/// A boot id as it is written and signed.
+pub(super) fn boot_text(boot: BootId) -> [u8; 32] {
+    let mut digits = [0; 32];
+    let _ = hex::encode_to_slice(boot.0.to_be_bytes(), &mut digits); // They fit.
+    digits
+}
+
 /// How `vipward check` calls itself beside no daemon of that name.
 pub(super) fn checking_name(name: &str) -> String {
     format!("{name}{CHECK}")
@@ -117,7 +125,7 @@ pub(super) fn mac(headers: &HeaderMap) -> Option<Mac> {
 /// Puts the MAC of an answer into its headers.
 pub(super) fn write_mac(mac: &Mac, headers: &mut HeaderMap) {
     if let Ok(value) = HeaderValue::from_str(&mac.encode()) {
-        headers.insert(MAC, value);
+        headers.append(MAC, value);
     }
 }
 
