@@ -8,7 +8,7 @@ use vipward_core::{BootId, LinkId, NodeId};
 
 use super::auth::Keys;
 use super::tls::Tls;
-use super::wire::{Kind, Names};
+use super::wire::{Kind, Names, Repeated};
 
 /// So many nodes one process may meet in its life. A file has at most nine; who is taken out of the
 /// list keeps its id.
@@ -138,6 +138,7 @@ impl Settings {
             at: self.nodes.iter().map(NodeLinks::at).collect(),
             me: self.me,
             groups: self.groups.clone(),
+            repeated: Repeated::default(),
         }
     }
 }

@@ -15,6 +15,7 @@ const GROUPS: [&str; 2] = ["api", "web"];
 /// Three nodes, two groups.
 pub(in crate::transport) fn names() -> Names {
     Names {
+        repeated: super::Repeated::default(),
         nodes: NODES.iter().map(ToString::to_string).collect(),
         at: (1..=3).map(|host| Some(format!("10.0.0.{host}:7400"))).collect(),
         me: NodeId(0),

@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use vipward_core::{Admission, Exception, Reference};
 
+use super::repeated::Json;
 use super::{Names, WireError, bounds, digest};
 
 /// The reference.
@@ -23,6 +24,22 @@ impl Mark {
     pub(super) fn decode(self) -> Result<Reference, WireError> {
         let version = bounds::version(self.term, self.count)?;
         Ok(Reference { version, digest: digest(&self.digest)? })
+    }
+
+    /// For a heartbeat or its answer.
+    pub(super) fn write(
+        reference: Option<Reference>,
+        names: &Names,
+    ) -> Result<Option<Json<'static>>, WireError> {
+        reference.map(|it| names.repeated.reference.write(&it, |it| Self::encode(*it))).transpose()
+    }
+
+    /// From a heartbeat or its answer.
+    pub(super) fn read(
+        json: Option<Json<'_>>,
+        names: &Names,
+    ) -> Result<Option<Reference>, WireError> {
+        json.map(|json| names.repeated.reference.read(&json, Self::decode)).transpose()
     }
 }
 

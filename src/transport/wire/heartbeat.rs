@@ -1,5 +1,6 @@
 //! Heartbeats and their answers.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
@@ -11,11 +12,12 @@ use vipward_core::{
 
 use super::election::Return;
 use super::gate::{Mark, Pass};
+use super::repeated::Json;
 use super::{FromPeer, Names, StandingWord, WireError, bounds, digest, micros, priority, said};
 
 /// A heartbeat.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Beat {
+pub(super) struct Beat<'a> {
     /// Where the sender listens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     at: Option<String>,
@@ -26,12 +28,13 @@ pub(super) struct Beat {
     #[serde(default)]
     up_for_us: u64,
     standing: StandingWord,
-    digest: String,
+    #[serde(borrow)]
+    digest: Json<'a>,
     /// Of the part that witnesses have too; absent where it is the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    reference: Option<Mark>,
+    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
+    reference: Option<Json<'a>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     admissions: Vec<Pass>,
     preflight_ok: bool,
@@ -40,7 +43,8 @@ pub(super) struct Beat {
     preflight_reason: Option<String>,
     hears: Vec<String>,
     ceiling: u64,
-    groups: Vec<Group>,
+    #[serde(borrow)]
+    groups: Vec<Group<'a>>,
     take_backs: Vec<Return>,
     /// Of a node with LVS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,8 +65,9 @@ struct Director {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Group {
-    group: String,
+struct Group<'a> {
+    #[serde(borrow)]
+    group: Cow<'a, str>,
     priority: Option<u8>,
     healthy: bool,
     /// Which check fails and why, for people.
@@ -76,7 +81,8 @@ struct Group {
     /// The highest term seen.
     #[serde(default)]
     seen: u64,
-    elected: Option<Winner>,
+    #[serde(borrow)]
+    elected: Option<Winner<'a>>,
     /// The highest term elected, also where nobody knows who.
     #[serde(default)]
     elected_term: u64,
@@ -119,14 +125,15 @@ impl Lease {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Winner {
+struct Winner<'a> {
     term: u64,
-    node: String,
+    #[serde(borrow)]
+    node: Cow<'a, str>,
 }
 
-impl Winner {
-    fn encode(elected: Elected, names: &Names) -> Result<Self, WireError> {
-        Ok(Self { term: elected.term.0, node: names.node(elected.node)? })
+impl<'a> Winner<'a> {
+    fn encode(elected: Elected, names: &'a Names) -> Result<Self, WireError> {
+        Ok(Self { term: elected.term.0, node: names.node_name(elected.node)?.into() })
     }
 
     fn decode(self, names: &Names) -> Result<Elected, WireError> {
@@ -134,23 +141,23 @@ impl Winner {
     }
 }
 
-impl FromPeer for Beat {
+impl FromPeer for Beat<'_> {
     fn at(&self) -> Option<&str> {
         self.at.as_deref()
     }
 }
 
-impl Beat {
-    pub(super) fn encode(beat: &Heartbeat, names: &Names) -> Result<Self, WireError> {
+impl<'a> Beat<'a> {
+    pub(super) fn encode(beat: &Heartbeat, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self {
             at: names.own_at(),
             send: beat.send.0,
             sent_at_ns: beat.sent_at.as_nanos(),
             up_for_us: micros(beat.up_for),
             standing: beat.standing.into(),
-            digest: beat.digest.to_string(),
+            digest: names.repeated.digest.write(&beat.digest, ToString::to_string)?,
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
-            reference: beat.reference.map(Mark::encode),
+            reference: Mark::write(beat.reference, names)?,
             admissions: Pass::encode_all(&beat.admissions, names)?,
             preflight_ok: beat.preflight_ok,
             preflight_reason: beat.preflight_reason.as_deref().map(str::to_owned),
@@ -175,14 +182,15 @@ impl Beat {
     }
 
     pub(super) fn decode(self, names: &Names) -> Result<Heartbeat, WireError> {
+        let whole = names.repeated.digest.read(&self.digest, |text: String| digest(&text))?;
         Ok(Heartbeat {
             send: SendNumber(self.send),
             sent_at: Timestamp::from_nanos(self.sent_at_ns),
             up_for: Duration::from_micros(self.up_for_us),
             standing: self.standing.into(),
-            digest: digest(&self.digest)?,
-            shared: digest(self.shared.as_ref().unwrap_or(&self.digest))?,
-            reference: self.reference.map(Mark::decode).transpose()?,
+            digest: whole,
+            shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
+            reference: Mark::read(self.reference, names)?,
             admissions: Pass::decode_known(self.admissions, names)?,
             preflight_ok: self.preflight_ok,
             preflight_reason: self.preflight_reason.as_deref().map(said),
@@ -205,10 +213,10 @@ impl Beat {
     }
 }
 
-impl Group {
-    fn encode(beat: &GroupBeat, names: &Names) -> Result<Self, WireError> {
+impl<'a> Group<'a> {
+    fn encode(beat: &GroupBeat, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self {
-            group: names.group(beat.group)?,
+            group: names.group_name(beat.group)?.into(),
             priority: beat.priority.map(u8::from),
             healthy: beat.healthy,
             failing: beat.failing.as_deref().map(str::to_owned),
@@ -243,21 +251,21 @@ impl Group {
 
 /// The answer to a heartbeat.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct BeatAnswer {
+pub(super) struct BeatAnswer<'a> {
     send: u64,
     sent_at_ns: u64,
     muted_us: u64,
     ceiling: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    reference: Option<Mark>,
+    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
+    reference: Option<Json<'a>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     admissions: Vec<Pass>,
     /// How long it had not heard the sender before its present life.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     away_us: Option<u64>,
     /// The lists of voters that count: by name, where each listens.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    voters: Option<BTreeMap<String, String>>,
+    #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
+    voters: Option<Json<'a>>,
     /// The first of those before, while they are being changed: an older neighbour knows no others,
     /// and takes the second for the end of a change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -274,7 +282,8 @@ pub(super) struct BeatAnswer {
     /// What the sender's clock shows, since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     clock_ms: Option<u64>,
-    groups: Vec<GroupAnswer>,
+    #[serde(borrow)]
+    groups: Vec<GroupAnswer<'a>>,
 }
 
 #[allow(clippy::disallowed_methods, reason = "the receiver compares it with its own, for an alarm")]
@@ -284,11 +293,14 @@ fn wall_ms() -> Option<u64> {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct GroupAnswer {
-    group: String,
+struct GroupAnswer<'a> {
+    #[serde(borrow)]
+    group: Cow<'a, str>,
     renewal: RenewalWord,
-    promised: Option<Promise>,
-    elected: Option<Winner>,
+    #[serde(borrow)]
+    promised: Option<Promise<'a>>,
+    #[serde(borrow)]
+    elected: Option<Winner<'a>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold: Option<Place>,
 }
@@ -301,31 +313,33 @@ enum RenewalWord {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Promise {
-    node: String,
+struct Promise<'a> {
+    #[serde(borrow)]
+    node: Cow<'a, str>,
     term: u64,
     left_us: u64,
 }
 
-impl Promise {
+impl Promise<'_> {
     fn decode(self, names: &Names) -> Result<Promised, WireError> {
         let (term, left) = (bounds::term(self.term)?, bounds::lease(self.left_us)?);
         Ok(Promised { node: names.mentioned(&self.node), term, left })
     }
 }
 
-impl BeatAnswer {
-    pub(super) fn encode(answer: &HeartbeatAnswer, names: &Names) -> Result<Self, WireError> {
+impl<'a> BeatAnswer<'a> {
+    pub(super) fn encode(answer: &HeartbeatAnswer, names: &'a Names) -> Result<Self, WireError> {
+        let voters = |it: &Membership| names.repeated.voters.write(&it.voters, Voters::to_map);
         let former = answer.membership.as_ref().map_or(&[][..], |it| &it.former);
         Ok(Self {
             send: answer.send.0,
             sent_at_ns: answer.sent_at.as_nanos(),
             muted_us: micros(answer.muted),
             ceiling: answer.ceiling.0,
-            reference: answer.reference.map(Mark::encode),
+            reference: Mark::write(answer.reference, names)?,
             admissions: Pass::encode_all(&answer.admissions, names)?,
             away_us: answer.away.map(micros),
-            voters: answer.membership.as_ref().map(|it| it.voters.to_map()),
+            voters: answer.membership.as_ref().map(voters).transpose()?,
             former_voters: former.split_last().map(|(first, _)| first.to_map()),
             further_voters: former
                 .split_last()
@@ -348,16 +362,18 @@ impl BeatAnswer {
     }
 
     pub(super) fn decode(self, names: &Names) -> Result<HeartbeatAnswer, WireError> {
+        let listed = |voters: BTreeMap<String, String>| Ok(voters.into_iter().collect());
+        let voters = self.voters.map(|voters| names.repeated.voters.read(&voters, listed));
         Ok(HeartbeatAnswer {
             send: SendNumber(self.send),
             sent_at: Timestamp::from_nanos(self.sent_at_ns),
             muted: Duration::from_micros(self.muted_us),
             ceiling: bounds::term(self.ceiling)?,
-            reference: self.reference.map(Mark::decode).transpose()?,
+            reference: Mark::read(self.reference, names)?,
             admissions: Pass::decode_known(self.admissions, names)?,
             away: self.away_us.map(Duration::from_micros),
-            membership: self.voters.map(|voters| Membership {
-                voters: voters.into_iter().collect(),
+            membership: voters.transpose()?.map(|voters| Membership {
+                voters,
                 former: (self.further_voters.into_iter().chain(self.former_voters))
                     .map(|former| former.into_iter().collect())
                     .collect(),
@@ -374,10 +390,10 @@ impl BeatAnswer {
     }
 }
 
-impl GroupAnswer {
-    fn encode(answer: &GroupBeatAnswer, names: &Names) -> Result<Self, WireError> {
+impl<'a> GroupAnswer<'a> {
+    fn encode(answer: &GroupBeatAnswer, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self {
-            group: names.group(answer.group)?,
+            group: names.group_name(answer.group)?.into(),
             renewal: match answer.renewal {
                 Renewal::None => RenewalWord::None,
                 Renewal::Renewed { had_run_out } => RenewalWord::Renewed { had_run_out },
@@ -386,7 +402,7 @@ impl GroupAnswer {
                 .promised
                 .map(|promised| {
                     Ok::<_, WireError>(Promise {
-                        node: names.node(promised.node)?,
+                        node: names.node_name(promised.node)?.into(),
                         term: promised.term.0,
                         left_us: micros(promised.left),
                     })

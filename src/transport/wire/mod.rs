@@ -18,13 +18,13 @@ mod gate;
 mod heartbeat;
 mod manifest;
 mod operator;
+mod repeated;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use vipward_core::{
     Answer, BootId, Cause, Digest, DigestError, GroupId, NamePlace, NodeId, Priority,
@@ -34,6 +34,7 @@ use vipward_core::{
 pub(super) use election::{decode_vote_answers, decode_votes, is_list, join};
 pub use manifest::{Asked, MAX_CHUNK, ManifestRefusal, SeamOrder};
 pub(super) use manifest::{Chunk, Page};
+pub(super) use repeated::Repeated;
 
 /// What a body could not be read as, or a message not be written as.
 #[derive(Debug, thiserror::Error)]
@@ -128,7 +129,7 @@ impl Kind {
 }
 
 /// The names of nodes and groups, by id.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Names {
     /// The index is the [`NodeId`].
     pub(super) nodes: Vec<String>,
@@ -138,15 +139,21 @@ pub(super) struct Names {
     pub(super) me: NodeId,
     /// The index is the [`GroupId`].
     pub(super) groups: Vec<String>,
+    /// What the last heartbeats said of them.
+    pub(super) repeated: Repeated,
 }
 
 impl Names {
     /// A node's name.
     pub(super) fn node(&self, id: NodeId) -> Result<String, WireError> {
+        self.node_name(id).map(str::to_owned)
+    }
+
+    fn node_name(&self, id: NodeId) -> Result<&str, WireError> {
         if id == NodeId::UNLISTED {
-            return Ok(UNLISTED.to_owned());
+            return Ok(UNLISTED);
         }
-        self.nodes.get(id.index()).cloned().ok_or(WireError::UnknownId(id.0))
+        self.nodes.get(id.index()).map(String::as_str).ok_or(WireError::UnknownId(id.0))
     }
 
     /// The node of that name in the list.
@@ -186,7 +193,11 @@ impl Names {
     }
 
     fn group(&self, id: GroupId) -> Result<String, WireError> {
-        self.groups.get(id.index()).cloned().ok_or(WireError::UnknownId(id.0))
+        self.group_name(id).map(str::to_owned)
+    }
+
+    fn group_name(&self, id: GroupId) -> Result<&str, WireError> {
+        self.groups.get(id.index()).map(String::as_str).ok_or(WireError::UnknownId(id.0))
     }
 
     fn group_id(&self, name: &str) -> Result<GroupId, WireError> {
@@ -204,7 +215,7 @@ impl Names {
 const UNLISTED: &str = "?";
 
 /// The body of a request.
-trait FromPeer: DeserializeOwned {
+trait FromPeer {
     /// Where the sender listens, as its own file has it.
     fn at(&self) -> Option<&str>;
 }
@@ -241,9 +252,9 @@ pub(super) fn decode_request(
     names: &Names,
 ) -> Result<Request, WireError> {
     Ok(match kind {
-        Kind::Heartbeat => {
-            Request::Heartbeat(Arc::new(read::<heartbeat::Beat>(from, body, names)?.decode(names)?))
-        }
+        Kind::Heartbeat => Request::Heartbeat(Arc::new(
+            read::<heartbeat::Beat<'_>>(from, body, names)?.decode(names)?,
+        )),
         Kind::Vote => Request::Vote(read::<election::Ballot>(from, body, names)?.decode(names)?),
         Kind::Resign => {
             Request::TakeBack(read::<election::Returns>(from, body, names)?.decode(names)?)
@@ -254,8 +265,17 @@ pub(super) fn decode_request(
     })
 }
 
-fn read<T: FromPeer>(from: NodeId, body: &[u8], names: &Names) -> Result<T, WireError> {
-    let request: T = serde_json::from_slice(body)?;
+/// A body that is found to be text as a whole, which is faster than string by string.
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, serde_json::Error> {
+    serde_json::from_str(str::from_utf8(body).map_err(serde::de::Error::custom)?)
+}
+
+fn read<'a, T: FromPeer + Deserialize<'a>>(
+    from: NodeId,
+    body: &'a [u8],
+    names: &Names,
+) -> Result<T, WireError> {
+    let request: T = parse(body)?;
     match names.elsewhere(from, request.at()) {
         Some(at) => Err(WireError::Twin { at: shown(at) }),
         None => Ok(request),
@@ -298,7 +318,7 @@ pub(super) fn decode_answer(
 ) -> Result<(Answer, Option<SystemTime>), WireError> {
     let answer = match kind {
         Kind::Heartbeat => {
-            let answer: heartbeat::BeatAnswer = serde_json::from_slice(body)?;
+            let answer: heartbeat::BeatAnswer<'_> = parse(body)?;
             let clock = answer.clock();
             return Ok((Answer::Heartbeat(answer.decode(names)?), clock));
         }

@@ -32,6 +32,26 @@ proptest! {
     }
 
     #[test]
+    fn what_a_node_said_before_changes_nothing_that_it_reads_or_writes(
+        said in prop::collection::vec((request(), answer()), 2..8),
+    ) {
+        let (writer, reader) = (names(), names());
+        for (request, answer) in said {
+            let asked = encode_request(&request, &writer).unwrap();
+            let answered = encode_answer(&answer, &writer).unwrap();
+            // One has just said the same, the other something else.
+            for names in [&writer, &reader] {
+                let read = decode_request(Kind::of(&request), names.me, &asked, names).unwrap();
+                prop_assert_eq!(&read, &request);
+                let (read, _) = decode_answer(kind_of(&answer), &answered, names).unwrap();
+                prop_assert_eq!(&read, &answer);
+            }
+            encode_request(&request, &reader).unwrap();
+            encode_answer(&answer, &reader).unwrap();
+        }
+    }
+
+    #[test]
     fn every_list_of_votes_survives_the_wire(asked in prop::collection::vec(vote_request(), 1..4)) {
         let written = asked.iter().map(|vote| {
             encode_request(&Request::Vote(vote.clone()), &names()).unwrap()
