@@ -103,7 +103,7 @@ pub(super) type Halves = (SendRequest<Full<Bytes>>, Connection<TokioIo<Stream>, 
 
 /// Speaks HTTP on a connection.
 pub(super) async fn handshake(stream: Stream) -> Result<Halves, DialError> {
-    Ok(Builder::new().max_buf_size(BUFFER).handshake(TokioIo::new(stream)).await?)
+    Ok(Builder::new().max_buf_size(BUFFER).writev(false).handshake(TokioIo::new(stream)).await?)
 }
 
 /// An authenticated answer.
@@ -249,8 +249,8 @@ async fn begin(
     *request.uri_mut() = uri;
     let headers = request.headers_mut();
     headers.reserve(header::COUNT);
-    headers.insert(HOST, HeaderValue::from_static("vipward"));
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.append(HOST, HeaderValue::from_static("vipward"));
+    headers.append(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     envelope.write(&mac, headers).ok_or(ExchangeError::Name)?;
 
     sender.ready().await?;

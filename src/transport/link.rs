@@ -12,7 +12,7 @@ use http_body_util::Full;
 use hyper::client::conn::http1::SendRequest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::DropGuard;
 use vipward_core::{Answer, BootId, GroupId, Input, NodeId, Timestamp};
 
 use super::ballots::Ballots;
@@ -179,6 +179,7 @@ impl Link {
         let exchange = async move {
             let began = Instant::now();
             tokio::select! {
+                biased;
                 () = link.deliver(kind, limit, &body, start, again) => {}
                 () = replaced.cancelled() => {
                     if began.elapsed() < limit {
@@ -225,14 +226,14 @@ impl Link {
     }
 
     fn checkout(self: &Arc<Self>, kind: Kind) -> Option<Start> {
-        let patience = match self.shared.stats.last_round_trip(self.peer, self.path.link) {
+        let patience = || match self.shared.stats.last_round_trip(self.peer, self.path.link) {
             Some(took) => PATIENCE + took * 4,
             None => self.shared.timeouts().heartbeat,
         };
         let checkout = lock(&self.pool).checkout(
             kind,
             |line| !line.sender.is_closed(),
-            || Instant::now().checked_sub(patience),
+            || Instant::now().checked_sub(patience()),
         );
         match checkout {
             Checkout::Kept { line, spare } => {
@@ -426,7 +427,8 @@ impl Link {
         let (sender, sent) = (&mut line.sender, body.clone());
         let reply = if kind == Kind::Vote && wire::is_list(body) {
             let tell = |part: &[u8]| self.hear_votes(to_boot, part);
-            exchange::exchange_in_parts(sender, &keys, &envelope, &target, sent, tell).await?
+            Box::pin(exchange::exchange_in_parts(sender, &keys, &envelope, &target, sent, tell))
+                .await?
         } else {
             exchange::exchange(sender, &keys, &envelope, &target, sent).await?
         };
@@ -578,18 +580,22 @@ impl Link {
     }
 
     async fn connect(self: &Arc<Self>, slot: Option<Slot>) -> Result<Line, DialError> {
+        // Boxed: else each request's task has room for the kilobytes of a TLS handshake.
+        Box::pin(self.connect_in_place(slot)).await
+    }
+
+    async fn connect_in_place(&self, slot: Option<Slot>) -> Result<Line, DialError> {
         let (stream, identity) = self.open().await?;
         let (sender, connection) = exchange::handshake(stream).await?;
         let counted = Arc::new(Mutex::new(None));
-        let hangup = CancellationToken::new();
+        let hangup = self.shared.closed.child_token();
         let drive = {
             let (counted, hangup) = (Arc::clone(&counted), hangup.clone());
-            let closed = self.shared.closed.clone();
             async move {
                 tokio::select! {
+                    biased;
                     _ = connection => {}
                     () = hangup.cancelled() => {}
-                    () = closed.cancelled() => {}
                 }
                 drop(slot);
                 drop(lock(&counted).take());

@@ -1,6 +1,5 @@
 //! All ways to all peers, and which of them carries the next heartbeat.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -18,7 +17,7 @@ pub(super) struct Links {
     /// By node.
     all: Mutex<Vec<Arc<[Arc<Link>]>>>,
     /// What is to leave next: a master of many groups orders a heartbeat for each that it wins.
-    beats: Mutex<BTreeMap<NodeId, Arc<Heartbeat>>>,
+    beats: Mutex<Vec<(NodeId, Arc<Heartbeat>)>>,
     /// Over which link the next heartbeats go.
     turn: AtomicUsize,
 }
@@ -89,7 +88,10 @@ impl Links {
     /// all peers: then [`Links::send_beats`] is to be called.
     pub(super) fn add_beat(&self, peer: NodeId, beat: &Arc<Heartbeat>) -> bool {
         let mut beats = lock(&self.beats);
-        beats.insert(peer, Arc::clone(beat)).is_none() && beats.len() == 1
+        let first = beats.is_empty();
+        beats.retain(|(to, _)| *to != peer);
+        beats.push((peer, Arc::clone(beat)));
+        first
     }
 
     /// Sends the newest heartbeats. What all peers are told is written once.

@@ -4,8 +4,11 @@
 //! the core before the MAC, this node's boot id and the sequence number were found good.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -14,7 +17,7 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout};
 use vipward_core::{Answer, Input, NodeId, Request as CoreRequest, RequestId};
 
@@ -91,7 +94,7 @@ impl Server {
         match route {
             Route::Core(Kind::Vote) if wire::is_list(&authentic.body) => self.ask_votes(&authentic),
             Route::Core(kind) => self.ask_core(kind, &authentic).await,
-            Route::Manifest => self.ask_manifest(&head, &authentic).await,
+            Route::Manifest => Box::pin(self.ask_manifest(&head, &authentic)).await,
         }
     }
 
@@ -187,11 +190,8 @@ impl Server {
         if !self.shared.tell(Input::Request { from: *from, boot, link, id, request }) {
             return self.seal(StatusCode::SERVICE_UNAVAILABLE, b"{}".to_vec(), mac);
         }
-        let answer = match timeout(self.shared.timeouts().of(kind), waiting.answer()).await {
-            Ok(Some(answer)) => answer,
-            Ok(None) | Err(_) => {
-                return self.seal(StatusCode::SERVICE_UNAVAILABLE, b"{}".to_vec(), mac);
-            }
+        let Some(answer) = waiting.answer(self.shared.timeouts().of(kind)).await else {
+            return self.seal(StatusCode::SERVICE_UNAVAILABLE, b"{}".to_vec(), mac);
         };
         match wire::encode_answer(&answer, &self.shared.names()) {
             Ok(body) => self.seal(StatusCode::OK, body, mac),
@@ -282,7 +282,7 @@ fn response(status: StatusCode, body: Bytes) -> Reply {
     let mut response = Response::new(Either::Left(Full::new(body)));
     *response.status_mut() = status;
     let json = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, json);
+    response.headers_mut().append(CONTENT_TYPE, json);
     response
 }
 
@@ -309,17 +309,36 @@ impl<'a> Waiting<'a> {
     fn begin(server: &'a Server) -> Self {
         let id = RequestId(server.requests.fetch_add(1, Ordering::Relaxed));
         let (sender, answer) = oneshot::channel();
-        lock(&server.pending).insert(id, sender);
+        lock(&server.pending).push((id, sender));
         Self { server, id, answer }
     }
 
-    async fn answer(mut self) -> Option<Answer> {
-        (&mut self.answer).await.ok()
+    /// The core mostly answers in its next turn, so that comes first: to set a timer takes a system call.
+    async fn answer(mut self, limit: Duration) -> Option<Answer> {
+        after_those_woken().await;
+        match self.answer.try_recv() {
+            Ok(answer) => Some(answer),
+            Err(TryRecvError::Closed) => None,
+            Err(TryRecvError::Empty) => timeout(limit, &mut self.answer).await.ok()?.ok(),
+        }
     }
+}
+
+/// Lets the tasks run that are ready. Tokio's `yield_now` would ask the kernel for more of them first.
+async fn after_those_woken() {
+    let mut waited = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        lock(&self.server.pending).remove(&self.id);
+        self.server.take_pending(self.id);
     }
 }

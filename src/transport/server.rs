@@ -1,8 +1,9 @@
 //! Listens on this node's links and serves the connections that come in.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +44,9 @@ const HANDSHAKE_PACE: Duration = Duration::from_millis(5);
 /// What nodes do wrong is logged so often at most.
 const LOG_PACE: Duration = Duration::from_secs(60);
 
+/// So much later than it might a peer's quiet connection may be closed: not every request sets a timer.
+const SLACK: Duration = Duration::from_secs(1);
+
 /// Ours has 12.
 const MAX_HEADERS: usize = 32;
 
@@ -52,7 +57,7 @@ pub(super) struct Server {
     /// By node.
     pub(super) windows: Vec<Mutex<Windows>>,
     /// Requests that wait for the core's answer: at most one for each connection.
-    pub(super) pending: Mutex<HashMap<RequestId, oneshot::Sender<Answer>>>,
+    pub(super) pending: Mutex<Vec<(RequestId, oneshot::Sender<Answer>)>>,
     /// Votes that wait for it: those that lists asked for.
     pub(super) votes: Votes,
     pub(super) requests: AtomicU64,
@@ -105,6 +110,21 @@ impl Visit {
     fn deadline(&self) -> Instant {
         lock(&self.state).deadline
     }
+
+    /// Ends at the deadline. To be polled after the connection, whose requests move it: the timer follows
+    /// them, and so never wakes the thread for a connection that is in use.
+    async fn expired(&self) {
+        let mut timer = pin!(sleep_until(self.deadline()));
+        poll_fn(|context| {
+            let deadline = self.deadline();
+            if deadline != timer.deadline() {
+                // A new one: one that is reset still rings at its former time.
+                timer.set(sleep_until(deadline));
+            }
+            timer.as_mut().poll(context)
+        })
+        .await;
+    }
 }
 
 impl Server {
@@ -128,11 +148,20 @@ impl Server {
 
     /// Answers a request that waits; one that waits no more is not answered.
     pub(super) fn answer(&self, id: RequestId, answer: Answer) {
-        let Some(answer) = self.votes.answer(id, answer) else { return };
-        let waiting = lock(&self.pending).remove(&id);
-        if waiting.is_none_or(|waiting| waiting.send(answer).is_err()) {
+        let unheard = match self.take_pending(id) {
+            Some(waiting) => waiting.send(answer).err(),
+            None => self.votes.answer(id, answer),
+        };
+        if unheard.is_some() {
             tracing::debug!(request = id.0, "an answer came after the peer stopped waiting");
         }
+    }
+
+    /// That request waits no more: where its answer goes, if it did.
+    pub(super) fn take_pending(&self, id: RequestId) -> Option<oneshot::Sender<Answer>> {
+        let mut pending = lock(&self.pending);
+        let place = pending.iter().position(|(waiting, _)| *waiting == id)?;
+        Some(pending.swap_remove(place).1)
     }
 
     /// The core has stopped: what still waits for it is told so at once.
@@ -181,7 +210,7 @@ impl Server {
                 certified: None,
             }),
         });
-        let hangup = CancellationToken::new();
+        let hangup = self.shared.closed.child_token();
         lock(&self.admission).admit(visit.id, hangup.clone());
         let serve = Arc::clone(self).serve(visit, hangup, stream);
         drop(self.shared.connections.spawn_on(serve, &self.shared.runtime));
@@ -196,7 +225,6 @@ impl Server {
         let entered = tokio::select! {
             entered = self.enter(&visit, stream) => entered,
             () = hangup.cancelled() => None,
-            () = self.shared.closed.cancelled() => None,
             () = sleep_until(visit.deadline()) => None,
         };
         if let Some(stream) = entered {
@@ -266,32 +294,30 @@ impl Server {
         });
         let connection = Builder::new()
             .max_buf_size(BUFFER)
+            .writev(false)
             .max_headers(MAX_HEADERS)
             // The visit's own deadline covers head and body.
             .header_read_timeout(None)
             .auto_date_header(false)
             .serve_connection(TokioIo::new(stream), service);
-        let mut connection = std::pin::pin!(connection);
+        let mut connection = pin!(connection);
         let mut leaving = false;
         loop {
             tokio::select! {
+                biased;
+                () = hangup.cancelled() => break,
                 ended = connection.as_mut() => {
                     if ended.is_err_and(|error| error.is_parse()) {
                         self.shared.stats.rejected(Rejection::Malformed);
                     }
                     break;
                 }
-                () = hangup.cancelled() => break,
-                () = self.shared.closed.cancelled() => break,
                 () = self.shared.closing.cancelled(), if !leaving => {
                     leaving = true;
                     connection.as_mut().graceful_shutdown();
                 }
-                () = sleep_until(visit.deadline()) => {
-                    if visit.deadline() <= Instant::now() {
-                        break;
-                    }
-                }
+                // Also where the connection has used up the task's turn.
+                () = unconstrained(visit.expired()) => break,
             }
         }
     }
@@ -313,7 +339,9 @@ impl Server {
                 }
             }
         }
-        state.deadline = deadline;
+        if !(deadline..=deadline + SLACK).contains(&state.deadline) {
+            state.deadline = deadline + SLACK;
+        }
         true
     }
 }

@@ -319,3 +319,23 @@ async fn peers_get_through_a_crowd_of_strangers_that_costs_little() {
 fn process_of(settings: Settings) -> impl FnOnce() {
     super::links::process(settings)
 }
+
+#[tokio::test]
+async fn a_peers_connection_stays_while_it_speaks_and_is_closed_when_it_is_quiet() {
+    let settings = pair(1);
+    let (to, idle) = (settings.listen[0], settings.timeouts.idle());
+    let _a = Node::start(settings).await; // Its core answers nothing, which is said in time.
+    let mut stream = TcpStream::connect(to).await.unwrap();
+    let mut heard = [0; 4096];
+    let mut spoke = tokio::time::Instant::now();
+    for (sequence, pause) in [(1, Duration::ZERO), (2, idle / 2)] {
+        tokio::time::sleep(pause).await;
+        spoke = tokio::time::Instant::now();
+        stream.write_all(&forge(&from_b(sequence), "/v1/heartbeat", &beat_body())).await.unwrap();
+        let read = timeout(PATIENCE, stream.read(&mut heard)).await.unwrap().unwrap();
+        assert!(heard[..read].starts_with(b"HTTP/1.1 503"));
+    }
+    let end = timeout(idle + PATIENCE, stream.read(&mut heard)).await.expect("it is closed");
+    assert_eq!(end.unwrap(), 0);
+    assert!(spoke.elapsed() >= idle, "closed after {:?}", spoke.elapsed());
+}
