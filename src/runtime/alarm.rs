@@ -57,7 +57,7 @@ impl Alarm {
     }
 
     fn set_to(&self, left: Duration) -> rustix::io::Result<()> {
-        // That it rang for another deadline is forgotten.
+        // That it rang for another deadline is forgotten. Only this thread asks the kernel for news, so none comes between.
         let _ = self
             .timer
             .try_io(Interest::READABLE, |_| Err::<(), _>(io::ErrorKind::WouldBlock.into()));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use vipward_core::Timestamp;
 
 use super::ask::Runtime;
@@ -16,6 +16,10 @@ use crate::telemetry::Metrics;
 
 /// For so long what was set is good: however many read it, the core is asked no more often.
 const FRESH: Duration = Duration::from_secs(1);
+/// So often they are set although nobody reads them: should the core stop answering, they are no older.
+const UNREAD: Duration = Duration::from_secs(10);
+/// So long a scrape waits for the core, well within any scraper's time-out.
+const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The gauges that follow the core and the edges.
 pub(super) struct Gauges {
@@ -42,11 +46,11 @@ impl Gauges {
         self.metrics.render()
     }
 
-    /// For a collector, whose exporter does not tell when it reads.
-    pub(super) async fn keep_fresh(self: Arc<Self>) {
+    /// Sets them between scrapes; all the time for a collector, whose exporter does not tell when it reads.
+    pub(super) async fn keep_fresh(self: Arc<Self>, has_collector: bool) {
         loop {
             self.refresh().await;
-            sleep(FRESH).await;
+            sleep(if has_collector { FRESH } else { UNREAD }).await;
         }
     }
 
@@ -56,7 +60,7 @@ impl Gauges {
         if last.at.is_some_and(|at| clock::now().since(at) < FRESH) {
             return;
         }
-        if let Some(status) = runtime.status().await {
+        if let Ok(Some(status)) = timeout(PATIENCE, runtime.status()).await {
             let names = Arc::clone(&runtime.names.borrow());
             metrics.observe_status(&status, &names);
         }

@@ -573,9 +573,7 @@ impl Daemon {
         let config = &self.identified.config.admin;
         let counted = metrics.clone();
         let gauges = Gauges::new(Arc::clone(runtime), metrics);
-        if self.telemetry.has_collector() {
-            self.spawn(Arc::clone(&gauges).keep_fresh());
-        }
+        self.spawn(Arc::clone(&gauges).keep_fresh(self.telemetry.has_collector()));
         let (handle, answers) = ask::handle(Arc::clone(runtime), self.journal.clone(), gauges);
         let socket = admin::bind_unix(&config.socket).await?;
         let listener = admin::bind_tcp(config.listen).await?;
