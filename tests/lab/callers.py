@@ -1,6 +1,6 @@
 """Clients that hold on to their connections, for `scenarios/seamless.py`, until stdin says `end`.
 
-    callers.py ADDRESS COUNT LIFE FILE
+    callers.py ADDRESS COUNT LIFE FILE [--none-beside]
 
 COUNT of them ask again and again on one connection, some by TLS; after LIFE seconds each ends it and opens another (0: never). Beside those by TLS
 others ask without it, each by a connection of its own from the same port: routers that stand for many people do that. Some more read a large file
@@ -29,8 +29,8 @@ ONCE = b"GET /healthz HTTP/1.1\r\nHost: service\r\nConnection: close\r\n\r\n"
 class Callers:
     """What becomes of them."""
 
-    def __init__(self, address):
-        self.address = address
+    def __init__(self, address, beside):
+        self.address, self.beside = address, beside
         self.ended = asyncio.Event()
         self.connected = asyncio.Semaphore(0)
         self.waits, self.broken, self.opened = [], [], 0
@@ -63,7 +63,7 @@ class Callers:
                 writer.write(HEAD.format(path="/healthz").encode())
                 await reader.readexactly(await asyncio.wait_for(length_of(reader), PATIENCE_SECONDS))
                 self.waits.append(time.monotonic() - asked)
-                if encrypted:
+                if encrypted and self.beside:
                     await self.ask_beside(name)
                 await asyncio.sleep(PAUSE_SECONDS)
         except (OSError, EOFError) as error:
@@ -147,7 +147,7 @@ def tell(path, **told):
 
 async def main():
     address, count, life, path = sys.argv[1], int(sys.argv[2]), float(sys.argv[3]), sys.argv[4]
-    callers = Callers(address)
+    callers = Callers(address, beside="--none-beside" not in sys.argv)
     tasks = [asyncio.create_task(callers.hold(life, number % 10 == 0)) for number in range(count)]
     tasks += [asyncio.create_task(callers.read()) for _ in range(READERS)]
     tasks += [asyncio.create_task(callers.write()) for _ in range(WRITERS)]

@@ -24,10 +24,11 @@ TLS = "listen 443 ssl;\n    ssl_certificate /etc/nginx/ssl/tls.pem;\n    ssl_cer
 class Callers:
     """Clients that hold on to their connections."""
 
-    def __init__(self, lab, count, life=0):
+    def __init__(self, lab, count, life=0, beside=True):
         self.lab, self.told = lab, lab.directory / "callers.json"
         self.captures = [capture(lab, name) for name in ("client", "lb-a", "lb-b")] if CAPTURE else []
         command = ["ip", "netns", "exec", "client", sys.executable, CALLERS, "198.51.100.10", str(count), str(life), self.told]
+        command += [] if beside else ["--none-beside"]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE)
         wait_until("all callers are connected", self.told.exists)
 
@@ -150,7 +151,7 @@ def old_holder_dies(lab):
 def new_holder_dies(lab):
     # Given a planned move whose old holder still has connections,
     master, standby = start(lab)
-    callers = Callers(lab, 50)
+    callers = Callers(lab, 50, beside=False)  # Connections that begin after the move are the new holder's, and die with it.
     switch_over(lab, master, standby)
     wait_until("it passes them on", lambda: standby.status()["draining"])
     # when the new one dies,
