@@ -91,9 +91,9 @@ mod tests {
     #[tokio::test]
     async fn ringing_that_nobody_waited_for_does_not_end_the_next_wait() {
         let mut alarm = Alarm::new().unwrap();
-        let given_up = alarm.wait(clock::now() + Duration::from_millis(10));
-        let _ = tokio::time::timeout(Duration::ZERO, given_up).await;
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        alarm.set_to(Duration::from_millis(1)).unwrap();
+        let rung = tokio::time::timeout(Duration::from_secs(10), alarm.timer.readable());
+        rung.await.unwrap().unwrap().retain_ready();
         let deadline = clock::now() + Duration::from_millis(50);
         alarm.wait(deadline).await;
         assert!(clock::now() >= deadline);
