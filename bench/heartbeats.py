@@ -1,7 +1,7 @@
 """What heartbeats cost: processor time and memory of daemons at rest, by interval and by number of nodes.
 
 Called by `bench/run --heartbeats`. Two links, one group. Another program is measured at the same time, in a cluster of its own.
-Each run has new clusters: which daemon wakes first, and on which core, lasts as long as they do, and makes a tenth of the figure.
+Each run has new clusters: two of the same program differ by about a tenth.
 """
 
 import argparse

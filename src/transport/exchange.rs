@@ -101,7 +101,7 @@ pub(super) fn tune(stream: &TcpStream) {
 /// The two halves of an HTTP connection: what sends, and what drives it.
 pub(super) type Halves = (SendRequest<Full<Bytes>>, Connection<TokioIo<Stream>, Full<Bytes>>);
 
-/// Speaks HTTP on a connection.
+/// Speaks HTTP on a connection. Head and body are copied into one buffer: most are too small for `writev`.
 pub(super) async fn handshake(stream: Stream) -> Result<Halves, DialError> {
     Ok(Builder::new().max_buf_size(BUFFER).writev(false).handshake(TokioIo::new(stream)).await?)
 }

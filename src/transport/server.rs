@@ -44,7 +44,7 @@ const HANDSHAKE_PACE: Duration = Duration::from_millis(5);
 /// What nodes do wrong is logged so often at most.
 const LOG_PACE: Duration = Duration::from_secs(60);
 
-/// So much later than it might a peer's quiet connection may be closed: not every request sets a timer.
+/// A peer's quiet connection is closed up to so much late, so that not every request sets a timer.
 const SLACK: Duration = Duration::from_secs(1);
 
 /// Ours has 12.

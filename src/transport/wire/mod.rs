@@ -139,7 +139,7 @@ pub(super) struct Names {
     pub(super) me: NodeId,
     /// The index is the [`GroupId`].
     pub(super) groups: Vec<String>,
-    /// What the last heartbeats said of them.
+    /// Digest, reference and voters as this node last wrote them.
     pub(super) repeated: Repeated,
 }
 
