@@ -34,7 +34,7 @@ use crate::{config, demo, simulated_cloud, transport};
 /// Exit codes: 0 done; 1 refused or failed, the reason on stderr; 2 wrong usage or an invalid
 /// configuration; 3 no daemon answers; `status` exits 4 when a group has no master.
 #[derive(Debug, Parser)]
-#[command(name = "vipward", version = crate::VERSION_AND_COMMIT)]
+#[command(name = "vipward", version = crate::VERSION_AND_COMMIT.as_str())]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
