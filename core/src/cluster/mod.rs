@@ -8,6 +8,7 @@ pub(crate) mod director;
 pub(crate) mod electorate;
 pub(crate) mod gate;
 pub(crate) mod health;
+pub(crate) mod join;
 pub(crate) mod leases;
 pub(crate) mod members;
 pub(crate) mod notices;

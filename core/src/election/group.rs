@@ -310,7 +310,7 @@ impl Group {
             return;
         }
         let before = self.elected.map(|before| before.node);
-        self.elected = Some(elected);
+        self.elected = Some(elected); cx.s.members.invited = None;
         self.voter.seen = self.voter.seen.max(elected.term);
         let returned = std::mem::take(&mut self.resigned);
         if returned || before.is_some_and(|before| before != elected.node) {

@@ -271,7 +271,7 @@ impl Rig {
             admissions: if self.records { beat.admissions.clone() } else { Vec::new() },
             away: self.away,
             membership: self.lists.get(&peer).cloned(),
-            agreed: self.agreed,
+            agreed: self.agreed, invites: false, contested: false,
             elsewhere: Voters::default(),
             groups: groups.collect(),
         };

@@ -187,7 +187,7 @@ fn answer_to(beat: &Heartbeat) -> Answer {
         admissions: Vec::new(),
         away: None,
         membership: None,
-        agreed: true,
+        agreed: true, invites: false, contested: false,
         elsewhere: Voters::default(),
         groups: vec![GroupBeatAnswer {
             group: GroupId(0),

@@ -369,7 +369,7 @@ fn beat_answer() -> impl Strategy<Value = HeartbeatAnswer> {
                 away,
                 membership,
                 agreed,
-                elsewhere,
+                elsewhere, invites: agreed && at % 2 == 0, contested: !agreed && at % 2 == 0,
                 groups,
             }
         })
