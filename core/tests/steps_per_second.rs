@@ -98,6 +98,7 @@ fn steps_per_second() {
                     }
                     Output::Probe { .. }
                     | Output::Prepare { .. }
+                    | Output::RunChecks
                     | Output::Permit { .. }
                     | Output::Compare { .. }
                     | Output::Pull { .. }

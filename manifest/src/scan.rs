@@ -121,6 +121,12 @@ impl Scanner {
         load != self.load
     }
 
+    /// Whether a pid file is configured and the last scan found no running load balancer.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.settings.pid_file.is_some() && self.load.is_none()
+    }
+
     /// What this scanner goes by.
     #[must_use]
     pub fn settings(&self) -> &Settings {

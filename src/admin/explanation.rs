@@ -55,7 +55,7 @@ impl ExplainDocument {
         let Explanation { group, sentence, cases, candidates, back } = explanation;
         let cases = cases
             .iter()
-            .map(|(fails, then)| CaseDocument { fails: fails.to_string(), then: then.to_string() });
+            .map(|case| CaseDocument { fails: case.fails.clone(), then: case.then.clone() });
         let candidates = candidates.iter().map(|candidate| CandidateDocument {
             node: names.node(candidate.node).to_owned(),
             priority: candidate.priority.map(Priority::into),

@@ -16,7 +16,7 @@ mod unit;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
@@ -156,11 +156,12 @@ pub async fn try_once(settings: Settings) -> Vec<(String, Tried)> {
 const JITTER: Duration = Duration::from_millis(500);
 
 /// Runs all checks until `stop` is cancelled. None delays another, none overlaps itself. Why one
-/// fails is in `reasons` before its verdict is an input.
+/// fails is in `reasons` before its verdict is an input. A change of `run_now` runs each check ahead of its interval.
 pub async fn run(
     settings: Settings,
     inputs: mpsc::Sender<Input>,
     reasons: Reasons,
+    run_now: watch::Receiver<()>,
     stop: CancellationToken,
 ) {
     reasons.forget();
@@ -169,7 +170,14 @@ pub async fn run(
     let mut tasks = JoinSet::new();
     for (index, check) in (0..=u8::MAX).zip(settings.checks) {
         let wait = random.up_to(check.interval.min(JITTER));
-        tasks.spawn(repeat(CheckId(index), check, wait, inputs.clone(), reasons.clone()));
+        tasks.spawn(repeat(
+            CheckId(index),
+            check,
+            wait,
+            inputs.clone(),
+            reasons.clone(),
+            run_now.clone(),
+        ));
     }
     drop(inputs);
     let _ = stop.run_until_cancelled(async { while tasks.join_next().await.is_some() {} }).await;
@@ -183,6 +191,7 @@ async fn repeat(
     wait: Duration,
     inputs: mpsc::Sender<Input>,
     reasons: Reasons,
+    mut run_now: watch::Receiver<()>,
 ) {
     let mut runner = Runner::new(check.kind);
     let mut last = None;
@@ -192,7 +201,10 @@ async fn repeat(
     // A run that took long is not made up for.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            Ok(()) = run_now.changed() => ticks.reset(),
+        }
         let verdict = match timeout(check.timeout, runner.attempt()).await {
             Ok(verdict) => verdict,
             Err(_) => Err(Failure::Timeout(check.timeout)),

@@ -154,7 +154,8 @@ async fn a_check_that_hangs_delays_no_other() {
     let (inputs, mut verdicts) = mpsc::channel(8);
     let stop = CancellationToken::new();
     let reasons = Reasons::default();
-    let running = tokio::spawn(run(Settings { checks }, inputs, reasons, stop.clone()));
+    let running =
+        tokio::spawn(run(Settings { checks }, inputs, reasons, watch::channel(()).1, stop.clone()));
     for _ in 0..3 {
         let verdict = timeout(PATIENCE, verdicts.recv()).await.unwrap();
         assert_eq!(verdict, Some(Input::CheckResult { check: CheckId(1), passed: true }));
@@ -185,7 +186,13 @@ async fn why_a_check_fails_is_known_when_its_verdict_comes() {
     let checks = vec![check(argv(&["test", "-e", flag.to_str().unwrap()]))];
     let (inputs, mut verdicts) = mpsc::channel(1);
     let (reasons, stop) = (Reasons::default(), CancellationToken::new());
-    let running = tokio::spawn(run(Settings { checks }, inputs, reasons.clone(), stop.clone()));
+    let running = tokio::spawn(run(
+        Settings { checks },
+        inputs,
+        reasons.clone(),
+        watch::channel(()).1,
+        stop.clone(),
+    ));
     for passes in [false, true] {
         loop {
             let verdict = timeout(PATIENCE, verdicts.recv()).await.unwrap();

@@ -89,7 +89,7 @@ pub(super) async fn run<P: Peers>(
                 outside,
                 scanned: Arc::clone(&rules),
             });
-            let inventory = inventory(&known.manifest, &known);
+            let inventory = inventory(&known.manifest, &known, back.is_stopped());
             consistency.known.send_replace(Some(Arc::clone(&known)));
             // What a repair has put in place may go back: it is told when that is over.
             let repairing = consistency.repairing.try_lock().is_err();
@@ -212,11 +212,12 @@ fn problem((name, why): (&EntryName, &str)) -> String {
 }
 
 /// What the core hears of it.
-fn inventory(manifest: &Manifest, known: &Known) -> Inventory {
+fn inventory(manifest: &Manifest, known: &Known, stopped: bool) -> Inventory {
     let unapplied = manifest.unapplied().take(NAMED).map(|name| name.words().into());
     Inventory {
         digest: Digest(known.digest.0),
         unapplied: unapplied.collect(),
+        stopped,
         problems: manifest.problems().take(NAMED).map(|it| problem(it).into()).collect(),
     }
 }

@@ -98,6 +98,8 @@ pub(super) struct Item {
     retry: Option<Instant>,
     told: Option<Presence>,
     failure: Option<Arc<str>>,
+    /// As last reported to the core.
+    interface_problem: Option<Arc<str>>,
 }
 
 impl Item {
@@ -114,6 +116,7 @@ impl Item {
             retry: None,
             told: None,
             failure: None,
+            interface_problem: None,
         }
     }
 
@@ -131,6 +134,26 @@ impl Item {
     /// Whether the kernel was as wanted when it was last seen.
     pub(super) fn is_settled(&self) -> bool {
         self.wanted.is_none() || self.reached
+    }
+
+    /// Reports a change in whether the interface of an announced VIP can carry traffic.
+    pub(super) fn check_interface(&mut self, seen: &Seen) -> Option<KernelState> {
+        let problem: Option<Arc<str>> = match &seen.link {
+            _ if self.address.keep != Keep::Announced => None,
+            Ok(link) if link.running => None,
+            Ok(link) => Some(format!("{} is down or has no carrier", link.name).into()),
+            Err(missing) => Some(missing.to_string().into()),
+        };
+        if problem == self.interface_problem {
+            return None;
+        }
+        let ip = self.address.ip;
+        match &problem {
+            Some(problem) => tracing::warn!(%ip, %problem, "this node cannot serve the VIP"),
+            None => tracing::info!(%ip, "the interface of the VIP has recovered"),
+        }
+        self.interface_problem.clone_from(&problem);
+        Some(KernelState::Interface { problem })
     }
 
     /// What is to be done about what was seen.

@@ -111,7 +111,8 @@ impl Keeper {
                 self.mute = say(announce(link, ip), &ip.to_string(), self.mute);
             }
             next = item.due(now).map_or(next, |due| due.min(next));
-            tell(&self.inputs, item, states).await;
+            let interface = item.check_interface(&seen);
+            tell(&self.inputs, item, interface.into_iter().chain(states)).await;
         }
         Ok(next)
     }

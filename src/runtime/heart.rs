@@ -79,6 +79,7 @@ pub(crate) struct Hands {
     pub(crate) turned: Arc<Notify>,
     pub(crate) kernel: watch::Sender<Wanted>,
     pub(crate) permits: Permits,
+    pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: mpsc::Sender<Hook>,
     pub(crate) consistency: mpsc::Sender<consistency::Order>,
     pub(crate) persist: watch::Sender<Option<Durable>>,
@@ -240,6 +241,7 @@ impl Heart {
                 all.insert((group, address), wanted);
             }),
             Output::Permit { group, permit } => self.permit(group, permit),
+            Output::RunChecks => self.hands.run_checks.send_replace(()),
             Output::Hook(hook) => {
                 if let Err(error) = self.hands.hooks.try_send(hook) {
                     let point = error.into_inner().point;

@@ -57,6 +57,7 @@ pub(crate) struct Reloads {
     /// Who runs the checks, until when, and what ends the present ones.
     pub(crate) checks: (TaskTracker, CancellationToken, CancellationToken),
     pub(crate) reasons: checks::Reasons,
+    pub(crate) run_checks: watch::Sender<()>,
     pub(crate) hooks: watch::Sender<Arc<hooks::Settings>>,
     pub(crate) consistency: watch::Sender<Arc<consistency::Settings>>,
     pub(crate) lvs: watch::Sender<Option<Arc<lvs::Settings>>>,
@@ -295,7 +296,13 @@ impl Reloads {
         running.cancel();
         *running = stop.child_token();
         let reasons = self.reasons.clone();
-        tasks.spawn(checks::run(checks, self.inputs.clone(), reasons, running.clone()));
+        tasks.spawn(checks::run(
+            checks,
+            self.inputs.clone(),
+            reasons,
+            self.run_checks.subscribe(),
+            running.clone(),
+        ));
         self.hooks.send_replace(Arc::new(translate::hooks(&new.config, &new.name)));
         let consistency = translate::consistency(&new.config, new.me);
         self.consistency.send_replace(Arc::new(consistency));

@@ -294,6 +294,7 @@ impl Daemon {
         let (asks, core_asks) = mpsc::channel(ASKS);
         let (persist, orders) = watch::channel(None);
         let (kernel, wanted) = watch::channel(kernel::Wanted::new());
+        let (run_checks, run_now) = watch::channel(());
         let (hooks, core_hooks) = mpsc::channel(HOOKS);
         let (comparisons, orders_of_core) = mpsc::channel(COMPARISONS);
         let seed = u64::from_le_bytes(random()?);
@@ -312,6 +313,7 @@ impl Daemon {
             turned: Arc::clone(&turned),
             kernel,
             permits,
+            run_checks: run_checks.clone(),
             hooks,
             consistency: comparisons,
             persist,
@@ -352,7 +354,7 @@ impl Daemon {
         let lvs = self.spawn_lvs();
         let checks_stop = self.stop.child_token();
         let (inputs, reasons) = (self.inputs.clone(), self.reasons.clone());
-        self.spawn(checks::run(check_settings, inputs, reasons, checks_stop.clone()));
+        self.spawn(checks::run(check_settings, inputs, reasons, run_now, checks_stop.clone()));
         let (view_of_hand, kept) = watch::channel(View::default());
         let runtime = Arc::new(Runtime::new(
             asks,
@@ -399,6 +401,7 @@ impl Daemon {
             journal: self.journal.clone(),
             runtime,
             checks: (self.tasks.clone(), self.stop.clone(), checks_stop),
+            run_checks,
             reasons: self.reasons.clone(),
             hooks: hooks.settings.clone(),
             consistency: consistency.settings,

@@ -1,14 +1,16 @@
 //! A group's addresses in this machine's kernel.
 
+use std::sync::Arc;
+
 use vipward_faults::fault;
 
-use crate::cluster::shared::Cx;
+use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::config::GroupConfig;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::KernelState;
 use crate::protocol::kind::AddressKind;
 use crate::protocol::output::{Output, Presence};
-use crate::protocol::types::{AddressId, GroupId, Term};
+use crate::protocol::types::{AddressId, GroupId, Term, Timestamp};
 
 /// What the kernel has of a group, and is to have.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
@@ -24,18 +26,45 @@ struct InKernel {
     known: Option<Presence>,
     /// Whether this life ever ordered the kernel to have it.
     given: bool,
+    /// Since when the kernel has refused the current order, and why.
+    failure: Option<(Timestamp, Arc<str>)>,
+    /// Why the interface of this address cannot carry traffic.
+    interface_problem: Option<Arc<str>>,
 }
 
 impl Kernel {
     pub(crate) fn new(config: &GroupConfig) -> Self {
-        let address =
-            |kind: &AddressKind| InKernel { kind: *kind, ordered: None, known: None, given: false };
+        let address = |kind: &AddressKind| InKernel {
+            kind: *kind,
+            ordered: None,
+            known: None,
+            given: false,
+            failure: None,
+            interface_problem: None,
+        };
         Self { addresses: config.addresses.iter().map(address).collect() }
     }
 
     /// What the kernel has of an address, as far as known.
     pub(crate) fn has(&self, id: AddressId) -> Option<Presence> {
         self.addresses.get(id.index())?.known
+    }
+
+    /// Why an announced VIP could not be added for a whole lease.
+    pub(crate) fn failure(&self, s: &Shared) -> Option<&str> {
+        let missing = |it: &&InKernel| {
+            it.kind == AddressKind::Announced
+                && it.ordered == Some(Presence::Present)
+                && it.known != it.ordered
+        };
+        let mut failures =
+            self.addresses.iter().filter(missing).filter_map(|it| it.failure.as_ref());
+        failures.find(|(since, _)| s.now.since(*since) >= s.lease()).map(|(_, why)| &**why)
+    }
+
+    /// Why the interface of an announced VIP cannot carry traffic.
+    pub(crate) fn interface_problem(&self) -> Option<&str> {
+        self.addresses.iter().find_map(|it| it.interface_problem.as_deref())
     }
 
     /// Whether it has addresses of the group for a master.
@@ -69,6 +98,7 @@ impl Kernel {
             let Some(wanted) = wanted else { continue };
             if address.ordered != Some(wanted) {
                 address.ordered = Some(wanted);
+                address.failure = None;
                 address.given |= wanted == Presence::Present;
                 cx.clear(AlarmName::KernelAddress(group, id)); // It was about another order.
                 cx.out.push(Output::Kernel { group, address: id, wanted });
@@ -89,7 +119,9 @@ impl Kernel {
         let own = !address.kind.is_in_kernel();
         let alarm = AlarmName::KernelAddress(group, id);
         match state {
+            KernelState::Interface { problem } => address.interface_problem.clone_from(problem),
             KernelState::Failed { what } => {
+                address.failure.get_or_insert((cx.now, Arc::clone(what)));
                 cx.raise(alarm, || format!("the kernel is not as wanted: {what}"));
             }
             KernelState::Is(presence) => {
@@ -97,6 +129,7 @@ impl Kernel {
                 let wanted = if own { Some(Presence::Present) } else { address.ordered };
                 let as_wanted = wanted == Some(*presence);
                 if as_wanted {
+                    address.failure = None;
                     cx.clear(alarm);
                 }
                 // An address that was never here is no news.

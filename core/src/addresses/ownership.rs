@@ -10,7 +10,6 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-pub(crate) use self::claim::Ended;
 use self::guard::GUARD_READS;
 use super::authority::Authority;
 use vipward_faults::fault;
@@ -91,6 +90,10 @@ pub(crate) struct Address {
     /// Not before: the pause after a failure.
     retry_at: Timestamp,
     failures: u32,
+    /// Whether the last call was denied. Retrying with the same credentials does not help.
+    denied: bool,
+    /// The holder that the cloud reported last. Unlike `observed`, it survives calls with an unknown outcome.
+    last_holder: Option<Holder>,
     /// Whether the budget has paid for the second call of a fenced claim.
     prepaid: bool,
     /// When the last mutating call ended: reads begun before tell nothing.
@@ -185,6 +188,8 @@ impl Ownership {
             uncertain: false,
             retry_at: now,
             failures: 0,
+            denied: false,
+            last_holder: None,
             prepaid: false,
             changed_at: Timestamp::default(),
             before: VecDeque::new(),
@@ -297,6 +302,8 @@ impl Ownership {
     pub(crate) fn mastership_won(&mut self, now: Timestamp, kept: bool) {
         // What is claimed is read when the claim has ended.
         let claims = !(kept && self.holds_all());
+        self.read_failures = self.read_failures.min(1); // Earlier failures do not count against this term.
+
         self.read_at = if claims { now + GUARD_READS[0] } else { now };
         self.guarded_since = Some(now);
         for address in &mut self.addresses {
@@ -304,6 +311,7 @@ impl Ownership {
             address.inherited = false;
             address.uncertain = false;
             address.failures = 0;
+            address.denied = false;
             address.prepaid = false;
             address.retry_at = now;
             address.suspected_at = None;

@@ -56,6 +56,8 @@ pub(crate) struct Gate {
     pub(crate) drift_since: Option<Timestamp>,
     /// Since when the balancer does not run what is on disk.
     pub(crate) unapplied_since: Option<Timestamp>,
+    /// The configuration for which an early run of the health checks was requested.
+    pub(crate) checking: Option<Digest>,
     pub(crate) comparison: Option<Comparison>,
     pub(crate) pull: Pull,
     /// Commands to admit a node that wait for a majority.
@@ -140,6 +142,7 @@ impl Gate {
             admitted: None,
             drift_since: None,
             unapplied_since: None,
+            checking: None,
             comparison: None,
             pull: Pull::default(),
             pending: Vec::new(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::protocol::config::{CheckConfig, CheckEffect, Config};
 use crate::protocol::event::CheckState;
-use crate::protocol::types::{GroupId, Priority, Timestamp};
+use crate::protocol::types::{Digest, GroupId, Priority, Timestamp};
 
 /// So many characters of a reason are told to others.
 const BRIEF: usize = 200;
@@ -18,11 +18,18 @@ pub(crate) struct Check {
     pub(crate) reason: Option<Arc<str>>,
     /// Results in a row against the present state.
     against: u32,
+    /// The digest of this node's configuration at the last run, if that run passed.
+    pub(crate) passed_with: Option<Digest>,
 }
 
 impl Check {
     pub(crate) fn new(now: Timestamp) -> Self {
-        Self { state: CheckState::Unknown, since: now, reason: None, against: 0 }
+        Self { state: CheckState::Unknown, since: now, reason: None, against: 0, passed_with: None }
+    }
+
+    /// Whether the last run failed, even if `fall` has not been reached.
+    pub(crate) fn last_run_failed(&self) -> bool {
+        (self.state == CheckState::Failing) == (self.against == 0)
     }
 
     /// Takes one result in. Whether the state changed.

@@ -161,6 +161,13 @@ impl Group {
             .iter()
             .flatten()
             .any(|(_, denial)| denial.reason == DenialReason::TermTooLow);
+        let answered = |voter| {
+            voter == cx.s.config.me
+                || candidacy.has_grant_of(voter)
+                || candidacy.is_denied_by(voter)
+        };
+        let reached = outdated || cx.s.electorate.is_majority(answered, cx.s.has_arbiter());
+        self.unanswered_at = (!reached).then_some(candidacy.sent.at);
         let free_in = |voter: NodeId| {
             Some(match candidacy.denied.get(voter.index())? {
                 _ if voter == cx.s.config.me => muted,
@@ -527,7 +534,7 @@ impl Group {
                 }
                 let news = self.voter.resign(node, boot, term);
                 if news {
-                    self.note_cause(cx.now, term, cause);
+                    self.note_cause(cx.s, term, cause);
                 }
                 if news && term >= self.term() {
                     self.on_resignation(cx, node, successor, cause);

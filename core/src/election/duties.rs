@@ -10,7 +10,6 @@ use std::time::Duration;
 use vipward_faults::fault;
 
 use crate::addresses::authority::{Authority, Lead};
-use crate::addresses::ownership::Ended;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::protocol::config::OnIsolation;
@@ -29,6 +28,7 @@ impl Group {
                 lease_until: mastership.lease_until(s),
                 confirmed: mastership.confirmed(s),
                 is_ending: self.parting.is_some()
+                    || self.is_resigning(s)
                     || self.handover.as_ref().is_some_and(|it| it.is_before_resignation()),
             }),
             Role::None | Role::Backup | Role::Holding(_) => None,
@@ -58,7 +58,7 @@ impl Group {
             Role::None | Role::Backup | Role::Holding(_) => None,
         };
         self.permitted.follow(cx, self.id, lease, self.another_leads(cx));
-        let open = self.permitted.is_open();
+        let open = self.permitted.is_open() && !self.permitted.is_refused(cx.s);
         let has = |id| self.kernel.has(id).map(|presence| presence == Presence::Present);
         let other = self.elected.map(|it| it.node).filter(|node| *node != cx.s.config.me);
         self.ownership.follow_kernel(cx, &self.authority(cx.s), has, open, other);
@@ -106,24 +106,7 @@ impl Group {
         took: Duration,
     ) -> bool {
         let authority = self.authority(cx.s);
-        match self.ownership.on_call_finished(cx, &authority, call, outcome, request_id, took) {
-            Ended::Unknown => return false,
-            Ended::Known => {}
-            Ended::InVain => self.hand_failing_calls_over(cx),
-        }
-        true
-    }
-
-    /// If only this node fails, it hands over (rule: failing calls).
-    fn hand_failing_calls_over(&mut self, cx: &mut Cx<'_>) {
-        if matches!(self.role, Role::Master(_))
-            && self.handover.is_none()
-            && !cx.s.preflight_ok()
-            && !self.moves_exhausted(cx.s, cx.now)
-            && let Some(to) = self.best_successor(cx.s, false)
-        {
-            self.hand_over(cx, to, Cause::Preventive, false, None);
-        }
+        self.ownership.on_call_finished(cx, &authority, call, outcome, request_id, took)
     }
 
     /// Orders what the kernel is to have. A Master's kernel has its addresses. A Holding one keeps
@@ -186,7 +169,7 @@ impl Group {
             || matches!(self.role, Role::Holding(_))
                 && self.kernel.is_given()
                 && s.hears_majority(s.now)
-                && self.best_successor(s, true).is_some()
+                && self.electable_peers(s).next().is_some()
     }
 
     fn another_leads(&self, cx: &Cx<'_>) -> bool {

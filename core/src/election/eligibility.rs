@@ -132,6 +132,7 @@ impl Group {
             && s.digest() == reference.digest
             && s.is_healthy(self.id)
             && s.stopping.is_none()
+            && s.can_be_elected(me, &s.reported_peers)
             && s.config.priority(self.id, me).is_some();
         if me != except && able {
             return Some((me, None));
@@ -144,7 +145,8 @@ impl Group {
         };
         let others = s.config.peers().filter(|node| *node != except);
         let claims = others.flat_map(|node| s.live_claims(node).map(move |claim| (node, claim)));
-        let heard = claims.filter(|(_, (beat, _))| able(beat));
+        let heard =
+            claims.filter(|(node, (beat, _))| able(beat) && s.can_be_elected(*node, &beat.hears));
         let heard = heard.map(|(node, (_, at))| (node, Some(at + s.lease() + INSTANT)));
         heard.max_by_key(|(_, until)| *until)
     }
@@ -182,5 +184,13 @@ impl Group {
                 && !s.is_dead(master.node, master.boot)
         });
         master.map(|master| master.node)
+    }
+}
+
+impl Shared {
+    /// Whether a node that reaches the voters in `hears` could get a quorum of votes.
+    fn can_be_elected(&self, node: NodeId, hears: &[NodeId]) -> bool {
+        let votes = |voter| voter == node || hears.contains(&voter);
+        self.electorate.has(node) && self.electorate.is_majority(votes, true)
     }
 }

@@ -13,10 +13,12 @@ use crate::addresses::ownership::Ownership;
 use crate::addresses::permit::Permitted;
 use crate::cluster::shared::{Cx, Sent, Shared};
 use crate::election::arbiter::Record;
-use crate::election::handover::Handover;
+use crate::election::damping::Damping;
+use crate::election::handover::{Evacuation, Handover};
 use crate::election::hold::Parting;
 use crate::election::prevention::Prevention;
 use crate::election::turn::{Order, Wait};
+use crate::election::vip_checks::HoldDown;
 use crate::election::voter::Voter;
 use crate::protocol::config::{Config, GroupConfig};
 use crate::protocol::event::{AlarmName, Event, EventKind, RoleName};
@@ -60,8 +62,11 @@ pub(crate) struct Group {
     pub(crate) parting: Option<Parting>,
     /// Who would preempt this master, and since when it could.
     pub(crate) better: Option<(NodeId, Timestamp)>,
-    /// Before that no handover begins because this machine goes.
-    pub(crate) leaves_at: Timestamp,
+    pub(crate) evacuation: Evacuation,
+    pub(crate) damping: Damping,
+    pub(crate) hold_down: Option<HoldDown>,
+    /// When the last candidacy began, if too few voters answered it.
+    pub(crate) unanswered_at: Option<Timestamp>,
     /// What is done because this machine declines.
     pub(crate) prevention: Prevention,
     pub(crate) ownership: Ownership,
@@ -207,7 +212,10 @@ impl Group {
             handover: None,
             parting: None,
             better: None,
-            leaves_at: Timestamp::default(),
+            evacuation: Evacuation::default(),
+            damping: Damping::default(),
+            hold_down: None,
+            unanswered_at: None,
             prevention: Prevention::default(),
             ownership: Ownership::new(s.started, config),
             kernel: Kernel::new(config),
@@ -310,7 +318,8 @@ impl Group {
             return;
         }
         let before = self.elected.map(|before| before.node);
-        self.elected = Some(elected); cx.s.members.invited = None;
+        self.elected = Some(elected);
+        cx.s.members.invited = None;
         self.voter.seen = self.voter.seen.max(elected.term);
         let returned = std::mem::take(&mut self.resigned);
         if returned || before.is_some_and(|before| before != elected.node) {

@@ -24,11 +24,12 @@ const fn after_each_step(act: fn(&mut Group, &mut Cx<'_>)) -> Duty {
 
 const DUTIES: &[Duty] = &[
     after_each_step(Group::forget_old_moves),
+    after_each_step(Group::update_vip_checks),
     after_each_step(Group::give_up_place),
     at(Group::waiting_deadline, Group::answer_waiting),
     at(|group, s| group.candidacy_ends_at(s).unwrap_or(Timestamp::NEVER), Group::count_votes),
     at(|group, s| group.stands_at(s).unwrap_or(Timestamp::NEVER), Group::stand_if_due),
-    after_each_step(Group::resign_if_unhealthy),
+    at(Group::resignation_deadline, Group::resign_if_unable),
     at(Group::preempt_deadline, Group::preempt_if_due),
     at(Group::parting_deadline, Group::advance_parting),
     at(

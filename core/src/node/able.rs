@@ -6,98 +6,39 @@ use std::time::Duration;
 
 use super::Node;
 use super::reason::entries;
-use crate::cluster::shared::Shared;
 use crate::election::group::Group;
 use crate::protocol::event::AlarmName;
 use crate::protocol::input::Mismatch;
-use crate::protocol::message::Rank;
 use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::{Able, Obstacle};
 
 impl Node {
-    /// Every balancer of the group but its master: who stands first comes first.
-    pub(super) fn able(&self, group: &Group, master: Option<NodeId>, now: Timestamp) -> Vec<Able> {
+    /// Every standby of the group, the next master first.
+    pub(super) fn able(&self, group: &Group, master: Option<NodeId>) -> Vec<Able> {
         let s = &self.s;
-        let others = s.config.members().filter(|node| Some(*node) != master);
-        let balancers = others.filter(|node| s.config.priority(group.id, *node).is_some());
-        let mut all: Vec<Able> = balancers
+        let dead = self.assumed_dead(group, master);
+        let mut all: Vec<Able> = group
+            .standbys(s, master)
             .map(|node| {
-                let obstacle = self.obstacle(group, node, master, now);
+                let obstacle = group.obstacle(s, node, dead);
                 let why = obstacle.as_ref().map(|it| self.why_unable(group.id, node, it).into());
                 let remedy = obstacle.as_ref().map(|it| self.remedy(group.id, node, it).into());
                 Able { node, obstacle, why, remedy }
             })
             .collect();
-        all.sort_by_key(|able| (able.obstacle.is_some(), Reverse(self.rank(group, able.node))));
+        all.sort_by_key(|able| (able.obstacle.is_some(), Reverse(group.rank(s, able.node))));
         all
     }
 
     /// Who would take over from the master.
     pub(super) fn next(&self, group: &Group, now: Timestamp) -> Option<NodeId> {
         let master = self.master(group, now);
-        let others = self.s.config.members().filter(|node| Some(*node) != master);
-        let balancers = others.filter(|node| self.s.config.priority(group.id, *node).is_some());
-        let able = balancers.filter(|node| self.obstacle(group, *node, master, now).is_none());
-        able.max_by_key(|node| self.rank(group, *node))
+        group.successor(&self.s, master, self.assumed_dead(group, master))
     }
 
-    fn rank(&self, group: &Group, node: NodeId) -> Option<Rank> {
-        match node == self.s.config.me {
-            true => group.own_rank(&self.s),
-            false => group.peer_rank(&self.s, node),
-        }
-    }
-
-    /// What keeps a node from leading at all, as far as known.
-    pub(super) fn bar(&self, group: &Group, node: NodeId) -> Option<Obstacle> {
-        let s = &self.s;
-        if node != s.config.me {
-            return bar_of_peer(group, s, node);
-        }
-        if !s.is_healthy(group.id) {
-            return Some(Obstacle::Check);
-        }
-        group.may_stand(s).is_none().then_some(Obstacle::Standing(s.standing))
-    }
-
-    /// What would keep it from taking over if the master failed now.
-    fn obstacle(
-        &self,
-        group: &Group,
-        node: NodeId,
-        master: Option<NodeId>,
-        now: Timestamp,
-    ) -> Option<Obstacle> {
-        let s = &self.s;
-        let me = node == s.config.me;
-        if me && s.stopping.is_some() {
-            return Some(Obstacle::Stops);
-        }
-        if let Some(bar) = self.bar(group, node) {
-            return Some(bar);
-        }
-        let beat = s.live_beat(node);
-        if !(if me { s.preflight_ok() } else { beat.is_some_and(|beat| beat.preflight_ok) }) {
-            return Some(Obstacle::Preflight);
-        }
-        if let Some(held) = group.held_now(now).filter(|held| master.is_none() && held.node != node)
-        {
-            return Some(Obstacle::Keeps(held.node));
-        }
-        let hears = |voter: NodeId| {
-            voter == node
-                || if me {
-                    s.is_live(now, voter) && !s.is_deaf(voter)
-                } else {
-                    beat.is_some_and(|beat| beat.hears.contains(&voter))
-                }
-        };
-        let votes = |voter: NodeId| Some(voter) != master && hears(voter);
-        if s.electorate.is_majority(votes, s.has_arbiter()) {
-            return None;
-        }
-        let missing = s.config.members().filter(|voter| Some(*voter) != master && !hears(*voter));
-        Some(Obstacle::NoMajority { missing: missing.collect() })
+    /// Status plans for the death of a working master. One that is already failing resigns and still votes.
+    fn assumed_dead(&self, group: &Group, master: Option<NodeId>) -> Option<NodeId> {
+        master.filter(|master| !self.fails(group, *master))
     }
 
     /// What keeps a node from leading, in words that go on after its name.
@@ -127,6 +68,9 @@ impl Node {
             }
             Obstacle::Standing(standing) => format!("is {}", standing.as_str()),
             Obstacle::Stops => "stops".into(),
+            Obstacle::MembershipChange => {
+                "cannot be elected until the membership change has finished".into()
+            }
             Obstacle::Keeps(node) => {
                 format!("keeps the place of {}, which restarts", s.config.name(*node))
             }
@@ -189,6 +133,9 @@ impl Node {
             }
             Obstacle::Standing(Standing::Probation | Standing::Ready) => {
                 format!("on {name}: `sudo vipward status --long` has what it waits for")
+            }
+            Obstacle::MembershipChange => {
+                "give every node the new [[nodes]] and run `sudo systemctl reload vipward`".into()
             }
             Obstacle::Preflight => {
                 format!("on {name}: `sudo vipward check --cloud` has it in full")
@@ -271,22 +218,4 @@ impl Node {
 /// A sentence as part of another.
 pub(super) fn clause(sentence: &str) -> &str {
     sentence.trim_end_matches('.')
-}
-
-/// The same of a peer, by its last heartbeat.
-fn bar_of_peer(group: &Group, s: &Shared, node: NodeId) -> Option<Obstacle> {
-    let Some(beat) = s.live_beat(node) else {
-        let refuses = s.refusals(Duration::ZERO).find(|(peer, _)| *peer == node);
-        return Some(match refuses {
-            // Its process before that may have died: this one answers.
-            Some((_, differs)) => Obstacle::Refuses(differs),
-            None if s.is_down(node) => Obstacle::Dead,
-            None => Obstacle::Silent,
-        });
-    };
-    if !s.peer(node).and_then(|peer| peer.group(group.id)).is_some_and(|it| it.1.healthy) {
-        return Some(Obstacle::Check);
-    }
-    let last = beat.standing == Standing::Quarantined && s.config.last_resort;
-    (!beat.standing.may_lead() && !last).then_some(Obstacle::Standing(beat.standing))
 }

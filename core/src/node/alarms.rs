@@ -106,9 +106,8 @@ impl Node {
         for group in &self.groups {
             let exhausted = group.moves_exhausted(cx.s, now);
             cx.alarm(AlarmName::MovesExhausted(group.id), exhausted, || {
-                "the group moved as often as moves_per_hour allows: only a dead master is \
-                 replaced until an hour has passed; find out why it moves"
-                    .into()
+                "the group has reached moves_per_hour: optional moves are refused, and failover from an \
+                 unreachable master is delayed; find the cause with `vipward events --all`".into()
             });
         }
     }
@@ -137,7 +136,9 @@ impl Node {
         let me = self.s.config.me;
         let mut trouble = Trouble::default();
         let finding = self.judge(group, self.next(group, now), now);
-        if matches!(&finding, Finding::Down(Outage::Failing { holder, .. }) if *holder == me) {
+        if matches!(&finding, Finding::Down(Outage::Failing { holder, .. }) if *holder == me)
+            || group.kernel_failure(&self.s).is_some()
+        {
             trouble.not_serving = Some(self.in_full(group, now));
         } else if matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
             // Where the file has no other balancer for the group, nobody is missing.

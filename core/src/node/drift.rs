@@ -118,14 +118,25 @@ impl Node {
         else {
             return;
         };
-        let since = self.s.gate.unapplied_since.or(Some(now)).filter(|_| !inventory.is_applied());
+        let is_new = self.s.gate.reference.is_none_or(|it| it.digest != inventory.digest);
+        let stopped = inventory.stopped && is_new && self.term_of_reference().is_some();
+        let since = self
+            .s
+            .gate
+            .unapplied_since
+            .or(Some(now))
+            .filter(|_| stopped || !inventory.is_applied());
         let lasts = since.is_some_and(|at| now.since(at) >= settling);
         let unapplied = lasts.then(|| inventory.unapplied.join(", "));
         let problems = inventory.problems.join("; ");
         self.s.gate.unapplied_since = since;
         let mut cx = Cx { now, s: &mut self.s, out };
         cx.alarm(AlarmName::ConfigUnapplied, lasts, || {
-            let unapplied = unapplied.unwrap_or_default();
+            if stopped {
+return "the load balancer is not running, so its configuration cannot become the reference; start it, \
+                        or correct `consistency.applied.pid_file`".into();
+}
+let unapplied = unapplied.unwrap_or_default();
             format!("on disk, but not loaded by the balancer: {unapplied}; reload it")
         });
         cx.alarm(AlarmName::ConfigUnreadable, !problems.is_empty(), || problems);

@@ -6,9 +6,11 @@ use std::time::Duration;
 use super::Node;
 use crate::addresses::ownership::claim::FAILURES_HANDED_OVER;
 use crate::election::group::Group;
+use crate::election::turn::SILENCE_BEYOND_BUDGET;
 use crate::protocol::config::{CheckEffect, ClaimMode};
-use crate::protocol::types::{GroupId, NodeId, Timestamp};
-use crate::protocol::verdict::{Able, Candidate, Explanation};
+use crate::protocol::kind::AddressKind;
+use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
+use crate::protocol::verdict::{Able, Candidate, Case, Explanation, Failure, Prediction};
 
 impl Node {
     /// What is to be expected of a group; `None`: there is no such group.
@@ -22,65 +24,114 @@ impl Node {
         Some(Explanation {
             group: group.id,
             sentence: Arc::clone(&verdict.sentence),
-            cases: master.map_or_else(Vec::new, |master| self.cases(group, master, able, now)),
+            cases: master.map_or_else(Vec::new, |master| self.cases(group, master)),
             candidates: self.candidates(group, master, able),
             back: self.way_back(group).into(),
         })
     }
 
-    fn cases(
-        &self,
-        group: &Group,
-        master: NodeId,
-        able: &[Able],
-        now: Timestamp,
-    ) -> Vec<(Arc<str>, Arc<str>)> {
-        let name = |node: NodeId| self.s.config.name(node);
-        let next = able.iter().find(|able| able.obstacle.is_none()).map(|able| able.node);
-        let mut cases = vec![(name(master).to_owned(), self.after_master(group, master, next))];
-        for voter in self.s.config.members().filter(|node| *node != master) {
-            let then = self.after_voter(master, voter, able, now);
-            cases.push((name(voter).to_owned(), then));
+    fn cases(&self, group: &Group, master: NodeId) -> Vec<Case> {
+        let s = &self.s;
+        let name = s.config.name(master);
+        let mut cases = Vec::new();
+        let mut add =
+            |failure, fails, (outcome, then)| cases.push(Case { failure, outcome, fails, then });
+        add(Failure::Node(master), name.to_owned(), self.after_master(group, master));
+        for voter in s.config.members().filter(|node| *node != master) {
+            add(
+                Failure::Node(voter),
+                s.config.name(voter).to_owned(),
+                self.after_voter(group, master, voter),
+            );
         }
-        if self.s.config.arbiter.is_some() {
-            let then = "nothing moves while the balancers hear each other; after that they need each other";
-            cases.push(("the arbiter's storage".into(), then.into()));
+        if s.config.arbiter.is_some() {
+            add(
+                Failure::Arbiter,
+                "the arbiter's storage".into(),
+                self.after_arbiter(group, master),
+            );
         }
-        if !group.ownership.addresses.is_empty() {
-            let then = match next {
-                _ if self.is_refused_calls(group, master) => "they fail already".into(),
-                Some(next) => format!(
-                    "it keeps the addresses; after {FAILURES_HANDED_OVER} calls that fail {} takes over, whose calls \
-                     are permitted",
-                    name(next)
-                ),
-                None => "it keeps the addresses; nobody else could move them".into(),
+        if self.cloud_addresses(group) > 0 {
+            let when = format!(
+                "it keeps the VIPs; if it has to claim them again and fails {FAILURES_HANDED_OVER} times"
+            );
+            let then = match self.is_refused_calls(group, master) {
+                true => (Prediction::AlreadyFailed, "they fail already".into()),
+                false => self.after_service_failure(group, master, &when),
             };
-            cases.push((format!("the cloud calls of {}", name(master)), then));
+            add(Failure::Claims, format!("the cloud calls of {name}"), then);
         }
-        cases.extend(self.after_checks(group, master, next));
-        cases.into_iter().map(|(fails, then)| (fails.into(), then.into())).collect()
+        if group.permitted.is_used() {
+            let then = self.after_service_failure(
+                group,
+                master,
+                "on loss of carrier or a refused nftables rule",
+            );
+            add(Failure::Interface, format!("the VIP's interface on {name}"), then);
+        }
+        // All load balancers have the same checks, and a witness has none.
+        if s.is_witness() {
+            return cases;
+        }
+        let failing = self.failing(group.id, master).filter(|_| self.fails(group, master));
+        let checks = (0..=u8::MAX).map(CheckId).zip(&s.config.checks);
+        for (id, check) in
+            checks.filter(|(_, it)| it.effect == CheckEffect::Fatal && it.concerns(group.id))
+        {
+            let times = if check.fall == 1 { "failure" } else { "failures in a row" };
+            let then = match failing.as_ref().is_some_and(|it| it.contains(&*check.name)) {
+                true => (Prediction::AlreadyFailed, "it fails already".into()),
+                false => self.after_service_failure(
+                    group,
+                    master,
+                    &format!("after {} {times}", check.fall),
+                ),
+            };
+            add(Failure::Check(id), format!("the check {} on {name}", check.name), then);
+        }
+        if s.fatal_checks(group.id).next().is_none() {
+            let then = "nobody notices: no check with `fatal = true` looks at it";
+            add(
+                Failure::Unchecked,
+                format!("the balancer on {name}"),
+                (Prediction::Outage, then.into()),
+            );
+        }
+        cases
     }
 
-    fn after_master(&self, group: &Group, master: NodeId, next: Option<NodeId>) -> String {
+    fn cloud_addresses(&self, group: &Group) -> usize {
+        let kinds = self.s.config.group(group.id).into_iter().flat_map(|it| &it.addresses);
+        kinds.filter(|kind| **kind != AddressKind::Announced).count()
+    }
+
+    /// How long `next` waits for an unreachable master.
+    pub(super) fn silence_timeout(&self, group: &Group, next: NodeId) -> Duration {
         let s = &self.s;
-        let master = s.config.name(master);
-        let Some(next) = next else {
-            return format!(
-                "NOBODY takes over. Clients get nothing until {master} is back, or one of those below may lead"
+        let leases = if group.moves_exhausted(s, s.now) { SILENCE_BEYOND_BUDGET } else { 1 };
+        let skew = s.config.priority(group.id, next).map(|it| s.config.timing.skew(it, 0));
+        s.lease() * leases + skew.unwrap_or_default()
+    }
+
+    fn after_master(&self, group: &Group, master: NodeId) -> (Prediction, String) {
+        let s = &self.s;
+        let Some(next) = group.successor(s, Some(master), Some(master)) else {
+            let master = s.config.name(master);
+            return (
+                Prediction::Outage,
+                format!(
+                    "NOBODY takes over. Clients get nothing until {master} is back, or one of those below may lead"
+                ),
             );
         };
         let timing = &s.config.timing;
-        let silent = s
-            .config
-            .priority(group.id, next)
-            .map_or_else(|| timing.lease(), |priority| timing.master_down_interval(priority, 0));
-        let silent = seconds(silent);
+        let silent = seconds(self.silence_timeout(group, next));
         let noticed = match timing.crash_detection {
             true => format!("if its process dies, at once; if it is silent, after {silent}"),
             false => format!("after {silent}"),
         };
-        let calls = match (group.ownership.addresses.len(), s.config.claim) {
+        let calls = match (self.cloud_addresses(group), s.config.claim) {
+            (0, _) if group.permitted.is_used() => "; then it announces the VIPs".into(),
             (0, _) => "; no address has to move".into(),
             (addresses, claim) => {
                 let calls = match claim {
@@ -94,83 +145,86 @@ impl Node {
                 format!("; then {calls} cloud call{plural}{took}")
             }
         };
-        format!("{} takes over: {noticed}{calls}", s.config.name(next))
+        (
+            Prediction::TakesOver(next),
+            format!("{} takes over: {noticed}{calls}", s.config.name(next)),
+        )
     }
 
-    /// What a voter's death leaves: whom the others need from then on.
-    fn after_voter(&self, master: NodeId, voter: NodeId, able: &[Able], now: Timestamp) -> String {
-        let s = &self.s;
-        let lives = |node: NodeId| node == s.config.me || s.is_live(now, node);
-        if !lives(voter) {
-            return "it is not heard already".into();
-        }
-        let left = |gone: &[NodeId]| {
-            s.electorate.is_majority(|node| lives(node) && !gone.contains(&node), s.has_arbiter())
-        };
-        if !left(&[voter]) {
-            return format!(
-                "no majority is left: {} keeps the addresses, and nobody could take over",
-                s.config.name(master)
+    /// The master cannot serve, but its daemon is running and votes.
+    fn after_service_failure(
+        &self,
+        group: &Group,
+        master: NodeId,
+        when: &str,
+    ) -> (Prediction, String) {
+        let Some(next) = group.successor(&self.s, Some(master), None) else {
+            return (
+                Prediction::Outage,
+                format!("{when}, clients are not served: NOBODY can take over"),
             );
+        };
+        let delay = match self.damping_left(group) {
+            0 => String::new(),
+            left => format!(", delayed by up to {left} s (flap damping)"),
+        };
+        (
+            Prediction::TakesOver(next),
+            format!("{when}, {} takes over{delay}", self.s.config.name(next)),
+        )
+    }
+
+    pub(super) fn has_quorum_without(&self, master: NodeId, dead: &[NodeId]) -> bool {
+        let votes = |voter| self.s.can_get_vote(master, voter) && !dead.contains(&voter);
+        self.s.electorate.is_majority(votes, self.s.has_arbiter())
+    }
+
+    fn after_voter(&self, group: &Group, master: NodeId, voter: NodeId) -> (Prediction, String) {
+        let s = &self.s;
+        let lives = |node: NodeId| node == s.config.me || s.is_live(s.now, node);
+        if !lives(voter) {
+            return (Prediction::AlreadyFailed, "it is not heard already".into());
+        }
+        if !self.has_quorum_without(master, &[voter]) {
+            return self.after_quorum_loss(group, master);
         }
         let others = s.config.members().filter(|node| *node != voter && lives(*node));
-        let needed: Vec<NodeId> = others.filter(|node| !left(&[voter, *node])).collect();
-        let successor = able.iter().any(|able| able.node != voter && able.obstacle.is_none());
-        match (needed.is_empty(), successor) {
+        let needed: Vec<NodeId> =
+            others.filter(|node| !self.has_quorum_without(master, &[voter, *node])).collect();
+        let mut standbys = group.standbys(s, Some(master)).filter(|node| *node != voter);
+        let successor = standbys.any(|node| group.obstacle(s, node, Some(master)).is_none());
+        let then = match (needed.is_empty(), successor) {
             (true, true) => "nothing moves, and another may fail".into(),
             (false, true) => format!("nothing moves; after that {} must stay", self.names(&needed)),
             (_, false) => format!(
                 "nothing moves; after that nobody could take over from {}",
                 s.config.name(master)
             ),
-        }
+        };
+        (Prediction::Stays, then)
     }
 
-    /// All balancers have the same checks, and a witness has none.
-    fn after_checks(
-        &self,
-        group: &Group,
-        master: NodeId,
-        next: Option<NodeId>,
-    ) -> Vec<(String, String)> {
-        let (s, node) = (&self.s, master);
-        let master = s.config.name(master);
-        if s.is_witness() {
-            return Vec::new();
+    fn after_arbiter(&self, group: &Group, master: NodeId) -> (Prediction, String) {
+        if !self.s.electorate.is_majority(|voter| self.s.can_get_vote(master, voter), false) {
+            return self.after_quorum_loss(group, master);
         }
-        let fatal = s
-            .config
-            .checks
-            .iter()
-            .filter(|check| check.effect == CheckEffect::Fatal && check.concerns(group.id));
-        let failing = self.failing(group.id, node).filter(|_| self.fails(group, node));
-        let exhausted = group.moves_exhausted(s, s.now);
-        let cases: Vec<(String, String)> = fatal
-            .map(|check| {
-                if failing.as_ref().is_some_and(|failing| failing.contains(&*check.name)) {
-                    return (
-                        format!("the check {} on {master}", check.name),
-                        "it fails already".into(),
-                    );
-                }
-                let then = match next {
-                    Some(_) if exhausted => {
-                        "nobody takes over: the group moved as often as moves_per_hour allows"
-                            .into()
-                    }
-                    Some(next) => format!("{} takes over", s.config.name(next)),
-                    None => "clients are not served until it passes again: NOBODY is better".into(),
-                };
-                let times = if check.fall == 1 { "failure" } else { "failures in a row" };
-                let then = format!("after {} {times}, {then}", check.fall);
-                (format!("the check {} on {master}", check.name), then)
-            })
-            .collect();
-        if cases.is_empty() {
-            let then = "nobody notices: no check with `fatal = true` looks at it";
-            return vec![(format!("the balancer on {master}"), then.into())];
+        let then =
+            "nothing moves while the balancers hear each other; after that they need each other";
+        (Prediction::Stays, then.into())
+    }
+
+    fn after_quorum_loss(&self, group: &Group, master: NodeId) -> (Prediction, String) {
+        let master = self.s.config.name(master);
+        match group.releases(&self.s) {
+            true => (
+                Prediction::Outage,
+                format!("quorum is lost: {master} releases the VIPs, and clients are NOT served"),
+            ),
+            false => (
+                Prediction::Stays,
+                format!("quorum is lost: {master} keeps the VIPs, and no failover is possible"),
+            ),
         }
-        cases
     }
 
     fn candidates(&self, group: &Group, master: Option<NodeId>, able: &[Able]) -> Vec<Candidate> {

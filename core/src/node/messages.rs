@@ -183,8 +183,9 @@ impl Node {
             }
             self.s.beat_with(now);
             // A peer in service reports its membership in the answer to a heartbeat.
-let unreported = !self.s.members.agreed && self.s.peer(node).is_some_and(|it| !it.agreed);
-self.s.beat_now |= unreported && beat.standing != Standing::Joining;
+            let unreported =
+                !self.s.members.agreed && self.s.peer(node).is_some_and(|it| !it.agreed);
+            self.s.beat_now |= unreported && beat.standing != Standing::Joining;
         }
         let mut groups: Vec<GroupBeatAnswer> = Vec::with_capacity(beat.groups.len());
         let mut cx = Cx { now, s: &mut self.s, out };
@@ -203,7 +204,9 @@ self.s.beat_now |= unreported && beat.standing != Standing::Joining;
             admissions: self.s.gate.admissions.clone(),
             away: self.s.peer(node).filter(|it| it.boot == Some(boot)).and_then(|it| it.away),
             membership: Some(self.s.members.in_force.clone()),
-            agreed: self.s.members.agreed, invites: self.s.invite(node, boot), contested: self.s.is_contested(),
+            agreed: self.s.members.agreed,
+            invites: self.s.invite(node, boot),
+            contested: self.s.is_contested(),
             elsewhere: self.s.elsewhere(|_, peer| peer.elsewhere),
             groups,
         };
@@ -223,7 +226,9 @@ self.s.beat_now |= unreported && beat.standing != Standing::Joining;
         if peer.membership.as_ref().is_none_or(|(_, send)| *send < answer.send) {
             let told = answer.membership.clone().unwrap_or_else(said);
             peer.membership = Some((told.shared_with(&self.s.members.wanted), answer.send));
-            peer.agreed = answer.agreed; peer.invites = answer.invites; peer.contested = answer.contested;
+            peer.agreed = answer.agreed;
+            peer.invites = answer.invites;
+            peer.contested = answer.contested;
             let same =
                 answer.membership.as_ref().is_none_or(|it| it.voters == self.s.members.wanted);
             peer.elsewhere = !same && (answer.agreed || peer.elsewhere);

@@ -222,11 +222,13 @@ impl Node {
 
     fn on_check(&mut self, now: Timestamp, check: CheckId, passed: bool, out: &mut Vec<Output>) {
         let config = Arc::clone(&self.s.config);
+        let digest = self.s.digest();
         let (Some(state), Some(of_check)) =
             (self.s.checks.get_mut(check.index()), config.checks.get(check.index()))
         else {
             return;
         };
+        state.passed_with = passed.then_some(digest);
         if state.result(now, passed, of_check) {
             let state = state.state;
             out.push(Output::Event(Event::node(EventKind::CheckChanged { check, state })));
@@ -237,6 +239,10 @@ impl Node {
     fn on_preflight(&mut self, now: Timestamp, problems: Vec<Arc<str>>, out: &mut Vec<Output>) {
         if self.s.preflight.is_empty() != problems.is_empty() {
             self.s.beat_now = true;
+            if problems.is_empty() {
+                // The cause of failed claims has been fixed.
+                self.groups.iter_mut().for_each(|group| group.hold_down = None);
+            }
         }
         let changed = self.s.preflight != problems;
         self.s.preflight = problems;

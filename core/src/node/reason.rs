@@ -80,7 +80,9 @@ impl Node {
                 self.reconcile(&[node], differs),
             );
         }
-        if !self.s.members.agreed { return self.why_unfounded(&self.doubt().unwrap_or(Doubt::Arbiter)); }
+        if !self.s.members.agreed {
+            return self.why_unfounded(&self.doubt().unwrap_or(Doubt::Arbiter));
+        }
         let alone = Waits::until(
             "no majority of voters is heard yet",
             "look at the links and the other daemons; if those are gone for good, run `vipward bootstrap`",
@@ -178,7 +180,10 @@ impl Node {
                     "{name} speaks to this node as to a voter, and is not in its list, so another cluster of this \
                      name lives"
                 ),
-                "put this node into its list, or stop it and run `vipward bootstrap`",
+                format!(
+                    "if this node's [[nodes]] is outdated, correct it and reload; if that {name} has been retired, stop \
+                     its daemon, and run `sudo vipward bootstrap` here if this node still waits"
+                ),
             ),
             Doubt::Listening { .. } => {
                 Waits::a_moment("it listens for a moment whether another cluster knows it")
@@ -191,29 +196,40 @@ impl Node {
                 Waits::a_moment("it looks for a moment whether another cluster of this name serves")
             }
             Doubt::Unconfirmed => {
-let reporting: Vec<NodeId> = s.reporting_peers().collect();
-let missing: Vec<NodeId> = s.config.peers().filter(|peer| !s.has_same_list(*peer)).collect();
-if missing.is_empty() {
-return Waits::a_moment("it is confirming the cluster membership with its peers");
-}
-Waits::until(
-format!("it has no stored state, and only {} confirmed the cluster membership, which may be obsolete", names(&reporting)),
-format!("start vipward on {} with the same [[nodes]]; if that is impossible and [[nodes]] is current, run `sudo vipward bootstrap` here", names(&missing)),
-)
-}
-Doubt::Contested(node) => {
-let name = s.config.name(*node);
-Waits::until(
-format!("{name} has not ruled out that it belongs to a cluster with a different membership"),
-format!("if this lasts, run `sudo vipward status` on {name}"),
-)
-}
-Doubt::Arbiter if !s.has_arbiter() => Waits::until(
-format!("it has no stored state, and {}", s.why_arbiter_untold()),
-"restore access to the storage (`sudo vipward check --cloud` tests it); if that is impossible and \
+                let reporting: Vec<NodeId> = s.reporting_peers().collect();
+                let missing: Vec<NodeId> =
+                    s.config.peers().filter(|peer| !s.has_same_list(*peer)).collect();
+                if missing.is_empty() {
+                    return Waits::a_moment(
+                        "it is confirming the cluster membership with its peers",
+                    );
+                }
+                Waits::until(
+                    format!(
+                        "it has no stored state, and only {} confirmed the cluster membership, which may be obsolete",
+                        names(&reporting)
+                    ),
+                    format!(
+                        "start vipward on {} with the same [[nodes]]; if that is impossible and [[nodes]] is current, run `sudo vipward bootstrap` here",
+                        names(&missing)
+                    ),
+                )
+            }
+            Doubt::Contested(node) => {
+                let name = s.config.name(*node);
+                Waits::until(
+                    format!(
+                        "{name} has not ruled out that it belongs to a cluster with a different membership"
+                    ),
+                    format!("if this lasts, run `sudo vipward status` on {name}"),
+                )
+            }
+            Doubt::Arbiter if !s.has_arbiter() => Waits::until(
+                format!("it has no stored state, and {}", s.why_arbiter_untold()),
+                "restore access to the storage (`sudo vipward check --cloud` tests it); if that is impossible and \
                  [[nodes]] is current, run `sudo vipward bootstrap` here",
-),
-Doubt::Arbiter => Waits::a_moment(s.why_arbiter_untold().to_string()),
+            ),
+            Doubt::Arbiter => Waits::a_moment(s.why_arbiter_untold().to_string()),
             Doubt::Other => Waits::a_moment(
                 "it waits until a balancer that sees every address has founded the cluster",
             ),
@@ -265,7 +281,7 @@ Doubt::Arbiter => Waits::a_moment(s.why_arbiter_untold().to_string()),
             if s.config.priority(group.id, node).is_none() {
                 continue;
             }
-            let bar = self.bar(group, node)?;
+            let bar = group.ineligibility(s, node)?;
             let reason = self.why_unable(group.id, node, &bar);
             reasons.push(format!("{} {reason}", s.config.name(node)));
             remedies.push(self.remedy(group.id, node, &bar));

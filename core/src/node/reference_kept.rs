@@ -5,13 +5,14 @@ use super::Node;
 use crate::protocol::types::Term;
 use vipward_faults::fault;
 
+use crate::cluster::health::Check;
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::Inventory;
 use crate::protocol::output::Output;
 use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
-use crate::protocol::types::{NodeId, Timestamp};
+use crate::protocol::types::{Digest, GroupId, NodeId, Timestamp};
 
 impl Node {
     /// Somebody led in the reference's term. A master in a lower one was deposed, or elected by
@@ -33,10 +34,13 @@ impl Node {
     #[fault(UnappliedSetsReference: applied = true)]
     #[fault(ReferenceStays: stays = known.is_some_and(|it| it.version.term == term))]
     pub(super) fn update_reference(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        let checking = self.s.gate.checking.take();
         let Some(term) = self.term_of_reference() else { return };
         let known = self.s.gate.reference;
         let applied = self.s.is_applied();
         let own = self.s.digest().known().filter(|_| applied);
+        let new = own.filter(|own| known.is_none_or(|known| known.digest != *own));
+        let own = new.filter(|digest| self.is_in_service(*digest, checking, out));
         let Some(digest) = own.or(known.map(|known| known.digest)) else { return };
         let stays = known.is_some_and(|it| it.version.term == term && it.digest == digest);
         let version = match known {
@@ -51,6 +55,34 @@ impl Node {
         let kind = EventKind::ReferenceSet { version, digest, by };
         Cx { now, s: &mut self.s, out }.event(Event::node(kind));
         self.forget_void_admissions();
+    }
+
+    /// Whether the load balancer is running and has passed its fatal checks with this configuration. Requests a run
+    /// if only that is missing, unless `requested` shows that one is under way.
+    #[fault(UnprovenSetsReference = true)]
+    fn is_in_service(
+        &mut self,
+        digest: Digest,
+        requested: Option<Digest>,
+        out: &mut Vec<Output>,
+    ) -> bool {
+        let first = GroupId(0);
+        let stopped =
+            self.s.config.scanned && self.s.gate.inventory.as_ref().is_some_and(|it| it.stopped);
+        if stopped
+            || !self.s.is_healthy(first)
+            || self.s.fatal_checks(first).any(Check::last_run_failed)
+        {
+            return false;
+        }
+        if self.s.fatal_checks(first).all(|check| check.passed_with == Some(digest)) {
+            return true;
+        }
+        self.s.gate.checking = Some(digest);
+        if requested != Some(digest) {
+            out.push(Output::RunChecks);
+        }
+        false
     }
 
     /// Takes over what another knows, if it is newer.
@@ -102,7 +134,7 @@ impl Node {
         Role::Holding(holding) => Some(holding.term),
         Role::None | Role::Backup => None,
     })]
-    fn term_of_reference(&self) -> Option<Term> {
+    pub(super) fn term_of_reference(&self) -> Option<Term> {
         match &self.groups.first()?.role {
             Role::Master(mastership) => Some(mastership.term),
             Role::None | Role::Backup | Role::Holding(_) => None,

@@ -24,7 +24,7 @@ impl Node {
     }
 
     pub(super) fn verdict_on(&self, group: &Group, now: Timestamp) -> Verdict {
-        let able = self.able(group, self.master(group, now), now);
+        let able = self.able(group, self.master(group, now));
         let next = able.first().filter(|it| it.obstacle.is_none()).map(|it| it.node);
         let finding = self.judge(group, next, now);
         let advice = self.advice(group, &finding, &able, now);
@@ -67,12 +67,13 @@ impl Node {
             return Finding::Down(Outage::NotMoved { master, holder });
         }
         if self.fails(group, master) {
-            // Only the dead are replaced then.
-            let next = next.filter(|_| !group.moves_exhausted(&self.s, self.s.now));
             return Finding::Down(Outage::Failing { holder: master, next });
         }
         let (holder, service) = (master, self.service(group, master));
         match next {
+            Some(_) if group.damping.until() > self.s.now => {
+                Finding::AtRisk { holder, service, risk: Risk::Damped }
+            }
             Some(next) => Finding::Ok { holder, service, next },
             None => Finding::AtRisk { holder, service, risk: Risk::NoStandby },
         }

@@ -42,7 +42,7 @@ impl Node {
         };
         let who = match stuck {
             Some(Stuck::Shared(_)) => "this machine and the other",
-            Some(Stuck::Alone(_)) | None => "this machine declines",
+            Some(Stuck::Alone(_) | Stuck::Limited(_)) | None => "this machine declines",
         };
         let sentence = (!what.is_empty()).then(|| format!("{who}: {}; {follows}", what.join(", ")));
         // Where others have the same, a person at night can do no more than the nodes.

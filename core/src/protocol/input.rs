@@ -347,6 +347,8 @@ pub struct Inventory {
     pub digest: Digest,
     /// The entries on disk that the balancer has not loaded: a few names. Empty: all is applied.
     pub unapplied: Vec<Arc<str>>,
+    /// Whether `applied` is configured and no running load balancer was found, so that nothing is loaded.
+    pub stopped: bool,
     /// What could not be read or run, one sentence each.
     pub problems: Vec<Arc<str>>,
 }
@@ -388,6 +390,11 @@ pub enum PullOutcome {
 pub enum KernelState {
     /// It is as told.
     Is(Presence),
+    /// The state of an announced VIP's interface changed. Reported on every load balancer, whatever its role.
+    Interface {
+        /// Why the interface cannot carry traffic; `None` if it can.
+        problem: Option<Arc<str>>,
+    },
     /// It could not be made as ordered; the edge tries on.
     Failed {
         /// What the kernel said, in one line with the remedy.

@@ -175,10 +175,10 @@ pub struct HeartbeatAnswer {
     /// Whether the voter has them from its disk, or others agreed with them. What it says before that
     /// is its file, and tells of no change that is over.
     pub agreed: bool,
-/// The voter has just bootstrapped the cluster, and the receiver may join on this answer alone.
-pub invites: bool,
-/// The voter has no membership, and cannot rule out that a cluster with a different one counts it as a voter.
-pub contested: bool,
+    /// The voter has just bootstrapped the cluster, and the receiver may join on this answer alone.
+    pub invites: bool,
+    /// The voter has no membership, and cannot rule out that a cluster with a different one counts it as a voter.
+    pub contested: bool,
     /// Where it has none: nodes of its file that belong to a cluster with another list.
     pub elsewhere: Voters,
     /// One entry for each group of the heartbeat.

@@ -40,6 +40,8 @@ pub enum Output {
         /// The peer.
         peer: NodeId,
     },
+    /// Run every health check now, ahead of its interval.
+    RunChecks,
     /// A planned handover is about to happen: prepare what keeps connections alive, and tell by
     /// `Input::Prepared`. The handover does not wait long for it.
     Prepare {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::protocol::input::Mismatch;
-use crate::protocol::types::{GroupId, Holder, NodeId, Priority, Standing};
+use crate::protocol::types::{CheckId, GroupId, Holder, NodeId, Priority, Standing};
 
 /// How bad it is. In this order, so that what is sorted begins with the worst.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -156,6 +156,8 @@ pub enum Risk {
     NoMaster,
     /// The master's daemon restarts, and its place is kept.
     Restarts,
+    /// Flap damping would delay a failover.
+    Damped,
 }
 
 /// What is known of the balancer behind the addresses.
@@ -191,11 +193,54 @@ pub struct Explanation {
     /// How it is now.
     pub sentence: Arc<str>,
     /// Each thing that may fail, and what comes of that; empty where nobody leads.
-    pub cases: Vec<(Arc<str>, Arc<str>)>,
+    pub cases: Vec<Case>,
     /// Every balancer of the group, in the order in which they would lead.
     pub candidates: Vec<Candidate>,
     /// How the group comes back to its best node after a failover.
     pub back: Arc<str>,
+}
+
+/// One failure and its predicted outcome.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Case {
+    /// The failure.
+    pub failure: Failure,
+    /// The effect on clients.
+    pub outcome: Prediction,
+    /// The failure as text.
+    pub fails: String,
+    /// The outcome as text.
+    pub then: String,
+}
+
+/// A failure that `explain` describes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Failure {
+    /// That node dies.
+    Node(NodeId),
+    /// The arbiter's storage becomes unreachable.
+    Arbiter,
+    /// The master has to claim its VIPs again, and its cloud calls fail.
+    Claims,
+    /// The master's interface or nftables cannot serve an announced VIP.
+    Interface,
+    /// That fatal check fails on the master.
+    Check(CheckId),
+    /// The master's load balancer fails, and no fatal check monitors it.
+    Unchecked,
+}
+
+/// What clients experience after a [`Failure`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Prediction {
+    /// The current master keeps the VIPs.
+    Stays,
+    /// That node serves.
+    TakesOver(NodeId),
+    /// No node is expected to serve.
+    Outage,
+    /// The failure has already happened.
+    AlreadyFailed,
 }
 
 /// A balancer of a group.
@@ -224,6 +269,8 @@ pub enum Obstacle {
     Check,
     /// Its standing.
     Standing(Standing),
+    /// It is being added, and is not yet a voter of every membership list that counts.
+    MembershipChange,
     /// Its daemon stops.
     Stops,
     /// It votes for nobody but a master that restarts.

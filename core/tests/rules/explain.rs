@@ -10,8 +10,8 @@ fn explain(net: &Net, node: NodeId) -> Explanation {
 }
 
 fn then<'a>(explanation: &'a Explanation, fails: &str) -> &'a str {
-    let case = explanation.cases.iter().find(|(it, _)| &**it == fails);
-    case.map_or_else(|| panic!("{fails} in {explanation:?}"), |(_, then)| then)
+    let case = explanation.cases.iter().find(|it| it.fails == fails);
+    case.map_or_else(|| panic!("{fails} in {explanation:?}"), |it| &it.then)
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn without_a_standby_the_first_line_is_a_warning_and_the_last_ones_a_way_out() {
     assert_eq!(then(&told, "witness"), "it is not heard already");
     assert_eq!(
         then(&told, "lb-b"),
-        "no majority is left: lb-a keeps the addresses, and nobody could take over"
+        "quorum is lost: lb-a keeps the VIPs, and no failover is possible"
     );
 }
 

@@ -195,7 +195,9 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                 admissions: dice.admissions(),
                 away: dice.b().then(|| dice.d()),
                 membership: dice.b().then(|| Membership::settled(rig.config.voters())),
-                agreed: dice.b(), invites: dice.b(), contested: dice.b(),
+                agreed: dice.b(),
+                invites: dice.b(),
+                contested: dice.b(),
                 elsewhere: Voters::default(),
                 groups,
             }))

@@ -209,6 +209,7 @@ impl Rig {
             | Output::Answer { .. }
             | Output::Probe { .. }
             | Output::Prepare { .. }
+            | Output::RunChecks
             | Output::Permit { .. }
             | Output::Compare { .. }
             | Output::Pull { .. }
@@ -271,7 +272,9 @@ impl Rig {
             admissions: if self.records { beat.admissions.clone() } else { Vec::new() },
             away: self.away,
             membership: self.lists.get(&peer).cloned(),
-            agreed: self.agreed, invites: false, contested: false,
+            agreed: self.agreed,
+            invites: false,
+            contested: false,
             elsewhere: Voters::default(),
             groups: groups.collect(),
         };

@@ -313,15 +313,18 @@ fn without_addresses_every_node_has_to_be_heard() {
 }
 
 #[test]
-fn who_has_no_list_votes_for_nobody_and_takes_over_that_of_a_voter() {
+fn a_node_without_state_votes_only_after_a_majority_has_confirmed_the_membership() {
     let mut rig = Rig::start(config(W), 1, None, at(0));
     rig.pass(LEASE * 2);
     // A candidate asks, and nobody has told a list yet.
     let denial = rig.refused(B, 9);
     assert_eq!(denial.reason, DenialReason::NotAMember);
-    // When one voter tells the list that it has on its disk, a vote is given.
-    rig.lists = [(B, Membership::settled(config(W).voters()))].into();
+    // One report is not enough.
+    rig.lists = [A, B].map(|id| (id, Membership::settled(config(W).voters()))).into();
     rig.answering = vec![B];
+    rig.pass(H * 2);
+    assert_eq!(rig.refused(B, 9).reason, DenialReason::NotAMember);
+    rig.answering = vec![A, B];
     rig.pass(H * 2);
     let mut out = rig.ask(B, 10);
     out.extend(rig.pass(H));

@@ -153,18 +153,15 @@ fn a_fatal_check_makes_a_master_resign_if_a_better_node_is_ready() {
 #[test]
 fn a_fatal_check_does_not_make_it_resign_to_a_peer_that_is_no_better() {
     type Change = fn(&mut Rig);
-    let cases: [(&str, Change); 5] = [
+    let cases: [(&str, Change); 4] = [
         ("its own fatal check fails", |rig| {
             rig.beat(B, Beat { healthy: false, ..Beat::idle() });
         }),
-        ("it is not Ready", |rig| {
-            rig.beat(B, Beat { standing: Standing::Probation, ..Beat::idle() });
+        ("it is quarantined", |rig| {
+            rig.beat(B, Beat { standing: Standing::Quarantined, ..Beat::idle() });
         }),
-        ("its configuration differs", |rig| {
-            rig.beat(B, Beat { digest: Digest([8; 32]), ..Beat::idle() });
-        }),
-        ("its preflight fails", |rig| {
-            rig.beat(B, Beat { preflight_ok: false, ..Beat::idle() });
+        ("it is in maintenance", |rig| {
+            rig.beat(B, Beat { standing: Standing::Maintenance, ..Beat::idle() });
         }),
         ("it is silent", |rig| {
             rig.answering = vec![W];

@@ -402,6 +402,7 @@ impl Judge {
             }
             Output::Probe { .. }
             | Output::Prepare { .. }
+            | Output::RunChecks
             | Output::Permit { .. }
             | Output::Compare { .. }
             | Output::Pull { .. }

@@ -96,7 +96,9 @@ fn steps_down_when_another_was_elected_in_a_higher_term_by_any_news() {
                 admissions: Vec::new(),
                 away: None,
                 membership: None,
-                agreed: true, invites: false, contested: false,
+                agreed: true,
+                invites: false,
+                contested: false,
                 elsewhere: Voters::default(),
                 groups,
             };

@@ -439,8 +439,8 @@ fn a_node_without_a_stored_list_takes_over_that_of_a_voter() {
     let changing = Membership { former: vec![other.voters.clone()], ..same.clone() };
     for (of_b, taken) in [(&same, Some(&same)), (&changing, Some(&changing)), (&other, None)] {
         let mut rig = Rig::start(config(A), 1, None, at(0));
-        rig.lists = [(B, of_b.clone())].into();
-        rig.answering = vec![B];
+        rig.lists = [(B, of_b.clone()), (W, same.clone())].into();
+        rig.answering = vec![B, W];
         rig.beat(B, Beat::idle());
         let mut out = rig.pass(H * 2);
         let written = rig.disk.as_ref().and_then(|disk| disk.membership.clone());

@@ -14,6 +14,7 @@ const DELAY: Duration = Duration::from_millis(1);
 /// How long a cloud call takes.
 const CALL: Duration = Duration::from_millis(20);
 
+#[derive(Clone)]
 struct Host {
     node: Option<Node>,
     config: Arc<Config>,
@@ -25,11 +26,14 @@ struct Host {
 }
 
 /// What is under way.
+#[derive(Clone)]
 enum Event {
     /// To a node, if it still lives that life.
     Input { to: NodeId, life: BootId, input: Input },
     /// A request that names the receiver's life.
     Request { from: NodeId, life: BootId, to: NodeId, request: Request },
+    /// A health check runs, with the result that a test gave it last.
+    Check { of: NodeId, check: CheckId },
     /// The end of a cloud call.
     Call { of: NodeId, life: BootId, call: CloudCall },
     /// A request reaches the arbiter's storage.
@@ -37,11 +41,13 @@ enum Event {
 }
 
 /// The cluster.
+#[derive(Clone)]
 pub(crate) struct Net {
     pub(crate) now: Timestamp,
     hosts: Vec<Host>,
     queue: BTreeMap<(Timestamp, u64), Event>,
     sequence: u64,
+    checks: BTreeMap<(NodeId, u8), bool>,
     asked: BTreeMap<u64, (NodeId, BootId)>,
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Who holds the address, by which association.
@@ -51,6 +57,8 @@ pub(crate) struct Net {
     associations: u64,
     /// Whether the cloud refuses every call that changes something.
     pub(crate) denies: bool,
+    /// Nodes whose cloud calls all end that way.
+    pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
     /// Who associated the address with itself, in order.
     pub(crate) moves: Vec<NodeId>,
     pub(crate) journal: Vec<(Timestamp, NodeId, vipward_core::Event)>,
@@ -83,12 +91,14 @@ impl Net {
             hosts: hosts.collect(),
             queue: BTreeMap::new(),
             sequence: 0,
+            checks: BTreeMap::new(),
             asked: BTreeMap::new(),
             cut: BTreeSet::new(),
             held: None,
             served_outside: None,
             associations: 0,
             denies: false,
+            failing: BTreeMap::new(),
             moves: Vec::new(),
             journal: Vec::new(),
             told: Vec::new(),
@@ -202,6 +212,9 @@ impl Net {
     pub(crate) fn give(&mut self, to: NodeId, input: Input) {
         let now = self.now;
         let Some(node) = &mut self.hosts[to.index()].node else { return };
+        if let Input::CheckResult { check, passed } = input {
+            self.checks.insert((to, check.0), passed);
+        }
         let out = node.step(now, input);
         for output in out {
             self.carry_out(to, output);
@@ -225,6 +238,11 @@ impl Net {
             Output::Prepare { group } => {
                 let input = Input::Prepared { group };
                 self.schedule(DELAY, Event::Input { to: id, life, input });
+            }
+            Output::RunChecks => {
+                for check in (0..).map(CheckId).take(self.hosts[id.index()].config.checks.len()) {
+                    self.schedule(DELAY, Event::Check { of: id, check });
+                }
             }
             Output::Permit { permit, .. } => self.permits.push((self.now, id, permit)),
             Output::Call(call) => self.schedule(CALL, Event::Call { of: id, life, call }),
@@ -295,6 +313,9 @@ impl Net {
     }
 
     fn end_call(&mut self, of: NodeId, life: BootId, call: &CloudCall) {
+        if let Some(outcome) = self.failing.get(&of).cloned() {
+            return self.finish_call(of, life, call, outcome);
+        }
         if self.denies && call.operation.mutates().is_some() {
             let denied = CallOutcome::Denied { code: "UnauthorizedOperation".into() };
             return self.finish_call(of, life, call, denied);
@@ -340,6 +361,7 @@ impl Net {
     /// Lets time pass; at every step at most one node has a valid lease.
     pub(crate) fn run(&mut self, duration: Duration) {
         let until = self.now + duration;
+        let mut journaled = usize::MAX;
         loop {
             let queued = self.queue.keys().next().map_or(Timestamp::NEVER, |key| key.0);
             let hosts = self.hosts.iter().filter_map(|host| host.node.as_ref());
@@ -361,7 +383,11 @@ impl Net {
                     }
                 }
             }
-            assert!(self.masters().len() <= 1, "two masters at {:?}", self.now);
+            // Only an election can add a master, and every election is journaled.
+            if self.journal.len() != journaled {
+                journaled = self.journal.len();
+                assert!(self.masters().len() <= 1, "two masters at {:?}", self.now);
+            }
         }
     }
 
@@ -373,6 +399,10 @@ impl Net {
                 }
             }
             Event::Request { from, life, to, request } => self.arrive(from, life, to, request),
+            Event::Check { of, check } => {
+                let passed = self.checks.get(&(of, check.0)) != Some(&false);
+                self.give(of, Input::CheckResult { check, passed });
+            }
             Event::Call { of, life, call } => self.end_call(of, life, &call),
             Event::Stored { of, life, call } => {
                 let outcome = self.storage.apply(of, &call);

@@ -183,6 +183,7 @@ fn refusals_and_throttles_are_known_and_the_retry_is_unconditional_again() {
         code("InvalidParameterValue"),
     ] {
         let (mut rig, out) = elected();
+        rig.beat(B, Beat { healthy: false, ..Beat::idle() }); // Otherwise a denial causes a failover.
         rig.reads = false;
         let mut out = rig.finish(&mutation(&out), outcome.clone());
         let again = mutating(&out).pop();

@@ -12,6 +12,7 @@ pub(crate) fn votes(out: &[Output]) -> Vec<Vote> {
         | Output::Send { .. }
         | Output::Probe { .. }
         | Output::Prepare { .. }
+        | Output::RunChecks
         | Output::Compare { .. }
         | Output::Pull { .. }
         | Output::Revoke { .. }

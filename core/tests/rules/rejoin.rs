@@ -69,12 +69,17 @@ pub(crate) fn scanned(me: NodeId) -> Config {
 }
 
 pub(crate) fn found(digest: Digest) -> Input {
-    Input::Manifest(Inventory { digest, unapplied: Vec::new(), problems: Vec::new() })
+    Input::Manifest(Inventory {
+        digest,
+        stopped: false,
+        unapplied: Vec::new(),
+        problems: Vec::new(),
+    })
 }
 
 pub(crate) fn unapplied(digest: Digest) -> Input {
     let unapplied = vec!["/etc/nginx/nginx.conf".into()];
-    Input::Manifest(Inventory { digest, unapplied, problems: Vec::new() })
+    Input::Manifest(Inventory { digest, stopped: false, unapplied, problems: Vec::new() })
 }
 
 /// The files of a node whose own configuration alone is compared change.

@@ -22,7 +22,7 @@ pub(crate) fn pair(me: NodeId) -> Config {
 }
 
 /// The storage, and what was asked of it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Storage {
     records: BTreeMap<GroupId, (ArbiterRecord, RecordVersion)>,
     writes: u64,

@@ -470,20 +470,17 @@ fn who_is_refused_by_the_last_that_lives_is_told_that_nobody_serves() {
 }
 
 #[test]
-fn a_group_that_moved_too_often_needs_a_word() {
+fn a_spent_move_budget_is_reported_and_does_not_block_a_failover() {
     let seldom = |me| with(checked(me), |config| config.moves_per_hour = 1);
     let mut net = settled([A, B, W].map(seldom));
     let switchover = Switchover { group: WEB, to: Some(B), force: true };
     net.give(A, Input::Switchover { id: OperatorId(1), switchover });
     net.run(H * 10);
     let why = verdict(&net, A).why;
-    assert!(why[0].starts_with("web moved as often as `moves_per_hour` allows"), "{why:?}");
+    assert!(why[0].starts_with("web has reached `moves_per_hour`"), "{why:?}");
     check(&mut net, &[B], false);
     net.run(H * 10);
-    let verdict = verdict(&net, A);
-    assert_eq!(verdict.finding, Finding::Down(Outage::Failing { holder: B, next: None }));
-    let word = "`sudo vipward switchover web --force`";
-    assert!(verdict.remedy.iter().any(|it| &**it == word), "{:?}", verdict.remedy);
+    assert_eq!(net.holder(), Some(A));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use vipward_core::Random;
 use crate::clock::Nanos;
 
 /// Draws from a seed.
+#[derive(Clone)]
 pub(crate) struct Dice(Random);
 
 impl Dice {

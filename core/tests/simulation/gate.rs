@@ -18,6 +18,7 @@ use crate::world::{Command, Event, World};
 const CONFIGURATIONS: u8 = 4;
 
 /// What one seed makes of the gate.
+#[derive(Clone)]
 pub(crate) struct GatePlan {
     /// How long the first scan of a life and every later one take at most.
     first_scan: Nanos,
@@ -210,7 +211,10 @@ impl World {
         let unapplied =
             if files.is_applied() { Vec::new() } else { vec!["/etc/nginx/nginx.conf".into()] };
         let digest = files.digest();
-        self.step(node, Input::Manifest(Inventory { digest, unapplied, problems: Vec::new() }));
+        self.step(
+            node,
+            Input::Manifest(Inventory { digest, unapplied, stopped: false, problems: Vec::new() }),
+        );
     }
 
     /// A node wants to know what differs: for its sentences only.

@@ -16,6 +16,7 @@ use crate::world::Event;
 pub(crate) const LINKS: usize = 3;
 
 /// A machine.
+#[derive(Clone)]
 pub(crate) struct Host {
     pub(crate) clock: Clock,
     /// A machine that is not up is silent; one that is up refuses for a process that is not.
@@ -48,6 +49,10 @@ pub(crate) struct Host {
     pub(crate) slept: Option<Slept>,
     /// Whether its orders fail.
     pub(crate) kernel_fails: bool,
+    /// Whether nftables refuses the allow rules of announced VIPs.
+    pub(crate) refuses_permits: bool,
+    /// Whether the interface of announced VIPs has lost carrier.
+    pub(crate) no_carrier: bool,
     /// The deadline told to the queue, and the number of that telling.
     pub(crate) wake_at: Nanos,
     pub(crate) wake: u32,
@@ -68,6 +73,7 @@ pub(crate) struct Freeze {
 }
 
 /// A process.
+#[derive(Clone)]
 pub(crate) struct Process {
     pub(crate) node: Node,
     /// Cloud calls that were ordered and have not left yet.
@@ -115,6 +121,8 @@ impl Host {
             passes: Passes::default(),
             slept: None,
             kernel_fails: false,
+            refuses_permits: false,
+            no_carrier: false,
             wake_at: Nanos::MAX,
             wake: 0,
             connections: [Connections::default(); MACHINES],

@@ -62,6 +62,13 @@ impl Plan {
         if dice.percent(15) {
             self.mix.kinds.push(Kind::Decline);
         }
+        let announced = (0..self.groups()).any(|group| self.is_announced(group));
+        self.mix.kinds.extend(
+            [Kind::Firewall, Kind::Carrier].into_iter().filter(|_| announced && dice.percent(40)),
+        );
+        if dice.percent(20) {
+            self.mix.kinds.push(Kind::Drill);
+        }
     }
 
     /// What stays broken, if anything; by dice of its own, so that the seeds without are what they

@@ -10,7 +10,7 @@ use crate::plan::MACHINES;
 use crate::world::{Event, World};
 
 /// What is wrong with the network.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Network {
     /// By sender, receiver and link: how many faults cut it.
     pub(crate) cut: [[[u8; LINKS]; MACHINES]; MACHINES],

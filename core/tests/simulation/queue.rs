@@ -6,6 +6,7 @@ use std::collections::BinaryHeap;
 use crate::clock::Nanos;
 
 /// Events by time; of equal times, first in first out.
+#[derive(Clone)]
 pub(crate) struct Queue<T> {
     heap: BinaryHeap<Reverse<(Nanos, u64, u32)>>,
     slots: Vec<Option<T>>,
@@ -34,8 +35,9 @@ impl<T> Queue<T> {
         self.heap.len()
     }
 
-    /// Takes the next event out.
-    pub(crate) fn pop(&mut self) -> Option<(Nanos, T)> {
+    /// Takes the next event out, unless it is later than `until`.
+    pub(crate) fn pop(&mut self, until: Nanos) -> Option<(Nanos, T)> {
+        self.heap.peek().filter(|Reverse((at, ..))| *at <= until)?;
         let Reverse((at, _, slot)) = self.heap.pop()?;
         self.free.push(slot);
         let event = self.slots[slot as usize].take().expect("each event is taken once");

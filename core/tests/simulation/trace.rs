@@ -10,6 +10,7 @@ use crate::plan::{MACHINES, Plan};
 use crate::show;
 
 /// The trace of one seed.
+#[derive(Clone)]
 pub(crate) struct Trace {
     lines: Option<Vec<String>>,
     names: Vec<String>,

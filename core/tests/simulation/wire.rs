@@ -62,12 +62,13 @@ impl World {
             Permit::Renew { until } => Some(until).filter(|_| open),
             Permit::Close => None,
         }
+        .filter(|_| !host.refuses_permits)
         .map(|until| {
             let until = until.as_nanos();
             let slept = host.slept.is_some_and(|it| it.life == host.life && until <= it.until);
             Pass { until: host.clock.when(until), slept }
         });
-        if matches!(permit, Permit::Renew { .. }) && !open {
+        if permit != Permit::Close && host.passes[index].is_none() {
             let (life, input) = (host.life, Input::PermitRanOut { group });
             self.queue.push(now, Event::Local { node, life, input });
         }

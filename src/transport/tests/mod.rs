@@ -187,7 +187,9 @@ fn answer_to(beat: &Heartbeat) -> Answer {
         admissions: Vec::new(),
         away: None,
         membership: None,
-        agreed: true, invites: false, contested: false,
+        agreed: true,
+        invites: false,
+        contested: false,
         elsewhere: Voters::default(),
         groups: vec![GroupBeatAnswer {
             group: GroupId(0),

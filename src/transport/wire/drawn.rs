@@ -369,7 +369,9 @@ fn beat_answer() -> impl Strategy<Value = HeartbeatAnswer> {
                 away,
                 membership,
                 agreed,
-                elsewhere, invites: agreed && at % 2 == 0, contested: !agreed && at % 2 == 0,
+                elsewhere,
+                invites: agreed && at % 2 == 0,
+                contested: !agreed && at % 2 == 0,
                 groups,
             }
         })

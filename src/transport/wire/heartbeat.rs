@@ -276,10 +276,10 @@ pub(super) struct BeatAnswer<'a> {
     /// Whether nobody has agreed with these yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     proposed: bool,
-#[serde(default, skip_serializing_if = "std::ops::Not::not")]
-invites: bool,
-#[serde(default, skip_serializing_if = "std::ops::Not::not")]
-contested: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    invites: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    contested: bool,
     /// As long as that is so: nodes that belong to a cluster with another list.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     elsewhere: BTreeMap<String, String>,
@@ -349,7 +349,9 @@ impl<'a> BeatAnswer<'a> {
                 .split_last()
                 .map(|(_, between)| between.iter().map(Voters::to_map).collect())
                 .unwrap_or_default(),
-            proposed: !answer.agreed, invites: answer.invites, contested: answer.contested,
+            proposed: !answer.agreed,
+            invites: answer.invites,
+            contested: answer.contested,
             elsewhere: answer.elsewhere.to_map(),
             clock_ms: wall_ms(),
             groups: answer
@@ -382,7 +384,9 @@ impl<'a> BeatAnswer<'a> {
                     .map(|former| former.into_iter().collect())
                     .collect(),
             }),
-            agreed: !self.proposed, invites: self.invites, contested: self.contested,
+            agreed: !self.proposed,
+            invites: self.invites,
+            contested: self.contested,
             elsewhere: self.elsewhere.into_iter().collect(),
             groups: self
                 .groups

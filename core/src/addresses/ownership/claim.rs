@@ -24,18 +24,27 @@ pub(crate) const FAILURES_HANDED_OVER: u32 = 5;
 /// An association that the cloud refused so often to end is taken over without that: one refusal may be a race.
 const REFUSALS: u32 = 2;
 
-/// What a call that ended was.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Ended {
-    /// None of this group.
-    Unknown,
-    /// One of it.
-    Known,
-    /// One that failed, after so many others that another node should try (rule: failing calls).
-    InVain,
-}
-
 impl Ownership {
+    /// Whether this master's claims fail so persistently that another node should try. If it has some of the VIPs,
+    /// its preflight must fail too: a VIP that no node can claim must not keep the others moving.
+    pub(crate) fn claims_fail(&self, preflight_ok: bool) -> bool {
+        let fails = |address: &Address| {
+            // A fenced claim starts with a read.
+            let reads = if address.observed.is_none() { self.read_failures } else { 0 };
+            let pending = matches!(address.plan, Plan::Claim { .. });
+            pending
+                && (address.denied
+                    || address.failures.saturating_add(reads) >= FAILURES_HANDED_OVER)
+        };
+        let mut addresses = self.addresses.iter().filter(|address| !address.is_announced());
+        addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
+    }
+
+    /// Whether the cloud last reported every VIP on `node`.
+    pub(crate) fn was_last_seen_at(&self, node: NodeId) -> bool {
+        self.addresses.iter().all(|address| address.last_holder == Some(Holder::Node(node)))
+    }
+
     /// Orders the calls that are due.
     pub(crate) fn drive(&mut self, cx: &mut Cx<'_>, of: &Authority) {
         if self.addresses.is_empty() {
@@ -157,7 +166,7 @@ impl Ownership {
         }
     }
 
-    /// A cloud call ended.
+    /// Records the result of a cloud call. Returns whether the call belongs to this group.
     pub(crate) fn on_call_finished(
         &mut self,
         cx: &mut Cx<'_>,
@@ -166,7 +175,7 @@ impl Ownership {
         outcome: &CallOutcome,
         request_id: Option<&Arc<str>>,
         took: Duration,
-    ) -> Ended {
+    ) -> bool {
         if matches!(outcome, CallOutcome::Ok(_)) {
             cx.s.call_took = Some(took);
         }
@@ -175,13 +184,13 @@ impl Ownership {
             let reading = self.reading.remove(index);
             self.on_read(cx, of, reading, outcome);
             self.journal_read(cx, of, reading, outcome, request_id, took);
-            return Ended::Known;
+            return true;
         }
         let found = self.addresses.iter_mut().enumerate().find_map(|(index, address)| {
             let calling = address.calling.take_if(|calling| calling.call == call)?;
             Some((index, calling))
         });
-        let Some((index, calling)) = found else { return Ended::Unknown };
+        let Some((index, calling)) = found else { return false };
         let id = AddressId(u8::try_from(index).unwrap_or(u8::MAX));
         let kind = EventKind::CallFinished {
             call,
@@ -193,7 +202,8 @@ impl Ownership {
             took,
         };
         cx.event(Event::group(of.group, calling.term, kind));
-        self.on_mutated(cx, of, id, &calling, outcome)
+        self.on_mutated(cx, of, id, &calling, outcome);
+        true
     }
 
     fn on_mutated(
@@ -203,16 +213,18 @@ impl Ownership {
         id: AddressId,
         calling: &Calling,
         outcome: &CallOutcome,
-    ) -> Ended {
+    ) {
         let now = cx.now;
-        let Some(address) = self.addresses.get_mut(id.index()) else { return Ended::Known };
+        let Some(address) = self.addresses.get_mut(id.index()) else { return };
         let before = address.known.name();
         address.changed_at = now;
+        address.denied = matches!(outcome, CallOutcome::Denied { .. });
         address.prepaid &= matches!(outcome, CallOutcome::Ok(CallReply::Disassociated));
         match outcome {
             CallOutcome::Ok(CallReply::Associated(association)) => {
                 address.known = Known::Owned(association.clone());
                 let holder = Holder::Node(cx.s.config.me);
+                address.last_holder = Some(holder.clone());
                 address.observed =
                     Some((Some(Association { id: association.clone(), holder }), now));
                 address.plan = Plan::after_success();
@@ -228,10 +240,11 @@ impl Ownership {
                 }
                 self.changed(cx, of, id, before, "claimed");
                 self.account_claim(cx);
-                return Ended::Known;
+                return;
             }
             CallOutcome::Ok(CallReply::Disassociated) => {
                 address.known = Known::NotOwned(None);
+                address.last_holder = None;
                 address.observed = Some((None, now));
                 address.failures = 0;
             }
@@ -265,7 +278,7 @@ impl Ownership {
         }
         let failures = address.failures;
         self.changed(cx, of, id, before, "a call ended");
-        Self::judge_failures(cx, of, id, failures, outcome)
+        Self::judge_failures(cx, of, id, failures, outcome);
     }
 
     fn judge_failures(
@@ -274,24 +287,13 @@ impl Ownership {
         id: AddressId,
         failures: u32,
         last: &CallOutcome,
-    ) -> Ended {
+    ) {
         if failures >= FAILURES_ALARMED {
             let what = last.detail().unwrap_or_else(|| last.as_str().into());
             cx.raise(AlarmName::ClaimFailing(of.group, id), || {
                 format!("calls for the address keep failing ({what}); see `vipward events`")
             });
         }
-        // A denial is no weather: trying again here cannot help.
-        let enough = match last {
-            CallOutcome::Denied { .. } => 1,
-            CallOutcome::Ok(_)
-            | CallOutcome::NotStarted
-            | CallOutcome::Refused { .. }
-            | CallOutcome::Throttled
-            | CallOutcome::Timeout
-            | CallOutcome::Error { .. } => FAILURES_HANDED_OVER,
-        };
-        if failures >= enough { Ended::InVain } else { Ended::Known }
     }
 }
 

@@ -156,6 +156,7 @@ impl Ownership {
             return;
         }
         address.looked_at = Some(began);
+        address.last_holder = seen.association.as_ref().map(|it| it.holder.clone());
         let taken = address.often_taken(cx.s, master);
         cx.alarm_lasting(AlarmName::AddressTaken(of.group, id), Duration::ZERO, taken);
         let before = address.known.name();
@@ -171,6 +172,7 @@ impl Ownership {
                 address.uncertain = false;
                 address.claimed |= master;
                 address.failures = 0;
+                address.denied = false;
                 cx.clear(AlarmName::ClaimFailing(of.group, id));
                 cx.clear(AlarmName::AddressFight(of.group, id));
                 self.changed(cx, of, id, before, "the cloud shows it here");

@@ -117,7 +117,9 @@ impl Group {
 
     /// Notes for which list the record votes.
     fn note_listed(&self, cx: &mut Cx<'_>) {
-if let Some(fenced) = cx.s.records_fenced.get_mut(self.id.index()) { *fenced = self.record.is_fenced; }
+        if let Some(fenced) = cx.s.records_fenced.get_mut(self.id.index()) {
+            *fenced = self.record.is_fenced;
+        }
         if let Some(listed) = cx.s.records_listed.get_mut(self.id.index()) {
             *listed = self.record.content().and_then(|record| record.voters.clone());
         }

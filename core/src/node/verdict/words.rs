@@ -10,9 +10,6 @@ use crate::protocol::input::{Mismatch, NOT_RUN};
 use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Able, Finding, Obstacle, Outage, Risk, Service};
 
-/// Why a master that lives is not replaced.
-const EXHAUSTED: &str = "moved as often as `moves_per_hour` allows: until an hour has passed only a dead master is replaced";
-
 /// What goes with the sentence.
 #[derive(Default)]
 pub(super) struct Advice {
@@ -49,6 +46,10 @@ impl Node {
                 let serves = self.serves(&what, *holder, *service);
                 match risk {
                     Risk::NoStandby => format!("{serves}; if it fails now, NOBODY takes over"),
+                    Risk::Damped => format!(
+                        "{serves}; flap damping would delay a failover by up to {} s",
+                        self.damping_left(group)
+                    ),
                     Risk::NoMaster => {
                         format!("{serves}; nobody leads {} yet", self.group_name(group))
                     }
@@ -111,12 +112,18 @@ impl Node {
                 }
             }
             Outage::Failing { holder, next } => {
-                let bar = self.bar(group, *holder);
+                let bar = group.ineligibility(&self.s, *holder);
                 let why = bar.map(|bar| self.why_unable(group.id, *holder, &bar));
                 let why = why.unwrap_or_else(|| "fails a fatal check".into());
                 let unknown = self.is_untested(group, *holder);
                 let unknown = if unknown { ", so nobody knows whether it serves" } else { "" };
-                format!("{} has {what} and {why}{unknown}; {}", name(holder), self.follows(*next))
+                let follows = match (next, self.damping_left(group)) {
+                    (Some(next), left @ 1..) if self.master(group, self.s.now).is_some() => {
+                        format!("{} takes over in {left} s", name(next))
+                    }
+                    _ => self.follows(*next),
+                };
+                format!("{} has {what} and {why}{unknown}; {follows}", name(holder))
             }
             Outage::NoMaster { holder, next } => {
                 let place = match holder {
@@ -131,6 +138,18 @@ impl Node {
     /// Whether a fatal check of that node fails for want of its program, which says nothing of the balancer.
     fn is_untested(&self, group: &Group, holder: NodeId) -> bool {
         self.failing(group.id, holder).is_some_and(|failing| failing.contains(NOT_RUN))
+    }
+
+    /// Seconds until flap damping allows the next failover, rounded up.
+    pub(in crate::node) fn damping_left(&self, group: &Group) -> u128 {
+        group.damping.until().left(self.s.now).as_nanos().div_ceil(1_000_000_000)
+    }
+
+    fn why_damped(&self, group: &Group) -> String {
+        format!(
+            "flap damping: {} has failed over repeatedly within the last hour",
+            self.group_name(group)
+        )
     }
 
     fn follows(&self, next: Option<NodeId>) -> String {
@@ -155,6 +174,21 @@ impl Node {
                 if *risk == Risk::NoStandby {
                     self.on_witnesses(group, &mut advice, now);
                 }
+                if *risk == Risk::Damped {
+                    advice.because(self.why_damped(group));
+                    advice.try_this("find out why the checks failed: `sudo vipward events --all`");
+                }
+                // Without quorum the master releases these VIPs, so service depends on other voters too.
+                let mut needed = vec![*holder];
+                if group.releases(&self.s) {
+                    let voters = self
+                        .s
+                        .config
+                        .members()
+                        .filter(|it| it != holder && self.s.can_get_vote(*holder, *it));
+                    needed.extend(voters.filter(|it| !self.has_quorum_without(*holder, &[*it])));
+                }
+                let needed: Vec<&str> = needed.iter().map(|it| self.s.config.name(*it)).collect();
                 let holder = self.s.config.name(*holder);
                 on_unchecked(*service, &mut advice);
                 if *risk == Risk::Restarts {
@@ -162,7 +196,8 @@ impl Node {
                     advice.try_this(format!("wait until vipward on {holder} is back"));
                 }
                 advice.leave(format!(
-                    "nothing has to be done for clients now; do not restart or stop {holder}"
+                    "nothing has to be done for clients now; do not restart or stop {}",
+                    needed.join(" or ")
                 ));
             }
             Finding::CutOff { .. } => self.on_cut_off(&mut advice, now),
@@ -183,7 +218,7 @@ impl Node {
             Finding::Ok { service, next, .. } => {
                 on_unchecked(*service, &mut advice);
                 if group.moves_exhausted(&self.s, now) {
-                    advice.because(format!("{} {EXHAUSTED}", self.group_name(group)));
+                    advice.because(format!("{} has reached `moves_per_hour`: failover from an unreachable master is delayed to {:.1} s", self.group_name(group), self.silence_timeout(group, *next).as_secs_f64()));
                 }
                 if self.s.is_consistent(*next) == Some(false) {
                     let next_name = self.s.config.name(*next);
@@ -199,6 +234,12 @@ impl Node {
         let name = |node: &NodeId| self.s.config.name(*node);
         match outage {
             Outage::NotMoved { master, .. } => {
+                if let Some(failure) = group.kernel_failure(&self.s) {
+                    advice.because(failure);
+                }
+                if self.damping_left(group) > 0 {
+                    advice.because(self.why_damped(group));
+                }
                 if self.is_refused_calls(group, *master) {
                     self.on_refused_calls(group, *master, advice);
                 }
@@ -211,12 +252,18 @@ impl Node {
             }
             Outage::Failing { holder, .. } => {
                 let untested = self.is_untested(group, *holder);
-                let what = if untested { "check, which cannot be run" } else { "balancer" };
+                let built_in =
+                    self.failing(group.id, *holder).is_some_and(|it| it.starts_with("vip-"));
+                let what = match (untested, built_in) {
+                    (true, _) => "check, which cannot be run",
+                    (false, true) => "cause that the check reports",
+                    (false, false) => "balancer",
+                };
                 advice.try_this(format!("on {}: repair the {what}", name(holder)));
                 self.on_unable(able, Some(*holder), advice);
-                if group.moves_exhausted(&self.s, self.s.now) {
+                if self.damping_left(group) > 0 {
+                    advice.because(self.why_damped(group));
                     let group = self.group_name(group);
-                    advice.because(format!("{group} {EXHAUSTED}"));
                     advice.try_this(format!("`sudo vipward switchover {group} --force`"));
                 }
                 let serves = self.groups.iter().filter(|other| {

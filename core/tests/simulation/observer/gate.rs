@@ -15,7 +15,7 @@ use crate::observer::{Life, Observer};
 use crate::plan::{ARBITER, GROUPS, MACHINES, SEATS};
 
 /// What the judge remembers of all nodes.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Gate {
     /// By node and life, the first being 1.
     boots: [Vec<BootId>; MACHINES],
@@ -55,6 +55,8 @@ pub(crate) struct Passage {
     /// What it was told of its configuration, whether that is loaded, and when.
     told: Option<(Digest, bool)>,
     told_at: Nanos,
+    /// The configuration with which its fatal check passed, if the last run did.
+    in_service: Option<Digest>,
     /// What it last said of itself.
     said: Option<Said>,
     /// The same before the present step.
@@ -97,6 +99,8 @@ struct Said {
     standing: Standing,
     /// By group: whether it could lead it.
     able: [bool; GROUPS],
+    /// By node: whether it is reachable from the speaker.
+    hears: [bool; MACHINES],
 }
 
 /// What a node was last told by another.
@@ -157,6 +161,7 @@ impl Passage {
             standing,
             told: None,
             told_at: 0,
+            in_service: None,
             said: None,
             said_before: None,
             spoken: None,
@@ -187,7 +192,8 @@ impl Said {
         for group in &beat.groups {
             able[group.group.index()] = group.healthy && group.priority.is_some();
         }
-        Self { digest: beat.digest, standing: beat.standing, able }
+        let hears = std::array::from_fn(|node| beat.hears.contains(&NodeId(node as u8)));
+        Self { digest: beat.digest, standing: beat.standing, able, hears }
     }
 
     /// Whether it is in service with that configuration, and could lead the group.
@@ -314,6 +320,10 @@ impl Observer {
         self.judge_absence(node, at);
         self.lives[node].passage.said_before = self.lives[node].passage.said;
         match input {
+            Input::CheckResult { check, passed } if check.index() == crate::availability::FATAL => {
+                let passage = &mut self.lives[node].passage;
+                passage.in_service = passage.told.map(|told| told.0).filter(|_| *passed);
+            }
             Input::Manifest(inventory) => {
                 self.told(node, at, (inventory.digest, inventory.is_applied()));
             }

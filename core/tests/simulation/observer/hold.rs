@@ -22,7 +22,7 @@ struct Kept {
 }
 
 /// All of them.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Places {
     /// By voter.
     kept: [[Option<Kept>; GROUPS]; MACHINES],

@@ -112,7 +112,8 @@ impl Observer {
     /// A resignation: counted, if the node had a choice (I7).
     pub(super) fn count_move(&mut self, node: usize, at: Moment, group: usize, cause: Cause) {
         let voluntary = match cause {
-            Cause::Switchover | Cause::Preempt | Cause::CheckFailed | Cause::Preventive => true,
+            Cause::Switchover | Cause::Preempt | Cause::Preventive => true,
+            Cause::CheckFailed => return self.judge_damping(node, at, group),
             Cause::MasterSilent
             | Cause::MasterCrashed
             | Cause::Resigned
@@ -131,6 +132,22 @@ impl Observer {
         if moves > most + 1 {
             self.violate("I7", || {
                 format!("{} gives group {group} away {moves} times in an hour", letter(node))
+            });
+        }
+    }
+
+    /// I7: beyond a quarter of `moves_per_hour`, the pause between failovers doubles from a second up to a minute.
+    fn judge_damping(&mut self, node: usize, at: Moment, group: usize) {
+        let life = &mut self.lives[node];
+        let earlier = &mut life.failovers[group];
+        earlier.retain(|then| at.local - *then < HOUR);
+        let beyond = earlier.len().checked_sub(life.config.moves_per_hour.div_ceil(4) as usize);
+        let pause = beyond.map_or(0, |beyond| (1 << beyond.min(6)).min(60) * crate::clock::SEC);
+        let early = earlier.last().is_some_and(|last| at.local < last + pause);
+        earlier.push(at.local);
+        if early {
+            self.violate("I7", || {
+                format!("{} fails group {group} over without backoff", letter(node))
             });
         }
     }

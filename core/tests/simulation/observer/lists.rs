@@ -35,6 +35,12 @@ impl Lists {
         }
     }
 
+    /// Whether a node that reaches these voters, and the arbiter, could be elected.
+    pub(crate) fn can_elect(self, node: usize, hears: &[bool]) -> bool {
+        self.0.iter().flatten().all(|list| list >> node & 1 == 1)
+            && self.least(|voter| voter == node || voter == ARBITER || hears[voter])
+    }
+
     /// The greatest value that a majority of each list reaches.
     pub(crate) fn least<T: Copy + Default + Ord>(self, of: impl Fn(usize) -> T) -> T {
         let reached = |list: &u16| {

@@ -71,6 +71,7 @@ struct Heard {
 }
 
 /// What one process has said and been told.
+#[derive(Clone)]
 pub(crate) struct Life {
     number: u32,
     alive: bool,
@@ -97,6 +98,8 @@ pub(crate) struct Life {
     resigned: [u64; GROUPS],
     released: [Vec<u64>; GROUPS],
     voluntary: [Vec<Nanos>; GROUPS],
+    /// When it resigned because it could not serve.
+    failovers: [Vec<Nanos>; GROUPS],
     pub(crate) accounts: [[Account; ADDRESSES]; GROUPS],
     calls: Vec<calls::Ordered>,
     /// What its calls have left of the cloud's throttle, and when that was so.
@@ -107,6 +110,7 @@ pub(crate) struct Life {
 }
 
 /// The judge of one seed.
+#[derive(Clone)]
 pub(crate) struct Observer {
     voters: usize,
     /// Whether there is a vote beside those of the voters.
@@ -304,6 +308,7 @@ impl Observer {
             Output::Answer { .. }
             | Output::Probe { .. }
             | Output::Prepare { .. }
+            | Output::RunChecks
             | Output::Compare { .. }
             | Output::Pull { .. }
             | Output::Revoke { .. }
@@ -418,6 +423,7 @@ impl Life {
             resigned: [0; GROUPS],
             released: [const { Vec::new() }; GROUPS],
             voluntary: [const { Vec::new() }; GROUPS],
+            failovers: [const { Vec::new() }; GROUPS],
             accounts: std::array::from_fn(|_| std::array::from_fn(|_| Account::default())),
             calls: Vec::new(),
             tokens: None,

@@ -3,7 +3,7 @@
 use vipward_core::{Answer, Digest, NodeId, Reference, Standing, VoteRequest};
 
 use crate::clock::Moment;
-use crate::observer::gate::{Grant, Handed, Stand};
+use crate::observer::gate::{Grant, Handed, Said, Stand};
 use crate::observer::{Asked, Election, Observer, letter, nanos};
 use crate::plan::{MACHINES, SEATS};
 
@@ -119,10 +119,16 @@ impl Observer {
         if digest == own || !reached {
             return None; // It is as that reference; or what is gone by is not known for sure.
         }
+        let fit = |node: usize, said: Option<Said>| {
+            let lists = [life.lists_before, life.lists];
+            said.is_some_and(|said| {
+                said.serves(digest, group) && lists.iter().all(|it| it.can_elect(node, &said.hears))
+            })
+        };
         // Its own standing may have changed before its vote in this step, or after it.
         let said = [life.passage.said_before, life.passage.said];
         let itself = voter != candidate
-            && said.into_iter().all(|said| said.is_some_and(|said| said.serves(digest, group)))
+            && said.into_iter().all(|said| fit(voter, said))
             && life.config.groups[group].priorities[voter].is_some();
         if itself {
             return Some(voter);
@@ -137,7 +143,7 @@ impl Observer {
                 && is.alive
                 && (view.life, view.answered) == (is.number, is.number)
                 && now <= view.at + patience
-                && view.said.is_some_and(|said| said.serves(digest, group))
+                && fit(*other, view.said)
         };
         (0..self.voters).find(heard)
     }

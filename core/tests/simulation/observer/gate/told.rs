@@ -106,7 +106,8 @@ impl Observer {
         let leads = life.masteries[0]
             .as_ref()
             .is_some_and(|m| m.term == reference.version.term.0 && m.ends(life.lists) > at.local);
-        let applied = life.passage.told == Some((reference.digest, true));
+        let applied = life.passage.told == Some((reference.digest, true))
+            && life.passage.in_service == Some(reference.digest);
         // What it spoke of last counts as well: it hears nothing from a node that is not in its list.
         let mut known = [life.passage.reached, life.passage.spoken].into_iter().flatten();
         let former = known.any(|known| known.digest == reference.digest);

@@ -1,0 +1,56 @@
+//! Drills among the other faults: the master is killed only if every voter accepts the strike.
+
+use std::time::Duration;
+
+use vipward_core::{Drill, DrillKind, DrillOrder, DrillStep, Input};
+
+use crate::availability::FATAL;
+use crate::faults::Fault;
+use crate::plan::Kind;
+use crate::world::{Event, World};
+
+impl World {
+    /// Opens a crash drill against the master of the first group. The strike sometimes comes after it has expired.
+    pub(crate) fn open_drill(&mut self) {
+        let Some(master) = self.leader_of(0) else { return };
+        let lasts = 4 * self.plan.lease;
+        let (kind, node) = (DrillKind::Crash, Self::id(master));
+        let drill = Drill {
+            asked_at: self.now,
+            kind,
+            node,
+            observer: None,
+            lasts: Duration::from_nanos(lasts),
+        };
+        if self.all_accept(drill, DrillStep::Open) {
+            let at = self.now + self.dice.spread(0, 2 * lasts);
+            self.queue.push(at, Event::Fault(Fault::DrillStrikes(drill)));
+        }
+    }
+
+    pub(crate) fn strike_drill(&mut self, drill: Drill) {
+        if !self.faults || !self.all_accept(drill, DrillStep::Strike) {
+            return;
+        }
+        let victim = drill.node.index();
+        let config = &self.hosts[victim].config;
+        let balancers = config.members().map(|node| node.index());
+        let standbys: Vec<usize> = balancers
+            .filter(|it| *it != victim && config.groups[0].priorities[*it].is_some())
+            .collect();
+        if !standbys.is_empty() && standbys.iter().all(|node| self.hosts[*node].sick[FATAL]) {
+            self.observer
+                .violate("drill", || "a drill kills the only healthy load balancer".into());
+        }
+        self.inflict(Kind::Crash, victim);
+    }
+
+    fn all_accept(&mut self, drill: Drill, step: DrillStep) -> bool {
+        let voters: Vec<_> = self.hosts[drill.node.index()].config.members().collect();
+        voters.into_iter().all(|to| {
+            let command = self.commands.len();
+            self.ask(to.index(), |id| Input::Drill { id, to, order: DrillOrder { drill, step } });
+            self.commands.get(command).is_some_and(|it| matches!(it.done, Some(Ok(_))))
+        })
+    }
+}
