@@ -534,7 +534,7 @@ impl Group {
                 }
                 let news = self.voter.resign(node, boot, term);
                 if news {
-                    self.note_cause(cx.s, term, cause);
+                    self.note_cause(cx.s, term, cause, successor);
                 }
                 if news && term >= self.term() {
                     self.on_resignation(cx, node, successor, cause);

@@ -65,6 +65,8 @@ pub(crate) struct Group {
     pub(crate) evacuation: Evacuation,
     pub(crate) damping: Damping,
     pub(crate) hold_down: Option<HoldDown>,
+    /// Since when this node has been unhealthy while a standby may be running behind a partition.
+    pub(crate) partitioned_since: Option<Timestamp>,
     /// When the last candidacy began, if too few voters answered it.
     pub(crate) unanswered_at: Option<Timestamp>,
     /// What is done because this machine declines.
@@ -215,6 +217,7 @@ impl Group {
             evacuation: Evacuation::default(),
             damping: Damping::default(),
             hold_down: None,
+            partitioned_since: None,
             unanswered_at: None,
             prevention: Prevention::default(),
             ownership: Ownership::new(s.started, config),

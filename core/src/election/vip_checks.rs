@@ -1,7 +1,7 @@
 //! Built-in fatal checks of a group's VIPs (rule: built-in checks).
 //!
 //! Every node can observe its interfaces. Refused claims and kernel changes are visible only to the master, so
-//! after resigning it keeps reporting the failure for a hold-down period.
+//! after resigning it keeps reporting the failure for a while (rule: hold-down).
 
 use std::sync::Arc;
 

@@ -100,7 +100,7 @@ impl Node {
         cases
     }
 
-    fn cloud_addresses(&self, group: &Group) -> usize {
+    pub(super) fn cloud_addresses(&self, group: &Group) -> usize {
         let kinds = self.s.config.group(group.id).into_iter().flat_map(|it| &it.addresses);
         kinds.filter(|kind| **kind != AddressKind::Announced).count()
     }

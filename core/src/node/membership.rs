@@ -65,7 +65,7 @@ impl Node {
             return refusals;
         }
         refusals.extend(s.refusal(&new.voters()));
-        if refusals.is_empty() {
+        if refusals.is_empty() && s.members.agreed {
             refusals.extend(self.majority_refusal(new));
         }
         for group in &self.groups {

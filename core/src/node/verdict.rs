@@ -74,6 +74,9 @@ impl Node {
             Some(_) if group.damping.until() > self.s.now => {
                 Finding::AtRisk { holder, service, risk: Risk::Damped }
             }
+            Some(_) if self.cloud_addresses(group) > 0 && self.is_refused_calls(group, master) => {
+                Finding::AtRisk { holder, service, risk: Risk::Unverified }
+            }
             Some(next) => Finding::Ok { holder, service, next },
             None => Finding::AtRisk { holder, service, risk: Risk::NoStandby },
         }

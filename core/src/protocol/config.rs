@@ -268,7 +268,7 @@ impl CheckConfig {
 pub enum CheckEffect {
     /// Lowers the effective priority by so much.
     Weight(u32),
-    /// Forbids to stand, and makes a master resign if a better node is Ready.
+    /// Forbids to stand, and makes a master resign if a standby can take over.
     Fatal,
 }
 

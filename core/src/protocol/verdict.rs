@@ -158,6 +158,8 @@ pub enum Risk {
     Restarts,
     /// Flap damping would delay a failover.
     Damped,
+    /// The master's cloud calls fail, so it would not notice or repair the loss of a VIP.
+    Unverified,
 }
 
 /// What is known of the balancer behind the addresses.

@@ -303,6 +303,8 @@ impl Net {
             self.later(from, Input::Refused { peer: to, differs: Mismatch::List });
             if let Some(peer) = twin {
                 self.give(to, Input::Twin { peer, at: sender.at.into() });
+            } else {
+                self.give(to, Input::Stranger { name: sender.name.into() });
             }
             return;
         }

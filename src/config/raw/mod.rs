@@ -157,7 +157,7 @@ pub(super) enum RawClaim {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawLimits {
-    /// Moves of one group in an hour; beyond it an alarm, and only a dead master moves it.
+    /// Moves per group and hour after which optional moves are refused. Flap damping starts at a quarter of it.
     #[schemars(range(min = 1, max = 1000))]
     pub moves_per_hour: u32,
     /// Repairs of one address in a minute; beyond it an alarm instead of a fight.
@@ -210,7 +210,7 @@ pub(super) struct RawCheck {
     /// Taken off the priority while it fails; the effective priority never falls below 1.
     #[schemars(range(min = 1, max = 253))]
     pub weight: Option<u32>,
-    /// While it fails, the node stands for no election, and resigns if a better node is Ready.
+    /// While it fails, the node stands for no election, and resigns if a standby can take over.
     pub fatal: bool,
     /// The groups concerned: all when absent.
     #[schemars(length(min = 1))]

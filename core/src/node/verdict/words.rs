@@ -50,6 +50,9 @@ impl Node {
                         "{serves}; flap damping would delay a failover by up to {} s",
                         self.damping_left(group)
                     ),
+                    Risk::Unverified => format!(
+                        "{serves}; its cloud calls fail, so it cannot verify or reclaim a VIP"
+                    ),
                     Risk::NoMaster => {
                         format!("{serves}; nobody leads {} yet", self.group_name(group))
                     }
@@ -173,6 +176,15 @@ impl Node {
                 self.on_unable(able, Some(*holder), &mut advice);
                 if *risk == Risk::NoStandby {
                     self.on_witnesses(group, &mut advice, now);
+                }
+                if *risk == Risk::Unverified {
+                    let why = self.why_unable(group.id, *holder, &Obstacle::Preflight);
+                    advice.because(format!("{} {why}", self.s.config.name(*holder)));
+                    advice.try_this(self.remedy(group.id, *holder, &Obstacle::Preflight));
+                    advice.try_this(format!(
+                        "or `sudo vipward switchover {}`",
+                        self.group_name(group)
+                    ));
                 }
                 if *risk == Risk::Damped {
                     advice.because(self.why_damped(group));

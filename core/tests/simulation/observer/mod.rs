@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::{
-    BootId, Config, Durable, Heartbeat, Input, NodeId, Output, Request, RoleName, Standing,
+    BootId, Cause, Config, Durable, Heartbeat, Input, NodeId, Output, Request, RoleName, Standing,
     TakeBack, TakeBackKind, VoteRequest,
 };
 
@@ -348,7 +348,14 @@ impl Observer {
                     life.resigned[group] = term;
                     let successor = successor.map(|node| node.index());
                     self.gate_handed(group, successor, cause, at.real);
-                    self.count_move(node, at, group, cause);
+                    let stops = self.lives[node].patience.is_some();
+                    let claims_failed = cause == Cause::Preventive && successor.is_none() && !stops;
+                    self.count_move(
+                        node,
+                        at,
+                        group,
+                        if claims_failed { Cause::CheckFailed } else { cause },
+                    );
                 }
                 let life = &mut self.lives[node];
                 if life.masteries[group].as_ref().is_some_and(|m| m.term <= term) {

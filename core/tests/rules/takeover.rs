@@ -1,0 +1,286 @@
+//! A master that cannot serve is replaced like a dead one (rule: takeover).
+
+use std::time::Duration;
+
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::handover::switchover;
+use crate::network::Net;
+use crate::storage::pair;
+
+const NEW: Digest = Digest([42; 32]);
+
+fn checked(config: Config) -> Config {
+    with(config, |config| {
+        let (name, effect) = ("nginx".into(), CheckEffect::Fatal);
+        config.checks = vec![CheckConfig { name, rise: 1, fall: 2, effect, groups: vec![] }];
+    })
+}
+
+fn announced(config: Config) -> Config {
+    with(config, |config| {
+        config.groups[0].addresses = vec![AddressKind::Announced];
+        config.groups[0].on_isolation = OnIsolation::Release;
+    })
+}
+
+fn running(configs: impl IntoIterator<Item = Config>) -> Net {
+    let mut net = Net::new(configs.into_iter().map(checked));
+    net.run(H * 40);
+    assert_eq!(net.masters(), [A]);
+    net.forget();
+    net
+}
+
+fn cluster() -> Net {
+    running([A, B, W].map(config))
+}
+
+fn result(passed: bool) -> Input {
+    Input::CheckResult { check: CheckId(0), passed }
+}
+
+fn set_health(net: &mut Net, node: NodeId, passed: bool) {
+    (0..2).for_each(|_| net.give(node, result(passed)));
+}
+
+fn verdict(net: &Net, node: NodeId) -> Verdict {
+    net.whole(node).verdict.remove(0)
+}
+
+fn predicted(net: &Net, failure: Failure) -> Prediction {
+    net.explain(A, WEB).unwrap().cases.iter().find(|it| it.failure == failure).unwrap().outcome
+}
+
+fn kernel(state: KernelState) -> Input {
+    Input::Kernel { group: WEB, address: SIP, state }
+}
+
+fn denied() -> CallOutcome {
+    CallOutcome::Denied { code: "UnauthorizedOperation".into() }
+}
+
+#[test]
+fn a_failed_check_and_a_dead_master_have_the_same_outcome() {
+    type Condition = fn(&mut Net);
+    let conditions: [(&str, Condition, NodeId); 8] = [
+        ("the master changed", |net| net.reload(A, NEW), B),
+        ("the standby changed", |net| net.reload(B, NEW), B),
+        (
+            "probation",
+            |net| {
+                net.kill(B);
+                net.run(H * 60);
+                net.start(B);
+            },
+            B,
+        ),
+        (
+            "a false preflight failure",
+            |net| net.give(B, Input::Preflight { problems: vec!["x".into()] }),
+            B,
+        ),
+        ("a partition between the two", |net| net.cut(A, B), B),
+        ("quarantine", |net| net.restart_with(B, NEW), A),
+        (
+            "maintenance",
+            |net| net.give(B, Input::Maintenance { id: OperatorId(1), node: B, on: true }),
+            A,
+        ),
+        ("an unhealthy standby", |net| set_health(net, B, false), A),
+    ];
+    for (name, condition, holder) in conditions {
+        let mut failed = cluster();
+        condition(&mut failed);
+        failed.run(H * 10);
+        let mut dead = failed.clone();
+        dead.kill(A);
+        set_health(&mut failed, A, false);
+        for net in [&mut dead, &mut failed] {
+            net.run(LEASE * 3);
+            assert_eq!(net.holder(), Some(holder), "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_failing_master_releases_the_arbiter_for_a_standby_that_it_cannot_reach() {
+    let mut net = running([A, B].map(pair));
+    net.cut(A, B);
+    net.run(H * 20);
+    set_health(&mut net, A, false);
+    net.run(LEASE * 2);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn a_failing_master_still_votes_so_the_witness_is_not_needed() {
+    let mut net = cluster();
+    net.kill(W);
+    net.run(H * 10);
+    assert_eq!(predicted(&net, Failure::Node(A)), Prediction::Outage);
+    assert_eq!(predicted(&net, Failure::Check(CheckId(0))), Prediction::TakesOver(B));
+    set_health(&mut net, A, false);
+    net.run(H);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn a_restarted_standby_whose_check_has_only_failed_is_not_chosen() {
+    let mut net = cluster();
+    net.kill(B);
+    set_health(&mut net, A, false);
+    net.start(B);
+    net.give(B, result(false));
+    net.run(H * 10);
+    assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn failing_claims_cause_a_failover_although_the_preflight_passes_and_the_standby_differs() {
+    for outcome in [denied(), CallOutcome::Timeout, CallOutcome::Throttled] {
+        let mut net = running([A, B, W].map(three_balancers));
+        net.reload(W, NEW);
+        net.run(H * 5);
+        net.failing.insert(B, outcome.clone());
+        set_health(&mut net, A, false);
+        net.run(H * 15);
+        assert_eq!((net.holder(), net.masters()), (Some(W), vec![W]), "{outcome:?}");
+        let obstacle =
+            |net: &Net| verdict(net, W).able.into_iter().find(|it| it.node == B).unwrap().obstacle;
+        assert_eq!(obstacle(&net), Some(Obstacle::Check));
+        net.run(H * 90);
+        assert_eq!(obstacle(&net), None, "the hold-down expires");
+    }
+}
+
+#[test]
+fn a_hold_down_ends_when_no_other_node_can_be_master() {
+    let mut net = cluster();
+    net.failing.insert(B, denied());
+    net.give(A, switchover(Some(B), false));
+    net.run(H * 5);
+    assert_eq!(net.masters(), [A]);
+    net.failing.clear();
+    net.kill(A);
+    net.run(H);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn during_an_api_outage_the_group_returns_to_the_node_that_has_the_vip_and_stays() {
+    let mut net = cluster();
+    for node in [A, B] {
+        net.failing.insert(node, CallOutcome::Timeout);
+        net.give(node, Input::Preflight { problems: vec!["timeout".into()] });
+    }
+    set_health(&mut net, A, false);
+    net.run(H * 5);
+    set_health(&mut net, A, true);
+    net.run(H * 20);
+    net.forget();
+    net.run(H * 300);
+    assert_eq!((net.masters(), net.role_changes()), (vec![A], vec![]));
+}
+
+#[test]
+fn a_master_whose_cloud_calls_fail_is_at_risk_on_every_node() {
+    let mut net = cluster();
+    net.give(A, Input::Preflight { problems: vec!["timeout".into()] });
+    net.run(H);
+    for node in [A, B, W] {
+        assert!(matches!(
+            verdict(&net, node).finding,
+            Finding::AtRisk { risk: Risk::Unverified, .. }
+        ));
+    }
+}
+
+#[test]
+fn flap_damping_doubles_up_to_a_minute_is_reported_and_expires() {
+    let mut net = cluster();
+    let fail_over = |net: &mut Net| {
+        let (master, began) = (net.masters()[0], net.now);
+        let damped = matches!(verdict(net, W).finding, Finding::AtRisk { risk: Risk::Damped, .. });
+        set_health(net, master, false);
+        while net.holder() == Some(master) && net.now.since(began) < H * 100 {
+            net.run(millis(50));
+        }
+        set_health(net, master, true);
+        net.run(millis(50));
+        let seconds = (net.now.since(began) + millis(300)).as_secs();
+        assert_eq!(damped, seconds > 0);
+        seconds
+    };
+    let delays: Vec<u64> = (0..14).map(|_| fail_over(&mut net)).collect();
+    assert_eq!(delays, [0, 0, 0, 1, 2, 4, 8, 16, 32, 60, 60, 60, 60, 60]);
+    net.run(Duration::from_secs(3_600));
+    assert_eq!([fail_over(&mut net), fail_over(&mut net)], [0, 0]);
+}
+
+#[test]
+fn a_node_without_carrier_is_replaced_and_never_chosen() {
+    let carrier =
+        |up: bool| kernel(KernelState::Interface { problem: (!up).then(|| "no carrier".into()) });
+    let mut net = running([A, B, W].map(config).map(announced));
+    for node in [B, A] {
+        net.give(node, carrier(false));
+        net.run(H * 10);
+        assert_eq!(net.masters(), [A]);
+    }
+    assert_eq!(verdict(&net, W).finding.level(), Level::Down);
+    net.give(B, carrier(true));
+    net.run(H);
+    assert_eq!(net.masters(), [B]);
+}
+
+#[test]
+fn occasional_refused_permits_cause_no_failover() {
+    let mut net = running([A, B, W].map(config).map(announced));
+    for _ in 0..5 {
+        // The first refuses a renewal, the second the attempt to reopen.
+        (0..2).for_each(|_| net.give(A, Input::PermitRanOut { group: WEB }));
+        net.permits.clear();
+        net.run(H - TICK);
+        assert_eq!(net.permits, [], "a refused permit is retried after one interval");
+        net.run(H * 5);
+        assert!(matches!(net.permits[0], (_, A, Permit::Open { .. })));
+    }
+    assert_eq!(net.role_changes(), []);
+}
+
+#[test]
+fn without_the_witness_an_announced_vip_depends_on_the_standby() {
+    let mut net = running([A, B, W].map(config).map(announced));
+    net.give(A, kernel(KernelState::Is(Presence::Present)));
+    net.kill(W);
+    net.run(H * 10);
+    assert_eq!(predicted(&net, Failure::Node(B)), Prediction::Outage);
+    assert!(verdict(&net, A).safe.unwrap().ends_with("stop lb-a or lb-b"));
+}
+
+#[test]
+fn only_a_configuration_that_is_running_and_passes_its_checks_becomes_the_reference() {
+    let scan = |digest, stopped| {
+        Input::Manifest(Inventory { digest, stopped, unapplied: vec![], problems: vec![] })
+    };
+    let old = Digest([1; 32]);
+    for (stopped, passes, expected) in [(true, true, old), (false, false, old), (false, true, NEW)]
+    {
+        let mut net =
+            Net::new([A, B, W].map(|me| with(checked(config(me)), |it| it.scanned = true)));
+        [A, B].into_iter().for_each(|node| net.give(node, scan(old, false)));
+        net.run(H * 40);
+        net.give(A, scan(NEW, stopped));
+        net.give(A, result(passes));
+        net.run(H * 10);
+        assert_eq!(net.whole(W).reference.unwrap().digest, expected);
+        let references = net
+            .journal
+            .iter()
+            .filter(|it| matches!(it.2.kind, EventKind::ReferenceSet { digest: NEW, .. }));
+        assert_eq!(references.count() > 0, expected == NEW);
+        assert_eq!(net.alarms(A).contains(&AlarmName::ConfigUnapplied), stopped);
+    }
+}
