@@ -80,7 +80,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
-              summary: "web-prod: the next failure ends the service of the group web; run `sudo vipward status` on any node, and do what it says"
+              summary: "web-prod: the next failure may cause an outage of the group web; run `sudo vipward status` on any node, and do what it says"
 
   - name: a master is cut off and another one leads, so its own page alarm wakes nobody
     interval: 15s

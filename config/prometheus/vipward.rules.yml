@@ -30,7 +30,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: the next failure ends the service of the group {{ $labels.group }}; run `sudo vipward status` on any node, and do what it says"
+          summary: "{{ $labels.cluster }}: the next failure may cause an outage of the group {{ $labels.group }}; run `sudo vipward status` on any node, and do what it says"
 
       - alert: VipwardCutOff
         expr: |

@@ -56,6 +56,8 @@ pub struct StatusDocument {
     pub peers: Vec<PeerDocument>,
     /// This node's health checks.
     pub checks: Vec<CheckDocument>,
+    /// This node's failing fatal checks, built-in ones included, with their reasons; null if none fails.
+    pub failing: Option<String>,
     /// Whether this node could make the calls of a takeover.
     pub preflight: PreflightDocument,
     /// What needs a person now.
@@ -109,8 +111,8 @@ pub struct OpenDrillDocument {
 pub struct VerdictDocument {
     /// The group's name.
     pub group: String,
-    /// `down`: clients are not served; `at-risk`: the next failure ends that; `cut-off`: this node hears no
-    /// majority; `refused`: the others refuse what it says; `ok`.
+    /// `down`: clients are not served; `at-risk`: a failover is impossible or delayed, or the master's cloud calls
+    /// fail; `cut-off`: this node hears no majority; `refused`: the others refuse what it says; `ok`.
     pub level: String,
     /// The same for a person.
     pub sentence: String,
@@ -421,6 +423,7 @@ impl StatusDocument {
                 })
                 .collect(),
             peers: status.peers.iter().map(|peer| around.peer(peer)).collect(),
+            failing: status.failing.as_deref().map(str::to_owned),
             checks: checks
                 .map(|(((state, since), name), id)| CheckDocument {
                     name: name.clone(),

@@ -220,3 +220,22 @@ async fn a_command_finds_nothing_of_the_daemons_environment_but_its_path() {
         "test \"$(env | grep -cvE '^(PATH|PWD|SHLVL|_|OLDPWD)=')\" = 0 && test -n \"$PATH\"";
     assert!(verdict(argv(&["sh", "-c", lines]), PATIENCE).await.is_ok());
 }
+
+#[tokio::test]
+async fn a_check_runs_ahead_of_its_interval_on_request() {
+    let check = Check {
+        name: "x".to_owned(),
+        kind: argv(&["true"]),
+        interval: PATIENCE * 100,
+        timeout: PATIENCE,
+    };
+    let (inputs, mut results) = mpsc::channel(1);
+    let (request, run_now) = watch::channel(());
+    let settings = Settings { checks: vec![check] };
+    tokio::spawn(run(settings, inputs, Reasons::default(), run_now, CancellationToken::new()));
+    for _ in 0..3 {
+        let result = timeout(PATIENCE, results.recv()).await.unwrap();
+        assert_eq!(result, Some(Input::CheckResult { check: CheckId(0), passed: true }));
+        request.send_replace(());
+    }
+}

@@ -102,8 +102,13 @@ fn write_page(text: &mut String, status: &Value) -> std::fmt::Result {
         write_peer(text, peer)?;
     }
     let checks: Vec<&Value> = status["checks"].as_array().into_iter().flatten().collect();
-    if !checks.is_empty() {
+    let unlisted = |_: &&str| checks.iter().all(|check| check["state"] != "failing");
+    let built_in = status["failing"].as_str().filter(unlisted);
+    if !checks.is_empty() || built_in.is_some() {
         writeln!(text, "\n{FAINT}checks{FAINT:#}")?;
+    }
+    if let Some(failure) = built_in {
+        writeln!(text, "  {BAD}{failure}{BAD:#}")?;
     }
     for check in checks {
         let state = is(&check["state"]);

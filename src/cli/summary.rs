@@ -225,11 +225,12 @@ fn own_row(status: &Value, groups: &[Value], me: &str) -> Row {
     let member = groups.iter().any(|group| !group["priority"].is_null());
     let failing = checks.iter().filter(|check| check["state"] == "failing");
     let failing: Vec<&str> = failing.map(|check| text(&check["name"])).collect();
-    let checks = match failing.as_slice() {
-        [] if checks.is_empty() => none(),
-        [] => good("pass"),
-        [one] => bad(&format!("{one} failing")),
-        more => bad(&format!("{} failing", more.len())),
+    let checks = match (failing.as_slice(), status["failing"].as_str()) {
+        ([], Some(built_in)) => failing_check(built_in),
+        ([], None) if checks.is_empty() => none(),
+        ([], None) => good("pass"),
+        ([one], _) => bad(&format!("{one} failing")),
+        (more, _) => bad(&format!("{} failing", more.len())),
     };
     let calls = match status["preflight"]["ok"].as_bool() {
         _ if !member => none(),
@@ -245,14 +246,18 @@ fn own_row(status: &Value, groups: &[Value], me: &str) -> Row {
     Row { name: me.to_owned(), cells }
 }
 
+/// The cell for a failure of the form `NAME (REASON)`.
+fn failing_check(failure: &str) -> (String, Style) {
+    bad(&format!("{} failing", failure.split(" (").next().unwrap_or(failure)))
+}
+
 fn peer_row(peer: &Value, groups: &[Value]) -> Row {
     let name = text(&peer["name"]);
     let member = peer["role"] != "witness";
     let heard = !peer["standing"].is_null();
     let has_checks = groups.iter().any(|group| group["name"].is_string()) && member && heard;
     let checks = match peer["failing"].as_str() {
-        // With the reason behind its name.
-        Some(check) => bad(&format!("{} failing", check.split(" (").next().unwrap_or(check))),
+        Some(check) => failing_check(check),
         None if has_checks => good("pass"),
         None => none(),
     };
@@ -429,6 +434,15 @@ mod tests {
             page.ends_with(" ago: lb-b to lb-a, master-crashed; moved after 69 ms\n"),
             "{page}"
         );
+    }
+
+    #[test]
+    fn the_own_row_shows_a_failing_built_in_check() {
+        let mut status = status(vec![verdict("web", "down", &[], false)]);
+        status["failing"] = json!("vip-interface (eth1 is down or has no carrier)");
+        let page = short(&status);
+        let row = page.lines().find(|line| line.ends_with("this one")).unwrap();
+        assert!(row.contains("vip-interface failing"), "{page}");
     }
 
     #[test]

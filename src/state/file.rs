@@ -56,7 +56,7 @@ pub(super) struct StateFile {
     /// Those between, the newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     further_voters: Vec<BTreeMap<String, String>>,
-    /// As long as there is no list: nodes that belong to a cluster with another one.
+    /// Without a membership: peers that belong to a different cluster. With one: peers that removed this node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     elsewhere: BTreeMap<String, String>,
     /// What another version wrote beside: it is kept for that one.

@@ -29,6 +29,7 @@ fn settings() -> Settings {
 
 fn status() -> Status {
     Status {
+        failing: None,
         at: Timestamp::from_millis(1),
         standing: Standing::Ready,
         timing: Timing::new(Duration::from_millis(100), 3, Duration::from_secs(30), true).unwrap(),

@@ -50,6 +50,11 @@ impl Kernel {
         self.addresses.get(id.index())?.known
     }
 
+    /// Whether at least one address is configured.
+    pub(crate) fn has_any(&self) -> bool {
+        self.addresses.iter().any(|it| it.known == Some(Presence::Present))
+    }
+
     /// Why an announced VIP could not be added for a whole lease.
     pub(crate) fn failure(&self, s: &Shared) -> Option<&str> {
         let missing = |it: &&InKernel| {

@@ -213,6 +213,11 @@ impl Ownership {
         }
     }
 
+    /// How many addresses move through a cloud API.
+    pub(crate) fn cloud_addresses(&self) -> usize {
+        self.addresses.iter().filter(|address| !address.is_announced()).count()
+    }
+
     /// Whether a read has ended, well or not, or there is nothing to read.
     pub(crate) fn was_read(&self) -> bool {
         let observed = |address: &Address| address.observed.is_some();

@@ -46,11 +46,11 @@ impl Shared {
         })
     }
 
-    /// Whether no other voter is heard that could answer, so that what the records say is all that there is to hear:
-    /// nobody writes them while the voters hear each other.
+    /// Whether the reachable nodes are no quorum, so that the records count in place of a voter's answer. Otherwise
+    /// they may be outdated: nodes that have a quorum do not write them.
     pub(crate) fn asks_arbiter(&self, now: Timestamp) -> bool {
-        self.has_arbiter()
-            && !self.config.peers().any(|it| self.is_live(now, it) && !self.is_deaf(it))
+        let answers = |it| it == self.config.me || self.is_live(now, it) && !self.is_deaf(it);
+        self.has_arbiter() && !self.electorate.is_majority(answers, false)
     }
 
     /// Whether the records, and nobody else, have told since then what is known.

@@ -229,11 +229,7 @@ impl Shared {
     pub(crate) fn is_reported(&self) -> bool {
         let since = self.gate.joined_at;
         let has_told = |voter| self.answered_to(voter).is_some_and(|at| at >= since);
-        // While the voters change, the list of before may have nobody else who tells.
-        let changing = !self.members.in_force.is_settled();
-        let arbiter = self.is_told_by_arbiter(since)
-            || changing && self.arbiter_told().is_some_and(|told| told >= since);
-        self.electorate.is_majority(has_told, arbiter)
+        self.electorate.is_majority(has_told, self.is_told_by_arbiter(since))
     }
 
     /// What a peer says of itself: its newest heartbeat, unless that is older than a lease. An

@@ -18,13 +18,22 @@ pub(crate) struct Check {
     pub(crate) reason: Option<Arc<str>>,
     /// Results in a row against the present state.
     against: u32,
-    /// The digest of this node's configuration at the last run, if that run passed.
+    /// The digest of this node's configuration when the last result arrived.
+    pub(crate) last_digest: Option<Digest>,
+    /// The same, if that run passed and began with this configuration.
     pub(crate) passed_with: Option<Digest>,
 }
 
 impl Check {
     pub(crate) fn new(now: Timestamp) -> Self {
-        Self { state: CheckState::Unknown, since: now, reason: None, against: 0, passed_with: None }
+        Self {
+            state: CheckState::Unknown,
+            since: now,
+            reason: None,
+            against: 0,
+            last_digest: None,
+            passed_with: None,
+        }
     }
 
     /// Whether the last run failed, even if `fall` has not been reached.

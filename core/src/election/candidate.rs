@@ -161,10 +161,11 @@ impl Group {
             .iter()
             .flatten()
             .any(|(_, denial)| denial.reason == DenialReason::TermTooLow);
-        let answered = |voter| {
+        let answered = |voter: NodeId| {
+            let denial = candidacy.denied.get(voter.index()).and_then(Option::as_ref);
             voter == cx.s.config.me
                 || candidacy.has_grant_of(voter)
-                || candidacy.is_denied_by(voter)
+                || denial.is_some_and(|(_, it)| it.reason != DenialReason::NotAMember)
         };
         let reached = outdated || cx.s.electorate.is_majority(answered, cx.s.has_arbiter());
         self.unanswered_at = (!reached).then_some(candidacy.sent.at);

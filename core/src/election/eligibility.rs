@@ -153,6 +153,7 @@ impl Group {
 
     /// Whether there is no master, and every balancer is heard with that configuration
     /// (rule: cold start).
+    #[fault(PreviousProcessCounts: introduced = true)]
     #[fault(ColdStartUnheard: heard = true)]
     #[fault(GhostsWordCounts: equal = s.live_claims(node).all(same))]
     pub(crate) fn is_cold_start(&self, s: &Shared, candidate: NodeId, digest: Digest) -> bool {

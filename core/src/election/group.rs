@@ -65,9 +65,11 @@ pub(crate) struct Group {
     pub(crate) evacuation: Evacuation,
     pub(crate) damping: Damping,
     pub(crate) hold_down: Option<HoldDown>,
-    /// Since when this node has been unhealthy while a standby may be running behind a partition.
-    pub(crate) partitioned_since: Option<Timestamp>,
-    /// When the last candidacy began, if too few voters answered it.
+    /// Whether this node has had a hold-down since it last served every VIP.
+    pub(crate) has_yielded: bool,
+    /// Since when this node has been unhealthy while a standby may be electable without its knowledge.
+    pub(crate) possible_standby_since: Option<Timestamp>,
+    /// When the last candidacy began, if too few nodes answered it as voters.
     pub(crate) unanswered_at: Option<Timestamp>,
     /// What is done because this machine declines.
     pub(crate) prevention: Prevention,
@@ -217,7 +219,8 @@ impl Group {
             evacuation: Evacuation::default(),
             damping: Damping::default(),
             hold_down: None,
-            partitioned_since: None,
+            has_yielded: false,
+            possible_standby_since: None,
             unanswered_at: None,
             prevention: Prevention::default(),
             ownership: Ownership::new(s.started, config),
@@ -322,6 +325,7 @@ impl Group {
         }
         let before = self.elected.map(|before| before.node);
         self.elected = Some(elected);
+        self.unanswered_at = None;
         cx.s.members.invited = None;
         self.voter.seen = self.voter.seen.max(elected.term);
         let returned = std::mem::take(&mut self.resigned);

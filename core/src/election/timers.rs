@@ -28,6 +28,7 @@ const DUTIES: &[Duty] = &[
     after_each_step(Group::give_up_place),
     at(Group::waiting_deadline, Group::answer_waiting),
     at(|group, s| group.candidacy_ends_at(s).unwrap_or(Timestamp::NEVER), Group::count_votes),
+    after_each_step(Group::resume_with_quorum),
     at(|group, s| group.stands_at(s).unwrap_or(Timestamp::NEVER), Group::stand_if_due),
     at(Group::resignation_deadline, Group::resign_if_unable),
     at(Group::preempt_deadline, Group::preempt_if_due),

@@ -11,6 +11,10 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::Group;
 use crate::protocol::types::Timestamp;
 
+pub(crate) const VIP_INTERFACE: &str = "vip-interface";
+const VIP_KERNEL: &str = "vip-kernel";
+const VIP_CLAIM: &str = "vip-claim";
+
 /// Length of a hold-down, in call timeouts plus leases. It outlasts a successor's failed claims, so that a third
 /// load balancer is tried before this one is tried again.
 const HOLD_DOWN_FACTOR: u32 = 8;
@@ -35,26 +39,31 @@ impl Group {
         let s = &*cx.s;
         let reason = match self.kernel_failure(s) {
             _ if !s.is_healthy(self.id) => return,
-            Some(failure) => format!("vip-kernel ({failure})"),
+            Some(failure) => format!("{VIP_KERNEL} ({failure})"),
             None if self.ownership.claims_fail(s.preflight_ok()) => {
-                "vip-claim (its cloud calls failed; see `vipward events`)".to_owned()
+                format!("{VIP_CLAIM} (its cloud calls failed; see `vipward events`)")
             }
             None => return,
         };
         let until = cx.now + (s.config.call_timeout + s.lease()) * HOLD_DOWN_FACTOR;
-        self.hold_down = Some(HoldDown { reason: reason.into(), until });
+        self.hold_down = Some(HoldDown {
+            reason: format!("{reason} and is retried if no other node can serve").into(),
+            until,
+        });
+        self.has_yielded = true;
         self.update_vip_checks(cx);
     }
 
     /// Makes the results part of this node's health. A hold-down ends early if no other node can be master.
     pub(crate) fn update_vip_checks(&mut self, cx: &mut Cx<'_>) {
+        self.has_yielded &= !self.ownership.holds_all();
         let over =
             |it: &HoldDown| it.until <= cx.now || self.electable_peers(cx.s).next().is_none();
         if self.hold_down.as_ref().is_some_and(over) {
             self.hold_down = None;
         }
         let interface =
-            self.kernel.interface_problem().map(|it| format!("vip-interface ({it})").into());
+            self.kernel.interface_problem().map(|it| format!("{VIP_INTERFACE} ({it})").into());
         let failure = interface.or_else(|| Some(Arc::clone(&self.hold_down.as_ref()?.reason)));
         if let Some(known) = cx.s.vip_failures.get_mut(self.id.index())
             && *known != failure
@@ -62,5 +71,15 @@ impl Group {
             *known = failure;
             cx.s.beat_now = true;
         }
+    }
+}
+
+/// What an operator should do about `failure`, if it is the failure of a built-in check.
+pub(crate) fn built_in_remedy(failure: &str) -> Option<&'static str> {
+    match failure.split(' ').next()? {
+        VIP_INTERFACE => Some("restore the VIP's interface and its link"),
+        VIP_KERNEL => Some("`sudo journalctl -u vipward` shows why the kernel refused the VIP"),
+        VIP_CLAIM => Some("`sudo vipward check --cloud` tests its cloud calls"),
+        _ => None,
     }
 }

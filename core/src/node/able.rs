@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Node;
 use super::reason::entries;
 use crate::election::group::Group;
+use crate::election::vip_checks::built_in_remedy;
 use crate::protocol::event::AlarmName;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
@@ -109,11 +110,12 @@ impl Node {
                 )
             }
             Obstacle::Refuses(differs) => self.reconcile(&[node], *differs),
-            Obstacle::Check if self.failing(group, node).is_some() => {
-                format!("on {name}: repair what the check looks at")
-            }
             Obstacle::Check => {
-                format!("on {name}: `sudo vipward status --long` has what the check says")
+                let remedy = match self.failing(group, node) {
+                    Some(it) => built_in_remedy(&it).unwrap_or("repair what the check looks at"),
+                    None => "`sudo vipward status --long` has what the check says",
+                };
+                format!("on {name}: {remedy}")
             }
             Obstacle::Standing(Standing::Maintenance) => {
                 format!("`sudo vipward maintenance off --node {name}`")
@@ -140,14 +142,26 @@ impl Node {
             Obstacle::Preflight => {
                 format!("on {name}: `sudo vipward check --cloud` has it in full")
             }
-            Obstacle::NoMajority { missing } if missing.is_empty() => {
-                format!("on {name}: `sudo vipward status --long` has the votes that it lacks")
-            }
+            Obstacle::NoMajority { missing } if missing.is_empty() => match self.s.arbiter_unfit() {
+                Some(_) => {
+                    "restore access to the arbiter's storage; `sudo vipward check --cloud` tests it"
+                        .into()
+                }
+                None => {
+                    format!("on {name}: `sudo vipward status --long` has the votes that it lacks")
+                }
+            },
             Obstacle::NoMajority { missing } => {
                 let refusal = self.s.refusals(Duration::ZERO).find(|(it, _)| missing.contains(it));
-                match refusal {
-                    Some((node, differs)) => self.reconcile(&[node], differs),
-                    None => format!("{}; restart nothing else before", self.revive(missing)),
+                let joins = |it: &&NodeId| self.s.standing_of(**it) == Some(Standing::Joining);
+                match (refusal, missing.iter().find(joins)) {
+                    (Some((node, differs)), _) => self.reconcile(&[node], differs),
+                    (None, Some(node)) => {
+                        self.remedy(group, *node, &Obstacle::Standing(Standing::Joining))
+                    }
+                    (None, None) => {
+                        format!("{}; restart nothing else before", self.revive(missing))
+                    }
                 }
             }
         }

@@ -128,15 +128,21 @@ impl Node {
             .filter(|_| stopped || !inventory.is_applied());
         let lasts = since.is_some_and(|at| now.since(at) >= settling);
         let unapplied = lasts.then(|| inventory.unapplied.join(", "));
-        let problems = inventory.problems.join("; ");
+        let mut problems = inventory.problems.join("; ");
+        if lasts && stopped && problems.is_empty() {
+            let effect = match self.s.gate.reference {
+                Some(_) => "a standby that restarts with it is quarantined",
+                None => "without a reference no node is ever quarantined",
+            };
+            problems = format!(
+                "`consistency.applied.pid_file` names no running process, so this configuration cannot become the \
+                 reference, and {effect}; start the load balancer, or correct the path"
+            );
+        }
         self.s.gate.unapplied_since = since;
         let mut cx = Cx { now, s: &mut self.s, out };
-        cx.alarm(AlarmName::ConfigUnapplied, lasts, || {
-            if stopped {
-return "the load balancer is not running, so its configuration cannot become the reference; start it, \
-                        or correct `consistency.applied.pid_file`".into();
-}
-let unapplied = unapplied.unwrap_or_default();
+        cx.alarm(AlarmName::ConfigUnapplied, lasts && !stopped, || {
+            let unapplied = unapplied.unwrap_or_default();
             format!("on disk, but not loaded by the balancer: {unapplied}; reload it")
         });
         cx.alarm(AlarmName::ConfigUnreadable, !problems.is_empty(), || problems);
@@ -144,7 +150,7 @@ let unapplied = unapplied.unwrap_or_default();
 }
 
 impl Shared {
-    fn standing_of(&self, node: NodeId) -> Option<Standing> {
+    pub(super) fn standing_of(&self, node: NodeId) -> Option<Standing> {
         if node == self.config.me {
             return Some(self.standing);
         }

@@ -7,8 +7,8 @@ use super::Node;
 use crate::addresses::ownership::claim::FAILURES_HANDED_OVER;
 use crate::election::group::Group;
 use crate::election::turn::SILENCE_BEYOND_BUDGET;
+use crate::election::vip_checks::VIP_INTERFACE;
 use crate::protocol::config::{CheckEffect, ClaimMode};
-use crate::protocol::kind::AddressKind;
 use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
 use crate::protocol::verdict::{Able, Candidate, Case, Explanation, Failure, Prediction};
 
@@ -51,7 +51,7 @@ impl Node {
                 self.after_arbiter(group, master),
             );
         }
-        if self.cloud_addresses(group) > 0 {
+        if group.ownership.cloud_addresses() > 0 {
             let when = format!(
                 "it keeps the VIPs; if it has to claim them again and fails {FAILURES_HANDED_OVER} times"
             );
@@ -61,25 +61,26 @@ impl Node {
             };
             add(Failure::Claims, format!("the cloud calls of {name}"), then);
         }
+        let failing = self.failing(group.id, master).filter(|_| self.fails(group, master));
+        let fails = |check: &str| failing.as_ref().is_some_and(|it| it.contains(check));
         if group.permitted.is_used() {
-            let then = self.after_service_failure(
-                group,
-                master,
-                "on loss of carrier or a refused nftables rule",
-            );
+            let when = "on loss of carrier or a refused nftables rule";
+            let then = match fails(VIP_INTERFACE) {
+                true => (Prediction::AlreadyFailed, "it fails already".into()),
+                false => self.after_service_failure(group, master, when),
+            };
             add(Failure::Interface, format!("the VIP's interface on {name}"), then);
         }
         // All load balancers have the same checks, and a witness has none.
         if s.is_witness() {
             return cases;
         }
-        let failing = self.failing(group.id, master).filter(|_| self.fails(group, master));
         let checks = (0..=u8::MAX).map(CheckId).zip(&s.config.checks);
         for (id, check) in
             checks.filter(|(_, it)| it.effect == CheckEffect::Fatal && it.concerns(group.id))
         {
             let times = if check.fall == 1 { "failure" } else { "failures in a row" };
-            let then = match failing.as_ref().is_some_and(|it| it.contains(&*check.name)) {
+            let then = match fails(&check.name) {
                 true => (Prediction::AlreadyFailed, "it fails already".into()),
                 false => self.after_service_failure(
                     group,
@@ -98,11 +99,6 @@ impl Node {
             );
         }
         cases
-    }
-
-    pub(super) fn cloud_addresses(&self, group: &Group) -> usize {
-        let kinds = self.s.config.group(group.id).into_iter().flat_map(|it| &it.addresses);
-        kinds.filter(|kind| **kind != AddressKind::Announced).count()
     }
 
     /// How long `next` waits for an unreachable master.
@@ -130,7 +126,7 @@ impl Node {
             true => format!("if its process dies, at once; if it is silent, after {silent}"),
             false => format!("after {silent}"),
         };
-        let calls = match (self.cloud_addresses(group), s.config.claim) {
+        let calls = match (group.ownership.cloud_addresses(), s.config.claim) {
             (0, _) if group.permitted.is_used() => "; then it announces the VIPs".into(),
             (0, _) => "; no address has to move".into(),
             (addresses, claim) => {
@@ -176,7 +172,7 @@ impl Node {
 
     pub(super) fn has_quorum_without(&self, master: NodeId, dead: &[NodeId]) -> bool {
         let votes = |voter| self.s.can_get_vote(master, voter) && !dead.contains(&voter);
-        self.s.electorate.is_majority(votes, self.s.has_arbiter())
+        self.s.electorate_of(master).is_majority(votes, self.s.has_arbiter())
     }
 
     fn after_voter(&self, group: &Group, master: NodeId, voter: NodeId) -> (Prediction, String) {
@@ -205,7 +201,8 @@ impl Node {
     }
 
     fn after_arbiter(&self, group: &Group, master: NodeId) -> (Prediction, String) {
-        if !self.s.electorate.is_majority(|voter| self.s.can_get_vote(master, voter), false) {
+        let votes = |voter| self.s.can_get_vote(master, voter);
+        if !self.s.electorate_of(master).is_majority(votes, false) {
             return self.after_quorum_loss(group, master);
         }
         let then =

@@ -88,14 +88,13 @@ impl Node {
         let next = s.members.in_force.change_to(&new.voters()).ok()?;
         // One that is taken out is not asked any more, and one that comes was never heard.
         let heard = |node| node == new.me || new.is_member(node) && s.is_live(s.now, node);
-        if !s.hears_majority(s.now)
-            || Electorate::new(new, &next).is_majority(heard, s.has_arbiter())
-        {
+        if !s.expects_quorum() || Electorate::new(new, &next).is_majority(heard, s.has_arbiter()) {
             return None;
         }
         let silent = s.config.peers().filter(|node| new.is_member(*node) && !heard(*node));
         let silent: Vec<&str> = silent.map(|node| s.config.name(node)).collect();
-        let silent = if silent.is_empty() { "too few others".into() } else { silent.join(", ") };
+        let silent =
+            if silent.is_empty() { "a voter that is needed".into() } else { silent.join(", ") };
         Some(format!(
             "[[nodes]]: no majority would be left, since {silent} is not heard: bring it back first, or \
              put the new node in its place"

@@ -72,7 +72,7 @@ impl Node {
         let listed = self.s.config.is_member(from);
         if from == self.s.config.me || !listed {
             if from != self.s.config.me && how == Heard::Spoke {
-                self.s.stranger = Some((self.s.config.name(from).into(), now));
+                self.s.note_unlisted(self.s.config.name(from).into(), now);
             }
             return false;
         }
@@ -228,6 +228,7 @@ impl Node {
             peer.membership = Some((told.shared_with(&self.s.members.wanted), answer.send));
             peer.agreed = answer.agreed;
             peer.invites = answer.invites;
+            peer.removed_me &= self.s.members.agreed && !answer.agreed;
             peer.contested = answer.contested;
             let same =
                 answer.membership.as_ref().is_none_or(|it| it.voters == self.s.members.wanted);
@@ -257,18 +258,18 @@ impl Node {
     /// terms are learnt from (rule: lost disk).
     fn learn_ceiling(&mut self, from: NodeId, ceiling: Term) {
         self.s.peer_ceiling = self.s.peer_ceiling.max(ceiling);
-        // An arbiter remembers elections that no other node may know of any more.
-        let told = self.s.config.arbiter.is_none() || self.s.arbiter_told().is_some();
+        // An arbiter remembers elections that no other node may know of any more. A node that has a membership has
+        // read the records, unless `bootstrap` told it to do without them.
+        let told = self.s.config.arbiter.is_none() || self.s.members.agreed;
         let Some(taken_in) = &mut self.s.terms_lost else { return };
-        if let Some(taken_in) = taken_in.get_mut(from.index()) {
-            *taken_in = true;
+        // Once per peer: each node raises its reservation above the other's, which would never end.
+        if taken_in.get_mut(from.index()).is_some_and(|taken| !std::mem::replace(taken, true)) {
+            for group in &mut self.groups {
+                group.voter.seen = group.voter.seen.max(ceiling);
+            }
         }
         let from_it = |voter: NodeId| taken_in.get(voter.index()).is_some_and(|taken| *taken);
-        let learnt = told && self.s.electorate.is_majority(from_it, false);
-        for group in &mut self.groups {
-            group.voter.seen = group.voter.seen.max(ceiling);
-        }
-        if learnt {
+        if told && self.s.electorate.is_majority(from_it, false) {
             self.s.terms_lost = None;
         }
     }

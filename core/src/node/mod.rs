@@ -98,7 +98,7 @@ impl Node {
                 let how = Heard::Answered { asked_at: None };
                 let first = self.s.peer(peer).is_some_and(|peer| peer.boot.is_none());
                 if self.hear(now, peer, boot, link, how, out)
-                    && self.s.peer(peer).is_some_and(|peer| first || peer.boot != Some(boot))
+                    && self.s.member(peer).is_some_and(|peer| first || peer.is_news(boot, link))
                 {
                     // Perhaps a new life: one is new when it answers a numbered send. And a node
                     // that starts is not one interval late because it had to learn a boot first.
@@ -119,7 +119,7 @@ impl Node {
                 }
             }
             Input::Clock { peer, skew } => self.on_clock(now, peer, skew, out),
-            Input::Stranger { name } => self.s.stranger = Some((name, now)),
+            Input::Stranger { name } => self.s.note_unlisted(name, now),
             Input::Twin { peer, at } => self.on_twin(now, peer, at),
             Input::Connections { peer, open } => {
                 let interval = self.s.interval();
@@ -228,7 +228,10 @@ impl Node {
         else {
             return;
         };
-        state.passed_with = passed.then_some(digest);
+        // The first run to finish after a change may have begun before it, so another one is requested.
+        let current = state.last_digest.replace(digest) == Some(digest);
+        state.passed_with = (passed && current).then_some(digest);
+        self.s.gate.checking.take_if(|_| !current);
         if state.result(now, passed, of_check) {
             let state = state.state;
             out.push(Output::Event(Event::node(EventKind::CheckChanged { check, state })));

@@ -172,7 +172,8 @@ impl Node {
                     format!(
                         "an address is held by {holder}, and another cluster of this name may serve"
                     ),
-                    "if no other cluster serves, run `vipward bootstrap` here, and this cluster takes the address",
+                    "to take the VIP over, as when migrating, first stop any vipward or keepalived that manages it on other \
+                     machines, then run `sudo vipward bootstrap` here",
                 )
             }
             Doubt::Stranger(name) => Waits::until(
@@ -219,9 +220,10 @@ impl Node {
                 let name = s.config.name(*node);
                 Waits::until(
                     format!(
-                        "{name} has not ruled out that it belongs to a cluster with a different membership"
+                        "{name} cannot rule out that a cluster with a different membership is running"
                     ),
-                    format!("if this lasts, run `sudo vipward status` on {name}"),
+                    "if this lasts, check that [[nodes]] is current on all nodes and stop removed machines; if this \
+                     node still waits, run `sudo vipward bootstrap` here",
                 )
             }
             Doubt::Arbiter if !s.has_arbiter() => Waits::until(
@@ -229,6 +231,9 @@ impl Node {
                 "restore access to the storage (`sudo vipward check --cloud` tests it); if that is impossible and \
                  [[nodes]] is current, run `sudo vipward bootstrap` here",
             ),
+            Doubt::Arbiter if !s.may_arbiter_object() => {
+                Waits::a_moment("it is confirming the cluster membership with the arbiter")
+            }
             Doubt::Arbiter => Waits::a_moment(s.why_arbiter_untold().to_string()),
             Doubt::Other => Waits::a_moment(
                 "it waits until a balancer that sees every address has founded the cluster",

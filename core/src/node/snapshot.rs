@@ -35,6 +35,7 @@ impl Node {
                 .filter_map(|node| Some(peer_status(s, node, s.peer(node)?, now)))
                 .collect(),
             checks: s.checks.iter().map(|check| (check.state, check.since)).collect(),
+            failing: s.config.group_ids().find_map(|group| s.fatal_reasons(group)),
             preflight_problems: s.preflight.iter().cloned().chain(s.arbiter_unfit()).collect(),
             alarms: s
                 .alarms

@@ -74,7 +74,10 @@ impl Node {
             Some(_) if group.damping.until() > self.s.now => {
                 Finding::AtRisk { holder, service, risk: Risk::Damped }
             }
-            Some(_) if self.cloud_addresses(group) > 0 && self.is_refused_calls(group, master) => {
+            Some(_)
+                if group.ownership.cloud_addresses() > 0
+                    && self.is_refused_calls(group, master) =>
+            {
                 Finding::AtRisk { holder, service, risk: Risk::Unverified }
             }
             Some(next) => Finding::Ok { holder, service, next },
@@ -93,12 +96,22 @@ impl Node {
             Some(Holder::Node(holder)) if heard(holder) && self.fails(group, holder) => {
                 Finding::Down(Outage::Failing { holder, next })
             }
+            Some(Holder::Node(holder)) if heard(holder) && self.has_released(group, holder) => {
+                Finding::Down(Outage::NoMaster { holder: None, next })
+            }
             Some(Holder::Node(holder)) if heard(holder) => {
                 let risk = if next.is_some() { Risk::NoMaster } else { Risk::NoStandby };
                 Finding::AtRisk { holder, service: self.service(group, holder), risk }
             }
             holder => Finding::Down(Outage::NoMaster { holder, next }),
         }
+    }
+
+    /// Whether the former master of a group that has none no longer answers for the VIPs
+    /// (rule: release on isolation).
+    fn has_released(&self, group: &Group, holder: NodeId) -> bool {
+        group.permitted.is_used()
+            || group.releases(&self.s) && !self.has_quorum_without(holder, &[])
     }
 
     /// Whether those that are not heard may have a majority among themselves, or with the arbiter,

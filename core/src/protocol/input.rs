@@ -419,7 +419,7 @@ pub struct Durable {
     pub maintenance: bool,
     /// The lists of voters that count; `None` before others agreed with the first.
     pub membership: Option<Membership>,
-    /// Before that: nodes of this one's file that belong to a cluster with another list.
+    /// Without a membership: peers that belong to a different cluster. With one: peers that removed this node.
     pub elsewhere: Voters,
     /// Which order of this life it is, and not kept itself: the same may be ordered again while something
     /// else is being written.

@@ -78,7 +78,7 @@ pub struct Heartbeat {
     pub preflight_ok: bool,
     /// If not, why, in a few words.
     pub preflight_reason: Option<Arc<str>>,
-    /// Whom the sender currently hears.
+    /// The peers that could vote for the sender: they are reachable, answer it, and have a membership.
     pub hears: Vec<NodeId>,
     /// The terms that the sender has reserved on its disk.
     pub ceiling: Term,
@@ -116,7 +116,7 @@ pub struct GroupBeat {
     pub failing: Option<Arc<str>>,
     /// Whether the cloud showed all the group's addresses at the sender.
     pub holds: bool,
-    /// Of a sender that has no list of voters: whether the cloud shows that nobody outside of its file serves.
+    /// While the sender or a peer has no membership: whether the cloud shows that nobody outside of its file serves.
     pub unserved: bool,
     /// The highest term that the sender has seen, so that all have seen it before it matters.
     pub seen: Term,
@@ -177,7 +177,7 @@ pub struct HeartbeatAnswer {
     pub agreed: bool,
     /// The voter has just bootstrapped the cluster, and the receiver may join on this answer alone.
     pub invites: bool,
-    /// The voter has no membership, and cannot rule out that a cluster with a different one counts it as a voter.
+    /// The voter cannot rule out a cluster with a different membership, which addresses it or has removed it.
     pub contested: bool,
     /// Where it has none: nodes of its file that belong to a cluster with another list.
     pub elsewhere: Voters,

@@ -45,6 +45,8 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
     /// The checks, and since when each is in its state.
     pub checks: Vec<(CheckState, Timestamp)>,
+    /// The fatal checks that fail, built-in ones included, with their reasons.
+    pub failing: Option<Arc<str>>,
     /// What the last preflight found.
     pub preflight_problems: Vec<Arc<str>>,
     /// Alarms, each since when and with its sentence.

@@ -119,6 +119,11 @@ impl Membership {
         std::iter::once(&self.voters).chain(&self.former)
     }
 
+    /// Whether the unfinished change removes or replaces a voter of that name.
+    pub(crate) fn removes(&self, name: &str) -> bool {
+        self.former.iter().any(|list| list.0.get(name).is_some_and(|at| !self.voters.has(name, at)))
+    }
+
     /// What counts once `new` is the list: every one before it as well (rule: every list counts).
     ///
     /// # Errors

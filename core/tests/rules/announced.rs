@@ -154,3 +154,20 @@ fn a_new_cluster_waits_until_every_node_has_spoken() {
     }
     assert_ne!(rig.role(), RoleName::Master);
 }
+
+#[test]
+fn a_vip_that_another_program_serves_is_left_alone_until_a_master_is_known() {
+    let mut rig = Rig::new(announced(B));
+    let mut out = rig.give(is(Present));
+    out.extend(rig.pass(LEASE * 3));
+    assert_eq!((permits(&out), kernel_orders(&out)), (vec![], vec![]));
+}
+
+#[test]
+fn a_standby_closes_its_permit_once_when_it_learns_of_a_master() {
+    let mut net = Net::new([A, B, W].map(announced));
+    net.run(H * 30);
+    assert_eq!(net.masters(), [A]);
+    let orders = net.permits.iter().filter(|order| order.1 == B).map(|order| order.2);
+    assert_eq!(orders.collect::<Vec<_>>(), [Permit::Close]);
+}

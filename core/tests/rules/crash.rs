@@ -147,6 +147,18 @@ fn a_bare_boot_id_is_no_evidence_and_is_tried_at_once() {
 }
 
 #[test]
+fn repeated_reports_of_unconfirmed_boot_ids_do_not_multiply_heartbeats() {
+    let mut rig = backup();
+    rig.answering.clear();
+    rig.pass(millis(300));
+    let reports = [2, 3].repeat(20).into_iter();
+    let out: Vec<Output> = reports
+        .flat_map(|life| rig.give(Input::BootAnswered { peer: A, boot: boot(A, life), link: LINK }))
+        .collect();
+    assert_eq!(beats(&out, A).len(), 2);
+}
+
+#[test]
 fn a_slow_answer_of_the_life_before_does_not_bring_it_back() {
     // Given a heartbeat that the first life of lb-a received, and a second that answers since,
     let mut rig = backup();

@@ -139,3 +139,34 @@ fn nobody_preempts_while_a_drill_is_open() {
     net.run(Duration::from_secs(200));
     assert_eq!(net.masters(), [A]);
 }
+
+#[test]
+fn opening_a_drill_again_does_not_extend_it() {
+    let mut net = Net::settled();
+    for _ in 0..2 {
+        assert_eq!(tell(&mut net, A, W, DrillStep::Open, drill(1)), Ok(Done::Accepted));
+        net.run(Duration::from_secs(200));
+    }
+    assert_eq!(net.whole(W).drill, None);
+}
+
+#[test]
+fn a_restarted_daemon_records_the_end_of_a_drill_although_it_would_refuse_a_new_one() {
+    let mut net = Net::settled();
+    [A, W].into_iter().for_each(|node| net.kill(node));
+    net.start(A);
+    refusal(tell(&mut net, A, A, DrillStep::Ask, drill(1)));
+    let end = DrillEnd { verdict: DrillVerdict::Passed, report: Digest([1; 32]), outage: None };
+    for step in [DrillStep::End, DrillStep::Close(end)] {
+        assert_eq!(tell(&mut net, A, A, step, drill(1)), Ok(Done::Accepted));
+    }
+}
+
+#[test]
+fn a_drill_is_refused_during_a_switchover() {
+    let mut net = Net::settled();
+    net.give(A, switchover(Some(B), false));
+    let order = DrillOrder { drill: drill(1), step: DrillStep::Open };
+    net.give(A, Input::Drill { id: OperatorId(9), to: A, order });
+    assert!(refusal(net.told.pop().unwrap()).contains("on its way"));
+}

@@ -5,6 +5,7 @@ use vipward_core::*;
 use crate::fixture::*;
 use crate::network::Net;
 use crate::open_lists::*;
+use crate::scenes::{backup, next_beat};
 
 const ALL: &[NodeId] = &[A, B, W];
 
@@ -122,4 +123,320 @@ fn a_storage_problem_clears_after_the_storage_has_recovered() {
     net.storage.unreachable.clear();
     net.run(H * 10);
     assert_eq!(net.whole(B).verdict[0].finding.level(), Level::Ok);
+}
+
+#[test]
+fn with_the_storage_down_a_rebuilt_node_waits_for_bootstrap_on_either_node() {
+    for asked in [A, B] {
+        let mut net = serving(&[A, B]);
+        net.storage.unreachable.extend([A, B]);
+        start_empty(&mut net, file(B, &[A, B]));
+        net.run(H * 10);
+        let stored = [A, B].map(|node| net.disk(node));
+        net.run(H * 60);
+        assert_eq!([A, B].map(|node| net.disk(node)), stored, "waiting writes nothing");
+        assert_eq!(net.membership(B), None);
+        assert_eq!(bootstrap(&mut net, asked), Ok(Done::Bootstrapped));
+        assert_eq!(net.masters(), [A]);
+        assert!(net.standing(B).may_lead(), "{:?}", net.whole(B).standing_reason);
+    }
+}
+
+#[test]
+fn two_retired_nodes_with_the_first_file_are_not_a_majority_to_join() {
+    let mut net = serving(ALL);
+    replace(&mut net, B2, &[A, B2, W]);
+    replace(&mut net, W2, &[A, B2, W2]);
+    net.kill(W);
+    net.refile(W, file(W, ALL));
+    net.start(W);
+    start_empty(&mut net, file(A, ALL));
+    net.run(H * 100);
+    assert_eq!((net.masters(), net.membership(A)), (vec![B2], None));
+}
+
+#[test]
+fn three_retired_machines_do_not_form_a_second_cluster_when_two_are_rebuilt() {
+    // lb-b either saw that it was removed, or the cloud shows the VIP on an unlisted machine.
+    for saw_removal in [true, false] {
+        let mut net = serving(ALL);
+        if !saw_removal {
+            net.kill(B);
+        }
+        replace(&mut net, B2, &[A, B2, W]);
+        replace(&mut net, W2, &[A, B2, W2]);
+        [A, B].into_iter().for_each(|node| net.kill(node));
+        net.run(H * 10);
+        replace(&mut net, A2, &[A2, B2, W2]);
+        if saw_removal {
+            (net.held, net.denies) = (None, true);
+        }
+        [A, W].into_iter().for_each(|node| start_empty(&mut net, file(node, ALL)));
+        net.start(B);
+        net.run(H * 100);
+        assert_eq!((net.membership(A), net.membership(W)), (None, None), "{saw_removal}");
+    }
+}
+
+#[test]
+fn a_peer_that_cannot_join_does_not_keep_the_other_from_using_the_arbiter() {
+    let mut net = serving(&[A, B]);
+    net.storage.unreachable.insert(B);
+    start_empty(&mut net, file(B, &[A, B]));
+    net.kill(A);
+    net.start(A);
+    net.run(H * 20);
+    assert_eq!((net.masters(), net.membership(B)), (vec![A], None));
+}
+
+#[test]
+fn a_change_does_not_finish_on_a_record_that_was_read_before_it() {
+    let mut net = serving(&[A, B]);
+    for list in [[A, B2], [A, B]] {
+        assert_eq!(net.tell(A, file(A, &list)), Vec::<String>::new());
+        net.run(H * 10);
+        net.storage.unreachable.insert(A);
+        net.run(H * 30);
+    }
+    assert!(!net.membership(A).unwrap().is_settled());
+    net.storage.unreachable.clear();
+    net.run(H * 30);
+    assert_eq!(net.membership(A), net.membership(B));
+}
+
+#[test]
+fn two_machines_launched_with_the_final_file_join_while_the_replaced_ones_still_run() {
+    const FINAL: &[NodeId] = &[A, B2, W2];
+    for (between, kept) in [([A, B2, W], W), ([A, B, W2], B)] {
+        let mut net = serving(ALL);
+        net.forget();
+        [B2, W2].into_iter().for_each(|node| start_empty(&mut net, file(node, FINAL)));
+        for node in [A, kept] {
+            assert_eq!(net.tell(node, file(node, &between)), Vec::<String>::new());
+        }
+        net.run(H * 20);
+        assert_eq!(net.tell(A, file(A, FINAL)), Vec::<String>::new());
+        net.run(LEASE);
+        assert_eq!(net.masters(), [A]);
+        net.run(H * 20);
+        for node in FINAL {
+            assert_eq!(net.membership(*node), Some(Membership::settled(file(A, FINAL).voters())));
+        }
+        assert!(net.moves.iter().all(|node| *node == A), "{:?}", net.moves);
+    }
+}
+
+#[test]
+fn a_change_that_a_removed_node_begins_is_not_joined_while_its_replacement_runs() {
+    let mut net = serving(ALL);
+    net.kill(A);
+    net.run(H * 10);
+    replace(&mut net, A2, &[A2, B, W]);
+    assert_eq!(net.masters(), [B]);
+    // The cloud shows the VIP on a listed node, so only the heartbeats of A2 reveal the current cluster.
+    let outdated = [A, B, W2];
+    [B, W2].into_iter().for_each(|node| start_empty(&mut net, file(node, &outdated)));
+    net.failing.insert(A2, CallOutcome::Timeout);
+    net.run(H * 3);
+    net.refile(A, file(A, &outdated));
+    net.start(A);
+    net.run(H * 100);
+    assert_eq!((net.membership(B), net.membership(W2)), (None, None));
+}
+
+#[test]
+fn a_reachable_node_that_is_not_a_voter_yet_does_not_keep_the_arbiter_from_counting() {
+    let mut net = serving(&[A, B]);
+    [A, B].into_iter().for_each(|node| net.kill(node));
+    // The change cannot be stored, so B2 never becomes a voter.
+    net.unwritable.insert(A);
+    net.refile(A, with(file(A, &[A, B2]), |it| it.shared = file(A, &[A, B]).shared));
+    net.start(A);
+    start_empty(&mut net, file(B2, &[A, B2]));
+    net.run(H * 30);
+    assert_eq!(net.masters(), [A], "{:?}", net.whole(A).standing_reason);
+}
+
+#[test]
+fn a_standby_knows_that_a_master_with_an_unfinished_change_needs_the_arbiter() {
+    let mut net = serving(&[A, B]);
+    net.kill(B);
+    start_empty(&mut net, file(B2, &[A, B2]));
+    assert_eq!(net.tell(A, file(A, &[A, B2])), Vec::<String>::new());
+    while net.membership(A).unwrap().is_settled() {
+        net.run(millis(1));
+    }
+    // The master cannot store the end of the change, so it still counts the former list.
+    net.unwritable.insert(A);
+    net.run(H * 30);
+    assert!(net.membership(B2).unwrap().is_settled() && !net.membership(A).unwrap().is_settled());
+    let cases = net.explain(B2, WEB).unwrap().cases;
+    let case = cases.iter().find(|it| it.failure == Failure::Arbiter).unwrap();
+    assert!(case.then.starts_with("quorum is lost"), "{}", case.then);
+}
+
+#[test]
+fn a_heartbeat_does_not_list_a_joining_peer_among_the_possible_votes() {
+    for agreed in [false, true] {
+        let mut rig = backup();
+        rig.answering.clear();
+        let beat = next_beat(&mut rig, W);
+        let mut input = rig.renewing(W, &beat);
+        if let Input::Answer { answer: Answer::Heartbeat(answer), .. } = &mut input {
+            answer.agreed = agreed;
+        }
+        rig.give(input);
+        assert_eq!(next_beat(&mut rig, A).hears.contains(&W), agreed);
+    }
+}
+
+#[test]
+fn unanimous_peers_are_not_trusted_until_the_current_cluster_has_had_time_to_object() {
+    // lb-b never learns that it was removed, and the cloud shows no VIP. If it is wiped too, they would bootstrap.
+    for wiped in [&[A, W][..], ALL] {
+        let mut net = serving(ALL);
+        net.kill(B);
+        replace(&mut net, B2, &[A, B2, W]);
+        replace(&mut net, W2, &[A, B2, W2]);
+        (net.held, net.denies) = (None, true);
+        let partition = |net: &mut Net| [B2, W2].into_iter().for_each(|node| net.cut(A, node));
+        partition(&mut net);
+        net.start(B);
+        wiped.iter().for_each(|node| start_empty(&mut net, file(*node, ALL)));
+        net.run(H * 3 / 4);
+        net.heal();
+        net.run(H * 10);
+        // The objection is remembered for ten leases.
+        partition(&mut net);
+        net.run(LEASE * 8);
+        assert!(wiped.iter().all(|node| net.membership(*node).is_none()), "{wiped:?}");
+    }
+}
+
+#[test]
+fn a_replacement_joins_on_half_of_the_voters_only_while_it_is_being_added() {
+    // Four voters, of which the witness is down: two reports are half of them.
+    let four = |me, listed: &[NodeId]| {
+        with(file(me, listed), |it| it.nodes[W2.index()].name = "witness-2".into())
+    };
+    for (joiner, list, joins) in [(B2, [A, B2, W, W2], true), (B, [A, B, W, W2], false)] {
+        let mut net = nothing_runs();
+        let first = [A, B, W, W2];
+        first.into_iter().for_each(|node| start_empty(&mut net, four(node, &first)));
+        net.run(H * 30);
+        [B, W].into_iter().for_each(|node| net.kill(node));
+        net.run(H * 10);
+        for node in [A, W2] {
+            assert_eq!(net.tell(node, four(node, &list)), Vec::<String>::new());
+        }
+        start_empty(&mut net, four(joiner, &list));
+        net.run(H * 30);
+        assert_eq!(net.membership(joiner).is_some(), joins, "{joiner:?}");
+    }
+}
+
+#[test]
+fn bootstrap_on_a_joining_node_keeps_the_former_list_of_an_unfinished_change() {
+    let mut net = serving(ALL);
+    net.kill(B);
+    let new = [A, B2, W];
+    assert_eq!(net.tell(A, file(A, &new)), Vec::<String>::new());
+    net.run(H * 10);
+    net.kill(W);
+    net.kill(A);
+    net.start(A);
+    // The unlisted machine keeps lb-b from joining automatically.
+    start_empty(&mut net, file(B2, &new));
+    net.give(B2, Input::Stranger { name: "other".into() });
+    net.run(H * 12);
+    assert_eq!(net.membership(B2), None);
+    assert_eq!(bootstrap(&mut net, B2), Ok(Done::Bootstrapped));
+    assert!(!net.membership(B2).unwrap().is_settled());
+}
+
+#[test]
+fn a_new_cluster_bootstraps_if_its_only_running_load_balancer_has_the_vip() {
+    let mut net = nothing_runs();
+    net.held = held_by("before", A);
+    [A, W].into_iter().for_each(|node| start_empty(&mut net, file(node, ALL)));
+    net.run(H * 30);
+    assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn a_wiped_node_names_the_reason_for_which_unanimous_peers_are_not_enough() {
+    let mut net = serving(ALL);
+    [A, W].into_iter().for_each(|node| net.kill(node));
+    net.served_outside = Some(WEB);
+    net.run(H * 90);
+    [A, W].into_iter().for_each(|node| start_empty(&mut net, file(node, ALL)));
+    net.run(H * 20);
+    let reason = net.whole(A).standing_reason.unwrap();
+    assert!(reason.contains("eni-9") && reason.contains("vipward bootstrap"), "{reason}");
+}
+
+#[test]
+fn a_failing_master_that_lags_behind_a_change_resigns_for_the_new_node() {
+    let mut net = serving(ALL);
+    let new = [A, B2, W];
+    net.kill(B);
+    start_empty(&mut net, file(B2, &new));
+    [A, W].into_iter().for_each(|node| assert!(net.tell(node, file(node, &new)).is_empty()));
+    net.run(millis(100));
+    // Only the master cannot store the end of the change.
+    net.unwritable.insert(A);
+    net.run(H * 60);
+    assert!(net.membership(W).unwrap().is_settled() && !net.membership(A).unwrap().is_settled());
+    (net.held, net.denies) = (None, true);
+    net.run(H * 30);
+    assert!(net.role_changes().iter().any(|it| (it.0, it.2) == (B2, RoleName::Master)));
+}
+
+#[test]
+fn a_reload_is_not_refused_to_protect_a_quorum_that_depends_on_a_joining_node() {
+    let mut net = serving(ALL);
+    net.kill(W);
+    start_empty(&mut net, file(B, ALL));
+    net.run(H * 20);
+    assert_eq!(net.tell(A, file(A, &[A, B2, W])), Vec::<String>::new());
+}
+
+#[test]
+fn a_removed_node_that_cannot_win_does_not_keep_a_voter_from_starting_an_election() {
+    let four = |me, listed: &[NodeId]| {
+        with(file(me, listed), |it| it.nodes[W2.index()].name = "witness-2".into())
+    };
+    let old = [A, B, W, W2];
+    let mut net = nothing_runs();
+    old.into_iter().for_each(|node| start_empty(&mut net, four(node, &old)));
+    net.run(H * 30);
+    [A, B].into_iter().for_each(|node| net.kill(node));
+    net.run(H * 10);
+    // One witness replaces lb-a, and the other loses its state. Only lb-b can get three votes.
+    net.kill(W);
+    net.refile(W, four(W, &[A2, B, W, W2]));
+    net.start(W);
+    start_empty(&mut net, four(W2, &old));
+    net.start(A);
+    net.run(H * 10);
+    net.start(B);
+    net.run(H * 40);
+    assert_eq!(net.masters(), [B]);
+}
+
+#[test]
+fn a_new_node_uses_the_arbiter_if_its_lagging_peer_cannot_vote_for_it() {
+    let mut net = serving(&[A, B]);
+    net.kill(B);
+    start_empty(&mut net, file(B2, &[A, B2]));
+    assert_eq!(net.tell(A, file(A, &[A, B2])), Vec::<String>::new());
+    while net.membership(A).unwrap().is_settled() {
+        net.run(millis(1));
+    }
+    net.unwritable.insert(A);
+    net.run(H * 30);
+    net.forget();
+    (net.held, net.denies) = (None, true);
+    net.run(H * 90);
+    assert!(net.role_changes().iter().any(|it| (it.0, it.2) == (B2, RoleName::Master)));
 }

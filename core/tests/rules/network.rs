@@ -59,6 +59,8 @@ pub(crate) struct Net {
     pub(crate) denies: bool,
     /// Nodes whose cloud calls all end that way.
     pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
+    /// Nodes whose state cannot be written.
+    pub(crate) unwritable: BTreeSet<NodeId>,
     /// Who associated the address with itself, in order.
     pub(crate) moves: Vec<NodeId>,
     pub(crate) journal: Vec<(Timestamp, NodeId, vipward_core::Event)>,
@@ -99,6 +101,7 @@ impl Net {
             associations: 0,
             denies: false,
             failing: BTreeMap::new(),
+            unwritable: BTreeSet::new(),
             moves: Vec::new(),
             journal: Vec::new(),
             told: Vec::new(),
@@ -164,6 +167,10 @@ impl Net {
     /// What a node that does not run finds on its disk.
     pub(crate) fn give_disk(&mut self, id: NodeId, disk: Durable) {
         self.hosts[id.index()].disk = Some(disk);
+    }
+
+    pub(crate) fn disk(&self, id: NodeId) -> Option<Durable> {
+        self.hosts[id.index()].disk.clone()
     }
 
     /// The lists of voters on its disk.
@@ -246,6 +253,9 @@ impl Net {
             }
             Output::Permit { permit, .. } => self.permits.push((self.now, id, permit)),
             Output::Call(call) => self.schedule(CALL, Event::Call { of: id, life, call }),
+            Output::Persist(_) if self.unwritable.contains(&id) => {
+                self.later(id, Input::PersistFailed)
+            }
             Output::Persist(durable) => {
                 self.hosts[id.index()].disk = Some(durable.clone());
                 let input = Input::Persisted(durable);

@@ -7,6 +7,8 @@ use vipward_core::*;
 use crate::fixture::*;
 use crate::handover::switchover;
 use crate::network::Net;
+use crate::reading::{candidacy, requests};
+use crate::scenes::{candidate, next_beat};
 use crate::storage::pair;
 
 const NEW: Digest = Digest([42; 32]);
@@ -130,11 +132,12 @@ fn a_failing_master_still_votes_so_the_witness_is_not_needed() {
 fn a_restarted_standby_whose_check_has_only_failed_is_not_chosen() {
     let mut net = cluster();
     net.kill(B);
+    net.run(H);
     set_health(&mut net, A, false);
     net.start(B);
     net.give(B, result(false));
     net.run(H * 10);
-    assert_eq!(net.masters(), [A]);
+    assert_eq!(net.masters(), [A], "{:?}", net.role_changes());
 }
 
 #[test]
@@ -171,10 +174,14 @@ fn a_hold_down_ends_when_no_other_node_can_be_master() {
 #[test]
 fn during_an_api_outage_the_group_returns_to_the_node_that_has_the_vip_and_stays() {
     let mut net = cluster();
+    // The standby restarts, and never reads where the VIP is.
+    net.kill(B);
+    net.start(B);
     for node in [A, B] {
         net.failing.insert(node, CallOutcome::Timeout);
         net.give(node, Input::Preflight { problems: vec!["timeout".into()] });
     }
+    net.run(H * 10);
     set_health(&mut net, A, false);
     net.run(H * 5);
     set_health(&mut net, A, true);
@@ -230,6 +237,8 @@ fn a_node_without_carrier_is_replaced_and_never_chosen() {
         assert_eq!(net.masters(), [A]);
     }
     assert_eq!(verdict(&net, W).finding.level(), Level::Down);
+    assert_eq!(net.whole(A).failing.as_deref(), Some("vip-interface (no carrier)"));
+    assert_eq!(predicted(&net, Failure::Interface), Prediction::AlreadyFailed);
     net.give(B, carrier(true));
     net.run(H);
     assert_eq!(net.masters(), [B]);
@@ -273,6 +282,7 @@ fn only_a_configuration_that_is_running_and_passes_its_checks_becomes_the_refere
         [A, B].into_iter().for_each(|node| net.give(node, scan(old, false)));
         net.run(H * 40);
         net.give(A, scan(NEW, stopped));
+        net.give(A, result(true)); // This run began before the change.
         net.give(A, result(passes));
         net.run(H * 10);
         assert_eq!(net.whole(W).reference.unwrap().digest, expected);
@@ -281,6 +291,82 @@ fn only_a_configuration_that_is_running_and_passes_its_checks_becomes_the_refere
             .iter()
             .filter(|it| matches!(it.2.kind, EventKind::ReferenceSet { digest: NEW, .. }));
         assert_eq!(references.count() > 0, expected == NEW);
-        assert_eq!(net.alarms(A).contains(&AlarmName::ConfigUnapplied), stopped);
+        assert_eq!(net.alarms(A).contains(&AlarmName::ConfigUnreadable), stopped);
     }
+}
+
+#[test]
+fn a_standby_that_returns_with_the_new_files_of_a_failing_master_takes_over() {
+    let mut net = cluster();
+    net.kill(B);
+    net.run(H);
+    set_health(&mut net, A, false);
+    net.reload(A, NEW);
+    net.run(H * 30);
+    net.restart_with(B, NEW);
+    net.run(H * 15);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn a_vip_that_no_kernel_accepts_does_not_keep_the_group_moving() {
+    let two =
+        |me| with(announced(config(me)), |it| it.groups[0].addresses.push(AddressKind::Announced));
+    let mut net = running([A, B, W].map(two));
+    for _ in 0..600 {
+        for node in net.masters() {
+            net.give(node, kernel(KernelState::Is(Presence::Present)));
+            let state = KernelState::Failed { what: "IPv6 is disabled".into() };
+            net.give(node, Input::Kernel { group: WEB, address: AddressId(1), state });
+        }
+        net.run(H);
+    }
+    let elected = net.role_changes().into_iter().filter(|it| it.2 == RoleName::Master);
+    assert_eq!(elected.map(|it| it.0).collect::<Vec<_>>(), [B, A]);
+    assert!(net.alarms(A).contains(&AlarmName::NotServing(WEB)));
+}
+
+#[test]
+fn a_node_with_the_reference_that_cannot_be_elected_does_not_block_a_drifted_one() {
+    let mut net =
+        running([A, B, W].map(|me| with(three_balancers(me), |it| it.restart_grace = H * 600)));
+    net.reload(W, NEW);
+    [A, W].into_iter().for_each(|node| net.cut_one_way(node, B));
+    net.run(H * 20);
+    set_health(&mut net, A, false);
+    net.run(LEASE * 2);
+    assert_eq!(net.holder(), Some(W));
+}
+
+#[test]
+fn a_vip_that_was_released_for_lack_of_quorum_is_down_on_every_node() {
+    let secondary =
+        |it| with(announced(it), |it| it.groups[0].addresses = vec![AddressKind::SecondaryIp]);
+    for kind in [announced, secondary] {
+        let mut net = running([A, B, W].map(config).map(kind));
+        net.give(A, kernel(KernelState::Is(Presence::Present)));
+        net.run(H * 3);
+        [B, W].into_iter().for_each(|node| net.kill(node));
+        net.lose_disk(B);
+        net.start(B);
+        net.give(B, kernel(KernelState::Is(Presence::Absent)));
+        net.run(H * 20);
+        for node in [A, B] {
+            let verdict = verdict(&net, node);
+            assert_eq!(verdict.finding.level(), Level::Down, "{verdict:?}");
+            assert!(!verdict.remedy.iter().any(|it| it.contains("on lb-b and")), "{verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn when_the_quorum_returns_a_standby_lets_the_former_master_go_first() {
+    let (mut rig, _) = candidate();
+    rig.answering.clear();
+    assert_eq!(requests(&rig.pass(H * 10)), []);
+    let beat = next_beat(&mut rig, W);
+    let mut out = rig.give(rig.renewing(W, &beat));
+    out.extend(rig.pass(H));
+    assert_eq!(requests(&out), []);
+    candidacy(&rig.pass(H));
 }

@@ -86,7 +86,8 @@ impl World {
 
     /// The machine stands still, its clock too.
     pub(crate) fn permits_sleep(&mut self, node: usize) {
-        let (now, lease) = (self.now, self.plan.longest_lease);
+        let arbiter = self.plan.storage.as_ref().map_or(0, |storage| storage.lease);
+        let (now, lease) = (self.now, self.plan.longest_lease.max(arbiter));
         let host = &mut self.hosts[node];
         host.slept = Some(Slept { life: host.life, until: host.clock.at(now).local + lease });
         host.passes.iter_mut().flatten().for_each(|pass| pass.slept = true);

@@ -88,6 +88,7 @@ pub(in crate::admin) fn status() -> Status {
             },
         ],
         checks: vec![(CheckState::Passing, ago(60_000))],
+        failing: None,
         preflight_problems: vec!["no credentials".into()],
         alarms: vec![(AlarmName::Preflight, ago(1_500), "no credentials".into())],
         explained: Vec::new(),
@@ -194,7 +195,7 @@ fn the_document_is_the_contracts() {
                 "failing":null,"preflight_ok":null,"preflight_reason":null,"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
-        "checks":[{"name":"nginx","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true}],
+        "checks":[{"name":"nginx","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true}],"failing":null,
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],

@@ -157,7 +157,7 @@ pub(super) enum RawClaim {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawLimits {
-    /// Moves per group and hour after which optional moves are refused. Flap damping starts at a quarter of it.
+    /// Moves per group and hour after which optional moves are refused. Flap damping starts after a quarter as many failovers from a master that cannot serve.
     #[schemars(range(min = 1, max = 1000))]
     pub moves_per_hour: u32,
     /// Repairs of one address in a minute; beyond it an alarm instead of a fight.

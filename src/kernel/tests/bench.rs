@@ -77,7 +77,7 @@ impl Bench {
     pub(super) async fn told_failed(&mut self) -> String {
         match self.told().await {
             KernelState::Failed { what } => what.to_string(),
-            other @ KernelState::Is(_) => panic!("{other:?}"),
+            other @ (KernelState::Is(_) | KernelState::Interface { .. }) => panic!("{other:?}"),
         }
     }
 

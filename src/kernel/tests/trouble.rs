@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
+use vipward_core::KernelState;
+
 use super::*;
 
 isolated_test! {
@@ -110,5 +112,25 @@ isolated_test! {
         assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "the test has the right");
         assert!(crate::kernel::announce::may_announce().is_err());
         bench.told_nothing().await;
+    }
+}
+
+isolated_test! {
+    async fn a_standby_reports_the_interface_of_an_announced_vip() {
+        let mut bench = Bench::start(vec![Address { keep: Keep::Announced, ..ordered(Some("eth7")) }]);
+        let mut reported = async |expected: Option<&str>| loop {
+            if let KernelState::Interface { problem } = bench.told().await
+                && problem.as_deref().map(|it| it.contains(expected.unwrap_or("?"))) == expected.map(|_| true)
+            {
+                return;
+            }
+        };
+        reported(Some("there is no interface")).await;
+        crate::netlink::namespace::pair("eth7", "peer7");
+        reported(None).await;
+        ip("link set peer7 down");
+        reported(Some("eth7 is down or has no carrier")).await;
+        ip("link set peer7 up");
+        reported(None).await;
     }
 }

@@ -64,7 +64,7 @@ module "vipward" {
   SHELL
 
   configuration = <<-TOML
-    [[checks]]                         # a master that fails it resigns, if a better node is ready
+    [[checks]]                         # a master that fails it resigns, if a standby can take over
     name     = "nginx"
     http     = "http://127.0.0.1:80/"
     interval = "1s"

@@ -40,7 +40,14 @@ impl Ownership {
         addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
     }
 
-    /// Whether the cloud last reported every VIP on `node`.
+    /// A master reports that it has every VIP.
+    pub(crate) fn note_holder(&mut self, node: NodeId) {
+        self.addresses
+            .iter_mut()
+            .for_each(|address| address.last_holder = Some(Holder::Node(node)));
+    }
+
+    /// Whether the cloud or a master last reported every VIP on `node`.
     pub(crate) fn was_last_seen_at(&self, node: NodeId) -> bool {
         self.addresses.iter().all(|address| address.last_holder == Some(Holder::Node(node)))
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::election::group::{Group, Role};
+use crate::election::vip_checks::built_in_remedy;
 use crate::node::Node;
 use crate::node::able::clause;
 use crate::protocol::event::AlarmName;
@@ -264,19 +265,20 @@ impl Node {
             }
             Outage::Failing { holder, .. } => {
                 let untested = self.is_untested(group, *holder);
-                let built_in =
-                    self.failing(group.id, *holder).is_some_and(|it| it.starts_with("vip-"));
-                let what = match (untested, built_in) {
-                    (true, _) => "check, which cannot be run",
-                    (false, true) => "cause that the check reports",
-                    (false, false) => "balancer",
-                };
-                advice.try_this(format!("on {}: repair the {what}", name(holder)));
+                let built_in = self.failing(group.id, *holder).and_then(|it| built_in_remedy(&it));
+                let remedy = built_in.unwrap_or(match untested {
+                    true => "repair the check, which cannot be run",
+                    false => "repair the balancer",
+                });
+                advice.try_this(format!("on {}: {remedy}", name(holder)));
                 self.on_unable(able, Some(*holder), advice);
                 if self.damping_left(group) > 0 {
                     advice.because(self.why_damped(group));
                     let group = self.group_name(group);
                     advice.try_this(format!("`sudo vipward switchover {group} --force`"));
+                }
+                if built_in.is_some() {
+                    return; // Restarting the load balancer does not help.
                 }
                 let serves = self.groups.iter().filter(|other| {
                     self.master(other, self.s.now) == Some(*holder) && !self.fails(other, *holder)

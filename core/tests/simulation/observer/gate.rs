@@ -388,10 +388,10 @@ impl Observer {
         self.in_force().map(|reference| reference.digest) == told
     }
 
-    /// Whether a node has the highest reference's configuration that any other knows.
+    /// Whether a node's configuration is the highest reference that any running node reports.
     pub(crate) fn has_reference(&self, node: usize) -> bool {
         let lives = self.lives.iter().filter(|life| life.alive);
-        let highest = lives.filter_map(|life| life.passage.reached).max();
+        let highest = lives.filter_map(|life| life.passage.spoken).max();
         let told = self.lives[node].passage.told.map(|told| told.0);
         highest.is_none_or(|reference| Some(reference.digest) == told)
     }

@@ -25,7 +25,7 @@ pub(crate) struct Stamp {
 #[derive(Clone, Debug)]
 pub(crate) struct Candidacy {
     pub(crate) term: u64,
-    stamps: [Option<Stamp>; SEATS],
+    pub(super) stamps: [Option<Stamp>; SEATS],
 }
 
 /// A mastership.

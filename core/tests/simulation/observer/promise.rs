@@ -36,6 +36,11 @@ impl Observer {
     /// A voter's answer leaves it.
     pub(crate) fn answered(&mut self, voter: usize, at: Moment, asked: &Asked, answer: &Answer) {
         self.gate_answers(voter, at, asked, answer);
+        if let Answer::Heartbeat(answer) = answer
+            && !answer.muted.is_zero()
+        {
+            self.still_muted(voter, at.local + nanos(answer.muted));
+        }
         let life = &self.lives[asked.asker];
         if life.number != asked.asker_life {
             return;
@@ -69,6 +74,18 @@ impl Observer {
         }
     }
 
+    /// A node reports a voting delay, which a request from a dead process may have extended. It has not voted for
+    /// itself since it started, and must not win by such a vote.
+    fn still_muted(&mut self, node: usize, until: Nanos) {
+        let life = &mut self.lives[node];
+        life.mute_until = life.mute_until.max(until);
+        for (group, candidacy) in life.candidacies.iter_mut().enumerate() {
+            if candidacy.as_mut().and_then(|it| it.stamps[node].take()).is_some() {
+                self.promises[node][group][node] = None;
+            }
+        }
+    }
+
     #[allow(clippy::too_many_arguments)] // Who promised what to whom.
     pub(super) fn promised(
         &mut self,
@@ -82,8 +99,11 @@ impl Observer {
         let lease = stamp.lease;
         let file = nanos(self.lives[voter].config.timing.lease());
         let known = file.max(self.on_disk[voter]);
-        // A further copy of one send tells what was promised before.
-        let again = self.promises[voter][group][to].is_some_and(|old| old.send == stamp.send);
+        // The answer to a late copy of a send adds nothing to what was promised before.
+        let again = self.promises[voter][group][to].is_some_and(|old| {
+            let covers = old.send > stamp.send && old.until >= stamp.shadow;
+            old.life == self.lives[to].number && (old.send == stamp.send || covers)
+        });
         // A restarted voter is muted for the longest lease that it knows of.
         let forgotten = (voter != to && !again && lease > known).then_some((lease, known));
         let (life, by) = (self.lives[to].number, self.lives[voter].number);
