@@ -440,3 +440,30 @@ fn a_new_node_uses_the_arbiter_if_its_lagging_peer_cannot_vote_for_it() {
     net.run(H * 90);
     assert!(net.role_changes().iter().any(|it| (it.0, it.2) == (B2, RoleName::Master)));
 }
+
+#[test]
+fn a_master_whose_claims_fail_resigns_for_a_standby_whose_quorum_includes_a_removed_voter() {
+    let four = |me, listed: &[NodeId]| {
+        with(file(me, listed), |it| {
+            it.nodes[W2.index()].name = "witness-2".into();
+            it.nodes[A2.index()].name = "lb-c".into();
+            it.shared = Digest([1; 32]);
+        })
+    };
+    let (old, new) = ([A, B, W, A2], [A, B, W2, A2]);
+    let mut net = nothing_runs();
+    old.into_iter().for_each(|node| start_empty(&mut net, four(node, &old)));
+    net.run(H * 30);
+    // lb-b still counts the removed witness, and cannot reach lb-c, which is in maintenance.
+    net.give(A2, Input::Maintenance { id: OperatorId(1), node: A2, on: true });
+    for node in [A, A2] {
+        assert_eq!(net.tell(node, four(node, &new)), Vec::<String>::new());
+    }
+    net.cut(B, A2);
+    net.run(H * 10);
+    assert_eq!(net.masters(), [A]);
+    net.forget();
+    (net.held, net.denies) = (None, true);
+    net.run(H * 90);
+    assert!(net.role_changes().iter().any(|it| (it.0, it.2) == (B, RoleName::Master)));
+}
