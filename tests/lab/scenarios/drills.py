@@ -70,7 +70,9 @@ FAULTS = {
 def each(lab):
     lab.start()
     told = []
-    for fault, moves in FAULTS.items():
+    pending, retries = list(FAULTS.items()), 6
+    while pending:
+        fault, moves = pending.pop(0)
         # Given a healthy cluster,
         master, standby = lab.healthy()
         wait_until("no alarm is left", lambda: not any(node.alarms() for node in lab))
@@ -80,6 +82,11 @@ def each(lab):
         # when the master suffers the fault,
         lasting = [] if fault in ("switchover", "crash") else ["--for", "3s"]
         report, code = made(master, fault, *lasting)
+        # A stall of the test machine spoils the measurement. Such a drill is repeated, and must then pass.
+        if retries and report["reasons"] == ["who measured was too busy itself"]:
+            retries -= 1
+            pending.insert(0, (fault, moves))
+            continue
         # then what was expected happened, and nothing else.
         # So short a fault falls between two proofs that the API could be called.
         expected = ("inconclusive", 1) if fault == "api" else ("passed", 0)
