@@ -9,6 +9,11 @@ use crate::scenes::{backup, next_beat};
 
 const ALL: &[NodeId] = &[A, B, W];
 
+/// A file in which `W2` is a second witness, not the replacement of the first.
+fn four(me: NodeId, listed: &[NodeId]) -> Config {
+    with(file(me, listed), |it| it.nodes[W2.index()].name = "witness-2".into())
+}
+
 fn bootstrap(net: &mut Net, node: NodeId) -> OperatorResult {
     net.give(node, Input::Bootstrap { id: OperatorId(1) });
     net.run(H * 20);
@@ -316,9 +321,6 @@ fn unanimous_peers_are_not_trusted_until_the_current_cluster_has_had_time_to_obj
 #[test]
 fn a_replacement_joins_on_half_of_the_voters_only_while_it_is_being_added() {
     // Four voters, of which the witness is down: two reports are half of them.
-    let four = |me, listed: &[NodeId]| {
-        with(file(me, listed), |it| it.nodes[W2.index()].name = "witness-2".into())
-    };
     for (joiner, list, joins) in [(B2, [A, B2, W, W2], true), (B, [A, B, W, W2], false)] {
         let mut net = nothing_runs();
         let first = [A, B, W, W2];
@@ -403,9 +405,6 @@ fn a_reload_is_not_refused_to_protect_a_quorum_that_depends_on_a_joining_node() 
 
 #[test]
 fn a_removed_node_that_cannot_win_does_not_keep_a_voter_from_starting_an_election() {
-    let four = |me, listed: &[NodeId]| {
-        with(file(me, listed), |it| it.nodes[W2.index()].name = "witness-2".into())
-    };
     let old = [A, B, W, W2];
     let mut net = nothing_runs();
     old.into_iter().for_each(|node| start_empty(&mut net, four(node, &old)));
@@ -444,8 +443,7 @@ fn a_new_node_uses_the_arbiter_if_its_lagging_peer_cannot_vote_for_it() {
 #[test]
 fn a_master_whose_claims_fail_resigns_for_a_standby_whose_quorum_includes_a_removed_voter() {
     let four = |me, listed: &[NodeId]| {
-        with(file(me, listed), |it| {
-            it.nodes[W2.index()].name = "witness-2".into();
+        with(four(me, listed), |it| {
             it.nodes[A2.index()].name = "lb-c".into();
             it.shared = Digest([1; 32]);
         })
