@@ -38,16 +38,17 @@ def with_sync(directory):
         hold_for(3, "lb-b leads while lb-a does not know its connections", lambda: cluster["lb-b"].group("lvs")["role"] == "master")
         followed = cluster["lb-a"].status()["lvs"]["followed"]
         demand(followed["known"] < followed["of"], f"lb-a knows {followed}")
+        # lb-a preempts as soon as it knows four fifths of the connections, which can be before the last client has sent.
+        talked = now()
         for connections in users.asking.values():
             connections.talk(PACKETS)
-        talked = now()
         preempted = cluster.moved(ADDRESS, cluster["lb-a"], since=back)
         demand(preempted > talked, "lb-a took the address before the connections were known there")
         asking, listening = users.outcomes()
         all_alive(asking, "the client speaks next")
         all_alive(listening, "only the server speaks")
         wait_until("no director complains", lambda: not any("lvs" in cluster[name].alarms() for name in ("lb-a", "lb-b")))
-        return f"it knew {followed['known']} of {followed['of']}, and served {preempted - talked:.1f} s after all had spoken"
+        return f"it knew {followed['known']} of {followed['of']}, and served {preempted - talked:.1f} s after the clients began to send"
 
 
 TESTS = {
