@@ -15,6 +15,7 @@ from helper import HelperDied
 from lab import Lab
 from processor import prefer
 from scenarios import all_scenarios
+from stalls import StallMonitor
 from waiting import Unmet
 from world import REPOSITORY, World
 
@@ -24,6 +25,11 @@ except ImportError:
     judge = None
 
 LAB_FAILED = (OSError, KeyError, IndexError, ValueError, TypeError, AttributeError, subprocess.SubprocessError, HelperDied, RuntimeError)
+# A stall of the test machine makes leases expire and clients wait. A scenario that fails during a stall of at least
+# this length, or of one heartbeat interval, is repeated. Safety violations always count.
+STALL_MS = 50
+MAX_REPEATS = 2
+LIVENESS_FINDINGS = ("the judge: I3", "the judge: I6")
 
 
 def chosen(scenarios, words):
@@ -103,10 +109,11 @@ def main():
         print(f"   FAILED: the lab comes up: {failure}\n0 passed, 1 failed, {len(wanted)} skipped")
         return 1
     print(f"   the lab is up ({time.monotonic() - began:.1f} s){'' if judge else '; there is no judge'}")
-    verdicts = []
+    verdicts, stalls = [], StallMonitor()
     for turn in range(arguments.repeat):
         for scenario in wanted:
-            verdicts.append(report(world, scenario, root / (folder(scenario) + (f"-{turn + 1}" if turn else ""))))
+            verdicts.append(report(world, stalls, scenario, root / (folder(scenario) + (f"-{turn + 1}" if turn else ""))))
+    stalls.close()
     world.end()
     passed, failed = verdicts.count(True), verdicts.count(False)
     if failed:
@@ -115,12 +122,24 @@ def main():
     return 1 if failed else 0
 
 
-def report(world, scenario, directory):
+def violates_safety(failures):
+    return any(failure.startswith("the judge") and not failure.startswith(LIVENESS_FINDINGS) for failure in failures)
+
+
+def report(world, stalls, scenario, directory):
     """Runs it and prints its verdict."""
-    directory.mkdir()
-    began = time.monotonic()
-    account, failures = run(world, scenario, directory)
-    title = f"{scenario.number} {scenario.title} ({time.monotonic() - began:.1f} s)"
+    for repeat in range(MAX_REPEATS + 1):
+        records = directory.with_name(f"{directory.name}-r{repeat}") if repeat else directory
+        records.mkdir()
+        began = time.monotonic()
+        stalls.take_longest_ms()
+        account, failures = run(world, scenario, records)
+        title = f"{scenario.number} {scenario.title} ({time.monotonic() - began:.1f} s)"
+        stall_ms = stalls.take_longest_ms()
+        stalled = stall_ms >= min(STALL_MS, scenario.settings.heartbeat_ms)
+        if not failures or not stalled or violates_safety(failures) or repeat == MAX_REPEATS:
+            break
+        print(f"   repeated: {title}: the machine stalled for {stall_ms} ms: {failures[0]}")
     if not failures:
         print(f"   ok: {title}{': ' + account if account else ''}")
     for failure in failures:

@@ -66,7 +66,8 @@ def cut_off(lab):
     return account
 
 
-@scenario(64, "arbiter: balancers cut from each other: exactly one acts", arbiter=ARBITER)
+# Two LocalStack requests must fit into what is left of the lease, so this scenario uses the default heartbeat interval.
+@scenario(64, "arbiter: balancers cut from each other: exactly one acts", arbiter=ARBITER, heartbeat_ms=200)
 def cut_from_each_other(lab):
     # Given a cluster that serves,
     master, standby = lab.start()
