@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
+use vipward_admin::api::{Client, ClientError, Order};
+
 use super::{Exit, print};
-use crate::admin::{Client, ClientError, Order};
 
 pub(super) async fn order(socket: &Path, order: Order) -> Exit {
     match Client::new(socket).order(&order).await {

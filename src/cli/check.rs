@@ -6,17 +6,18 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use vipward_admin::api::{CheckReport, Client, Severity, StatusDocument};
+use vipward_aws::arbiter::{self, Arbiter};
+use vipward_cloud::{Mover, command};
+use vipward_config::{self as config, Config};
 use vipward_core::BootId;
+use vipward_host::consistency;
+use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
 use super::{Exit, print, refused};
-use crate::admin::{CheckReport, Client, Severity, StatusDocument};
-use crate::arbiter::{self, Arbiter};
-use crate::cloud::{Mover, Way, command};
-use crate::config::{self, Config};
-use crate::consistency;
-use crate::runtime::{self, Certificates, Identified, RunError};
-use crate::transport::{self, LinkReport};
+use crate::daemon::providers::Way;
+use crate::daemon::{self, Certificates, Identified, RunError};
 
 /// How long the cloud may take to be ready to be asked.
 const SETTLE: Duration = Duration::from_secs(10);
@@ -58,7 +59,7 @@ pub(super) async fn check(
         let path = path.display();
         return refused(&RunError::Usage(format!("error: {path}: --node: {error}")));
     }
-    if let Err(why) = runtime::startable(&config) {
+    if let Err(why) = daemon::startable(&config) {
         return refused(&RunError::Usage(format!("error: {}: {why}", path.display())));
     }
     let valid = print::out(format_args!(
@@ -74,7 +75,7 @@ pub(super) async fn check(
     if !cloud || valid != Exit::Done {
         return valid;
     }
-    match runtime::identify(path, node).await {
+    match daemon::identify(path, node).await {
         Ok(identified) => match try_move {
             Some(id) => move_here(&identified, id).await,
             None => with_cloud(&identified).await,
@@ -85,7 +86,7 @@ pub(super) async fn check(
 
 /// Whether the program of the file keeps its contract, tried with an address that nobody uses.
 async fn move_here(identified: &Identified, id: &str) -> Exit {
-    let settings = runtime::cloud_settings(&identified.config, identified.me).programs;
+    let settings = daemon::cloud_settings(&identified.config, identified.me).programs;
     let mut findings = Findings::default();
     let mut tell = |line| match line {
         command::Line::Holds(what) => findings.good(what),
@@ -111,7 +112,7 @@ async fn with_cloud(identified: &Identified) -> Exit {
         look_at_files(config, &mut findings);
         return beside_daemon(config, &status, &report, findings);
     }
-    for problem in runtime::machine_problems(config) {
+    for problem in daemon::machine_problems(config) {
         findings.problem(&problem.to_string());
     }
     if let Ok((_, node)) = config.node(name) {
@@ -119,10 +120,10 @@ async fn with_cloud(identified: &Identified) -> Exit {
             findings.problem(&problem.to_string());
         }
     }
-    if let Ok(keys) = runtime::read_keys(&config.key_file) {
+    if let Ok(keys) = daemon::read_keys(&config.key_file) {
         // A life of its own, so that no answer meant for a daemon is taken for this command's.
         let boot = BootId(u128::from(getrandom::u64().unwrap_or_default()));
-        let mut settings = runtime::link_settings(config, *me, boot, keys, &[]);
+        let mut settings = daemon::link_settings(config, *me, boot, keys, &[]);
         if let Some(certificates) = certificates {
             settings.tls = certificates.subscribe();
         }
@@ -179,7 +180,7 @@ fn look_at_files(config: &Config, findings: &mut Findings) {
         );
         return;
     }
-    for problem in runtime::machine_problems(config) {
+    for problem in daemon::machine_problems(config) {
         findings.problem(&problem.to_string());
     }
 }
@@ -220,7 +221,7 @@ fn judge_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
 /// What of this node's configuration is compared with that of the others. This command may run as
 /// another user than the daemon: what cannot be read is a warning.
 async fn look_at_configuration(identified: &Identified, findings: &mut Findings) {
-    let settings = runtime::consistency_settings(&identified.config, identified.me);
+    let settings = daemon::consistency_settings(&identified.config, identified.me);
     match consistency::look(&settings).await {
         Ok(look) => {
             findings.good(match look.entries {
@@ -236,7 +237,7 @@ async fn look_at_configuration(identified: &Identified, findings: &mut Findings)
 }
 
 async fn try_cloud(identified: &Identified, findings: &mut Findings) {
-    let settings = runtime::cloud_settings(&identified.config, identified.me);
+    let settings = daemon::cloud_settings(&identified.config, identified.me);
     let cloud = match Way::connect(settings).await {
         Ok(cloud) => cloud,
         Err(error) => return findings.problem(&error.to_string()),
@@ -252,7 +253,7 @@ async fn try_cloud(identified: &Identified, findings: &mut Findings) {
     for found in cloud.discover().await {
         findings.good(format_args!("cloud: {found}"));
     }
-    let Some(settings) = runtime::arbiter_settings(&identified.config, &identified.name) else {
+    let Some(settings) = daemon::arbiter_settings(&identified.config, &identified.name) else {
         return;
     };
     let Some(ec2) = cloud.ec2() else { return };

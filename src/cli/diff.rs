@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use vipward_admin::api::Client;
+
 use super::{Exit, ask, print};
-use crate::admin::Client;
 
 pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
     match Client::new(socket).diff(node).await {

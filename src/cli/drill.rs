@@ -11,12 +11,12 @@ use serde::Serialize;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
+use vipward_config::{self as config, Config};
 use vipward_core::DrillKind;
+use vipward_sys::http::HttpTarget;
 
 use super::show::{BAD, FAINT, GOOD, STRONG};
 use super::{DEFAULT_CONFIG, Daemon, Exit, on_runtime, print};
-use crate::checks::HttpTarget;
-use crate::config::{self, Config};
 use crate::drill::{
     self, Archive, ArchiveError, Asked, Condition, DrillError, Entry, Kept, Measured, Pace, Prober,
     Ran,

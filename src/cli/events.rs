@@ -5,13 +5,13 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use vipward_admin::api::{Client, ClientError, EventLines, EventQuery};
+use vipward_admin::journal::{self, Entry};
 use vipward_manifest::printable;
 
 use super::Exit;
 use super::ask::{failed, is_no_daemon};
 use super::print::err;
-use crate::admin::{Client, ClientError, EventLines, EventQuery};
-use crate::journal::{self, Entry};
 
 /// How often a daemon that went away is tried.
 const PACE: Duration = Duration::from_millis(500);
@@ -111,7 +111,7 @@ async fn reconnect(client: &Client, query: &EventQuery) -> Result<EventLines, Cl
 
 /// What the daemon wrote while it lived; `None` if the file that tells where is not to be had.
 fn from_file(config: &Path, since: Option<&str>, json: bool) -> Option<Exit> {
-    let config = crate::config::load(config).ok()?;
+    let config = vipward_config::load(config).ok()?;
     let since = since.map(journal::parse_since).transpose().ok()?;
     match journal::read(&config.state.directory, since) {
         Ok(entries) => {

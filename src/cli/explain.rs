@@ -3,11 +3,12 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use vipward_admin::api::{Client, ExplainDocument};
+use vipward_admin::journal::Move;
+
 use super::ask::failed;
 use super::show::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print, summary};
-use crate::admin::{Client, ExplainDocument};
-use crate::journal::Move;
 
 pub(super) async fn explain(socket: &Path, group: Option<&str>, json: bool) -> Exit {
     match Client::new(socket).explain(group).await {
@@ -89,9 +90,10 @@ fn told(last: &Move) -> String {
 
 #[cfg(test)]
 mod tests {
+    use vipward_admin::api::{CandidateDocument, CaseDocument};
+
     use super::super::frame::plain;
     use super::*;
-    use crate::admin::{CandidateDocument, CaseDocument};
 
     #[test]
     fn what_follows_from_each_failure_is_a_table() {

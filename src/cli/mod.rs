@@ -22,12 +22,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
+use vipward_admin::api::{AdmitOrder, BootstrapOrder, MaintenanceOrder, Order, SwitchoverOrder};
+use vipward_config as config;
+use vipward_sim_cloud as simulated_cloud;
+use vipward_sim_cloud::SimulatedCloudArgs;
+use vipward_transport as transport;
 
-use crate::admin::{AdmitOrder, BootstrapOrder, MaintenanceOrder, Order, SwitchoverOrder};
+use crate::daemon::{self, Protocol, RunError, RunOptions};
+use crate::demo;
 use crate::demo::{DemoArgs, DemoServiceArgs};
-use crate::runtime::{self, Protocol, RunError, RunOptions};
-use crate::simulated_cloud::SimulatedCloudArgs;
-use crate::{config, demo, simulated_cloud, transport};
 
 /// Keeps the public address of a load balancer on a healthy node, on clouds without multicast.
 ///
@@ -396,7 +399,7 @@ fn protocol(text: &str) -> Result<Protocol, String> {
 }
 
 fn run(options: &RunOptions) -> Exit {
-    match runtime::run(options) {
+    match daemon::run(options) {
         Ok(()) => Exit::Done,
         Err(error) => refused(&error),
     }

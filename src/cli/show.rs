@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use serde_json::Value;
+use vipward_admin::api::{Client, ClientError};
 
 use super::ask::failed;
 use super::{Exit, Form, print, summary};
-use crate::admin::{Client, ClientError};
 
 pub(super) const GOOD: Style = AnsiColor::Green.on_default();
 pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();

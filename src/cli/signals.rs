@@ -4,18 +4,18 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use vipward_admin::api::{Client, SignalDocument, SignalsDocument};
+use vipward_admin::journal::parse_since;
+use vipward_config as config;
 use vipward_core::Permille;
+use vipward_host::prevention::{
+    Adjustment, Follows, Found, RECORDING, Recorded, Recording, Rules, Signal, minutes, percent,
+    read_recording, replay,
+};
 
 use super::ask::failed;
 use super::show::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print};
-use crate::admin::{Client, SignalDocument, SignalsDocument};
-use crate::config;
-use crate::journal::parse_since;
-use crate::prevention::{
-    Adjustment, Follows, Found, RECORDING, Recorded, Recording, Rules, Signal, minutes, percent,
-    read_recording, replay,
-};
 
 /// So many columns before the peers'.
 const HEAD: &str = "signal           kind        now   limit";

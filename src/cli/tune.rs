@@ -4,11 +4,12 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use vipward_admin::api::{ChoiceDocument, Client, HeardDocument, TuningDocument};
+use vipward_host::prevention::minutes;
+
 use super::ask::failed;
 use super::show::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print};
-use crate::admin::{ChoiceDocument, Client, HeardDocument, TuningDocument};
-use crate::prevention::minutes;
 
 /// What was heard in less time says little of the nights.
 const SHORT: Duration = Duration::from_secs(24 * 3_600);

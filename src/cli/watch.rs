@@ -7,12 +7,12 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
+use vipward_admin::api::ClientError;
 
 use super::ask::failed;
 use super::frame::{fit, plain};
 use super::show::{BAD, FAINT, ask, page};
 use super::{Exit, Form, print};
-use crate::admin::ClientError;
 
 /// How often the daemon is asked.
 const PACE: Duration = Duration::from_secs(1);

@@ -11,9 +11,8 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use vipward_core::Timestamp;
-
-use crate::clock;
-use crate::simulated_cloud::Holders;
+use vipward_sim_cloud::Holders;
+use vipward_sys::clock;
 
 /// A new connection so often.
 pub(crate) const PACE: Duration = Duration::from_millis(5);

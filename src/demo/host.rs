@@ -14,24 +14,24 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// What a host runs.
 #[derive(Clone, Debug)]
-pub(crate) struct HostSpec {
+pub struct HostSpec {
     /// The `vipward` binary.
-    pub(crate) program: PathBuf,
-    pub(crate) name: String,
+    pub program: PathBuf,
+    pub name: String,
     /// Where its web service listens; a witness has none to speak of.
-    pub(crate) service: SocketAddr,
-    pub(crate) config: PathBuf,
-    pub(crate) log: PathBuf,
+    pub service: SocketAddr,
+    pub config: PathBuf,
+    pub log: PathBuf,
     /// Environment of the daemon.
-    pub(crate) environment: Vec<(String, String)>,
+    pub environment: Vec<(String, String)>,
     /// Where the daemon listens instead of its links, behind a forwarder.
-    pub(crate) listen_links: Vec<SocketAddr>,
+    pub listen_links: Vec<SocketAddr>,
 }
 
 /// A running host. Dropped: killed.
 #[derive(Debug)]
-pub(crate) struct Host {
-    pub(crate) spec: HostSpec,
+pub struct Host {
+    pub spec: HostSpec,
     service: Child,
     daemon: Child,
     /// Their numbers may belong to others from there on.
@@ -40,7 +40,7 @@ pub(crate) struct Host {
 
 impl Host {
     /// Starts both processes in a group of their own.
-    pub(crate) fn start(spec: HostSpec) -> anyhow::Result<Self> {
+    pub fn start(spec: HostSpec) -> anyhow::Result<Self> {
         let mut service = Command::new(&spec.program)
             .args(["demo-service", "--name", &spec.name, "--listen", &spec.service.to_string()])
             .stdin(Stdio::piped()) // Its end tells the host that the demo is gone.
@@ -93,34 +93,34 @@ impl Host {
     }
 
     /// The host's power fails: every process dies at once, its sockets are closed.
-    pub(crate) fn crash(&self) -> anyhow::Result<()> {
+    pub fn crash(&self) -> anyhow::Result<()> {
         self.signal_group(Signal::KILL)
     }
 
     /// The host stands still, sockets open.
-    pub(crate) fn freeze(&self) -> anyhow::Result<()> {
+    pub fn freeze(&self) -> anyhow::Result<()> {
         self.signal_group(Signal::STOP)
     }
 
     /// And goes on.
-    pub(crate) fn thaw(&self) -> anyhow::Result<()> {
+    pub fn thaw(&self) -> anyhow::Result<()> {
         self.signal_group(Signal::CONT)
     }
 
     /// Asks the daemon to stop; the web service goes on.
-    pub(crate) fn stop_daemon(&self) -> anyhow::Result<()> {
+    pub fn stop_daemon(&self) -> anyhow::Result<()> {
         let pid = Pid::from_raw(i32::try_from(self.daemon.id())?).context("no process id")?;
         kill_process(pid, Signal::TERM).context("cannot signal the daemon")
     }
 
     /// Asks the daemon to read its file again.
-    pub(crate) fn reload_daemon(&self) -> anyhow::Result<()> {
+    pub fn reload_daemon(&self) -> anyhow::Result<()> {
         let pid = Pid::from_raw(i32::try_from(self.daemon.id())?).context("no process id")?;
         kill_process(pid, Signal::HUP).context("cannot signal the daemon")
     }
 
     /// Waits for processes that are dead, or about to be.
-    pub(crate) fn bury(&mut self) {
+    pub fn bury(&mut self) {
         if std::mem::replace(&mut self.buried, true) {
             return;
         }
@@ -131,12 +131,12 @@ impl Host {
     }
 
     /// The daemon's process id.
-    pub(crate) fn daemon_pid(&self) -> u32 {
+    pub fn daemon_pid(&self) -> u32 {
         self.daemon.id()
     }
 
     /// Whether the daemon has ended by itself, and its last words.
-    pub(crate) fn daemon_ended(&mut self) -> Option<String> {
+    pub fn daemon_ended(&mut self) -> Option<String> {
         let status = self.daemon.try_wait().ok()??;
         let log = std::fs::read_to_string(&self.spec.log).unwrap_or_default();
         let last = log.lines().rev().take(3).collect::<Vec<_>>().join(" | ");
@@ -154,7 +154,7 @@ impl Drop for Host {
 ///
 /// Threads and blocking sockets: it is there to be killed and frozen. When its standard input
 /// ends, the demo is gone, and it takes its process group with it.
-pub(crate) fn serve(name: &str, listen: SocketAddr) -> anyhow::Result<()> {
+pub fn serve(name: &str, listen: SocketAddr) -> anyhow::Result<()> {
     let listener = TcpListener::bind(listen)
         .with_context(|| format!("the demo's web service cannot listen on {listen}"))?;
     std::thread::spawn(|| {

@@ -10,23 +10,23 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-
-use super::client::Client;
-use super::forward::Forwarder;
-use super::groups;
-use super::host::{Host, HostSpec};
-use super::many::{self, Many};
-use super::rejoin;
-use crate::simulated_cloud::{
+use vipward_sim_cloud::{
     AllocationSpec, Fault, Faults, InterfaceSpec, Options, Resources, Rule, Selector,
     SimulatedCloud,
 };
-use crate::transport::Keys;
+use vipward_transport::Keys;
+
+use super::client::Client;
+use super::forward::Forwarder;
+use super::host::{Host, HostSpec};
+use super::rejoin;
 
 /// The names of the hosts: two balancers and a witness.
-pub(crate) const NAMES: [&str; 3] = ["lb-a", "lb-b", "witness"];
+pub const NAMES: [&str; 3] = ["lb-a", "lb-b", "witness"];
 /// The address that moves.
-pub(crate) const ALLOCATION: &str = "eipalloc-0demo";
+pub const ALLOCATION: &str = "eipalloc-0demo";
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_STATUS_BYTES: usize = 1 << 20;
 const LINK_PORT: u16 = 7400;
 const ADMIN_PORT: u16 = 7401;
 const SERVICE_PORT: u16 = 8080;
@@ -36,32 +36,36 @@ const INNER_SERVICE_PORT: u16 = 8081;
 
 /// What the lab is like.
 #[derive(Clone, Debug)]
-pub(crate) struct LabSettings {
+pub struct LabSettings {
     /// The `vipward` binary that the hosts run.
-    pub(crate) program: PathBuf,
-    pub(crate) heartbeat: Duration,
-    pub(crate) latency: Duration,
+    pub program: PathBuf,
+    pub heartbeat: Duration,
+    pub latency: Duration,
     /// Whether links, services and the cloud are reached through forwarders that can be cut.
-    pub(crate) forwarded: bool,
+    pub forwarded: bool,
     /// Whether the daemons ask for real-time priority.
-    pub(crate) realtime: bool,
+    pub realtime: bool,
     /// So many files, beside vipward's own configuration, are compared by the gate.
-    pub(crate) compared_files: usize,
+    pub compared_files: usize,
     /// A directory with `ca.pem`, and `NAME.pem` and `NAME.key` of each host: the links are
     /// encrypted.
-    pub(crate) certificates: Option<PathBuf>,
+    pub certificates: Option<PathBuf>,
     /// The third vote is a record in storage, which answers after so long; there is no witness.
-    pub(crate) arbiter: Option<Duration>,
-    /// What moves, and the cloud that has it; one elastic IP if absent.
-    pub(crate) many: Option<Many>,
-    /// So many groups, each with a route, instead of one with an elastic IP.
-    pub(crate) groups: Option<u8>,
+    pub arbiter: Option<Duration>,
+    /// The `[[groups]]` tables of the configuration.
+    pub groups: String,
+    /// Cloud resources in addition to the two interfaces and the demo's Elastic IP.
+    pub resources: Resources,
+    /// The private addresses of each load balancer's interface.
+    pub private_ips: [Vec<Ipv4Addr>; 2],
+    /// Additional fault rules for the simulated cloud.
+    pub rules: Vec<Rule>,
     /// The collector that is sent traces and metrics.
-    pub(crate) collector: Option<String>,
+    pub collector: Option<String>,
 }
 
 impl LabSettings {
-    pub(crate) fn new(program: PathBuf) -> Self {
+    pub fn new(program: PathBuf) -> Self {
         Self {
             program,
             heartbeat: Duration::from_millis(100),
@@ -71,8 +75,10 @@ impl LabSettings {
             compared_files: 0,
             certificates: None,
             arbiter: None,
-            many: None,
-            groups: None,
+            groups: group(&format!(r#"{{ kind = "elastic-ip", allocation_id = "{ALLOCATION}" }}"#)),
+            resources: Resources::default(),
+            private_ips: Default::default(),
+            rules: Vec::new(),
             collector: None,
         }
     }
@@ -84,9 +90,9 @@ impl LabSettings {
 }
 
 /// The running world. Dropped: all of it ends.
-pub(crate) struct Lab {
-    pub(crate) hosts: Vec<Host>,
-    pub(crate) cloud: SimulatedCloud,
+pub struct Lab {
+    pub hosts: Vec<Host>,
+    pub cloud: SimulatedCloud,
     pub(crate) client: Client,
     pub(crate) forwarders: Vec<Forwarder>,
     places: Places,
@@ -118,7 +124,7 @@ impl Places {
 
 impl Lab {
     /// Builds the world and starts every host.
-    pub(crate) async fn start(settings: &LabSettings) -> anyhow::Result<Self> {
+    pub async fn start(settings: &LabSettings) -> anyhow::Result<Self> {
         let places = Places::draw()?;
         let directory = tempfile::Builder::new()
             .prefix("vipward-demo-")
@@ -147,12 +153,12 @@ impl Lab {
     }
 
     /// A host's read-only HTTP address.
-    pub(crate) fn admin(&self, host: usize) -> SocketAddr {
+    pub fn admin(&self, host: usize) -> SocketAddr {
         self.places.at(host, ADMIN_PORT)
     }
 
     /// Starts a host anew that has died.
-    pub(crate) fn restart(&mut self, host: usize) -> anyhow::Result<()> {
+    pub fn restart(&mut self, host: usize) -> anyhow::Result<()> {
         let host = self.hosts.get_mut(host).context("no such host")?;
         host.bury();
         *host = Host::start(host.spec.clone())?;
@@ -160,23 +166,26 @@ impl Lab {
     }
 
     /// Lets a host's daemon read its file again.
-    pub(crate) fn reload(&self, host: usize) -> anyhow::Result<()> {
+    pub fn reload(&self, host: usize) -> anyhow::Result<()> {
         self.hosts.get(host).context("no such host")?.reload_daemon()
     }
 
     /// The host whose interface that is.
-    pub(crate) fn host_of(&self, id: &str) -> Option<usize> {
+    pub fn host_of(&self, id: &str) -> Option<usize> {
         (0..NAMES.len()).find(|host| interface(*host) == id)
     }
 
     /// A host's status document.
-    pub(crate) async fn status(&self, host: usize) -> Option<serde_json::Value> {
-        super::fetch::json(self.admin(host), "/v1/status").await
+    pub async fn status(&self, host: usize) -> Option<serde_json::Value> {
+        let target = format!("http://{}/v1/status", self.admin(host)).parse().ok()?;
+        let request = vipward_sys::http::text_of(&target, MAX_STATUS_BYTES);
+        let text = tokio::time::timeout(STATUS_TIMEOUT, request).await.ok()?.ok()?;
+        serde_json::from_str(&text).ok()
     }
 
     /// Waits until a master owns the address, the client is served, and a standby is able to
     /// take over. Tells who leads.
-    pub(crate) async fn settled(&mut self, at_most: Duration) -> anyhow::Result<usize> {
+    pub async fn settled(&mut self, at_most: Duration) -> anyhow::Result<usize> {
         let wait = async {
             loop {
                 if let Some(problem) = self.hosts.iter_mut().find_map(Host::daemon_ended) {
@@ -215,7 +224,7 @@ impl Lab {
     }
 
     /// Cuts a host off: its links, its clients, its cloud.
-    pub(crate) fn partition(&self, host: usize, cut: bool) {
+    pub fn partition(&self, host: usize, cut: bool) {
         for (index, forwarder) in self.forwarders.iter().enumerate() {
             if index == host {
                 forwarder.cut_all(cut);
@@ -226,7 +235,7 @@ impl Lab {
     }
 }
 
-pub(crate) fn interface(host: usize) -> String {
+pub fn interface(host: usize) -> String {
     format!("eni-0demo{host}")
 }
 
@@ -238,12 +247,13 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
         .context("the simulated cloud cannot listen on loopback")?;
-    let interfaces = (0..2).map(|host| InterfaceSpec {
-        id: interface(host),
-        instance: Some(instance(host)),
-        private_ips: settings.many.map_or_else(Vec::new, |many| many.private_ips(host)),
-        forwards: true,
-    });
+    let interfaces =
+        settings.private_ips.iter().enumerate().map(|(host, private_ips)| InterfaceSpec {
+            id: interface(host),
+            instance: Some(instance(host)),
+            private_ips: private_ips.clone(),
+            forwards: true,
+        });
     let resources = Resources {
         allocations: vec![AllocationSpec { id: ALLOCATION.into(), public_ip: None }],
         interfaces: interfaces.collect(),
@@ -251,12 +261,7 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
     };
     let options = Options { resources, ..Options::default() };
     let cloud = SimulatedCloud::start(listener, options)?;
-    if let Some(many) = settings.many {
-        cloud.add(&many.resources())?;
-    }
-    if let Some(groups) = settings.groups {
-        cloud.add(&Many::of_routes(groups).resources())?;
-    }
+    cloud.add(&settings.resources)?;
     let slow = |latency| Fault { latency: Some(latency), ..Fault::default() };
     let storage = |action: &str, latency| Rule {
         when: Selector { action: Some(action.into()), ..Selector::default() },
@@ -265,7 +270,7 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
     };
     let rules = settings.arbiter.into_iter();
     let rules = rules.flat_map(|latency| ["GetObject", "PutObject"].map(|it| storage(it, latency)));
-    let rules = rules.chain(settings.many.map(|_| many::throttle())).collect();
+    let rules = rules.chain(settings.rules.iter().cloned()).collect();
     let fault = if settings.latency.is_zero() { Fault::default() } else { slow(settings.latency) };
     cloud.set_faults(Faults { fault, rules })?;
     Ok(cloud)
@@ -330,12 +335,8 @@ fn third_vote(settings: &LabSettings, witness: SocketAddr, endpoint: &str) -> St
     format!("[[nodes]]\nname = \"witness\"\nrole = \"witness\"\nlinks = [\"{witness}\"]\n")
 }
 
-/// The only group.
-fn group(many: Option<Many>) -> String {
-    let addresses = many.map_or_else(
-        || format!(r#"{{ kind = "elastic-ip", allocation_id = "{ALLOCATION}" }}"#),
-        Many::addresses,
-    );
+/// The table of the group `web` with the given address entries.
+pub fn group(addresses: &str) -> String {
     format!(
         r#"[[groups]]
 name = "web"
@@ -413,7 +414,7 @@ log = "text"
 level = "info"
 {collector}
 {consistency}"#,
-        groups = settings.groups.map_or_else(|| group(settings.many), groups::tables),
+        groups = settings.groups,
         heartbeat = settings.heartbeat.as_millis(),
         grace = rejoin::GRACE.as_secs(),
         probation = rejoin::PROBATION.as_secs(),

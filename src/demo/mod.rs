@@ -3,28 +3,22 @@
 //! `lab` builds the world, `trial` injects the fault and measures, `timeline` draws. The
 //! benchmark drives the same lab.
 
-mod against;
 mod client;
-mod fetch;
 mod forward;
-mod groups;
-mod host;
-mod lab;
-mod many;
+#[doc(hidden)]
+pub mod host;
+#[doc(hidden)]
+pub mod lab;
 mod rejoin;
 mod timeline;
-mod trial;
+#[doc(hidden)]
+pub mod trial;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context;
-
-pub use bench::*;
-
-mod bench;
-
 use lab::{Lab, LabSettings, NAMES};
 use trial::{Fault, Trial};
 
@@ -141,7 +135,8 @@ fn rejoin_summary(trial: &Trial) -> String {
 }
 
 /// What `vipward` prints that is asked of a host's daemon, as an operator would.
-async fn ask(lab: &Lab, host: usize, command: &[&str]) -> anyhow::Result<String> {
+#[doc(hidden)]
+pub async fn ask(lab: &Lab, host: usize, command: &[&str]) -> anyhow::Result<String> {
     let host = lab.hosts.get(host).context("no such host")?;
     let output = tokio::process::Command::new(&host.spec.program)
         .args(command)

@@ -9,11 +9,11 @@ use anyhow::{Context, bail};
 use serde::Serialize;
 use serde_json::Value;
 use vipward_core::Timestamp;
+use vipward_sys::clock;
 
 use super::client::PACE;
 use super::lab::{Lab, NAMES};
 use super::trial::ms;
-use crate::clock;
 
 /// A node away for longer has to prove itself; the demo's is.
 pub(super) const GRACE: Duration = Duration::from_secs(1);

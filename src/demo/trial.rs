@@ -5,16 +5,16 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::Serialize;
 use vipward_core::Timestamp;
+use vipward_sim_cloud::{Entry, Outcome};
+use vipward_sys::clock;
 
 use super::client::{PACE, Shot, first_answer, outage};
 use super::lab::{Lab, NAMES};
 use super::rejoin::Rejoin;
-use crate::clock;
-use crate::simulated_cloud::{Entry, Outcome};
 
 /// What happens to the master.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// SIGKILL of its process group.
     Crash,
     /// SIGSTOP of its process group, and SIGCONT after the takeover.
@@ -30,7 +30,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Crash => "crash",
             Self::Freeze => "freeze",
@@ -44,67 +44,67 @@ impl Fault {
 
 /// One cloud call that could change something.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Call {
-    pub(crate) node: String,
-    pub(crate) operation: String,
-    pub(crate) outcome: String,
-    pub(crate) ms: f64,
+pub struct Call {
+    pub node: String,
+    pub operation: String,
+    pub outcome: String,
+    pub ms: f64,
     #[serde(skip)]
-    pub(crate) arrived: Timestamp,
+    pub arrived: Timestamp,
     #[serde(skip)]
-    pub(crate) landed: Option<Timestamp>,
+    pub landed: Option<Timestamp>,
     #[serde(skip)]
-    pub(crate) request_id: String,
+    pub request_id: String,
 }
 
 /// Requests of the client.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Requests {
-    pub(crate) sent: usize,
-    pub(crate) lost: usize,
+pub struct Requests {
+    pub sent: usize,
+    pub lost: usize,
 }
 
 /// The outcome; its JSON is what `demo --json` prints.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Trial {
-    pub(crate) fault: &'static str,
-    pub(crate) old_master: String,
-    pub(crate) new_master: Option<String>,
-    pub(crate) term: Option<u64>,
-    pub(crate) cause: Option<String>,
+pub struct Trial {
+    pub fault: &'static str,
+    pub old_master: String,
+    pub new_master: Option<String>,
+    pub term: Option<u64>,
+    pub cause: Option<String>,
     /// From the fault to the candidacy.
-    pub(crate) detect_ms: Option<f64>,
-    pub(crate) elect_ms: Option<f64>,
-    pub(crate) claim_ms: Option<f64>,
+    pub detect_ms: Option<f64>,
+    pub elect_ms: Option<f64>,
+    pub claim_ms: Option<f64>,
     /// From the cloud's answer to the first request that the new master served.
-    pub(crate) visible_ms: Option<f64>,
-    pub(crate) outage_ms: f64,
-    pub(crate) requests: Requests,
-    pub(crate) calls: Vec<Call>,
+    pub visible_ms: Option<f64>,
+    pub outage_ms: f64,
+    pub requests: Requests,
+    pub calls: Vec<Call>,
     /// What a default keepalived waits before its hook runs: 3 x 1 s + skew.
-    pub(crate) keepalived_ms: f64,
-    pub(crate) served_again: bool,
-    pub(crate) moves: usize,
+    pub keepalived_ms: f64,
+    pub served_again: bool,
+    pub moves: usize,
     /// What became of the old master, where it came back with another configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rejoin: Option<Rejoin>,
     /// Neither detection nor the cloud's answer: from the candidacy to the moment the address
     /// moved, less the time the cloud took.
     #[serde(skip)]
-    pub(crate) own_overhead_ms: Option<f64>,
+    pub own_overhead_ms: Option<f64>,
     /// From the fault to the moment the address moved, to the microsecond: the client only asks each
     /// 5 ms.
     #[serde(skip)]
-    pub(crate) moved_ms: Option<f64>,
+    pub moved_ms: Option<f64>,
     #[serde(skip)]
-    pub(crate) faulted: Timestamp,
+    pub faulted: Timestamp,
     #[serde(skip)]
     pub(crate) shots: Vec<Shot>,
 }
 
 impl Trial {
     /// Whether the address moved once and the new master serves.
-    pub(crate) fn passed(&self) -> bool {
+    pub fn passed(&self) -> bool {
         let rejoined = self.rejoin.as_ref().is_none_or(Rejoin::passed);
         self.moves == 1 && self.served_again && self.new_master.is_some() && rejoined
     }
@@ -119,7 +119,7 @@ const AFTER: Duration = Duration::from_millis(500);
 const AFTER_HEALING: Duration = Duration::from_millis(1500);
 
 /// Injects `fault` into the master and watches.
-pub(crate) async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial> {
+pub async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial> {
     tokio::time::sleep(BEFORE).await;
     let host = lab.hosts.get(master).context("no such host")?;
     let faulted = clock::now();
@@ -275,6 +275,6 @@ fn keepalived_ms() -> f64 {
 }
 
 /// Milliseconds, to the microsecond.
-pub(crate) fn ms(duration: Duration) -> f64 {
+pub fn ms(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e6).round() / 1e3
 }

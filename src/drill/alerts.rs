@@ -8,8 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::interval;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::checks::{self, HttpTarget};
+use vipward_sys::http::{self, HttpTarget};
 
 const PACE: Duration = Duration::from_secs(2);
 /// No answer is longer.
@@ -104,7 +103,7 @@ async fn ask(manager: &str, cluster: &str) -> Result<(Vec<Alert>, (u64, u64)), S
     let base = manager.trim_end_matches('/');
     let get = |path: String| async move {
         let target: HttpTarget = path.parse().map_err(|error| format!("{error}"))?;
-        let read = tokio::time::timeout(PACE, checks::text_of(&target, LONGEST)).await;
+        let read = tokio::time::timeout(PACE, http::text_of(&target, LONGEST)).await;
         read.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error.to_string())
     };
     let alerts = get(format!("{base}/api/v2/alerts?filter={filter}")).await?;

@@ -9,15 +9,15 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
-
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use vipward_admin::journal;
+use vipward_config::drill_id;
 use vipward_core::{Digest, DrillKind};
 
 use super::probe::Measured;
 use super::report::Report;
-use super::{named, with_measured};
-use crate::journal;
+use super::with_measured;
 
 /// In the state directory.
 pub const DIRECTORY: &str = "drills";
@@ -293,7 +293,7 @@ impl Archive {
     /// From that second on, the first of which there is no report: what a drill goes by.
     pub(super) fn free(&self, asked_at: u64, kind: DrillKind) -> u64 {
         let taken =
-            |at: &u64| self.directory.join(named(*at, kind)).with_extension("json").exists();
+            |at: &u64| self.directory.join(drill_id(*at, kind)).with_extension("json").exists();
         (asked_at..).find(|at| !taken(at)).unwrap_or(asked_at)
     }
 

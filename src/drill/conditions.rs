@@ -6,11 +6,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::process::Command;
 use tokio::time::timeout;
+use vipward_config::{Check, CheckKind, Config, Drills};
 use vipward_core::{CheckEffect, DrillKind};
 
 use super::report::Condition;
 use super::{alerts, fault};
-use crate::config::{Check, CheckKind, Config, Drills};
 
 const PATIENCE: Duration = Duration::from_secs(5);
 

@@ -10,6 +10,11 @@ use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use vipward_admin::api::{
+    Client, ClientError, DrillStepDocument, Order, StatusDocument, SwitchoverOrder,
+};
+use vipward_config::drill_id;
+use vipward_config::{Config, Drills};
 use vipward_core::{DrillKind, DrillVerdict};
 
 use super::alerts::Alerts;
@@ -19,11 +24,7 @@ use super::fault::{self, Cut, Lasting};
 use super::probe::Measured;
 use super::report::{By, Condition, Early, Moved, Report, Seen};
 use super::voters::Voters;
-use super::{conditions, connections, named, plan, records, verdict};
-use crate::admin::{
-    Client, ClientError, DrillStepDocument, Order, StatusDocument, SwitchoverOrder,
-};
-use crate::config::{Config, Drills};
+use super::{conditions, connections, plan, records, verdict};
 
 /// How long a node may take to be well again, and to get its groups back.
 const RECOVERY: Duration = Duration::from_secs(60);
@@ -167,7 +168,7 @@ pub async fn revert(config: &Config, socket: &Path) -> Result<bool, DrillError> 
     let now = Timestamp::now();
     let report = Report {
         schema: 1,
-        id: named(asked_at, kind),
+        id: drill_id(asked_at, kind),
         cluster: status.cluster.clone(),
         fault,
         node: status.node.clone(),
@@ -286,7 +287,7 @@ impl Driver<'_> {
         let expected = verdict::expected(*kind, groups.len(), alerts);
         Report {
             schema: 1,
-            id: named(self.asked_at, *kind),
+            id: drill_id(self.asked_at, *kind),
             cluster: self.status.cluster.clone(),
             fault: kind.as_str().to_owned(),
             node: self.status.node.clone(),
@@ -480,7 +481,7 @@ impl Driver<'_> {
     async fn records(&self) -> Vec<Value> {
         let since = moment(self.asked_at).to_string();
         let text = self.client.journals(Some(&since)).await.unwrap_or_default();
-        let id = named(self.asked_at, self.asked.kind);
+        let id = drill_id(self.asked_at, self.asked.kind);
         records::parse(&text).filter(|record| record["drill"] == id.as_str()).collect()
     }
 

@@ -26,10 +26,6 @@ mod report;
 mod verdict;
 mod voters;
 
-use jiff::Timestamp;
-use jiff::tz::Offset;
-use vipward_core::{Drill, DrillKind};
-
 pub use alerts::Alerts;
 pub use archive::{Archive, ArchiveError, DIRECTORY, Entry, Kept};
 pub use asked::{Asked, Pace};
@@ -48,35 +44,12 @@ fn with_measured(mut report: Report, measured: Measured) -> Report {
     report
 }
 
-/// What a drill goes by: `20261215-100312-crash`.
-#[must_use]
-pub fn name(drill: &Drill) -> String {
-    named(drill.asked_at, drill.kind)
-}
-
-fn named(asked_at: u64, kind: DrillKind) -> String {
-    let at = i64::try_from(asked_at).ok().and_then(|at| Timestamp::from_second(at).ok());
-    let at = Offset::UTC.to_datetime(at.unwrap_or_default());
-    let (date, time) = (at.date(), at.time());
-    format!(
-        "{:04}{:02}{:02}-{:02}{:02}{:02}-{}",
-        date.year(),
-        date.month(),
-        date.day(),
-        time.hour(),
-        time.minute(),
-        time.second(),
-        kind.as_str()
-    )
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use vipward_test_support::compat_fixtures::{keys_of, on_the_page};
 
     #[test]
-    fn a_drill_goes_by_its_time_and_kind() {
-        assert_eq!(named(1_797_328_992, DrillKind::Crash), "20261215-100312-crash");
-        assert_eq!(named(u64::MAX, DrillKind::Api), "19700101-000000-api");
+    fn the_page_of_interfaces_has_every_report_key() {
+        on_the_page("drill", &keys_of::<super::Report>());
     }
 }

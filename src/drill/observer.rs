@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::interval;
 use vipward_core::{Drill, EventKind, NodeId};
+use vipward_sys::http::HttpTarget;
 
 use super::alerts;
 use super::probe::{INTERVAL, Measured, Prober};
-use crate::checks::HttpTarget;
 
 /// How often an outage is looked for.
 const LOOK: Duration = Duration::from_millis(500);

@@ -4,12 +4,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use vipward_admin::api::StatusDocument;
+use vipward_config::{Config, Drills};
 use vipward_core::DrillKind;
 
 use super::asked::Asked;
 use super::fault::{Cut, Way};
-use crate::admin::StatusDocument;
-use crate::config::{Config, Drills};
 
 /// How long a fault lasts.
 const LASTS: Duration = Duration::from_secs(30);
@@ -97,7 +97,7 @@ pub(super) fn cut(
     })
 }
 
-fn others<'a>(config: &'a Config, me: &'a str) -> impl Iterator<Item = &'a crate::config::Node> {
+fn others<'a>(config: &'a Config, me: &'a str) -> impl Iterator<Item = &'a vipward_config::Node> {
     config.nodes.iter().filter(move |node| node.name != me && !node.gone)
 }
 

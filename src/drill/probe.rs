@@ -1,6 +1,7 @@
 //! What a client notices: requests at fixed times, whatever became of the others. Who waits for answers sends one
 //! during an outage, and calls it one loss.
 
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::checks::{self, HttpTarget, Missed};
+use vipward_sys::http::{self, HttpError, HttpTarget};
 
 /// From one request to the next.
 pub(super) const INTERVAL: Duration = Duration::from_millis(50);
@@ -83,6 +83,31 @@ impl Prober {
     }
 }
 
+/// How a client's request was lost.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Missed {
+    /// Nothing listens there.
+    Refused,
+    /// The connection broke.
+    Reset,
+    /// No answer in time.
+    Timeout,
+    /// Another status than 2xx and 3xx.
+    Status,
+}
+
+/// Asks as a client does, on a connection of its own. `None`: it was served.
+async fn probe(target: &HttpTarget) -> Option<Missed> {
+    match http::get(target).await.err()? {
+        HttpError::Status(_) => Some(Missed::Status),
+        HttpError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            Some(Missed::Refused)
+        }
+        HttpError::Io(error) if error.kind() == io::ErrorKind::TimedOut => Some(Missed::Timeout),
+        HttpError::Protocol(_) | HttpError::Io(_) => Some(Missed::Reset),
+    }
+}
+
 async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>) {
     let mut under_way = JoinSet::new();
     for number in 0_u32.. {
@@ -97,7 +122,7 @@ async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>)
             let missed = if skipped {
                 None
             } else {
-                timeout(TIMEOUT, checks::probe(&target)).await.unwrap_or(Some(Missed::Timeout))
+                timeout(TIMEOUT, probe(&target)).await.unwrap_or(Some(Missed::Timeout))
             };
             let ended = begun.elapsed();
             let request = Request { due, sent, ended, missed };

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use vipward_admin::api::{
+    Client, ClientError, DrillRequest, DrillStepDocument, Order, StatusDocument,
+};
 use vipward_core::DrillKind;
 
 use super::report::Condition;
-use crate::admin::{Client, ClientError, DrillRequest, DrillStepDocument, Order, StatusDocument};
 
 /// The cluster, as one drill speaks to it.
 pub(super) struct Voters<'a> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::fixture::{Plan, vipward};
 
 fn sample(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("import/tests/samples").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/import/tests/samples").join(name)
 }
 
 /// The files of two nodes.

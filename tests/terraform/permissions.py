@@ -6,7 +6,7 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parents[2]
 # Each operation of the AWS SDK begins so.
 CALL = re.compile(r"\.((?:assign|associate|create|describe|disassociate|get|put|replace|unassign)_[a-z0-9_]+)\(\)")
-SERVICES = {"ec2": ["src/cloud"], "s3": ["src/arbiter/s3.rs"], "dynamodb": ["src/arbiter/dynamodb.rs"]}
+SERVICES = {"ec2": ["crates/aws/src/ec2"], "s3": ["crates/aws/src/arbiter/s3.rs"], "dynamodb": ["crates/aws/src/arbiter/dynamodb.rs"]}
 # Of STS, which tells everybody who asks as whom he speaks.
 FREE = {"ec2:GetCallerIdentity"}
 # No call: without it S3 answers "forbidden" where an object is missing.

@@ -2,19 +2,20 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use vipward_admin::api::CheckDocument;
+use vipward_config::{Address, Config, Node};
 use vipward_core::NodeId;
+use vipward_host::checks::{self, Tried};
+use vipward_host::kernel;
+use vipward_host::prevention::is_told;
 
 use super::super::print::err;
 use super::Findings;
-use crate::admin::CheckDocument;
-use crate::checks::{self, Tried};
-use crate::config::{Address, Config, Node};
-use crate::prevention::is_told;
-use crate::{kernel, runtime};
+use crate::daemon;
 
 /// Tries every health check once. One that fails may pass when the balancer runs; one that cannot be run never does.
 pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findings) {
-    let settings = match runtime::check_settings(config, me) {
+    let settings = match daemon::check_settings(config, me) {
         Ok(settings) => settings,
         Err(problem) => return findings.problem(&problem),
     };
@@ -47,7 +48,7 @@ pub(super) fn tell_checks(checks: &[CheckDocument], findings: &mut Findings) {
 
 /// Whether this machine tells what `[prevention]` names.
 pub(super) async fn look_at_signals(config: &Config, me: NodeId, findings: &mut Findings) {
-    let Some(settings) = runtime::prevention_settings(config, me) else { return };
+    let Some(settings) = daemon::prevention_settings(config, me) else { return };
     if let Some(balancer) = &settings.places.balancer {
         match balancer.try_once().await {
             Ok(()) => findings.good("prevention.balancer: it tells of its connections"),

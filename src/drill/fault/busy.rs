@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::clock;
+use vipward_sys::clock;
 
 /// Ends them when it is dropped. With this process they end in any case.
 pub(in crate::drill) struct Loops(Arc<AtomicBool>);

@@ -6,9 +6,8 @@ mod network;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-
 pub(super) use network::{Cut, Way, is_supported};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// A fault that lasts.
 pub(super) enum Lasting {

@@ -1,0 +1,233 @@
+//! Reading the journal's files, for people and when no daemon answers.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use vipward_sys::duration;
+
+use super::Mark;
+
+/// The file that grows.
+pub(super) const CURRENT: &str = "journal.jsonl";
+/// The file before it.
+pub(super) const PREVIOUS: &str = "journal.jsonl.1";
+
+/// No line is longer; what is, is not ours.
+const LONGEST_LINE: usize = 1 << 20;
+/// How much of a file's end is read for its last number.
+const TAIL: u64 = 256 << 10;
+
+/// From when on records are wanted.
+pub type Since = Timestamp;
+
+/// A `--since` that is neither a time nor a duration.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0:?} is neither a time (\"2026-12-18 21:30\", \"21:30\", in UTC as all that vipward prints), nor a day \
+     (2026-12-18, today, yesterday), nor so long before now (10m, 2h)"
+)]
+pub struct SinceError(String);
+
+/// The journal cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("the journal {path} cannot be read: {source}; check [state] directory and permissions")]
+pub struct ReadError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+/// A point in time as people write it, or so long before now.
+///
+/// # Errors
+///
+/// [`SinceError`] for anything else.
+pub fn parse_since(text: &str) -> Result<Since, SinceError> {
+    let wrong = || SinceError(text.to_owned());
+    let now = Timestamp::now();
+    if let Some(at) = text.parse().ok().or_else(|| time_of_day(text.trim(), now)) {
+        return Ok(at);
+    }
+    let ago = duration::parse(text).map_err(|_| wrong())?;
+    let ago = SignedDuration::try_from(ago).map_err(|_| wrong())?;
+    now.checked_sub(ago).map_err(|_| wrong())
+}
+
+/// A day, a time of today, or both, without a zone: in UTC, as all that is printed here.
+fn time_of_day(text: &str, now: Timestamp) -> Option<Timestamp> {
+    let today = Offset::UTC.to_datetime(now).date();
+    let at = match text {
+        "now" => return Some(now),
+        "today" => today.to_datetime(Time::midnight()),
+        "yesterday" => today.yesterday().ok()?.to_datetime(Time::midnight()),
+        _ => match (text.parse::<DateTime>(), text.parse::<Time>()) {
+            (_, Ok(time)) if !text.contains('-') => today.to_datetime(time),
+            (Ok(at), _) => at,
+            (Err(_), _) => text.parse::<Date>().ok()?.to_datetime(Time::midnight()),
+        },
+    };
+    let at = Offset::UTC.to_timestamp(at).ok()?;
+    // A time of day that is still to come was meant of the day before.
+    let meant = if text.contains('-') || at <= now {
+        at
+    } else {
+        at.checked_sub(SignedDuration::from_hours(24)).ok()?
+    };
+    Some(meant)
+}
+
+/// One record as read.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Entry {
+    /// Its number.
+    pub seq: u64,
+    /// When.
+    pub at: Timestamp,
+    /// The life of the daemon that wrote it.
+    pub boot: String,
+    /// The line as written, without its end.
+    pub line: String,
+}
+
+impl Entry {
+    /// Takes a line apart; `None` if it is not a record.
+    #[must_use]
+    pub fn parse(line: &str) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Head {
+            seq: u64,
+            at: String,
+            #[serde(default)]
+            boot: String,
+        }
+        let Head { seq, at, boot } = serde_json::from_str(line).ok()?;
+        Some(Self { seq, at: at.parse().ok()?, boot, line: line.to_owned() })
+    }
+
+    /// Where a reader is that has it.
+    #[must_use]
+    pub fn mark(&self) -> Mark {
+        Mark { seq: self.seq, boot: self.boot.clone() }
+    }
+
+    /// The record's fields.
+    #[must_use]
+    pub fn fields(&self) -> Map<String, Value> {
+        serde_json::from_str(&self.line).unwrap_or_default()
+    }
+}
+
+/// The records on disk, oldest first. Lines that are no records are passed over: a crash may
+/// have torn one.
+///
+/// # Errors
+///
+/// [`ReadError`] if a file is there and cannot be opened, or if there is none at all.
+pub fn read(
+    directory: &Path,
+    since: Option<Since>,
+) -> Result<impl Iterator<Item = Entry> + use<>, ReadError> {
+    // Opened before the first is read, so that a rotation meanwhile loses nothing.
+    let current = open(&directory.join(CURRENT))?;
+    let previous = open(&directory.join(PREVIOUS))?;
+    if current.is_none() && previous.is_none() {
+        let path = directory.join(CURRENT);
+        return Err(ReadError { path, source: io::ErrorKind::NotFound.into() });
+    }
+    // Both names lead to one file if it was renamed between the two.
+    let previous = previous
+        .filter(|file| current.as_ref().is_none_or(|current| identity(current) != identity(file)));
+    let lines = previous.into_iter().chain(current).flat_map(lines);
+    let entries = lines.filter_map(|line| Entry::parse(&line));
+    Ok(entries.filter(move |entry| since.is_none_or(|since| entry.at >= since)))
+}
+
+/// Whether the last that the journal says of its node's standing is that an operator took it out of candidacy.
+#[must_use]
+pub fn ends_in_maintenance(directory: &Path) -> bool {
+    let Ok(entries) = read(directory, None) else { return false };
+    let standings = entries.filter(|entry| entry.line.contains("\"standing-changed\""));
+    let last = standings.last().map(|entry| entry.fields());
+    last.is_some_and(|fields| {
+        fields.get("event").is_some_and(|event| event == "standing-changed")
+            && fields.get("to").is_some_and(|to| to == "maintenance")
+    })
+}
+
+fn identity(file: &File) -> Option<(u64, u64)> {
+    let metadata = file.metadata().ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+fn open(path: &Path) -> Result<Option<File>, ReadError> {
+    // Looked at before it is opened: a pipe would wait for a writer, a device never ends.
+    let opened = fs::metadata(path).and_then(|metadata| match metadata.is_file() {
+        true => File::open(path),
+        false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no regular file")),
+    });
+    match opened {
+        Ok(file) => Ok(Some(file)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(ReadError { path: path.to_owned(), source }),
+    }
+}
+
+/// The lines of a file, up to its end or the first that cannot be read.
+fn lines(file: File) -> impl Iterator<Item = String> {
+    let mut reader = BufReader::new(file);
+    std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        let limit = LONGEST_LINE as u64;
+        match io::Read::take(&mut reader, limit).read_until(b'\n', &mut line) {
+            Ok(0) | Err(_) => None,
+            Ok(_) => Some(String::from_utf8_lossy(line.trim_ascii_end()).into_owned()),
+        }
+    })
+}
+
+/// The number of the last record on disk.
+pub(super) fn last_seq(directory: &Path) -> Option<u64> {
+    [CURRENT, PREVIOUS].iter().find_map(|name| {
+        let mut file = open(&directory.join(name)).ok()??;
+        let length = file.metadata().ok()?.len();
+        file.seek(SeekFrom::Start(length.saturating_sub(TAIL))).ok()?;
+        lines(file).filter_map(|line| Entry::parse(&line)).map(|entry| entry.seq).max()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_taken_as_people_type_them() {
+        let now: Timestamp = "2026-12-18T22:15:00Z".parse().unwrap();
+        for (text, at) in [
+            ("2026-12-18 21:30", "2026-12-18T21:30:00Z"),
+            ("2026-12-18 21:30:05", "2026-12-18T21:30:05Z"),
+            ("2026-12-18T21:30", "2026-12-18T21:30:00Z"),
+            ("2026-12-18", "2026-12-18T00:00:00Z"),
+            ("21:30", "2026-12-18T21:30:00Z"),
+            ("21:30:05", "2026-12-18T21:30:05Z"),
+            ("23:50", "2026-12-17T23:50:00Z"),
+            ("today", "2026-12-18T00:00:00Z"),
+            ("yesterday", "2026-12-17T00:00:00Z"),
+            ("now", "2026-12-18T22:15:00Z"),
+        ] {
+            assert_eq!(time_of_day(text, now), Some(at.parse().unwrap()), "{text}");
+        }
+        for wrong in ["", "soon", "2026-13-01", "25:00", "10m"] {
+            assert_eq!(time_of_day(wrong, now), None, "{wrong}");
+        }
+        for right in ["2026-12-18T21:30:00+01:00", "10m", "2h", " 21:30 "] {
+            assert!(parse_since(right).is_ok(), "{right}");
+        }
+        assert!(parse_since("soon").is_err());
+    }
+}

@@ -1,0 +1,117 @@
+//! Records as items of a table in `DynamoDB`.
+
+use std::sync::Arc;
+
+use aws_config::SdkConfig;
+use aws_sdk_dynamodb::Client;
+use aws_sdk_dynamodb::config::Builder;
+use aws_sdk_dynamodb::config::retry::RetryConfig;
+use aws_sdk_dynamodb::config::timeout::TimeoutConfig;
+use aws_sdk_dynamodb::config::{BehaviorVersion, IdentityCache, StalledStreamProtectionConfig};
+use aws_sdk_dynamodb::types::AttributeValue;
+use vipward_cloud::fence::Fence;
+
+use super::store::{Answer, Draft, Fault, Kept, LONGEST, Store, Words, fault, too_long};
+use super::{CONNECT, verifies};
+use crate::sdk::http_client;
+
+/// The table's partition key, a string.
+const KEY: &str = "id";
+/// The record's text.
+const RECORD: &str = "record";
+/// The nonce of the last write.
+const VERSION: &str = "version";
+
+/// A table.
+pub(super) struct DynamoDb {
+    client: Client,
+    table: String,
+    words: Words,
+}
+
+impl DynamoDb {
+    /// With connections of its own; opens none yet.
+    pub(super) fn new(sdk: &SdkConfig, endpoint_url: Option<&str>, table: &str) -> Self {
+        let mut config = Builder::from(sdk)
+            .behavior_version(BehaviorVersion::latest())
+            .retry_config(RetryConfig::disabled())
+            .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).build())
+            .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
+            .identity_cache(IdentityCache::no_cache())
+            .http_client(http_client(verifies(endpoint_url)));
+        if let Some(url) = endpoint_url {
+            config = config.endpoint_url(url);
+        }
+        let words = Words {
+            place: format!("the table {table}"),
+            operations: ["GetItem", "PutItem"],
+            permissions: ["dynamodb:GetItem on it", "dynamodb:PutItem on it"],
+        };
+        Self { client: Client::from_conf(config.build()), table: table.to_owned(), words }
+    }
+
+    /// To set a stand-in up.
+    #[cfg(test)]
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+}
+
+fn text(text: impl Into<String>) -> AttributeValue {
+    AttributeValue::S(text.into())
+}
+
+impl Store for DynamoDb {
+    fn get<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Kept>> {
+        Box::pin(async move {
+            let get = self.client.get_item().table_name(&self.table).key(KEY, text(key));
+            let output = get.consistent_read(true).send().await.map_err(|error| fault(&error))?;
+            let Some(item) = output.item else { return Ok(None) };
+            let read = |name: &str| item.get(name).and_then(|value| value.as_s().ok());
+            let (Some(record), Some(version)) = (read(RECORD), read(VERSION)) else {
+                return Err(Fault::Refused { code: "NoRecord".into() });
+            };
+            if record.len() > LONGEST || version.len() > LONGEST {
+                return Err(too_long());
+            }
+            Ok(Some(Kept { text: record.clone(), version: Arc::from(version.as_str()) }))
+        })
+    }
+
+    fn put<'a>(
+        &'a self,
+        key: &'a str,
+        draft: &'a Draft,
+        over: Option<&'a str>,
+        fence: Option<Fence>,
+    ) -> Answer<'a, Arc<str>> {
+        Box::pin(async move {
+            let put = self
+                .client
+                .put_item()
+                .table_name(&self.table)
+                .item(KEY, text(key))
+                .item(RECORD, text(&draft.text))
+                .item(VERSION, text(&draft.nonce));
+            let put = match over {
+                Some(version) => put
+                    .condition_expression("#version = :version")
+                    .expression_attribute_names("#version", VERSION)
+                    .expression_attribute_values(":version", text(version)),
+                None => put
+                    .condition_expression("attribute_not_exists(#key)")
+                    .expression_attribute_names("#key", KEY),
+            };
+            let sent = match fence {
+                Some(fence) => put.customize().interceptor(crate::sdk::Fenced(fence)).send().await,
+                None => put.send().await,
+            };
+            sent.map_err(|error| fault(&error))?;
+            Ok(Arc::from(draft.nonce.as_str()))
+        })
+    }
+
+    fn words(&self) -> &Words {
+        &self.words
+    }
+}

@@ -1,0 +1,224 @@
+//! A group's record as text. It comes from a place that others may write to, so it is believed
+//! only as far as it is one of ours.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vipward_core::{ArbiterRecord, ArbiterVote, BootId, Reference, ReferenceVersion, Term, Voters};
+
+use super::store::Draft;
+
+/// Changes with the meaning of a field; fields that are added change nothing.
+const FORMAT: u32 = 1;
+/// No configuration has a longer lease.
+const LEASE_MOST: Duration = Duration::from_secs(600);
+/// Terms grow by a thousand with each restart: a higher one was not made by elections.
+const TERM_MOST: u64 = Term::END.0;
+/// The longest name of a node.
+const NAME_MOST: usize = 63;
+
+/// The record, as JSON.
+#[derive(Deserialize, Serialize)]
+struct Form {
+    format: u32,
+    cluster: String,
+    group: String,
+    /// `null`: the vote is free.
+    holder: Option<HolderForm>,
+    term: u64,
+    lease_ms: u64,
+    reference: Option<ReferenceForm>,
+    /// Each voter's name, and where it listens; absent where no list was told yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    voters: Option<BTreeMap<String, String>>,
+    nonce: String,
+}
+
+#[derive(Deserialize, Serialize)]
+struct HolderForm {
+    node: String,
+    boot: String,
+}
+
+#[derive(Deserialize, Serialize)]
+struct ReferenceForm {
+    term: u64,
+    count: u64,
+    digest: String,
+}
+
+/// What a record is that cannot be used; the end of a sentence.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub(super) enum NoRecord {
+    #[error("is not written by vipward ({0})")]
+    Malformed(String),
+    #[error("has the format {0} of another version of vipward")]
+    Format(u32),
+    #[error("belongs to the group {group:?} of the cluster {cluster:?}")]
+    Foreign { cluster: String, group: String },
+    #[error("has a {0} that no vipward writes")]
+    Absurd(&'static str),
+}
+
+/// The text of a record.
+pub(super) fn write(record: &ArbiterRecord, cluster: &str, group: &str) -> Draft {
+    let nonce = format!("{:016x}", record.nonce);
+    let form = Form {
+        format: FORMAT,
+        cluster: cluster.to_owned(),
+        group: group.to_owned(),
+        holder: match &record.vote {
+            ArbiterVote::Free => None,
+            ArbiterVote::Held { node, boot } => {
+                Some(HolderForm { node: node.to_string(), boot: boot.to_string() })
+            }
+        },
+        term: record.term.0,
+        lease_ms: u64::try_from(record.lease.as_millis()).unwrap_or(u64::MAX),
+        reference: record.reference.map(|reference| ReferenceForm {
+            term: reference.version.term.0,
+            count: reference.version.count,
+            digest: reference.digest.to_string(),
+        }),
+        voters: record.voters.as_ref().map(Voters::to_map),
+        nonce: nonce.clone(),
+    };
+    // Text and numbers always serialise; an empty text would be refused by every reader.
+    Draft { text: serde_json::to_string(&form).unwrap_or_default(), nonce }
+}
+
+/// What a text says.
+pub(super) fn read(text: &str, cluster: &str, group: &str) -> Result<ArbiterRecord, NoRecord> {
+    let malformed = |error: &dyn std::fmt::Display| NoRecord::Malformed(error.to_string());
+    let form: Form = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+    if form.format != FORMAT {
+        return Err(NoRecord::Format(form.format));
+    }
+    if form.cluster != cluster || form.group != group {
+        return Err(NoRecord::Foreign { cluster: form.cluster, group: form.group });
+    }
+    let lease = Duration::from_millis(form.lease_ms);
+    if lease > LEASE_MOST {
+        return Err(NoRecord::Absurd("lease"));
+    }
+    let term = |term: u64| (term < TERM_MOST).then_some(Term(term)).ok_or(NoRecord::Absurd("term"));
+    let hex = |text: &str| u128::from_str_radix(text, 16).map_err(|error| malformed(&error));
+    let vote = match form.holder {
+        None => ArbiterVote::Free,
+        Some(holder) if holder.node.is_empty() || holder.node.len() > NAME_MOST => {
+            return Err(NoRecord::Absurd("name"));
+        }
+        Some(holder) => {
+            ArbiterVote::Held { boot: BootId(hex(&holder.boot)?), node: Arc::from(holder.node) }
+        }
+    };
+    let reference = match form.reference {
+        None => None,
+        Some(reference) => Some(Reference {
+            version: ReferenceVersion {
+                term: term(reference.term)?,
+                count: term(reference.count)?.0,
+            },
+            digest: reference.digest.parse().map_err(|error| malformed(&error))?,
+        }),
+    };
+    let nonce = u64::from_str_radix(&form.nonce, 16).map_err(|error| malformed(&error))?;
+    let voters = form.voters.map(Voters::from_iter);
+    Ok(ArbiterRecord { vote, term: term(form.term)?, lease, reference, voters, nonce })
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_core::Digest;
+
+    use super::super::store::LONGEST;
+    use super::*;
+
+    fn held() -> ArbiterRecord {
+        ArbiterRecord {
+            vote: ArbiterVote::Held { node: "lb-a".into(), boot: BootId(u128::MAX - 5) },
+            term: Term(42),
+            lease: Duration::from_secs(5),
+            reference: Some(Reference {
+                version: ReferenceVersion { term: Term(41), count: 3 },
+                digest: Digest([7; 32]),
+            }),
+            voters: Some(
+                ["lb-a", "lb-b", "#arbiter"].map(|it| (it.into(), at(it))).into_iter().collect(),
+            ),
+            nonce: u64::MAX,
+        }
+    }
+
+    fn at(name: &str) -> String {
+        format!("{name}:7400,{name}:7401")
+    }
+
+    #[test]
+    fn what_was_written_is_read_again() {
+        let free =
+            ArbiterRecord { vote: ArbiterVote::Free, reference: None, voters: None, ..held() };
+        for record in [held(), free] {
+            let draft = write(&record, "web-prod", "web");
+            assert_eq!(read(&draft.text, "web-prod", "web"), Ok(record), "{}", draft.text);
+            assert!(draft.text.contains(&draft.nonce) && draft.text.len() < LONGEST / 4);
+        }
+    }
+
+    /// The other balancer may be of that version: it must be able to read the record, too.
+    #[test]
+    fn the_record_of_an_earlier_version_is_read_and_written_as_before() {
+        let text = vipward_test_support::compat_fixtures::earlier("arbiter.json");
+        let record = read(&text, "demo", "web").unwrap();
+        let again = write(&record, "demo", "web").text;
+        let [old, new] = [text, again].map(|text| serde_json::from_str(&text).unwrap());
+        assert_eq!(vipward_test_support::compat_fixtures::lost(&old, &new), None);
+        let free = ArbiterRecord { vote: ArbiterVote::Free, ..record };
+        assert!(write(&free, "demo", "web").text.contains("\"holder\":null"));
+    }
+
+    #[test]
+    fn a_field_of_a_later_version_changes_nothing() {
+        let text = write(&held(), "c", "g").text.replacen('{', r#"{"later":[1],"#, 1);
+        assert_eq!(read(&text, "c", "g"), Ok(held()));
+    }
+
+    #[test]
+    fn what_is_not_ours_is_not_believed() {
+        let text = write(&held(), "c", "g").text;
+        let with = |from: &str, to: &str| {
+            assert!(text.contains(from), "{from}");
+            read(&text.replace(from, to), "c", "g").unwrap_err().to_string()
+        };
+        for (from, to, reason) in [
+            ("\"format\":1", "\"format\":2", "format 2"),
+            ("\"cluster\":\"c\"", "\"cluster\":\"d\"", "the cluster \"d\""),
+            ("\"group\":\"g\"", "\"group\":\"h\"", "the group \"h\""),
+            ("\"lease_ms\":5000", "\"lease_ms\":999999999", "lease"),
+            ("\"term\":42", "\"term\":18446744073709551615", "term"),
+            ("\"term\":41", "\"term\":9007199254740992", "term"),
+            ("\"count\":3", "\"count\":9007199254740992", "term"),
+            ("\"node\":\"lb-a\"", "\"node\":\"\"", "name"),
+            ("ffff", "zz", "not written by vipward"),
+            ("sha256:", "md5:", "not written by vipward"),
+        ] {
+            let error = with(from, to);
+            assert!(error.contains(reason), "{to}: {error}");
+        }
+        assert!(read("", "c", "g").is_err());
+    }
+
+    #[test]
+    #[ignore = "tests/fuzz runs it"]
+    fn fuzz_records() {
+        let samples = [
+            write(&held(), "c", "g").text,
+            vipward_test_support::compat_fixtures::earlier("arbiter.json"),
+        ];
+        vipward_test_support::fuzz::vary(&samples, |text| {
+            let _ = read(&String::from_utf8_lossy(text), "c", "g");
+        });
+    }
+}

@@ -1,0 +1,131 @@
+//! Records as objects in S3, or in a store that speaks its API.
+
+use std::sync::Arc;
+
+use aws_config::SdkConfig;
+use aws_sdk_s3::Client;
+use aws_sdk_s3::config::Builder;
+use aws_sdk_s3::config::retry::RetryConfig;
+use aws_sdk_s3::config::timeout::TimeoutConfig;
+use aws_sdk_s3::config::{
+    BehaviorVersion, IdentityCache, RequestChecksumCalculation, ResponseChecksumValidation,
+    StalledStreamProtectionConfig,
+};
+use aws_sdk_s3::error::ProvideErrorMetadata;
+use aws_sdk_s3::operation::get_object::GetObjectOutput;
+use aws_sdk_s3::primitives::ByteStream;
+use vipward_cloud::fence::Fence;
+
+use super::store::{Answer, Draft, Fault, Kept, LONGEST, Store, Words, fault, too_long};
+use super::{CONNECT, verifies};
+use crate::sdk::{http_client, one_line};
+
+/// A bucket.
+pub(super) struct S3 {
+    client: Client,
+    bucket: String,
+    words: Words,
+}
+
+impl S3 {
+    /// With connections of its own; opens none yet.
+    pub(super) fn new(sdk: &SdkConfig, endpoint_url: Option<&str>, bucket: &str) -> Self {
+        // The signature covers the text already. S3 wants more where a bucket keeps objects for a time; other stores
+        // may not know it.
+        let checksums = match endpoint_url {
+            None => RequestChecksumCalculation::WhenSupported,
+            Some(_) => RequestChecksumCalculation::WhenRequired,
+        };
+        let mut config = Builder::from(sdk)
+            .behavior_version(BehaviorVersion::latest())
+            .retry_config(RetryConfig::disabled())
+            .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).build())
+            .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
+            .identity_cache(IdentityCache::no_cache())
+            .request_checksum_calculation(checksums)
+            .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
+            .http_client(http_client(verifies(endpoint_url)));
+        if let Some(url) = endpoint_url {
+            config = config.endpoint_url(url).force_path_style(true);
+        }
+        let words = Words {
+            place: format!("the bucket {bucket}"),
+            operations: ["GetObject", "PutObject"],
+            permissions: [
+                "s3:GetObject on its objects and s3:ListBucket on the bucket itself (without it \
+                 S3 does not tell that an object is missing)",
+                "s3:PutObject on its objects (and, if the bucket is encrypted by a key of yours, kms:Decrypt and \
+                 kms:GenerateDataKey on that)",
+            ],
+        };
+        Self { client: Client::from_conf(config.build()), bucket: bucket.to_owned(), words }
+    }
+
+    /// To set a stand-in up.
+    #[cfg(test)]
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Store for S3 {
+    fn get<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Kept>> {
+        Box::pin(async move {
+            match self.client.get_object().bucket(&self.bucket).key(key).send().await {
+                Ok(output) => read(output).await.map(Some),
+                Err(error) if error.code() == Some("NoSuchKey") => Ok(None),
+                Err(error) => Err(fault(&error)),
+            }
+        })
+    }
+
+    fn put<'a>(
+        &'a self,
+        key: &'a str,
+        draft: &'a Draft,
+        over: Option<&'a str>,
+        fence: Option<Fence>,
+    ) -> Answer<'a, Arc<str>> {
+        Box::pin(async move {
+            let put = self.client.put_object().bucket(&self.bucket).key(key);
+            let put = match over {
+                Some(version) => put.if_match(version),
+                None => put.if_none_match("*"),
+            };
+            let put = put
+                .content_type("application/json")
+                .body(ByteStream::from(draft.text.clone().into_bytes()));
+            let sent = match fence {
+                Some(fence) => put.customize().interceptor(crate::sdk::Fenced(fence)).send().await,
+                None => put.send().await,
+            };
+            let output = sent.map_err(|error| fault(&error))?;
+            output.e_tag().map(Arc::from).ok_or_else(|| no_version("PutObject"))
+        })
+    }
+
+    fn words(&self) -> &Words {
+        &self.words
+    }
+}
+
+async fn read(output: GetObjectOutput) -> Result<Kept, Fault> {
+    let version = output.e_tag.ok_or_else(|| no_version("GetObject"))?;
+    let mut body = output.body;
+    let mut text = Vec::new();
+    loop {
+        let failed = |what: String| Fault::Failed { what: one_line(what) };
+        let part = body.try_next().await.map_err(|error| failed(error.to_string()))?;
+        let Some(part) = part else { break };
+        if text.len() + part.len() > LONGEST {
+            return Err(too_long());
+        }
+        text.extend_from_slice(&part);
+    }
+    // What is no text is no record either: its reader says so.
+    Ok(Kept { text: String::from_utf8_lossy(&text).into_owned(), version: version.into() })
+}
+
+fn no_version(operation: &str) -> Fault {
+    Fault::Failed { what: one_line(format!("the answer to {operation} has no ETag")) }
+}

@@ -1,0 +1,204 @@
+//! What a store of records does, and what is known when it did not.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use aws_sdk_s3::config::http::HttpResponse;
+use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
+use vipward_cloud::fence::Fence;
+
+use crate::sdk::{chain, is_denied, one_line};
+
+/// The longest text that is read as a record; one of vipward's has some 400 bytes.
+pub(super) const LONGEST: usize = 4096;
+
+/// What comes of one request, which is never repeated and has no deadline of its own.
+pub(super) type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;
+
+/// A store whose records are changed by conditional writes only.
+///
+/// What it promises: of several writes over the same version one succeeds at most, and a read
+/// shows every write that was acknowledged before it began.
+pub(super) trait Store: Send + Sync {
+    /// Reads a record; `None` if there is none.
+    fn get<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Kept>>;
+
+    /// Writes a record over the version named, or where there is none; tells its new version.
+    /// It does not leave once `fence` forbids it.
+    fn put<'a>(
+        &'a self,
+        key: &'a str,
+        draft: &'a Draft,
+        over: Option<&'a str>,
+        fence: Option<Fence>,
+    ) -> Answer<'a, Arc<str>>;
+
+    /// Words for people.
+    fn words(&self) -> &Words;
+}
+
+/// How people know a store.
+#[derive(Clone, Debug)]
+pub(super) struct Words {
+    /// Where the records are, such as `the bucket web-prod-vipward`.
+    pub(super) place: String,
+    /// What reading and writing are called, for metrics and traces.
+    pub(super) operations: [&'static str; 2],
+    /// What a role needs to read, and to write.
+    pub(super) permissions: [&'static str; 2],
+}
+
+/// A record as the store has it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Kept {
+    pub(super) text: String,
+    /// Names this very writing of it: no other has the same.
+    pub(super) version: Arc<str>,
+}
+
+/// A record to be written.
+#[derive(Clone, Debug)]
+pub(super) struct Draft {
+    pub(super) text: String,
+    /// Stands in the text as well, and in no other: S3 names versions by a hash of the text.
+    pub(super) nonce: String,
+}
+
+/// Why there is no answer to rely on. Sorted by what is known afterwards.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub(super) enum Fault {
+    /// The record is not what the write was to replace, or somebody else is writing it just now.
+    /// Known to have no effect.
+    #[error("the record has changed")]
+    Changed,
+    /// The clock kept the request from leaving. Known to have no effect.
+    #[error("its time had passed before it could be sent")]
+    NotStarted,
+    /// Who asks may not, or is not known. Known to have no effect.
+    #[error("denied with {code}")]
+    Denied {
+        /// The service's error code.
+        code: Arc<str>,
+    },
+    /// Refused for its content, or for the rate of requests. Known to have no effect.
+    #[error("refused with {code}")]
+    Refused {
+        /// The service's error code.
+        code: Arc<str>,
+    },
+    /// No answer in time: a write may still take effect.
+    #[error("no answer in time")]
+    Timeout,
+    /// A broken connection or a server's error: a write may have taken effect.
+    #[error("{what}")]
+    Failed {
+        /// What happened.
+        what: Arc<str>,
+    },
+}
+
+impl Fault {
+    /// The word in journal and metrics, as for the calls of EC2.
+    pub(super) fn as_str(&self) -> &'static str {
+        match self {
+            Self::Denied { .. } => "denied",
+            Self::Refused { code } if THROTTLED.contains(&&**code) => "throttled",
+            Self::Changed | Self::NotStarted | Self::Refused { .. } => "refused",
+            Self::Timeout => "timeout",
+            Self::Failed { .. } => "error",
+        }
+    }
+}
+
+/// Codes that mean too many requests: <https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/Programming.Errors.html>.
+/// S3 says so with a server's error, after which a write may yet take effect.
+const THROTTLED: [&str; 3] =
+    ["ThrottlingException", "ProvisionedThroughputExceededException", "RequestLimitExceeded"];
+
+/// Codes that mean that a write lost against another one.
+///
+/// S3 answers 412 `PreconditionFailed` to a version that is not the present one, 409
+/// `ConditionalRequestConflict` while another write of the same object is under way, and 404
+/// `NoSuchKey` when the object was deleted; after each of them the object is to be read again
+/// (<https://docs.aws.amazon.com/AmazonS3/latest/userguide/conditional-writes.html>). The others are
+/// `DynamoDB`'s (<https://docs.aws.amazon.com/amazondynamodb/latest/APIReference/API_PutItem.html>).
+const CHANGED: [&str; 6] = [
+    "ConditionalCheckFailedException",
+    "ConditionalRequestConflict",
+    "NoSuchKey",
+    "PreconditionFailed",
+    "ReplicatedWriteConflictException",
+    "TransactionConflictException",
+];
+
+/// What is known after a request that did not succeed.
+pub(super) fn fault<E>(error: &SdkError<E, HttpResponse>) -> Fault
+where
+    E: Error + ProvideErrorMetadata + 'static,
+{
+    match error {
+        SdkError::TimeoutError(_) => Fault::Timeout,
+        SdkError::DispatchFailure(failure) if failure.is_timeout() => Fault::Timeout,
+        SdkError::ServiceError(answer) => {
+            let status = answer.raw().status().as_u16();
+            of_code(status, answer.err().code()).unwrap_or_else(|| failed(error))
+        }
+        SdkError::ConstructionFailure(_)
+        | SdkError::DispatchFailure(_)
+        | SdkError::ResponseError(_) => failed(error),
+        _ => failed(error),
+    }
+}
+
+/// What an error answer means; `None` if it says nothing that could be relied on.
+fn of_code(status: u16, code: Option<&str>) -> Option<Fault> {
+    match (status, code) {
+        (409 | 412, _) => Some(Fault::Changed),
+        (400..=499, Some(code)) if CHANGED.contains(&code) => Some(Fault::Changed),
+        (400..=499, Some(code)) if is_denied(code) => Some(Fault::Denied { code: code.into() }),
+        (300..=499, Some(code)) => Some(Fault::Refused { code: code.into() }),
+        (_, Some(code)) => Some(Fault::Failed { what: one_line(format!("{status} {code}")) }),
+        (_, None) => None,
+    }
+}
+
+fn failed(error: &(dyn Error + 'static)) -> Fault {
+    Fault::Failed { what: one_line(chain(error)) }
+}
+
+/// A record that no daemon of vipward wrote.
+pub(super) fn too_long() -> Fault {
+    Fault::Refused { code: "RecordTooLong".into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_known_after_an_error() {
+        let denied = |code: &str| Some(Fault::Denied { code: code.into() });
+        let refused = |code: &str| Some(Fault::Refused { code: code.into() });
+        for (status, code, expected) in [
+            (412, Some("PreconditionFailed"), Some(Fault::Changed)),
+            (412, None, Some(Fault::Changed)),
+            (409, Some("ConditionalRequestConflict"), Some(Fault::Changed)),
+            (404, Some("NoSuchKey"), Some(Fault::Changed)),
+            (404, Some("NoSuchBucket"), refused("NoSuchBucket")),
+            (301, Some("PermanentRedirect"), refused("PermanentRedirect")),
+            (400, Some("ConditionalCheckFailedException"), Some(Fault::Changed)),
+            (400, Some("ThrottlingException"), refused("ThrottlingException")),
+            (403, Some("AccessDenied"), denied("AccessDenied")),
+            (403, Some("RequestTimeTooSkewed"), denied("RequestTimeTooSkewed")),
+            (500, None, None),
+        ] {
+            assert_eq!(of_code(status, code), expected, "{status} {code:?}");
+        }
+        // A server's error promises nothing, whatever it is called.
+        for code in ["InternalError", "SlowDown", "ConditionalCheckFailedException"] {
+            let fault = of_code(503, Some(code));
+            assert!(matches!(fault, Some(Fault::Failed { .. })), "{code}: {fault:?}");
+        }
+    }
+}

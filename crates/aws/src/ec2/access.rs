@@ -1,0 +1,95 @@
+//! The access to EC2: what calls and background tasks share. Everything in it is read without
+//! waiting.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use aws_config::SdkConfig;
+use aws_sdk_ec2::Client;
+use tokio::sync::watch;
+use vipward_core::CallOutcome;
+
+use super::cluster::Cluster;
+use super::credentials::Ahead;
+use super::identity::{Mac, Own};
+use super::metadata::Metadata;
+use super::outcome::NOT_PERMITTED;
+use super::settings::Settings;
+use super::turns::Turns;
+use crate::sdk::{self as aws, SigningClock};
+
+/// Why a call ends before there is a client.
+pub(super) const NO_CLIENT: &str = "the way to the cloud is not set up yet: no region is known; \
+     set cloud.region or make instance metadata reachable";
+
+/// The pool in use, and the next one.
+pub(super) type Connections = aws::Pools<Client>;
+
+/// Connections that share their fate.
+pub(super) type Pool = aws::Pool<Client>;
+
+/// What is known so far of the way to EC2; it comes in the background, and is kept.
+pub(super) struct Access {
+    pub(super) settings: Settings,
+    cluster: watch::Sender<Arc<Cluster>>,
+    pub(super) own: watch::Sender<Own>,
+    /// The MAC of this node's interface, once known.
+    pub(super) mac: watch::Sender<Option<Mac>>,
+    /// `None` until region and credential chain are set up.
+    pub(super) connections: watch::Sender<Option<Arc<Connections>>>,
+    /// The same region and credentials, for other services.
+    pub(super) sdk: watch::Sender<Option<SdkConfig>>,
+    pub(super) credentials: Ahead,
+    /// By which requests are signed.
+    pub(super) clock: SigningClock,
+    pub(super) metadata: Option<Metadata>,
+    turns: Mutex<Turns>,
+}
+
+impl Access {
+    /// What the file says; the rest is not known yet.
+    pub(super) fn new(settings: Settings, metadata: Option<Metadata>) -> Self {
+        Self {
+            own: watch::Sender::new(Own::of_file(&settings.cluster)),
+            cluster: watch::Sender::new(Arc::new(settings.cluster.clone())),
+            mac: watch::Sender::new(None),
+            connections: watch::Sender::new(None),
+            sdk: watch::Sender::new(None),
+            credentials: Ahead::default(),
+            clock: SigningClock::default(),
+            metadata,
+            turns: Mutex::default(),
+            settings,
+        }
+    }
+
+    pub(super) fn reload(&self, cluster: Cluster) {
+        self.own.send_modify(|own| own.reload(&cluster));
+        self.cluster.send_replace(Arc::new(cluster));
+    }
+
+    pub(super) fn cluster(&self) -> Arc<Cluster> {
+        Arc::clone(&self.cluster.borrow())
+    }
+
+    /// What this node knows of itself.
+    pub(super) fn own(&self) -> Own {
+        self.own.borrow().clone()
+    }
+
+    pub(super) fn connections(&self) -> Option<Arc<Connections>> {
+        self.connections.borrow().clone()
+    }
+
+    pub(super) fn turns(&self) -> MutexGuard<'_, Turns> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fetches new credentials where EC2 did not accept these.
+    pub(super) fn refresh_credentials_after(&self, outcome: &CallOutcome) {
+        if let CallOutcome::Denied { code } = outcome
+            && &**code != NOT_PERMITTED
+        {
+            self.credentials.refresh();
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! As whom this node speaks to AWS; and why as nobody, in a sentence with the remedy.
+
+use std::time::Duration;
+
+use aws_config::profile;
+use aws_runtime::env_config::file::EnvConfigFiles;
+use aws_sdk_sts::config::retry::RetryConfig;
+use aws_types::os_shim_internal::{Env, Fs};
+
+use super::access::Access;
+use super::settings::Provider;
+use super::trouble::of_sts;
+use crate::sdk::{chain, http_client};
+
+/// How long STS is waited for: it is asked for a person, and may not be reachable from here.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Who AWS says that this node is, in which account. `None` where nobody could say so.
+pub(super) async fn caller(access: &Access) -> Option<String> {
+    if access.settings.provider == Provider::Simulated {
+        return None;
+    }
+    let sdk = access.sdk.borrow().clone()?;
+    // What stands in for AWS on a test machine has all services at one address.
+    let plain = access.settings.endpoint_url.as_ref().filter(|url| url.starts_with("http:"));
+    let http = tokio::task::spawn_blocking({
+        let tls = plain.is_none();
+        move || http_client(tls)
+    });
+    let mut config = aws_sdk_sts::config::Builder::from(&sdk)
+        .behavior_version(aws_sdk_sts::config::BehaviorVersion::latest())
+        .retry_config(RetryConfig::disabled())
+        .http_client(http.await.ok()?);
+    if let Some(url) = plain {
+        config = config.endpoint_url(url);
+    }
+    let client = aws_sdk_sts::Client::from_conf(config.build());
+    let asked = tokio::time::timeout(PATIENCE, client.get_caller_identity().send()).await;
+    Some(match asked {
+        Ok(Ok(identity)) => format!(
+            "it speaks as {} in the account {}",
+            identity.arn().unwrap_or("nobody"),
+            identity.account().unwrap_or("?")
+        ),
+        Ok(Err(error)) => format!("STS does not say as whom it speaks: {}", of_sts(&error)),
+        Err(_) => format!("STS does not say as whom it speaks: no answer within {PATIENCE:?}"),
+    })
+}
+
+/// Why there are no credentials: what is configured here is looked at, and not only what the SDK says.
+pub(super) async fn why_nobody(access: &Access) -> String {
+    let trouble = access.credentials.trouble();
+    if let Some(trouble) = trouble.filter(|trouble| !trouble.not_configured) {
+        return trouble.text.to_string();
+    }
+    let Some(metadata) = &access.metadata else {
+        return "the environment names none, and instance metadata is switched off \
+                (AWS_EC2_METADATA_DISABLED): set AWS_PROFILE, or switch it on"
+            .to_owned();
+    };
+    match metadata.role().await {
+        Ok(Some(role)) => {
+            format!("the role {role} of this instance gives none yet: try again in a moment")
+        }
+        Ok(None) => {
+            "this instance has no role: attach an instance profile with the permissions of \
+                     config/iam-policy.json, or set AWS_PROFILE"
+                .to_owned()
+        }
+        Err(why) => format!("{why}; or set AWS_PROFILE"),
+    }
+}
+
+/// That the profile which the environment names is in no file: the SDK would go on without a word, and speak as the
+/// instance.
+pub(super) async fn missing_profile() -> Option<String> {
+    let set = |name: &str| std::env::var(name).ok().filter(|name| !name.is_empty());
+    let name = set("AWS_PROFILE")?;
+    let files = EnvConfigFiles::default();
+    match profile::load(&Fs::real(), &Env::real(), &files, None).await {
+        Ok(profiles) if profiles.get_profile(&name).is_some() => None,
+        Ok(_) => Some(format!(
+            "AWS_PROFILE is {name:?}, and neither ~/.aws/config nor ~/.aws/credentials has that profile, so another \
+             identity would be taken in silence: correct it, or take it out of the environment"
+        )),
+        Err(error) => {
+            Some(format!("AWS_PROFILE is {name:?}, and its file cannot be read: {}", chain(&error)))
+        }
+    }
+}

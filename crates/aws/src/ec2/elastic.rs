@@ -1,0 +1,166 @@
+//! Elastic IPs: associated with one interface at a time, each association with an id of its own.
+
+use std::time::Duration;
+
+use aws_sdk_ec2::Client;
+use aws_sdk_ec2::operation::describe_addresses::DescribeAddressesOutput;
+use aws_sdk_ec2::types::Address;
+use tokio::time::timeout;
+use vipward_cloud::Answer;
+use vipward_cloud::fence::Fence;
+use vipward_core::{
+    AddressId, Association, AssociationId, CallOutcome, GroupId, Holder, Observation,
+};
+
+use super::cluster::{AddressIds, Cluster, NO_ADDRESS};
+use super::holder::node_of;
+use super::identity::Own;
+use super::outcome::{answer, failed, tried};
+use super::sentence::problem;
+
+/// An elastic IP as this node would have it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ElasticIp<'a> {
+    pub(super) allocation: &'a str,
+    /// The private address of this node that it is bound to; the primary one if absent.
+    pub(super) private: Option<&'a str>,
+}
+
+/// Moves an address to `interface`; both flags are always said, since stand-ins have other
+/// defaults than EC2.
+pub(super) async fn associate(
+    client: &Client,
+    ip: ElasticIp<'_>,
+    interface: &str,
+    reassociate: bool,
+    fence: Fence,
+) -> Answer<AssociationId> {
+    let call = client
+        .associate_address()
+        .allocation_id(ip.allocation)
+        .network_interface_id(interface)
+        .set_private_ip_address(ip.private.map(str::to_owned))
+        .allow_reassociation(reassociate);
+    answer(call.customize().interceptor(crate::sdk::Fenced(fence)).send().await, |output| {
+        let id = output.association_id().filter(|id| !id.is_empty());
+        id.map(|id| AssociationId(id.into()))
+            .ok_or_else(|| "the answer to AssociateAddress has no associationId".to_owned())
+    })
+}
+
+/// Ends one association.
+pub(super) async fn disassociate(
+    client: &Client,
+    association: &AssociationId,
+    fence: Fence,
+) -> Answer<()> {
+    let call = client.disassociate_address().association_id(&*association.0);
+    answer(call.customize().interceptor(crate::sdk::Fenced(fence)).send().await, |_| Ok(()))
+}
+
+/// Reads who holds `addresses`: one observation for each, or an error.
+pub(super) async fn describe(
+    client: &Client,
+    cluster: &Cluster,
+    own: &Own,
+    group: GroupId,
+    addresses: &[AddressId],
+) -> Answer<Vec<Observation>> {
+    let mut call = client.describe_addresses();
+    for address in addresses {
+        let ids = cluster.address(group, *address);
+        let Some(allocation) = ids.and_then(AddressIds::allocation) else {
+            return failed(NO_ADDRESS).into();
+        };
+        call = call.allocation_ids(allocation);
+    }
+    answer(call.send().await, |output| observations(cluster, own, group, addresses, output))
+}
+
+/// What the answer shows of each of these addresses.
+pub(super) fn observations(
+    cluster: &Cluster,
+    own: &Own,
+    group: GroupId,
+    addresses: &[AddressId],
+    output: &DescribeAddressesOutput,
+) -> Result<Vec<Observation>, String> {
+    let shown = output.addresses();
+    let observe = |address: &AddressId| {
+        let ids = cluster.address(group, *address);
+        let allocation = ids.and_then(AddressIds::allocation).unwrap_or_default();
+        let shown = shown.iter().find(|shown| shown.allocation_id() == Some(allocation));
+        let shown =
+            shown.ok_or_else(|| format!("the answer to DescribeAddresses lacks {allocation}"))?;
+        observation(cluster, own, *address, shown)
+    };
+    addresses.iter().map(observe).collect()
+}
+
+/// What one entry of the answer shows.
+fn observation(
+    cluster: &Cluster,
+    own: &Own,
+    address: AddressId,
+    shown: &Address,
+) -> Result<Observation, String> {
+    let present = |field: Option<&str>| field.filter(|text| !text.is_empty()).map(str::to_owned);
+    let interface = present(shown.network_interface_id());
+    let instance = present(shown.instance_id());
+    let holder = interface.as_deref().or(instance.as_deref()).map(|outside| {
+        let private = shown.private_ip_address();
+        node_of(cluster, own, interface.as_deref(), instance.as_deref(), private)
+            .unwrap_or_else(|| Holder::Outside(outside.into()))
+    });
+    let association = match (present(shown.association_id()), holder) {
+        (None, None) => None,
+        (Some(id), Some(holder)) => Some(Association { id: AssociationId(id.into()), holder }),
+        (Some(_), None) => {
+            return Err(format!(
+                "the answer to DescribeAddresses does not say who holds {}",
+                shown.allocation_id().unwrap_or_default()
+            ));
+        }
+        (None, Some(_)) => {
+            return Err(format!(
+                "the answer to DescribeAddresses has no associationId for {}",
+                shown.allocation_id().unwrap_or_default()
+            ));
+        }
+    };
+    let ip = shown.public_ip().and_then(|ip| ip.parse().ok());
+    Ok(Observation { address, ip, association })
+}
+
+/// Tries the two calls of a claim.
+pub(super) async fn try_calls(
+    client: &Client,
+    ip: ElasticIp<'_>,
+    interface: &str,
+    association: Option<&AssociationId>,
+    within: Duration,
+) -> Vec<String> {
+    let associate = client
+        .associate_address()
+        .dry_run(true)
+        .allocation_id(ip.allocation)
+        .network_interface_id(interface)
+        .set_private_ip_address(ip.private.map(str::to_owned))
+        .allow_reassociation(true);
+    let associate = async { tried(associate.send().await) };
+    let associate = timeout(within, associate).await.unwrap_or(CallOutcome::Timeout);
+    let mut problems: Vec<_> =
+        problem("AssociateAddress", ip.allocation, &associate, within).into_iter().collect();
+    // A fenced claim needs it; so does every retry after an unknown outcome.
+    if let Some(association) = association {
+        let end = client.disassociate_address().dry_run(true).association_id(&*association.0);
+        let end = async { tried(end.send().await) };
+        let end = timeout(within, end).await.unwrap_or(CallOutcome::Timeout);
+        let moved_meanwhile = matches!(&end,
+            CallOutcome::Refused { code } if &**code == "InvalidAssociationID.NotFound");
+        if !moved_meanwhile {
+            problems.extend(problem("DisassociateAddress", ip.allocation, &end, within));
+        }
+    }
+    problems
+}

@@ -1,0 +1,186 @@
+//! Instance metadata (IMDSv2), by the SDK's client: who this machine is, and which addresses it
+//! has. `AWS_EC2_METADATA_SERVICE_ENDPOINT` and `AWS_EC2_METADATA_DISABLED` mean what they mean to
+//! the SDK.
+
+use std::time::Duration;
+
+use aws_config::imds;
+use aws_config::imds::client::error::ImdsError;
+use aws_config::provider_config::ProviderConfig;
+use hyper::Uri;
+use ipnet::Ipv4Net;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use vipward_core::AddressKind;
+
+use crate::sdk::{chain, http_client};
+
+/// How long one request may take: metadata is on the same host.
+const WITHIN: Duration = Duration::from_secs(1);
+
+const ROOT: &str = "/latest/meta-data";
+const IPV4: &str = "http://169.254.169.254";
+const IPV6: &str = "http://[fd00:ec2::254]";
+
+/// Why a container has no credentials, and its machine has.
+const HOP_LIMIT: &str = "instance metadata answers, and the token for it never arrives: its hop limit is 1, which keeps \
+     containers out; raise it: `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2 --instance-id ID`";
+
+/// The way to instance metadata.
+pub(super) struct Metadata {
+    client: imds::Client,
+    /// Where it is.
+    endpoint: String,
+}
+
+impl Metadata {
+    pub(super) fn unless_disabled() -> Option<Self> {
+        let disabled = std::env::var("AWS_EC2_METADATA_DISABLED");
+        if disabled.is_ok_and(|value| value.eq_ignore_ascii_case("true")) {
+            return None;
+        }
+        let endpoint = std::env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT").ok();
+        let endpoint = endpoint.filter(|url| !url.is_empty()).unwrap_or_else(|| {
+            let mode = std::env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE").unwrap_or_default();
+            if mode.eq_ignore_ascii_case("IPv6") { IPV6.to_owned() } else { IPV4.to_owned() }
+        });
+        Some(Self { client: builder().build(), endpoint })
+    }
+
+    #[cfg(test)]
+    pub(super) fn at(endpoint: &str) -> Self {
+        let client = builder().endpoint(endpoint).unwrap().build();
+        Self { client, endpoint: endpoint.to_owned() }
+    }
+
+    /// This machine's instance.
+    pub(super) async fn instance_id(&self) -> Result<Option<String>, String> {
+        self.get("instance-id").await
+    }
+
+    /// The role whose credentials it gives; `None`: the instance has none.
+    pub(super) async fn role(&self) -> Result<Option<String>, String> {
+        self.get("iam/security-credentials/").await
+    }
+
+    /// The interface with the primary MAC.
+    pub(super) async fn primary_interface(&self) -> Result<Option<String>, String> {
+        let Some(mac) = self.primary_mac().await? else { return Ok(None) };
+        self.get(&format!("network/interfaces/macs/{mac}/interface-id")).await
+    }
+
+    pub(super) async fn primary_mac(&self) -> Result<Option<String>, String> {
+        let mac = self.get("mac").await?;
+        Ok(mac.filter(|mac| is_mac(mac)))
+    }
+
+    /// The MAC of an interface of this machine.
+    pub(super) async fn mac_of(&self, interface: &str) -> Result<Option<String>, String> {
+        if self.primary_interface().await?.as_deref() == Some(interface) {
+            return self.primary_mac().await;
+        }
+        let listed = self.get("network/interfaces/macs/").await?.unwrap_or_default();
+        // As many as the largest instances have.
+        for mac in listed.lines().map(|line| line.trim_end_matches('/')).take(16) {
+            if !is_mac(mac) {
+                continue;
+            }
+            let id = self.get(&format!("network/interfaces/macs/{mac}/interface-id")).await?;
+            if id.as_deref() == Some(interface) {
+                return Ok(Some(mac.to_owned()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The range of the subnet that an interface of this machine is in.
+    pub(super) async fn subnet_range(&self, interface: &str) -> Result<Option<Ipv4Net>, String> {
+        let Some(mac) = self.mac_of(interface).await? else { return Ok(None) };
+        let path = format!("network/interfaces/macs/{mac}/subnet-ipv4-cidr-block");
+        Ok(self.get(&path).await?.and_then(|range| range.parse().ok()))
+    }
+
+    /// The ranges of the VPC that an interface of this machine is in.
+    pub(super) async fn vpc_ranges(&self, interface: &str) -> Result<Vec<Ipv4Net>, String> {
+        let Some(mac) = self.mac_of(interface).await? else { return Ok(Vec::new()) };
+        let path = format!("network/interfaces/macs/{mac}/vpc-ipv4-cidr-blocks");
+        let ranges = self.get(&path).await?.unwrap_or_default();
+        Ok(ranges.lines().filter_map(|range| range.trim().parse().ok()).collect())
+    }
+
+    /// The addresses of that kind of the interface with this MAC.
+    pub(super) async fn addresses(
+        &self,
+        mac: &str,
+        kind: AddressKind,
+    ) -> Result<Option<String>, String> {
+        let what = match kind {
+            AddressKind::ElasticIp => "public-ipv4s",
+            AddressKind::SecondaryIp => "local-ipv4s",
+            // A machine's metadata knows no route tables, and no other cloud.
+            AddressKind::Route { .. } | AddressKind::Command { .. } | AddressKind::Announced => {
+                return Ok(None);
+            }
+        };
+        self.get(&format!("network/interfaces/macs/{mac}/{what}")).await
+    }
+
+    /// One value; `None` if there is none of that name.
+    pub(super) async fn get(&self, path: &str) -> Result<Option<String>, String> {
+        // A token and the value.
+        let asked =
+            tokio::time::timeout(2 * WITHIN, self.client.get(format!("{ROOT}/{path}"))).await;
+        match asked {
+            Err(_) => Err("instance metadata does not answer".to_owned()),
+            Ok(Ok(value)) => Ok(Some(value.as_ref().trim().to_owned()).filter(|v| !v.is_empty())),
+            Ok(Err(ImdsError::ErrorResponse(answer)))
+                if answer.response().status().as_u16() == 404 =>
+            {
+                Ok(None)
+            }
+            Ok(Err(ImdsError::FailedToLoadToken(_))) if self.answers_without_token().await => {
+                Err(HOP_LIMIT.to_owned())
+            }
+            Ok(Err(error)) => Err(format!("instance metadata: {}", chain(&error))),
+        }
+    }
+
+    /// Whether it answers a request that needs no token, be it with a refusal.
+    async fn answers_without_token(&self) -> bool {
+        let asked = async {
+            let uri: Uri = self.endpoint.parse().ok()?;
+            let host = uri.host()?.trim_matches(['[', ']']).to_owned();
+            let mut stream = TcpStream::connect((host, uri.port_u16().unwrap_or(80))).await.ok()?;
+            let request =
+                format!("GET {ROOT}/ HTTP/1.1\r\nHost: metadata\r\nConnection: close\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.ok()?;
+            let mut answer = [0; 5];
+            stream.read_exact(&mut answer).await.ok()?;
+            Some(&answer == b"HTTP/")
+        };
+        tokio::time::timeout(WITHIN, asked).await.ok().flatten().unwrap_or(false)
+    }
+}
+
+const LONGEST_MAC: usize = "00:00:00:00:00:00".len();
+
+/// Whether a text can be part of a path, as MACs are.
+fn is_mac(text: &str) -> bool {
+    (1..=LONGEST_MAC).contains(&text.len())
+        && text.chars().all(|c| c.is_ascii_hexdigit() || c == ':')
+}
+
+fn builder() -> imds::client::Builder {
+    let config = ProviderConfig::without_region().with_http_client(http_client(false));
+    imds::Client::builder()
+        .configure(&config)
+        .max_attempts(1)
+        .connect_timeout(WITHIN)
+        .read_timeout(WITHIN)
+}
+
+/// This machine's instance id, if instance metadata tells it in time: for `node = "auto"`.
+pub async fn instance_id(within: Duration) -> Option<String> {
+    let metadata = Metadata::unless_disabled()?;
+    tokio::time::timeout(within, metadata.instance_id()).await.ok()?.ok().flatten()
+}

@@ -1,0 +1,234 @@
+//! What EC2 announces for this instance, by its metadata: the end of a spot instance, scheduled events.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::fmt::rfc2822;
+use serde::Deserialize;
+use tokio::sync::mpsc;
+use vipward_core::{Input, Notice, NoticeKind, Timestamp};
+use vipward_sys::clock;
+
+use super::metadata::Metadata;
+
+/// AWS advises to ask so often whether a spot instance ends, of which it tells two minutes ahead.
+const SPOT: Duration = Duration::from_secs(5);
+/// Scheduled events are told days ahead: they are asked for with every so many rounds.
+const ROUNDS: u32 = 12;
+
+/// An announcement, as far as it has a date on everybody's clock.
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Announced {
+    kind: NoticeKind,
+    at: Option<jiff::Timestamp>,
+    /// How EC2 calls it.
+    code: String,
+}
+
+/// `spot/instance-action`
+#[derive(Deserialize)]
+struct SpotAction {
+    action: String,
+    time: String,
+}
+
+/// `events/recommendations/rebalance`
+#[derive(Deserialize)]
+struct Rebalance {
+    #[serde(rename = "noticeTime")]
+    notice_time: String,
+}
+
+/// One of `events/maintenance/scheduled`
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Event {
+    code: String,
+    not_before: String,
+    #[serde(default)]
+    state: String,
+    #[serde(default)]
+    description: String,
+}
+
+/// What was last told at each place; a place that does not answer has told nothing new.
+#[derive(Default)]
+struct Told {
+    is_spot: Option<bool>,
+    spot: Option<Announced>,
+    rebalance: Option<Announced>,
+    events: Vec<Announced>,
+}
+
+/// Tells the core what is announced, after each change, for as long as it listens.
+pub(super) async fn watch(metadata: &Metadata, inputs: mpsc::Sender<Input>) {
+    let (mut told, mut known) = (Told::default(), Vec::new());
+    let mut tick = tokio::time::interval(SPOT);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    for round in 0_u32.. {
+        tick.tick().await;
+        told.ask(metadata, round % ROUNDS == 0).await;
+        let now: Vec<Announced> =
+            told.spot.iter().chain(&told.rebalance).chain(&told.events).cloned().collect();
+        if now != known {
+            known.clone_from(&now);
+            let notices = known.iter().map(|it| it.notice(jiff::Timestamp::now(), clock::now()));
+            if inputs.send(Input::Notices(notices.collect())).await.is_err() {
+                return;
+            }
+        }
+        if inputs.is_closed() {
+            return;
+        }
+    }
+}
+
+impl Told {
+    async fn ask(&mut self, metadata: &Metadata, all: bool) {
+        if all && self.is_spot.is_none() {
+            let cycle = metadata.get("instance-life-cycle").await.ok();
+            self.is_spot = cycle.map(|cycle| cycle.as_deref() == Some("spot"));
+        }
+        if self.is_spot == Some(true)
+            && let Ok(told) = metadata.get("spot/instance-action").await
+        {
+            self.spot = told.as_deref().and_then(spot);
+        }
+        if !all {
+            return;
+        }
+        if let Ok(told) = metadata.get("events/recommendations/rebalance").await {
+            self.rebalance = told.as_deref().and_then(rebalance);
+        }
+        if let Ok(told) = metadata.get("events/maintenance/scheduled").await {
+            self.events = told.as_deref().map(scheduled).unwrap_or_default();
+        }
+    }
+}
+
+/// What cannot be read says nothing.
+fn spot(text: &str) -> Option<Announced> {
+    let SpotAction { action, time } = serde_json::from_str(text).ok()?;
+    let at = Some(time.parse().ok()?);
+    Some(Announced { kind: NoticeKind::Ends, at, code: format!("spot {action}") })
+}
+
+fn rebalance(text: &str) -> Option<Announced> {
+    let Rebalance { notice_time } = serde_json::from_str(text).ok()?;
+    let at: jiff::Timestamp = notice_time.parse().ok()?;
+    let code = format!("rebalance recommendation of {at}");
+    Some(Announced { kind: NoticeKind::Doubtful, at: None, code })
+}
+
+/// The events that are still to come; one that cannot be read is left out.
+fn scheduled(text: &str) -> Vec<Announced> {
+    let events: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
+    let events = events.into_iter().filter_map(|event| serde_json::from_value(event).ok());
+    events.filter_map(event).collect()
+}
+
+fn event(event: Event) -> Option<Announced> {
+    let Event { code, not_before, state, description } = event;
+    let over = ["[Completed]", "[Canceled]"].iter().any(|word| description.starts_with(word));
+    if over || !(state.is_empty() || state == "active") {
+        return None;
+    }
+    let kind = match code.as_str() {
+        "instance-stop" | "instance-retirement" => NoticeKind::Ends,
+        "instance-reboot" | "system-reboot" | "system-maintenance" => NoticeKind::Restarts,
+        _ => return None,
+    };
+    let at = rfc2822::parse(&not_before).ok()?.timestamp();
+    Some(Announced { kind, at: Some(at), code })
+}
+
+impl Announced {
+    fn notice(&self, wall: jiff::Timestamp, now: Timestamp) -> Notice {
+        let within = self.at.and_then(|at| Duration::try_from(at.duration_since(wall)).ok());
+        let code = &self.code;
+        let what = match (self.kind, self.at) {
+            (NoticeKind::Ends, Some(at)) if self.code.starts_with("spot") => {
+                format!("EC2 takes this spot instance away at {at} ({code}): replace it")
+            }
+            (NoticeKind::Ends, Some(at)) => format!(
+                "EC2 takes this instance away at {at} ({code}): stop and start it before, or replace it"
+            ),
+            (NoticeKind::Restarts, Some(at)) => format!(
+                "EC2 interrupts this instance at {at} ({code}): stop and start it before, when it suits you"
+            ),
+            (NoticeKind::Ends | NoticeKind::Restarts | NoticeKind::Doubtful, _) => {
+                format!("EC2 may take this instance away soon ({code}): replace it")
+            }
+        };
+        Notice { kind: self.kind, at: now + within.unwrap_or_default(), what: Arc::from(what) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_test_support::fuzz::vary;
+
+    use super::*;
+
+    const EVENTS: &str = r#"[
+        {"NotBefore":"21 Jan 2029 09:00:43 GMT","Code":"system-reboot","Description":"scheduled reboot",
+         "EventId":"instance-event-1","NotAfter":"21 Jan 2029 09:17:23 GMT","State":"active"},
+        {"NotBefore":"1 Feb 2029 09:00:00 GMT","Code":"instance-retirement","Description":"","State":"active"},
+        {"NotBefore":"1 Feb 2029 09:00:00 GMT","Code":"instance-stop","Description":"[Canceled] x","State":"active"},
+        {"NotBefore":"1 Feb 2029 09:00:00 GMT","Code":"instance-stop","State":"completed"},
+        {"NotBefore":"soon","Code":"instance-stop","State":"active"},
+        {"Code":7}
+    ]"#;
+
+    fn at(text: &str) -> Option<jiff::Timestamp> {
+        Some(text.parse().unwrap())
+    }
+
+    #[test]
+    fn events_that_are_to_come_are_told_with_what_follows() {
+        let told = scheduled(EVENTS);
+        let kinds: Vec<_> = told.iter().map(|it| (it.kind, it.at)).collect();
+        let expected = [
+            (NoticeKind::Restarts, at("2029-01-21T09:00:43Z")),
+            (NoticeKind::Ends, at("2029-02-01T09:00:00Z")),
+        ];
+        assert_eq!(kinds, expected);
+        let wall = "2029-01-21T08:59:43Z".parse().unwrap();
+        let notice = told[0].notice(wall, Timestamp::from_millis(5_000));
+        assert_eq!(notice.at, Timestamp::from_millis(65_000));
+        assert!(
+            notice.what.starts_with(
+                "EC2 interrupts this instance at 2029-01-21T09:00:43Z (system-reboot)"
+            )
+        );
+        // One that was to be an hour ago is to be now.
+        let wall = "2029-01-21T10:00:43Z".parse().unwrap();
+        let now = Timestamp::from_millis(5_000);
+        assert_eq!(told[0].notice(wall, now).at, now);
+    }
+
+    #[test]
+    fn a_spot_instance_ends_and_a_recommendation_ends_nothing() {
+        let told = spot(r#"{"action":"terminate","time":"2017-09-18T08:22:00Z"}"#).unwrap();
+        assert_eq!((told.kind, told.at), (NoticeKind::Ends, at("2017-09-18T08:22:00Z")));
+        let told = rebalance(r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#).unwrap();
+        assert_eq!((told.kind, told.at), (NoticeKind::Doubtful, None));
+        for nothing in ["", "[]", "{}", "<html>", r#"{"action":"terminate"}"#] {
+            assert_eq!(
+                (spot(nothing), rebalance(nothing), scheduled(nothing).len()),
+                (None, None, 0)
+            );
+        }
+    }
+
+    #[test]
+    #[ignore = "tests/fuzz runs it"]
+    fn fuzz_notices() {
+        let spot_action = r#"{"action":"stop","time":"2017-09-18T08:22:00Z"}"#;
+        vary(&[EVENTS, spot_action, r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#], |text| {
+            let text = String::from_utf8_lossy(text);
+            let told = scheduled(&text).into_iter().chain(spot(&text)).chain(rebalance(&text));
+            told.for_each(|it| drop(it.notice(jiff::Timestamp::now(), Timestamp::default())));
+        });
+    }
+}

@@ -1,0 +1,28 @@
+//! Who holds addresses of one kind, whichever it is.
+
+use aws_sdk_ec2::Client;
+use vipward_cloud::Answer;
+use vipward_core::{AddressId, AddressKind, GroupId, Observation};
+
+use super::cluster::{Cluster, NO_ADDRESS};
+use super::identity::Own;
+use super::outcome::failed;
+use super::{elastic, route, secondary};
+
+/// One observation for each address, or an error.
+pub(super) async fn observe(
+    client: &Client,
+    cluster: &Cluster,
+    own: &Own,
+    group: GroupId,
+    (kind, addresses): (AddressKind, &[AddressId]),
+) -> Answer<Vec<Observation>> {
+    match kind {
+        AddressKind::ElasticIp => elastic::describe(client, cluster, own, group, addresses).await,
+        AddressKind::SecondaryIp => {
+            secondary::describe(client, cluster, own, group, addresses).await
+        }
+        AddressKind::Route { .. } => route::describe(client, cluster, own, group, addresses).await,
+        AddressKind::Command { .. } | AddressKind::Announced => failed(NO_ADDRESS).into(),
+    }
+}

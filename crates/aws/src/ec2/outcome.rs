@@ -1,0 +1,113 @@
+//! From the SDK's results to answers: by status and error code, never by the text of a message.
+
+use std::error::Error;
+
+use aws_sdk_ec2::config::http::HttpResponse;
+use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
+use aws_sdk_ec2::operation::RequestId;
+use vipward_cloud::Answer;
+use vipward_core::CallOutcome;
+
+use crate::sdk::{chain, is_denied, is_throttled, one_line};
+
+/// The code for credentials that are accepted, but lack a permission.
+pub(super) const NOT_PERMITTED: &str = "UnauthorizedOperation";
+
+/// What a request came to, and its id.
+pub(super) fn answer<T, R, E>(
+    sent: Result<R, SdkError<E, HttpResponse>>,
+    read: impl FnOnce(&R) -> Result<T, String>,
+) -> Answer<T>
+where
+    R: RequestId,
+    E: Error + ProvideErrorMetadata + 'static,
+{
+    match sent {
+        Ok(output) => Answer {
+            result: read(&output).map_err(failed),
+            request_id: output.request_id().map(Into::into),
+        },
+        Err(error) => {
+            Answer { result: Err(of_error(&error)), request_id: error.request_id().map(Into::into) }
+        }
+    }
+}
+
+/// What a try came to. Whoever carries it out has not understood that it was one: an error without
+/// a text.
+pub(super) fn tried<R, E>(sent: Result<R, SdkError<E, HttpResponse>>) -> CallOutcome
+where
+    E: Error + ProvideErrorMetadata + 'static,
+{
+    sent.map_or_else(|error| of_error(&error), |_| failed(String::new()))
+}
+
+/// What is known after a call that did not succeed.
+pub(super) fn of_error<E>(error: &SdkError<E, HttpResponse>) -> CallOutcome
+where
+    E: Error + ProvideErrorMetadata + 'static,
+{
+    match error {
+        SdkError::TimeoutError(_) => CallOutcome::Timeout,
+        SdkError::DispatchFailure(failure) if failure.is_timeout() => CallOutcome::Timeout,
+        SdkError::ServiceError(answer) => {
+            let status = answer.raw().status().as_u16();
+            match answer.err().code() {
+                Some(code) => of_code(status, code),
+                None => unreadable(status, answer.err()),
+            }
+        }
+        SdkError::ResponseError(answer) => unreadable(answer.raw().status().as_u16(), error),
+        SdkError::ConstructionFailure(_) | SdkError::DispatchFailure(_) => failed(chain(error)),
+        _ => failed(chain(error)),
+    }
+}
+
+/// What an error answer means, by its status and code.
+fn of_code(status: u16, code: &str) -> CallOutcome {
+    if is_throttled(code) {
+        return CallOutcome::Throttled;
+    }
+    match status {
+        400..=499 if is_denied(code) => CallOutcome::Denied { code: code.into() },
+        400..=499 => CallOutcome::Refused { code: code.into() },
+        _ => failed(format!("the cloud answered {status} {code}")),
+    }
+}
+
+/// An answer that says nothing which could be relied on.
+fn unreadable(status: u16, error: &(dyn Error + 'static)) -> CallOutcome {
+    failed(format!("the cloud's answer ({status}) cannot be understood: {}", chain(error)))
+}
+
+/// An outcome that is not known.
+pub(super) fn failed(what: impl Into<String>) -> CallOutcome {
+    CallOutcome::Error { what: one_line(what) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes_and_statuses_decide() {
+        let refused = |code: &str| CallOutcome::Refused { code: code.into() };
+        let denied = |code: &str| CallOutcome::Denied { code: code.into() };
+        for (status, code, expected) in [
+            (400, "Resource.AlreadyAssociated", refused("Resource.AlreadyAssociated")),
+            (400, "InvalidAssociationID.NotFound", refused("InvalidAssociationID.NotFound")),
+            (412, "DryRunOperation", refused("DryRunOperation")),
+            (403, "UnauthorizedOperation", denied("UnauthorizedOperation")),
+            (401, "AuthFailure", denied("AuthFailure")),
+            (400, "RequestExpired", denied("RequestExpired")),
+            (503, "RequestLimitExceeded", CallOutcome::Throttled),
+            (400, "Throttling", CallOutcome::Throttled),
+            (400, "ThrottlingException", CallOutcome::Throttled),
+        ] {
+            assert_eq!(of_code(status, code), expected, "{status} {code}");
+        }
+        assert!(of_code(500, "InternalError").is_unknown());
+        assert!(of_code(503, "Unavailable").is_unknown());
+        assert!(of_code(500, "UnauthorizedOperation").is_unknown(), "a 5xx promises nothing");
+    }
+}

@@ -1,0 +1,92 @@
+//! Why credentials could not be fetched, as far as the error of the chain tells.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use aws_credential_types::provider::error::CredentialsError;
+use aws_sdk_sts::config::http::HttpResponse;
+use aws_sdk_sts::error::{ProvideErrorMetadata, SdkError};
+use aws_sdk_sts::operation::assume_role::AssumeRoleError;
+use aws_sdk_sts::operation::assume_role_with_web_identity::AssumeRoleWithWebIdentityError;
+
+use crate::sdk::chain;
+
+/// Why credentials could not be fetched.
+#[derive(Clone, Debug)]
+pub(super) struct Trouble {
+    /// For a person.
+    pub(super) text: Arc<str>,
+    /// Whether nothing names any: then no source was asked in vain.
+    pub(super) not_configured: bool,
+}
+
+impl Trouble {
+    pub(super) fn new(text: &str) -> Self {
+        Self { text: text.into(), not_configured: false }
+    }
+
+    /// What an error of the credential chain means. That of a role is told by what STS answered.
+    pub(super) fn of(error: &CredentialsError) -> Self {
+        let not_configured = matches!(error, CredentialsError::CredentialsNotLoaded(_));
+        let text = role_fault(error).unwrap_or_else(|| chain(error));
+        Self { text: text.into(), not_configured }
+    }
+}
+
+fn role_fault(error: &(dyn Error + 'static)) -> Option<String> {
+    let mut cause = Some(error);
+    while let Some(error) = cause {
+        if let Some(error) = error.downcast_ref::<SdkError<AssumeRoleError, HttpResponse>>() {
+            return Some(of_sts(error));
+        }
+        let web = error.downcast_ref::<SdkError<AssumeRoleWithWebIdentityError, HttpResponse>>();
+        if let Some(error) = web {
+            return Some(of_sts(error));
+        }
+        cause = error.source();
+    }
+    None
+}
+
+/// What is wrong with STS, or with what it was asked for.
+pub(super) fn of_sts<E>(error: &SdkError<E, HttpResponse>) -> String
+where
+    E: Error + ProvideErrorMetadata + 'static,
+{
+    match error {
+        SdkError::ServiceError(answer) => {
+            let code = answer.err().code().unwrap_or("an error without a code");
+            format!("STS refuses the role ({code}): its trust policy must name who asks for it")
+        }
+        SdkError::DispatchFailure(_) | SdkError::TimeoutError(_) => {
+            "STS cannot be reached: give the subnet a way out, or an endpoint for sts, and set \
+             AWS_STS_REGIONAL_ENDPOINTS=regional"
+                .to_owned()
+        }
+        SdkError::ConstructionFailure(_) | SdkError::ResponseError(_) | _ => chain(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_sdk_sts::error::ErrorMetadata;
+    use aws_smithy_types::body::SdkBody;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_role_and_an_sts_out_of_reach_are_told_apart() {
+        let refused = || {
+            let metadata = ErrorMetadata::builder().code("AccessDenied").build();
+            let answer = HttpResponse::new(403.try_into().unwrap(), SdkBody::empty());
+            SdkError::service_error(AssumeRoleError::generic(metadata), answer)
+        };
+        let unreachable = || SdkError::<AssumeRoleError, HttpResponse>::timeout_error("late");
+        for (error, says) in [(refused(), "(AccessDenied)"), (unreachable(), "cannot be reached")] {
+            let told = Trouble::of(&CredentialsError::provider_error(error));
+            assert!(told.text.contains(says) && !told.not_configured, "{told:?}");
+        }
+        let none = Trouble::of(&CredentialsError::not_loaded("nothing is configured"));
+        assert!(none.not_configured);
+    }
+}

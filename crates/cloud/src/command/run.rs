@@ -1,0 +1,169 @@
+//! One run of a program: what it is told, how long it may take, and how its end is sorted.
+
+use std::process::ExitStatus;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use vipward_core::{AddressId, CallOutcome, Condition, GroupId, Term};
+use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
+
+use super::said::{error, last_line, lines};
+use super::settings::{Address, Settings};
+
+/// So many bytes of what it says are kept, and it may say no more.
+const KEPT: usize = 16 << 10;
+
+/// What a program is asked for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Verb<'a> {
+    Observe,
+    Claim(&'a Condition),
+    Release(&'a str),
+    Prove,
+}
+
+impl Verb<'_> {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Observe => "observe",
+            Self::Claim(_) => "claim",
+            Self::Release(_) => "release",
+            Self::Prove => "prove",
+        }
+    }
+}
+
+/// A program, and all that it is told.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Call<'a> {
+    pub(super) address: &'a Address,
+    pub(super) verb: Verb<'a>,
+    pub(super) group: &'a str,
+    pub(super) node: &'a str,
+    pub(super) cloud_id: &'a str,
+    /// The mastership that claims or releases.
+    pub(super) term: Option<Term>,
+    pub(super) within: Duration,
+}
+
+/// What it printed, without the request's name, and that name.
+pub(super) type Heeded = (Result<Vec<String>, CallOutcome>, Option<Arc<str>>);
+
+impl<'a> Call<'a> {
+    /// For an address of the settings, if a program moves it.
+    pub(super) fn of(
+        settings: &'a Settings,
+        group: GroupId,
+        address: AddressId,
+        verb: Verb<'a>,
+    ) -> Option<Self> {
+        Some(Self {
+            address: settings.address(group, address)?,
+            verb,
+            group: &settings.groups.get(group.index())?.name,
+            node: settings.own_name(),
+            cloud_id: settings.own_id(),
+            term: None,
+            within: settings.call_timeout,
+        })
+    }
+
+    pub(super) fn under(self, term: Term) -> Self {
+        Self { term: Some(term), ..self }
+    }
+
+    fn argv(&self) -> Vec<String> {
+        let mut argv = self.address.program.clone();
+        argv.extend([self.verb.name().to_owned(), self.address.id.clone()]);
+        argv
+    }
+
+    /// Every variable is always set, so that a script may insist on them.
+    fn environment(&self) -> Vec<(&'static str, String)> {
+        let (only, held) = match self.verb {
+            Verb::Claim(Condition::Always) => ("always", ""),
+            Verb::Claim(Condition::Free) => ("free", ""),
+            Verb::Claim(Condition::Unchanged(held)) => ("unchanged", &*held.0),
+            Verb::Release(held) => ("", held),
+            Verb::Observe | Verb::Prove => ("", ""),
+        };
+        let credentials = std::env::var("CREDENTIALS_DIRECTORY").unwrap_or_default();
+        vec![
+            ("VIPWARD_GROUP", self.group.to_owned()),
+            ("VIPWARD_NODE", self.node.to_owned()),
+            ("VIPWARD_CLOUD_ID", self.cloud_id.to_owned()),
+            ("VIPWARD_TERM", self.term.map_or_else(String::new, |term| term.0.to_string())),
+            ("VIPWARD_ONLY", only.to_owned()),
+            ("VIPWARD_HELD", held.to_owned()),
+            ("VIPWARD_TIMEOUT_MS", self.within.as_millis().to_string()),
+            ("LANG", "C".to_owned()),
+            ("CREDENTIALS_DIRECTORY", credentials),
+        ]
+    }
+
+    /// Runs the program. Dropping the future kills it and all that it started.
+    pub(super) async fn run(self) -> Heeded {
+        self.run_with(&[], Leftovers::Killed).await
+    }
+
+    /// The same, with variables that take the place of others.
+    pub(super) async fn run_with(
+        self,
+        variables: &[(&'static str, String)],
+        leftovers: Leftovers,
+    ) -> Heeded {
+        let limits = Limits {
+            run: self.within,
+            grace: Duration::ZERO,
+            most: KEPT as u64,
+            leftovers,
+            heard: Heard::All,
+        };
+        let mut environment = self.environment();
+        environment.extend(variables.iter().cloned());
+        let never = CancellationToken::new();
+        let (end, said, errors) =
+            process::run_apart(&self.argv(), &environment, KEPT, limits, &never).await;
+        let too_much = said.length > KEPT as u64;
+        let (lines, request_id) = lines(&said.text());
+        let ended = match end {
+            End::Exited(_) if too_much => Err(error("printed too much")),
+            End::Exited(status) => of_status(status, &errors.text()),
+            End::Ended(_) => Err(CallOutcome::Timeout),
+            End::Full => Err(error("printed too much")),
+            End::NotStarted(cause) => Err(error(format!("cannot be run: {cause}"))),
+        };
+        (ended.map(|()| lines), request_id)
+    }
+}
+
+/// What is known after a program that ended by itself.
+fn of_status(status: ExitStatus, errors: &str) -> Result<(), CallOutcome> {
+    let told = || {
+        let last = last_line(errors).map_or_else(String::new, |last| format!(": {last}"));
+        format!("{status}{last}")
+    };
+    match status.code() {
+        Some(0) => Ok(()),
+        Some(10) => Err(CallOutcome::Refused { code: told().into() }),
+        Some(11) => Err(CallOutcome::Denied { code: told().into() }),
+        Some(12) => Err(CallOutcome::Throttled),
+        Some(_) | None => Err(error(format!("ended with {}", told()))),
+    }
+}
+
+/// How a run ended, as the end of a sentence about the program.
+pub(super) fn sentence(outcome: &CallOutcome) -> String {
+    match outcome {
+        CallOutcome::Ok(_) => "did it".to_owned(),
+        CallOutcome::NotStarted => "was not started".to_owned(),
+        CallOutcome::Refused { code } => format!("refuses ({code})"),
+        CallOutcome::Denied { code } => {
+            format!("says that a permission is missing ({code}); give its token that permission")
+        }
+        CallOutcome::Throttled => "says that there were too many calls".to_owned(),
+        CallOutcome::Timeout => "did not end within cloud.call_timeout, and was killed".to_owned(),
+        CallOutcome::Error { what } => what.to_string(),
+    }
+}

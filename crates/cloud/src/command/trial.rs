@@ -1,0 +1,354 @@
+//! Whether a program keeps the contract, tried with an address that nobody uses: `vipward check
+//! --cloud --try-move ID`.
+
+use std::fs;
+use std::io;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use vipward_core::{AssociationId, CallOutcome, Condition, Fencing, Holder, Term};
+use vipward_sys::process::Leftovers;
+
+use super::run::{Call, Verb, sentence};
+use super::said::{self, Held};
+use super::settings::{Address, Settings};
+
+/// How long the cloud may go on showing the holder of before.
+const STALE: Duration = Duration::from_secs(15);
+/// From one look to the next.
+const PACE: Duration = Duration::from_millis(200);
+/// What was left running may be about to end: so long, looked at so often.
+const ENDING: Duration = Duration::from_millis(200);
+const LOOK: Duration = Duration::from_millis(10);
+/// A mark and a token that no cloud has given out.
+const NONE_SUCH: &str = "vipward-tries-what-does-not-exist";
+
+/// What one property came to.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Line {
+    /// It holds.
+    Holds(String),
+    /// It does not.
+    Fails(String),
+    /// It could not be tried here.
+    NotTried(String),
+}
+
+/// Tries the program of the file with the address `id`, which goes to this node; tells each
+/// property as soon as it is known.
+///
+/// # Errors
+///
+/// Why nothing was tried.
+pub async fn try_move(
+    settings: &Settings,
+    id: &str,
+    tell: &mut impl FnMut(Line),
+) -> Result<(), String> {
+    let address = chosen(settings, id)?;
+    let mut nonce = [0; 6];
+    getrandom::fill(&mut nonce).map_err(|error| error.to_string())?;
+    let nonce = nonce.iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
+    let mut trial =
+        Trial { settings, address, nonce: Term(nonce), left: Vec::new(), odd: Vec::new(), tell };
+    trial.all().await;
+    Ok(())
+}
+
+/// The program that the file names, for an address that it does not.
+fn chosen(settings: &Settings, id: &str) -> Result<Address, String> {
+    let all = settings.groups.iter().flat_map(|group| group.addresses.iter().flatten());
+    if all.clone().any(|address| address.id == id) {
+        return Err(format!(
+            "{id} is an address of the file, whose clients would be cut off; make one for the trial that nobody \
+             uses, and name that"
+        ));
+    }
+    let mut programs: Vec<Address> =
+        settings.mine().map(|(_, _, of)| Address { id: id.to_owned(), ..of.clone() }).collect();
+    programs.dedup();
+    match programs.as_slice() {
+        [one] => Ok(one.clone()),
+        [] => Err("no program moves an address that this node may hold".to_owned()),
+        _ => Err(
+            "the file has several programs, or one with several abilities; name a file with one (--config)".to_owned(),
+        ),
+    }
+}
+
+struct Trial<'a, T> {
+    settings: &'a Settings,
+    address: Address,
+    /// By which the processes of this trial are known.
+    nonce: Term,
+    left: Vec<String>,
+    /// Lines that belong to no answer.
+    odd: Vec<String>,
+    tell: &'a mut T,
+}
+
+impl<T: FnMut(Line)> Trial<'_, T> {
+    fn judge(&mut self, holds: bool, what: impl Into<String>) {
+        (self.tell)(if holds { Line::Holds(what.into()) } else { Line::Fails(what.into()) });
+    }
+
+    async fn all(&mut self) {
+        let before = match self.look().await {
+            Err(outcome) => {
+                return self.judge(false, format!("observe {}", sentence(&outcome)));
+            }
+            Ok(held) => held,
+        };
+        let by = before.as_ref().map(|held| self.settings.holder(&held.by));
+        match &by {
+            None => self.judge(true, "observe: nobody holds it"),
+            Some(Holder::Node(node)) => {
+                let name = self.settings.nodes.get(node.index()).map_or("?", |node| &node.name);
+                self.judge(true, format!("observe names a node of the file: {name}"));
+            }
+            // Somebody may use it.
+            Some(Holder::Outside(id)) => {
+                return self.judge(
+                    false,
+                    format!("observe names {id}, which is no node's cloud_id: nothing was moved"),
+                );
+            }
+        }
+        let elsewhere = by.is_some_and(|by| by != Holder::Node(self.settings.me));
+        if self.address.fencing != Fencing::None {
+            if elsewhere {
+                self.late_calls(before.as_ref()).await;
+            } else {
+                (self.tell)(Line::NotTried(
+                    "fence: nobody else holds the address; run this on another node, and then here again".to_owned(),
+                ));
+            }
+        }
+        if let Some(took) = self.moves(elsewhere).await {
+            self.again().await;
+            self.killed(took).await;
+        }
+        self.wrong_token().await;
+        self.no_network().await;
+        let odd = std::mem::take(&mut self.odd);
+        let shown = odd.first().map_or_else(String::new, |line| format!(", but {line:?}"));
+        self.judge(odd.is_empty(), format!("nothing else is printed{shown}"));
+        let left = std::mem::take(&mut self.left);
+        let shown =
+            if left.is_empty() { String::new() } else { format!(", but {}", left.join(", ")) };
+        self.judge(left.is_empty(), format!("no process is left behind{shown}"));
+    }
+
+    /// What must be refused while another node holds the address.
+    async fn late_calls(&mut self, before: Option<&Held>) {
+        let old = AssociationId(NONE_SUCH.into());
+        let unchanged = Condition::Unchanged(old);
+        let calls: &[(&str, Verb<'_>)] = match self.address.fencing {
+            Fencing::None => &[],
+            Fencing::TwoCalls => &[
+                ("claim of a free address", Verb::Claim(&Condition::Free)),
+                ("release with an old mark", Verb::Release(NONE_SUCH)),
+            ],
+            Fencing::OneCall => &[("claim with an old mark", Verb::Claim(&unchanged))],
+        };
+        for (what, verb) in calls {
+            let ended = self.run(*verb, self.settings.call_timeout, &[]).await;
+            let refused = matches!(ended, Err(CallOutcome::Refused { .. }));
+            let same = self.look().await.is_ok_and(|now| now.as_ref() == before);
+            let how = match ended {
+                Ok(_) => "is carried out: `fence` in the file is wrong".to_owned(),
+                Err(outcome) if refused && same => format!("is refused: {}", sentence(&outcome)),
+                Err(_) if refused => "is refused, and yet the holder changed".to_owned(),
+                Err(outcome) => format!("must end with status 10, but {}", sentence(&outcome)),
+            };
+            self.judge(refused && same, format!("while another holds it, {what} {how}"));
+        }
+    }
+
+    /// How long a claim takes, if it moves the address here.
+    async fn moves(&mut self, elsewhere: bool) -> Option<Duration> {
+        let began = Instant::now();
+        let claimed = self.claim().await;
+        let took = began.elapsed();
+        if let Err(outcome) = claimed {
+            self.judge(false, format!("claim {}", sentence(&outcome)));
+            return None;
+        }
+        let shown = self.shown_here().await;
+        let from = if elsewhere { "from the other node" } else { "here" };
+        match shown {
+            Some(after) => self.judge(
+                true,
+                format!(
+                    "claim moves it {from} in {} ms, and observe shows it {} ms later",
+                    took.as_millis(),
+                    after.as_millis()
+                ),
+            ),
+            None => self.judge(
+                false,
+                format!("claim ended with 0, and {STALE:?} later observe does not show it here"),
+            ),
+        }
+        shown.map(|_| took)
+    }
+
+    /// A claim of what this node holds already.
+    async fn again(&mut self) {
+        let ended = self.claim().await;
+        let harmless = matches!(ended, Ok(()) | Err(CallOutcome::Refused { .. }));
+        let here = self.is_here().await;
+        let how = match ended {
+            Ok(()) => "is done".to_owned(),
+            Err(outcome) => sentence(&outcome),
+        };
+        let here = if here { "" } else { ", and then the address is gone" };
+        self.judge(
+            harmless && here.is_empty(),
+            format!("a second claim does no harm: {how}{here}"),
+        );
+    }
+
+    /// A claim that is ended halfway.
+    async fn killed(&mut self, took: Duration) {
+        // However it ends: what counts is what can be read afterwards.
+        let _ = self.run(Verb::Claim(&Condition::Always), took / 2, &[]).await;
+        let here = self.shown_here().await.is_some();
+        self.judge(here, "killed in the middle of a claim, the next observe is right");
+    }
+
+    async fn wrong_token(&mut self) {
+        let what = "with a wrong token the program ends with status 11";
+        let directory = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|it| !it.is_empty());
+        let Some(directory) = directory else {
+            return (self.tell)(Line::NotTried(format!(
+                "{what}: CREDENTIALS_DIRECTORY is not set, where its token would be"
+            )));
+        };
+        let wrong = tempfile::tempdir().and_then(|wrong| {
+            for file in fs::read_dir(&directory)? {
+                fs::write(wrong.path().join(file?.file_name()), NONE_SUCH)?;
+            }
+            Ok(wrong)
+        });
+        let wrong = match wrong {
+            Ok(wrong) => wrong,
+            Err(error) => return (self.tell)(Line::NotTried(format!("{what}: {error}"))),
+        };
+        let variables = [("CREDENTIALS_DIRECTORY", wrong.path().display().to_string())];
+        match self.run(Verb::Observe, self.settings.call_timeout, &variables).await {
+            Err(CallOutcome::Denied { .. }) => self.judge(true, what),
+            Ok(_) => (self.tell)(Line::NotTried(format!(
+                "{what}: it takes its token from elsewhere than CREDENTIALS_DIRECTORY"
+            ))),
+            Err(other) => self.judge(false, format!("{what}, but it {}", sentence(&other))),
+        }
+    }
+
+    async fn no_network(&mut self) {
+        let what = "without a network the program says that nothing is known";
+        let Ok((_dead_end, port)) = dead_end().await else {
+            return (self.tell)(Line::NotTried(format!("{what}: no port is free")));
+        };
+        let proxy = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
+        let names = ["http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
+        let variables = names.map(|name| (name, proxy.clone()));
+        match self.run(Verb::Observe, self.settings.call_timeout, &variables).await {
+            Err(outcome) if outcome.is_unknown() => self.judge(true, what),
+            Ok(_) => (self.tell)(Line::NotTried(format!(
+                "{what}: it uses no proxy, by which its way could be cut off"
+            ))),
+            Err(other) => self.judge(false, format!("{what}, but it {}", sentence(&other))),
+        }
+    }
+
+    async fn claim(&mut self) -> Result<(), CallOutcome> {
+        let verb = Verb::Claim(&Condition::Always);
+        let lines = self.run(verb, self.settings.call_timeout, &[]).await?;
+        match said::mark(&lines, self.address.marked) {
+            Ok(_) => Ok(()),
+            Err(_) if lines.is_empty() => Err(said::error("printed no mark")),
+            Err(_) => {
+                self.odd.extend(lines);
+                Ok(())
+            }
+        }
+    }
+
+    async fn look(&mut self) -> Result<Option<Held>, CallOutcome> {
+        let lines = self.run(Verb::Observe, self.settings.call_timeout, &[]).await?;
+        said::held(&lines, self.address.marked)
+    }
+
+    async fn is_here(&mut self) -> bool {
+        let own = Holder::Node(self.settings.me);
+        let held = self.look().await;
+        held.is_ok_and(|held| held.is_some_and(|held| self.settings.holder(&held.by) == own))
+    }
+
+    /// After how long the program shows the address at this node.
+    async fn shown_here(&mut self) -> Option<Duration> {
+        let began = Instant::now();
+        while began.elapsed() < STALE {
+            let asked = began.elapsed();
+            if self.is_here().await {
+                return Some(asked);
+            }
+            sleep(PACE).await;
+        }
+        None
+    }
+
+    async fn run(
+        &mut self,
+        verb: Verb<'_>,
+        within: Duration,
+        variables: &[(&'static str, String)],
+    ) -> Result<Vec<String>, CallOutcome> {
+        let call = Call {
+            address: &self.address,
+            verb,
+            group: "",
+            node: self.settings.own_name(),
+            cloud_id: self.settings.own_id(),
+            term: Some(self.nonce),
+            within,
+        };
+        let (said, _) = call.run_with(variables, Leftovers::Left).await;
+        let at_most = Instant::now() + ENDING;
+        while !remaining(self.nonce).is_empty() && Instant::now() < at_most {
+            sleep(LOOK).await;
+        }
+        for (pid, name) in remaining(self.nonce) {
+            self.left.push(format!("{name} after {}", verb.name()));
+            let _ = kill_process(pid, Signal::KILL); // It may just have ended.
+        }
+        said
+    }
+}
+
+/// A port that takes connections and closes them.
+async fn dead_end() -> io::Result<(AbortOnDropHandle<()>, u16)> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    let port = listener.local_addr()?.port();
+    let closing = tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    Ok((AbortOnDropHandle::new(closing), port))
+}
+
+/// The processes that were started with that term, and still run.
+fn remaining(nonce: Term) -> Vec<(Pid, String)> {
+    let marked = format!("VIPWARD_TERM={}", nonce.0);
+    let process = |entry: io::Result<fs::DirEntry>| {
+        let entry = entry.ok()?;
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let environment = fs::read(entry.path().join("environ")).ok()?;
+        let ours = environment.split(|byte| *byte == 0).any(|it| it == marked.as_bytes());
+        let name = fs::read_to_string(entry.path().join("comm")).unwrap_or_default();
+        ours.then(|| (pid, name.trim().to_owned()))
+    };
+    fs::read_dir("/proc").map(|all| all.filter_map(process).collect()).unwrap_or_default()
+}

@@ -1,0 +1,170 @@
+//! What is the same for every cloud, tried with one that is not EC2.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vipward_core::{
+    AddressId, AddressKind, Association, AssociationId, CallId, CallOutcome, CallReply, CloudCall,
+    Condition, GroupId, Holder, NodeId, Observation, Operation, Term, Timestamp,
+};
+
+use super::*;
+
+const SOON: Duration = Duration::from_millis(50);
+const ADDRESS: AddressId = AddressId(0);
+const KIND: AddressKind = AddressKind::ElasticIp;
+
+/// A cloud of one address, at a peer in the beginning.
+#[derive(Clone)]
+struct Shelf {
+    holder: Arc<Mutex<Option<NodeId>>>,
+    changes: Arc<AtomicUsize>,
+    answers: bool,
+}
+
+impl Shelf {
+    /// What a request for a change comes to.
+    async fn change<T>(&self, fence: Fence, done: Result<T, CallOutcome>) -> Answer<T> {
+        if !fence.begins() || !fence.opens() {
+            return CallOutcome::Error { what: "it did not leave".into() }.into();
+        }
+        self.changes.fetch_add(1, Ordering::SeqCst);
+        if !self.answers {
+            pending::<()>().await;
+        }
+        Answer { result: done, request_id: Some("shelf-1".into()) }
+    }
+}
+
+impl Mover for Shelf {
+    async fn settled(&self, _: Duration) -> bool {
+        true
+    }
+
+    fn group_name(&self, _: GroupId) -> String {
+        "web".to_owned()
+    }
+
+    fn address_name(&self, _: GroupId, _: AddressId) -> Option<String> {
+        None
+    }
+
+    async fn observe(
+        &self,
+        _: GroupId,
+        _: AddressKind,
+        addresses: &[AddressId],
+    ) -> Answer<Vec<Observation>> {
+        let holder = *self.holder.lock().unwrap();
+        let held = holder.map(|node| Association { id: mark(), holder: Holder::Node(node) });
+        let seen = |address: &AddressId| Observation {
+            address: *address,
+            ip: None,
+            association: held.clone(),
+        };
+        Answer { result: Ok(addresses.iter().map(seen).collect()), request_id: None }
+    }
+
+    async fn claim(
+        &self,
+        _: GroupId,
+        _: AddressId,
+        only: Condition,
+        fence: Fence,
+    ) -> Answer<AssociationId> {
+        let done = {
+            let mut holder = self.holder.lock().unwrap();
+            if only == Condition::Free && holder.is_some() {
+                Err(CallOutcome::Refused { code: "Held".into() })
+            } else {
+                *holder = Some(NodeId(0));
+                Ok(mark())
+            }
+        };
+        self.change(fence, done).await
+    }
+
+    async fn release(
+        &self,
+        _: GroupId,
+        _: AddressId,
+        held: &AssociationId,
+        fence: Fence,
+    ) -> Answer<()> {
+        assert_eq!(*held, mark());
+        *self.holder.lock().unwrap() = None;
+        self.change(fence, Ok(())).await
+    }
+
+    async fn preflight(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+fn mark() -> AssociationId {
+    AssociationId("held-1".into())
+}
+
+fn claim(only: Condition) -> Operation {
+    Operation::Claim { kind: KIND, address: ADDRESS, only }
+}
+
+fn caller(answers: bool) -> Caller<Shelf> {
+    let holder = Arc::new(Mutex::new(Some(NodeId(1))));
+    Caller::new(Shelf { holder, changes: Arc::default(), answers }, Arc::new(()))
+}
+
+/// How a call ends that must not leave after 1 s, at `now`.
+async fn end_at(now: Duration, caller: &Caller<Shelf>, operation: Operation) -> Finished {
+    let clock: Clock = Arc::new(move || Timestamp::default() + now);
+    let not_after = operation.mutates().map(|_| Timestamp::from_millis(1_000));
+    let (id, group, term) = (CallId(1), GroupId(0), Term(1));
+    caller.execute(CloudCall { id, group, term, operation, not_after, timeout: SOON }, &clock).await
+}
+
+#[tokio::test]
+async fn each_call_of_the_core_reaches_whichever_cloud_it_is() {
+    let caller = caller(true);
+    let seen = |holder: Option<u8>| {
+        let held = |node| Association { id: mark(), holder: Holder::Node(NodeId(node)) };
+        let seen = Observation { address: ADDRESS, ip: None, association: holder.map(held) };
+        CallOutcome::Ok(CallReply::Described(vec![seen]))
+    };
+    let read = || Operation::Observe { kind: KIND, addresses: vec![ADDRESS] };
+    let claimed = || CallOutcome::Ok(CallReply::Associated(mark()));
+    for (operation, outcome) in [
+        (read(), seen(Some(1))),
+        (claim(Condition::Free), CallOutcome::Refused { code: "Held".into() }),
+        (
+            Operation::Release { kind: KIND, address: ADDRESS, held: mark() },
+            CallOutcome::Ok(CallReply::Disassociated),
+        ),
+        (read(), seen(None)),
+        (claim(Condition::Free), claimed()),
+        (claim(Condition::Always), claimed()),
+        (read(), seen(Some(0))),
+    ] {
+        assert_eq!(end_at(Duration::ZERO, &caller, operation).await.outcome, outcome);
+    }
+}
+
+#[tokio::test]
+async fn what_its_fence_kept_back_has_no_effect_whatever_the_cloud_makes_of_it() {
+    let caller = caller(true);
+    let late = claim(Condition::Always);
+    let ended = end_at(Duration::from_secs(2), &caller, late).await;
+    assert_eq!(ended.outcome, CallOutcome::NotStarted);
+    assert_eq!(caller.mover().changes.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_call_that_is_cut_off_is_unknown_and_speaks_against_the_preflight() {
+    let caller = caller(false);
+    let claim = claim(Condition::Always);
+    assert!(timeout(SOON, caller.doubted()).await.is_err());
+    assert_eq!(end_at(Duration::ZERO, &caller, claim).await.outcome, CallOutcome::Timeout);
+    assert!(timeout(SOON, caller.doubted()).await.is_ok());
+}

@@ -1,0 +1,410 @@
+//! Single values of the file: durations, sizes, commands, and the kinds of string.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use ipnet::{Ipv4Net, Ipv6Net};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use vipward_sys::duration;
+
+/// What a string must be, beyond a string. Stands in the schema as `x-kind`.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Kind {
+    Name,
+    Path,
+    Url,
+    Socket,
+    Ip,
+    Duration,
+    Size,
+    InstanceId,
+    InterfaceId,
+    AllocationId,
+    RouteTableId,
+    Destination,
+    Word,
+    Share,
+    StatusPage,
+    Window,
+}
+
+impl Kind {
+    /// What is wrong with `text`, as the end of a sentence, or nothing.
+    pub(super) fn fault(self, text: &str) -> Result<(), String> {
+        match self {
+            Self::Name if is_name(text) => Ok(()),
+            Self::Name => Err(format!(
+                "is no name: take 1 to 63 letters, digits, '.', '-' or '_', the first a letter or digit{}",
+                odd_character(text)
+            )),
+            Self::Path if !text.is_empty() && !text.contains('\0') => Ok(()),
+            Self::Path => Err("is no path".to_owned()),
+            Self::Url => url_fault(text),
+            Self::Socket => socket_fault(text),
+            Self::Ip => text.parse::<IpAddr>().map(drop).map_err(|_| "is no IP address".to_owned()),
+            Self::Duration => text.parse::<Span>().map(drop),
+            Self::Size => text.parse::<Size>().map(drop),
+            Self::InstanceId => id_fault(text, "i-"),
+            Self::InterfaceId => id_fault(text, "eni-"),
+            Self::AllocationId => id_fault(text, "eipalloc-"),
+            Self::RouteTableId => id_fault(text, "rtb-"),
+            Self::Destination => text.parse::<Destination>().map(drop),
+            Self::Word => word_fault(text),
+            Self::Share => text.parse::<Share>().map(drop),
+            Self::Window => text.parse::<Window>().map(drop),
+            Self::StatusPage if text.starts_with("unix:/") => Ok(()),
+            Self::StatusPage if text.starts_with("http://") => url_fault(text),
+            Self::StatusPage => {
+                Err("is neither a URL like \"http://127.0.0.1:8081/status\" nor a socket like \
+                                     \"unix:/run/haproxy/admin.sock\""
+                    .into())
+            }
+        }
+    }
+}
+
+/// What of a URL is not used, as the end of a sentence: earlier versions started with it.
+pub(super) fn url_remark(text: &str) -> Option<&'static str> {
+    let url = text.parse::<hyper::Uri>().ok()?;
+    let authority = url.authority()?.as_str();
+    let (user, place) =
+        authority.rsplit_once('@').map_or((None, authority), |(user, place)| (Some(user), place));
+    let port = place.rsplit(']').next()?.split_once(':');
+    if port.is_some() && url.port_u16().is_none_or(|port| port == 0) {
+        return Some("has no port of 1 to 65535, so that of its scheme is taken: correct it");
+    }
+    user.map(|_| "has a user's name, which is not used: take out all before the @")
+}
+
+fn is_name(text: &str) -> bool {
+    text.len() <= 63
+        && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
+}
+
+/// One that may look like a usual one: the end of a sentence.
+fn odd_character(text: &str) -> String {
+    let odd = text.chars().find(|c| !c.is_ascii());
+    odd.map_or_else(String::new, |odd| {
+        format!("; {odd:?} is U+{:04X}: type it anew", u32::from(odd))
+    })
+}
+
+fn url_fault(text: &str) -> Result<(), String> {
+    let url = text.parse::<hyper::Uri>();
+    match url.as_ref().map_or((None, None), |url| (url.scheme_str(), url.host())) {
+        (Some("http" | "https"), Some(host)) if !host.is_empty() => Ok(()),
+        _ => Err("is no URL: write it like \"http://127.0.0.1:80/path\"".to_owned()),
+    }
+}
+
+fn socket_fault(text: &str) -> Result<(), String> {
+    match text.parse::<SocketAddr>() {
+        Ok(address) if address.port() == 0 => Err("has port 0: name a port of 1 to 65535".into()),
+        Ok(_) => Ok(()),
+        Err(_)
+            if text
+                .rsplit_once(':')
+                .is_some_and(|(_, port)| port.parse::<u32>().is_ok_and(|it| it > 65_535)) =>
+        {
+            Err("has a port above 65535: correct it".into())
+        }
+        Err(_) if has_leading_zero(text) => {
+            Err("has a 0 in front of a number, which some read as octal: take it out".into())
+        }
+        Err(_) => Err("is not IP:port: write it like \"10.0.1.10:7400\" or \
+                       \"[2001:db8::10]:7400\" (no host names)"
+            .into()),
+    }
+}
+
+/// Whether an IPv4 address has one, whatever comes after it.
+fn has_leading_zero(text: &str) -> bool {
+    let ip = text.split([':', '/']).next().unwrap_or_default();
+    let parts: Vec<&str> = ip.split('.').collect();
+    let digits = parts.iter().all(|it| !it.is_empty() && it.chars().all(|c| c.is_ascii_digit()));
+    parts.len() == 4 && digits && parts.iter().any(|it| it.len() > 1 && it.starts_with('0'))
+}
+
+fn id_fault(text: &str, prefix: &str) -> Result<(), String> {
+    match text.strip_prefix(prefix) {
+        Some(id) if !id.is_empty() && id.chars().all(|c| c.is_ascii_alphanumeric()) => Ok(()),
+        Some(_) | None => Err(format!("is no id of that kind: it looks like \"{prefix}0abc\"")),
+    }
+}
+
+/// What a program gets as an argument, and prints between blanks.
+fn word_fault(text: &str) -> Result<(), String> {
+    let odd = text.chars().find(|c| !c.is_ascii_graphic());
+    match (text.chars().next(), odd) {
+        (None, _) => Err("is empty: give the cloud's own id".to_owned()),
+        (Some('-'), _) => Err("begins with '-', which a program takes for an option".to_owned()),
+        (Some(_), Some(odd)) => Err(format!(
+            "has {odd:?}: an id is one word of letters, digits and signs of ASCII, without blanks"
+        )),
+        (Some(_), None) if text.len() > 255 => Err("is longer than 255 characters".to_owned()),
+        (Some(_), None) => Ok(()),
+    }
+}
+
+/// Where a route leads to, as EC2 knows it in a route table.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Destination {
+    /// The addresses of a prefix; a single one as a /32.
+    Prefix(Ipv4Net),
+    /// Those of a managed prefix list, by its id.
+    PrefixList(String),
+}
+
+impl Destination {
+    /// The address, if it is a single one.
+    #[must_use]
+    pub fn host(&self) -> Option<Ipv4Addr> {
+        match self {
+            Self::Prefix(prefix) if prefix.prefix_len() == 32 => Some(prefix.addr()),
+            Self::Prefix(_) | Self::PrefixList(_) => None,
+        }
+    }
+}
+
+impl FromStr for Destination {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.starts_with("pl-") {
+            return id_fault(text, "pl-").map(|()| Self::PrefixList(text.to_owned()));
+        }
+        if text.parse::<Ipv6Net>().is_ok() || text.parse::<Ipv6Addr>().is_ok() {
+            return Err("is IPv6, which is not in this version: give an IPv4 prefix".to_owned());
+        }
+        if text.parse::<Ipv4Addr>().is_ok() {
+            return Err(format!("is no prefix: write a single address as \"{text}/32\""));
+        }
+        if has_leading_zero(text) {
+            return Err(
+                "has a 0 in front of a number, which some read as octal: take it out".to_owned()
+            );
+        }
+        let prefix: Ipv4Net = text.parse().map_err(|_| {
+            "is no destination: write a prefix like \"172.31.255.1/32\", or the id of a managed \
+             prefix list like \"pl-0abc\""
+                .to_owned()
+        })?;
+        // EC2 would store it so, and every read would miss it.
+        if prefix.addr() != prefix.network() {
+            return Err(format!("has bits beyond its prefix: write \"{}\"", prefix.trunc()));
+        }
+        Ok(Self::Prefix(prefix))
+    }
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Prefix(prefix) => prefix.fmt(f),
+            Self::PrefixList(id) => f.write_str(id),
+        }
+    }
+}
+
+pub(super) use super::window::Window;
+
+/// A duration, written like "200ms", "1m 30s".
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Span(pub Duration);
+
+impl Span {
+    pub(super) const fn from_millis(millis: u64) -> Self {
+        Self(Duration::from_millis(millis))
+    }
+
+    pub(super) const fn from_secs(seconds: u64) -> Self {
+        Self(Duration::from_secs(seconds))
+    }
+}
+
+impl FromStr for Span {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        duration::parse(text).map(Self).map_err(|_| {
+            "is no duration: write a number and a unit, like \"200ms\", \"5s\" or \"1m 30s\""
+                .to_owned()
+        })
+    }
+}
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        humantime::format_duration(self.0).fmt(f)
+    }
+}
+
+/// A share in thousandths, written like "95%".
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Share(pub u16);
+
+impl FromStr for Share {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let number = text.strip_suffix('%').map(str::trim_end);
+        let (whole, tenth) = number.map_or(("", ""), |it| it.split_once('.').unwrap_or((it, "0")));
+        let digits = |text: &str| {
+            text.bytes().all(|it| it.is_ascii_digit()).then(|| text.parse::<u16>().ok()).flatten()
+        };
+        let share = (digits(whole), digits(tenth).filter(|_| tenth.len() == 1));
+        match share {
+            (Some(whole @ 0..=100), Some(tenth)) if (1..=1_000).contains(&(whole * 10 + tenth)) => {
+                Ok(Self(whole * 10 + tenth))
+            }
+            _ => Err("is no share: write it like \"95%\"".to_owned()),
+        }
+    }
+}
+
+/// A share from 0 to 1, written like "95%".
+///
+/// # Errors
+///
+/// The end of a sentence.
+pub fn share(text: &str) -> Result<f64, String> {
+    text.parse().map(Share::of_one)
+}
+
+impl Share {
+    /// From 0 to 1.
+    pub(super) fn of_one(self) -> f64 {
+        f64::from(self.0) / 1_000.0
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.0 / 10, self.0 % 10) {
+            (whole, 0) => write!(f, "{whole}%"),
+            (whole, tenth) => write!(f, "{whole}.{tenth}%"),
+        }
+    }
+}
+
+/// A number of bytes, written like "64MiB".
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Size(pub u64);
+
+const UNITS: [(&str, u64); 7] = [
+    ("GiB", 1 << 30),
+    ("MiB", 1 << 20),
+    ("KiB", 1 << 10),
+    ("GB", 1_000_000_000),
+    ("MB", 1_000_000),
+    ("kB", 1_000),
+    ("B", 1),
+];
+
+impl Size {
+    pub(super) const fn from_mib(mebibytes: u64) -> Self {
+        Self(mebibytes << 20)
+    }
+}
+
+impl FromStr for Size {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        UNITS
+            .iter()
+            .find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?.trim_end(), bytes)))
+            .and_then(|(number, bytes)| number.parse::<u64>().ok()?.checked_mul(*bytes))
+            .map(Self)
+            .ok_or_else(|| {
+                "is no size: write a whole number and a unit, like \"64MiB\" or \"1GiB\"".to_owned()
+            })
+    }
+}
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fits = |unit: &&(&str, u64)| self.0 > 0 && self.0.is_multiple_of(unit.1);
+        let (unit, bytes) = UNITS.iter().find(fits).unwrap_or(&("B", 1));
+        write!(f, "{}{unit}", self.0 / bytes)
+    }
+}
+
+/// Both are strings in the file; serialising gives each value one spelling.
+macro_rules! string_leaf {
+    ($type:ident, $kind:expr, $pattern:literal) => {
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let text = String::deserialize(deserializer)?;
+                text.parse().map_err(serde::de::Error::custom)
+            }
+        }
+
+        impl Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl JsonSchema for $type {
+            fn inline_schema() -> bool {
+                true
+            }
+
+            fn schema_name() -> Cow<'static, str> {
+                stringify!($type).into()
+            }
+
+            fn json_schema(_: &mut SchemaGenerator) -> Schema {
+                json_schema!({ "type": "string", "pattern": $pattern, "x-kind": $kind })
+            }
+        }
+    };
+}
+string_leaf!(Span, Kind::Duration, "^[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*$");
+string_leaf!(Share, Kind::Share, "^[0-9]+(\\.[0-9])? *%$");
+string_leaf!(Window, Kind::Window, "^([A-Za-z.,]+ +)?[0-9:]+ *- *[0-9:]+$");
+string_leaf!(Size, Kind::Size, "^[0-9]+ *([KMG]iB|[kMG]?B)$");
+
+/// A command: its arguments, or one string to be split into them as a shell would, without any
+/// expansion.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum Command {
+    /// Program and arguments.
+    Argv(#[schemars(length(min = 1))] Vec<String>),
+    /// Program and arguments, split at spaces; quotes and backslashes protect.
+    Line(#[schemars(length(min = 1))] String),
+}
+
+impl Command {
+    /// Program and arguments.
+    pub(super) fn argv(&self) -> Result<Vec<String>, String> {
+        let argv = match self {
+            Self::Argv(argv) => argv.clone(),
+            Self::Line(line) => shlex::split(line)
+                .ok_or("has an unclosed quote or a trailing backslash: close or double it")?,
+        };
+        match argv.first() {
+            None => Err("names no program".to_owned()),
+            Some(program) if program.is_empty() => Err("has an empty program name".to_owned()),
+            Some(_) if argv.iter().any(|word| word.contains('\0')) => {
+                Err("contains a NUL, which no program can be given".to_owned())
+            }
+            Some(_) => Ok(argv),
+        }
+    }
+}
+
+/// As its arguments, so that both spellings of a command have one digest.
+impl Serialize for Command {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.argv().map_err(serde::ser::Error::custom)?.serialize(serializer)
+    }
+}

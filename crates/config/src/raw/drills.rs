@@ -1,0 +1,47 @@
+//! Faults made on purpose.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::leaf::{Kind, Span, Window};
+
+/// `[drills]`
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RawDrills {
+    /// What clients ask, by the address that moves: another node asks it all the time while a drill runs.
+    #[schemars(required, extend("x-kind" = Kind::Url))]
+    pub probe: Option<String>,
+    /// The balancer's ports, for `silence` and `balancer`.
+    #[schemars(length(max = 64))]
+    pub ports: Vec<u16>,
+    /// When drills are allowed, in UTC, like "Mon..Thu 09:00-16:00"; at any time when absent.
+    pub window: Option<Window>,
+    /// For how long clients may be without service.
+    #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
+    pub max_outage: Span,
+    /// A drill ends early when they have been for so long.
+    #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
+    pub abort_after: Span,
+    /// Alertmanagers that are asked whether somebody would have been told.
+    #[schemars(length(max = 8), extend("x-item-kind" = Kind::Url))]
+    pub alertmanager: Vec<String>,
+    /// By fault, the alerts that should fire.
+    pub alerts: BTreeMap<String, Vec<String>>,
+}
+
+impl Default for RawDrills {
+    fn default() -> Self {
+        Self {
+            probe: None,
+            ports: Vec::new(),
+            window: None,
+            max_outage: Span::from_secs(5),
+            abort_after: Span::from_secs(30),
+            alertmanager: Vec::new(),
+            alerts: BTreeMap::new(),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! A program as a check: its exit status counts, and what it says last is told when it fails.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use tokio_util::sync::CancellationToken;
+use vipward_sys::netlink::is;
+use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
+
+use super::Failure;
+
+/// So many bytes of what it says are kept: its last.
+const KEPT: usize = 512;
+/// A check has a time limit of its own, after which this is dropped.
+const NO_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
+const LIMITS: Limits = Limits {
+    run: NO_LIMIT,
+    grace: Duration::ZERO,
+    most: u64::MAX,
+    // One left behind by each run, and soon none can start.
+    leftovers: Leftovers::Killed,
+    heard: Heard::Errors,
+};
+
+/// What the service hides from the programs that it starts, though others see it.
+const HIDDEN: [(&str, &str); 5] = [
+    ("/home/", "ProtectHome"),
+    ("/root/", "ProtectHome"),
+    ("/run/user/", "ProtectHome"),
+    ("/tmp/", "PrivateTmp"),
+    ("/var/tmp/", "PrivateTmp"),
+];
+
+/// What else there is to say of a program that cannot be started: the end of a sentence.
+#[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of I/O errors are an open list")]
+pub(super) fn hint(program: &str, error: &io::Error) -> String {
+    let hidden = HIDDEN.iter().find(|(directory, _)| program.starts_with(directory));
+    if let Some((directory, wall)) = hidden {
+        return format!(
+            "; if it is there, vipward's unit hides {directory} from it ({wall}): put it elsewhere, such as \
+             /usr/local/bin"
+        );
+    }
+    let is_there = Path::new(program).exists();
+    match error.kind() {
+        _ if Path::new(program).is_dir() => "; it is a directory".to_owned(),
+        io::ErrorKind::NotFound if is_there => {
+            "; the interpreter in its first line is missing, or that line ends as on Windows (`sed -i 's/\\r$//'`)"
+                .to_owned()
+        }
+        io::ErrorKind::NotFound if program.contains('/') => "; correct the path, or install it".to_owned(),
+        io::ErrorKind::NotFound => {
+            "; it is in no directory of the service's PATH: install it, or name its path".to_owned()
+        }
+        io::ErrorKind::PermissionDenied => {
+            format!("; vipward's user must be able to run it: `chmod a+rx {program}`, and to reach its directory")
+        }
+        _ if is(error, Errno::NOEXEC) => {
+            "; a script begins with a line that names its interpreter, such as #!/bin/sh".to_owned()
+        }
+        _ => String::new(),
+    }
+}
+
+/// A program and its arguments.
+pub(super) struct CommandCheck {
+    pub(super) argv: Vec<String>,
+    pub(super) remark: Option<String>,
+}
+
+impl CommandCheck {
+    /// Runs the program. Dropping the future kills it and all that it started.
+    pub(super) async fn run(&self) -> Result<(), Failure> {
+        let never = CancellationToken::new();
+        let (end, said) = process::run(&self.argv, &[], KEPT, LIMITS, &never).await;
+        match end {
+            End::Exited(status) if status.success() => Ok(()),
+            End::Exited(status) => {
+                let said = said.text();
+                // The last line mostly has the reason; control characters are for terminals.
+                let last = said.lines().rfind(|line| !line.trim().is_empty());
+                let last = last.map(|line| line.trim().replace(char::is_control, " "));
+                let parts = last.into_iter().map(|last| format!(": {last}"));
+                let remark = self.remark.iter().map(|remark| format!("; {remark}"));
+                Err(Failure::Exit { status, said: parts.chain(remark).collect() })
+            }
+            End::Ended(why) => Err(std::io::Error::other(why).into()),
+            End::Full => Err(std::io::Error::other("it said too much").into()),
+            End::NotStarted(error) => {
+                let program = self.argv.first().cloned().unwrap_or_default();
+                Err(Failure::NotRun { program, error })
+            }
+        }
+    }
+}

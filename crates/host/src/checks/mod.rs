@@ -1,0 +1,258 @@
+//! Health checks: each runs in a task of its own, and every verdict becomes an input.
+//!
+//! What a number of verdicts means (`rise`, `fall`, `weight`, `fatal`) is the core's business.
+
+mod command;
+mod interface;
+mod process;
+mod reasons;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use command::CommandCheck;
+use process::ProcessCheck;
+pub use reasons::Reasons;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio_util::sync::CancellationToken;
+use vipward_core::{CheckId, Input, NOT_RUN, Random};
+use vipward_sys::http::{self, HttpError, HttpTarget};
+use vipward_sys::systemd::{UnitCheck, UnitError};
+
+/// The checks of this node, in the order of `CheckId`.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// One entry each.
+    pub checks: Vec<Check>,
+}
+
+/// One check.
+#[derive(Clone, Debug)]
+pub struct Check {
+    /// Its name, for the log.
+    pub name: String,
+    /// What is tried.
+    pub kind: CheckKind,
+    /// From one start to the next.
+    pub interval: Duration,
+    /// After which it counts as failed.
+    pub timeout: Duration,
+}
+
+/// What a check tries.
+#[derive(Clone, Debug)]
+pub enum CheckKind {
+    /// GET on a fresh connection: 2xx and 3xx pass.
+    Http(HttpTarget),
+    /// A connection to `host:port`.
+    Tcp(String),
+    /// A program and its arguments, without a shell: exit status 0 passes.
+    Command {
+        /// The program first.
+        argv: Vec<String>,
+        /// Why it may fail for ever, for whoever reads that it failed.
+        remark: Option<String>,
+    },
+    /// A process of exactly that name runs.
+    Process(String),
+    /// The network interface of that name is up, and its lower layer can pass packets.
+    Interface(String),
+    /// A systemd unit is active.
+    Unit {
+        /// Its name, with its type.
+        name: String,
+        /// The socket of the system bus.
+        system_bus: PathBuf,
+    },
+}
+
+/// Why a check did not pass.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("no verdict within {0:?}")]
+    Timeout(Duration),
+    #[error("{0}")]
+    Http(#[from] HttpError),
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    #[error("the program ended with {status}{said}")]
+    Exit {
+        status: std::process::ExitStatus,
+        /// What it said last, and what is known of the command: the end of a sentence.
+        said: String,
+    },
+    #[error("{program} {NOT_RUN}: {error}{}", command::hint(program, error))]
+    NotRun { program: String, error: std::io::Error },
+    #[error("{0}")]
+    Unit(#[from] UnitError),
+    #[error("no process of that name runs")]
+    NoProcess,
+    #[error("there is no interface of that name")]
+    NoInterface,
+    #[error("the interface is down or has no carrier")]
+    LinkDown,
+    #[error("the process list has not been read since the last run")]
+    Stuck,
+}
+
+impl Failure {
+    /// Whether nothing was tried at all, as the check's program cannot be started.
+    fn is_unrunnable(&self) -> bool {
+        matches!(self, Self::NotRun { .. })
+    }
+}
+
+/// What one try of a check showed.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Tried {
+    /// It passes.
+    Passes,
+    /// It does not; why.
+    Fails(String),
+    /// Its program cannot be started, so that it never passes; why.
+    CannotRun(String),
+}
+
+/// Tries each check once, all at the same time. Each comes with its name.
+pub async fn try_once(settings: Settings) -> Vec<(String, Tried)> {
+    let mut tries = JoinSet::new();
+    for (index, check) in settings.checks.into_iter().enumerate() {
+        tries.spawn(async move {
+            let mut runner = Runner::new(check.kind);
+            let tried = match timeout(check.timeout, runner.attempt()).await {
+                Ok(Ok(())) => Tried::Passes,
+                Ok(Err(failure)) if failure.is_unrunnable() => {
+                    Tried::CannotRun(failure.to_string())
+                }
+                Ok(Err(failure)) => Tried::Fails(failure.to_string()),
+                Err(_) => Tried::Fails(Failure::Timeout(check.timeout).to_string()),
+            };
+            (index, check.name, tried)
+        });
+    }
+    let mut tried = tries.join_all().await;
+    tried.sort_unstable_by_key(|(index, ..)| *index);
+    tried.into_iter().map(|(_, name, tried)| (name, tried)).collect()
+}
+
+/// The first run of a check comes within this time, so that not all start at once.
+const JITTER: Duration = Duration::from_millis(500);
+
+/// Runs all checks until `stop` is cancelled. None delays another, none overlaps itself. Why one
+/// fails is in `reasons` before its verdict is an input. A change of `run_now` runs each check ahead of its interval.
+pub async fn run(
+    settings: Settings,
+    inputs: mpsc::Sender<Input>,
+    reasons: Reasons,
+    run_now: watch::Receiver<()>,
+    stop: CancellationToken,
+) {
+    reasons.forget();
+    // Without randomness they start together, which only costs a moment's load.
+    let mut random = Random::new(getrandom::u64().unwrap_or_default());
+    let mut tasks = JoinSet::new();
+    for (index, check) in (0..=u8::MAX).zip(settings.checks) {
+        let wait = random.up_to(check.interval.min(JITTER));
+        tasks.spawn(repeat(
+            CheckId(index),
+            check,
+            wait,
+            inputs.clone(),
+            reasons.clone(),
+            run_now.clone(),
+        ));
+    }
+    drop(inputs);
+    let _ = stop.run_until_cancelled(async { while tasks.join_next().await.is_some() {} }).await;
+    tasks.shutdown().await;
+}
+
+/// One check, again and again, until nobody wants its verdicts.
+async fn repeat(
+    id: CheckId,
+    check: Check,
+    wait: Duration,
+    inputs: mpsc::Sender<Input>,
+    reasons: Reasons,
+    mut run_now: watch::Receiver<()>,
+) {
+    let mut runner = Runner::new(check.kind);
+    let mut last = None;
+    let mut told = None;
+    let mut ticks =
+        interval_at(Instant::now() + wait, check.interval.max(Duration::from_millis(1)));
+    // A run that took long is not made up for.
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => {}
+            Ok(()) = run_now.changed() => ticks.reset(),
+        }
+        let verdict = match timeout(check.timeout, runner.attempt()).await {
+            Ok(verdict) => verdict,
+            Err(_) => Err(Failure::Timeout(check.timeout)),
+        };
+        let passed = verdict.is_ok();
+        reasons.set(id, verdict.as_ref().err());
+        let reason = reasons.of(id);
+        if told != reason {
+            // Others are told it too, so that they can say why this node could not take over.
+            let input = Input::CheckReason { check: id, reason: reason.as_deref().map(Into::into) };
+            if inputs.send(input).await.is_err() {
+                return;
+            }
+            told = reason;
+        }
+        if last.replace(passed) != Some(passed) {
+            match verdict {
+                Ok(()) => tracing::info!(check = check.name, "the check passes"),
+                Err(error) => tracing::warn!(check = check.name, %error, "the check fails"),
+            }
+        }
+        if inputs.send(Input::CheckResult { check: id, passed }).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A check and what it keeps from run to run.
+enum Runner {
+    Http(HttpTarget),
+    Tcp(String),
+    Command(CommandCheck),
+    Process(ProcessCheck),
+    Interface(String),
+    Unit(UnitCheck),
+}
+
+impl Runner {
+    fn new(kind: CheckKind) -> Self {
+        match kind {
+            CheckKind::Http(target) => Self::Http(target),
+            CheckKind::Tcp(target) => Self::Tcp(target),
+            CheckKind::Command { argv, remark } => Self::Command(CommandCheck { argv, remark }),
+            CheckKind::Process(name) => Self::Process(ProcessCheck::new(name)),
+            CheckKind::Interface(name) => Self::Interface(name),
+            CheckKind::Unit { name, system_bus } => Self::Unit(UnitCheck::new(&system_bus, &name)),
+        }
+    }
+
+    /// One run. Dropped when its time is over, and then leaves nothing behind.
+    async fn attempt(&mut self) -> Result<(), Failure> {
+        match self {
+            Self::Http(target) => Ok(http::get(target).await?),
+            Self::Tcp(target) => {
+                tokio::net::TcpStream::connect(target.as_str()).await?;
+                Ok(())
+            }
+            Self::Command(check) => check.run().await,
+            Self::Process(check) => check.run().await,
+            Self::Interface(name) => interface::can_pass(name).await,
+            Self::Unit(check) => Ok(check.run().await?),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! With the real kernel, in a network namespace.
+
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+use std::thread::sleep;
+
+use vipward_test_support::namespace::{ip, isolated};
+
+use super::*;
+
+const WEB: GroupId = GroupId(0);
+
+fn permits(ip: IpAddr) -> Permits {
+    Permits::new(BTreeMap::from([(WEB, vec![ip])])).unwrap()
+}
+
+fn after(millis: u64) -> Timestamp {
+    clock::now() + Duration::from_millis(millis)
+}
+
+/// Whether the kernel answers for the address.
+fn answers(at: &SocketAddr) -> bool {
+    TcpStream::connect_timeout(at, Duration::from_millis(30)).is_ok()
+}
+
+#[test]
+fn the_kernel_answers_under_a_permit_alone_and_ends_it_by_itself() {
+    let path =
+        concat!(module_path!(), "::the_kernel_answers_under_a_permit_alone_and_ends_it_by_itself");
+    isolated(path.split_once("::").unwrap().1, None, async {
+        ip("link set lo up");
+        for (address, length) in [("10.0.9.9", 32), ("2001:db8::9", 128)] {
+            ip(&format!("addr add {address}/{length} dev lo"));
+            ends_by_itself(address.parse().unwrap());
+            ip(&format!("addr del {address}/{length} dev lo"));
+        }
+    });
+}
+
+fn ends_by_itself(address: IpAddr) {
+    let listener = TcpListener::bind((address, 0)).unwrap();
+    let at = listener.local_addr().unwrap();
+    assert!(answers(&at), "before anybody is told");
+
+    // On the first day another program may serve it still: it does until this one is told.
+    let mut first = permits(address);
+    assert!(answers(&at), "nobody said anything");
+    assert!(first.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(answers(&at));
+    drop(first);
+    let mut own = permits(address);
+    assert!(!answers(&at), "the wall stands");
+    let first_end = after(300);
+    assert!(own.obey(WEB, Permit::Open { until: first_end }));
+    assert!(answers(&at));
+    assert!(own.obey(WEB, Permit::Renew { until: after(400) }));
+    let at_most = after(5_000);
+    while answers(&at) {
+        assert!(clock::now() < at_most, "it ends with nobody's help");
+        sleep(Duration::from_millis(10));
+    }
+    assert!(clock::now() >= first_end, "it was renewed");
+    // A daemon that stood still cannot bring it back by what it meant to say before.
+    assert!(!own.obey(WEB, Permit::Renew { until: after(400) }));
+    assert!(!answers(&at));
+
+    assert!(own.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(answers(&at));
+    assert!(own.obey(WEB, Permit::Close));
+    assert!(!answers(&at));
+
+    // With the process it ends as well; the wall stays, whatever is flushed, until the next process.
+    assert!(own.obey(WEB, Permit::Open { until: after(60_000) }));
+    drop(own);
+    assert!(!answers(&at), "its owner is gone");
+    let mut next = permits(address);
+    assert!(next.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(answers(&at));
+    assert!(next.obey(WEB, Permit::Close));
+    let flushed = Command::new("nft").args(["flush", "ruleset"]).status();
+    assert!(!next.obey(WEB, Permit::Renew { until: after(400) }), "{flushed:?}");
+    assert!(!answers(&at), "{flushed:?}");
+    drop(next);
+    // When nothing is announced any more, the wall has no purpose.
+    Permits::new(BTreeMap::new()).unwrap();
+    assert!(answers(&at));
+}
+
+#[test]
+fn without_such_addresses_nothing_is_asked_of_the_kernel() {
+    let mut none = Permits::new(BTreeMap::new()).unwrap();
+    assert!(none.obey(WEB, Permit::Close));
+}

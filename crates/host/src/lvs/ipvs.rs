@@ -1,0 +1,445 @@
+//! IPVS, the kernel's part of LVS, by generic netlink: the few messages that are needed.
+//!
+//! Numbers and layouts are those of the kernel's `linux/ip_vs.h` and `linux/genetlink.h`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use netlink_packet_core::{
+    DecodeError, DefaultNla, Emitable as _, NLA_F_NESTED, NLM_F_ACK, NLM_F_DUMP,
+    NetlinkDeserializable, NetlinkHeader, NetlinkSerializable, NlasIterator,
+};
+use netlink_proto::sys::protocols::NETLINK_GENERIC;
+use vipward_sys::netlink::Talk;
+
+/// Command, version and two reserved bytes.
+const HEADER: usize = 4;
+const VERSION: u8 = 1;
+/// The family that knows the others, and its question for one by name.
+const CONTROL: u16 = 0x10;
+const GET_FAMILY: u8 = 3;
+const FAMILY_ID: u16 = 1;
+const FAMILY_NAME: u16 = 2;
+
+const GET_SERVICE: u8 = 4;
+const GET_DESTINATION: u8 = 8;
+const NEW_DAEMON: u8 = 9;
+const DELETE_DAEMON: u8 = 10;
+const GET_DAEMON: u8 = 11;
+/// What each of them is about.
+const SERVICE: u16 = 1;
+const DESTINATION: u16 = 2;
+const DAEMON: u16 = 3;
+
+const INET6: u64 = 10;
+/// The scheduler's second flag: `mh-port` and `sh-port`.
+const BY_PORT: u32 = 0x10;
+/// How a server is reached, without what else that number says; 0 is NAT.
+const FORWARDING: u32 = 7;
+/// Names this pair of daemons; others that may speak on the same device are not listened to.
+const SYNC_ID: u32 = 74;
+/// One connection a packet, at once: more of them would wait for two seconds.
+const SYNC_LENGTH: u16 = 1;
+
+/// A message of generic netlink.
+#[derive(Clone, Debug)]
+pub(super) struct Message {
+    family: u16,
+    command: u8,
+    attributes: Vec<u8>,
+}
+
+impl NetlinkSerializable for Message {
+    fn message_type(&self) -> u16 {
+        self.family
+    }
+
+    fn buffer_len(&self) -> usize {
+        HEADER + self.attributes.len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        let head = [self.command, VERSION, 0, 0].into_iter();
+        let bytes = head.chain(self.attributes.iter().copied());
+        buffer.iter_mut().zip(bytes).for_each(|(to, byte)| *to = byte);
+    }
+}
+
+impl NetlinkDeserializable for Message {
+    type Error = DecodeError;
+
+    fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Self, DecodeError> {
+        let (head, attributes) = payload.split_at_checked(HEADER).ok_or("no generic header")?;
+        let command = head.first().copied().unwrap_or_default();
+        Ok(Self { family: header.message_type, command, attributes: attributes.to_vec() })
+    }
+}
+
+/// Attributes by their kind.
+struct Attributes<'a>(BTreeMap<u16, &'a [u8]>);
+
+impl<'a> Attributes<'a> {
+    fn read(bytes: &'a [u8]) -> Self {
+        let whole = NlasIterator::new(bytes).map_while(Result::ok);
+        Self(
+            whole
+                .filter_map(|it| {
+                    let (kind, length) = (it.kind(), usize::from(it.length()));
+                    Some((kind, it.into_inner().get(4..length)?))
+                })
+                .collect(),
+        )
+    }
+
+    fn bytes(&self, kind: u16) -> &'a [u8] {
+        self.0.get(&kind).copied().unwrap_or_default()
+    }
+
+    fn nested(&self, kind: u16) -> Self {
+        Self::read(self.bytes(kind))
+    }
+
+    /// A number in the machine's own order, of up to eight bytes.
+    fn number(&self, kind: u16) -> u64 {
+        let bytes = self.bytes(kind);
+        let ordered: Vec<u8> = match cfg!(target_endian = "big") {
+            true => bytes.to_vec(),
+            false => bytes.iter().rev().copied().collect(),
+        };
+        ordered.into_iter().take(8).fold(0, |number, byte| number << 8 | u64::from(byte))
+    }
+
+    fn small(&self, kind: u16) -> u32 {
+        u32::try_from(self.number(kind)).unwrap_or(u32::MAX)
+    }
+
+    fn text(&self, kind: u16) -> String {
+        let bytes = self.bytes(kind);
+        let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
+        String::from_utf8_lossy(bytes.get(..end).unwrap_or_default()).into_owned()
+    }
+
+    /// A port, which is in the network's order.
+    fn port(&self, kind: u16) -> u16 {
+        match self.bytes(kind) {
+            [high, low, ..] => u16::from_be_bytes([*high, *low]),
+            _ => 0,
+        }
+    }
+
+    fn address(&self, kind: u16, family: u64) -> IpAddr {
+        let bytes = self.bytes(kind);
+        if family == INET6
+            && let Some(whole) = bytes.first_chunk::<16>()
+        {
+            return Ipv6Addr::from(*whole).into();
+        }
+        Ipv4Addr::from(bytes.first_chunk::<4>().copied().unwrap_or_default()).into()
+    }
+}
+
+/// What clients reach, as LVS names it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum ServiceName {
+    /// By an address.
+    At(Protocol, SocketAddr),
+    /// By the firewall's mark.
+    Mark(u32),
+}
+
+/// What a service speaks.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Protocol {
+    /// TCP.
+    Tcp,
+    /// UDP.
+    Udp,
+    /// SCTP.
+    Sctp,
+}
+
+impl ServiceName {
+    /// That of its servers, where they name none.
+    pub(super) fn port(self) -> u16 {
+        match self {
+            Self::At(_, at) => at.port(),
+            Self::Mark(_) => 0,
+        }
+    }
+}
+
+impl fmt::Display for ServiceName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::At(Protocol::Tcp, at) => write!(f, "tcp {at}"),
+            Self::At(Protocol::Udp, at) => write!(f, "udp {at}"),
+            Self::At(Protocol::Sctp, at) => write!(f, "sctp {at}"),
+            Self::Mark(mark) => write!(f, "mark {mark}"),
+        }
+    }
+}
+
+/// A service, and the servers behind it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Service {
+    /// What clients reach.
+    pub name: ServiceName,
+    /// How a server is chosen: `mh`, `rr` ...
+    pub scheduler: String,
+    /// Whether the client's port counts for that.
+    pub by_port: bool,
+    /// New connections in a second.
+    pub connections_per_second: u64,
+    /// From clients, in a second.
+    pub bytes_in_per_second: u64,
+    /// To clients, in a second; only where answers pass here.
+    pub bytes_out_per_second: u64,
+    /// The servers.
+    pub servers: Vec<Server>,
+}
+
+/// A server of a service.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Server {
+    /// Where it is.
+    pub at: SocketAddr,
+    /// 0: it gets no new connections.
+    pub weight: u32,
+    /// Whether its answers pass here, to be given the service's address (NAT).
+    pub translated: bool,
+    /// Established connections.
+    pub active: u32,
+    /// Others that are remembered.
+    pub inactive: u32,
+}
+
+/// What a sync daemon does.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum SyncRole {
+    /// Tells of this machine's connections.
+    Master,
+    /// Learns of the other's.
+    Backup,
+}
+
+impl SyncRole {
+    pub(super) const BOTH: [Self; 2] = [Self::Master, Self::Backup];
+
+    fn number(self) -> u32 {
+        match self {
+            Self::Master => 1,
+            Self::Backup => 2,
+        }
+    }
+
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Master => "master",
+            Self::Backup => "backup",
+        }
+    }
+}
+
+/// A sync daemon that runs: there is at most one of each role.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Daemon {
+    pub(super) role: SyncRole,
+    pub(super) device: String,
+}
+
+/// IPVS of this network namespace.
+pub(super) struct Ipvs {
+    talk: Talk<Message>,
+    family: u16,
+}
+
+impl Ipvs {
+    /// `NotFound`: the kernel has none, or has not loaded it.
+    pub(super) async fn open() -> io::Result<Self> {
+        let talk = Talk::open(NETLINK_GENERIC)?;
+        let name = DefaultNla::new(FAMILY_NAME, b"IPVS\0".to_vec());
+        let question = Message { family: CONTROL, command: GET_FAMILY, attributes: emit(&[name]) };
+        let (answers, _) = talk.ask(question, NLM_F_ACK).await?;
+        let answer = answers.first().ok_or(io::ErrorKind::NotFound)?;
+        let family = Attributes::read(&answer.attributes).small(FAMILY_ID);
+        let family = u16::try_from(family).map_err(|_| io::ErrorKind::InvalidData)?;
+        Ok(Self { talk, family })
+    }
+
+    /// All services with their servers.
+    pub(super) async fn services(&self) -> io::Result<Vec<Service>> {
+        let mut services = Vec::new();
+        for answer in self.list(GET_SERVICE, Vec::new()).await? {
+            let answer = Attributes::read(&answer.attributes);
+            let (mut service, family) = read_service(&answer.nested(SERVICE));
+            let question = emit(&[nested(SERVICE, &service_key(&answer.nested(SERVICE)))]);
+            for answer in self.list(GET_DESTINATION, question).await? {
+                let answer = Attributes::read(&answer.attributes);
+                service.servers.push(read_server(&answer.nested(DESTINATION), family));
+            }
+            services.push(service);
+        }
+        Ok(services)
+    }
+
+    pub(super) async fn daemons(&self) -> io::Result<Vec<Daemon>> {
+        let answers = self.list(GET_DAEMON, Vec::new()).await?;
+        let daemons = answers.iter().filter_map(|answer| {
+            let daemon = Attributes::read(&answer.attributes).nested(DAEMON);
+            let role = SyncRole::BOTH.into_iter().find(|role| role.number() == daemon.small(1))?;
+            Some(Daemon { role, device: daemon.text(2) })
+        });
+        Ok(daemons.collect())
+    }
+
+    pub(super) async fn start(&self, role: SyncRole, device: &str) -> io::Result<()> {
+        let daemon = [
+            number(1, role.number()),
+            text(2, device),
+            number(3, SYNC_ID),
+            DefaultNla::new(4, SYNC_LENGTH.to_ne_bytes().to_vec()),
+        ];
+        self.order(NEW_DAEMON, &daemon).await
+    }
+
+    pub(super) async fn stop(&self, role: SyncRole) -> io::Result<()> {
+        self.order(DELETE_DAEMON, &[number(1, role.number())]).await
+    }
+
+    async fn order(&self, command: u8, daemon: &[DefaultNla]) -> io::Result<()> {
+        let attributes = emit(&[nested(DAEMON, daemon)]);
+        let order = Message { family: self.family, command, attributes };
+        self.talk.ask(order, NLM_F_ACK).await.map(drop)
+    }
+
+    async fn list(&self, command: u8, attributes: Vec<u8>) -> io::Result<Vec<Message>> {
+        let question = Message { family: self.family, command, attributes };
+        // One that changed meanwhile is read again in a moment.
+        Ok(self.talk.ask(question, NLM_F_DUMP).await?.0)
+    }
+}
+
+/// What names a service in a question about it: its family, protocol, address and port, or its mark.
+fn service_key(service: &Attributes<'_>) -> Vec<DefaultNla> {
+    let parts = service.0.range(1..=5);
+    parts.map(|(kind, value)| DefaultNla::new(*kind, value.to_vec())).collect()
+}
+
+/// The service, without its servers, and its address family.
+fn read_service(service: &Attributes<'_>) -> (Service, u64) {
+    let (family, mark) = (service.number(1), service.small(5));
+    let at = SocketAddr::new(service.address(3, family), service.port(4));
+    let name = match (mark, service.number(2)) {
+        (0, 17) => ServiceName::At(Protocol::Udp, at),
+        (0, 132) => ServiceName::At(Protocol::Sctp, at),
+        (0, _) => ServiceName::At(Protocol::Tcp, at),
+        (mark, _) => ServiceName::Mark(mark),
+    };
+    let (flags, rates) = (service.bytes(7).first_chunk::<4>(), service.nested(12));
+    let service = Service {
+        name,
+        scheduler: service.text(6),
+        by_port: flags.is_some_and(|flags| u32::from_ne_bytes(*flags) & BY_PORT != 0),
+        connections_per_second: rates.number(6),
+        bytes_in_per_second: rates.number(9),
+        bytes_out_per_second: rates.number(10),
+        servers: Vec::new(),
+    };
+    (service, family)
+}
+
+/// A server of a service; in a tunnel it may be of another family.
+fn read_server(server: &Attributes<'_>, family: u64) -> Server {
+    let family = server.0.get(&11).map_or(family, |_| server.number(11));
+    Server {
+        at: SocketAddr::new(server.address(1, family), server.port(2)),
+        weight: server.small(4),
+        translated: server.small(3) & FORWARDING == 0,
+        active: server.small(7),
+        inactive: server.small(8),
+    }
+}
+
+fn number(kind: u16, value: u32) -> DefaultNla {
+    DefaultNla::new(kind, value.to_ne_bytes().to_vec())
+}
+
+fn text(kind: u16, value: &str) -> DefaultNla {
+    DefaultNla::new(kind, value.bytes().chain([0]).collect())
+}
+
+fn nested(kind: u16, attributes: &[DefaultNla]) -> DefaultNla {
+    DefaultNla::new(kind | NLA_F_NESTED, emit(attributes))
+}
+
+fn emit(attributes: &[DefaultNla]) -> Vec<u8> {
+    let mut bytes = vec![0; attributes.buffer_len()];
+    attributes.emit(&mut bytes);
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_test_support::fuzz::vary;
+
+    use super::*;
+
+    fn bytes(kind: u16, value: &[u8]) -> DefaultNla {
+        DefaultNla::new(kind, value.to_vec())
+    }
+
+    /// As Linux 6.1 tells of a service that balances by `mh` with `mh-port`.
+    fn service() -> Vec<u8> {
+        let rates = [bytes(6, &7u64.to_ne_bytes()), bytes(9, &800u64.to_ne_bytes())];
+        emit(&[
+            bytes(1, &2u16.to_ne_bytes()),
+            bytes(2, &6u16.to_ne_bytes()),
+            bytes(3, &[10, 0, 0, 50, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
+            bytes(4, &80u16.to_be_bytes()),
+            text(6, "mh"),
+            bytes(7, &[0x12u32.to_ne_bytes(), u32::MAX.to_ne_bytes()].concat()),
+            nested(12, &rates),
+        ])
+    }
+
+    #[test]
+    fn a_service_is_read_and_asked_about_by_its_own_name() {
+        let told = service();
+        let told = Attributes::read(&told);
+        let (service, family) = read_service(&told);
+        assert_eq!(service.name.to_string(), "tcp 10.0.0.50:80");
+        assert_eq!((service.scheduler.as_str(), service.by_port), ("mh", true));
+        assert_eq!((service.connections_per_second, service.bytes_in_per_second), (7, 800));
+        let kinds: Vec<u16> = told.0.keys().copied().take(4).collect();
+        assert_eq!((kinds, service_key(&told).len(), family), (vec![1, 2, 3, 4], 4, 2));
+    }
+
+    #[test]
+    fn a_server_has_a_family_of_its_own_where_it_says_so() {
+        let server = |more: Option<DefaultNla>| {
+            let mut told = vec![
+                bytes(1, &Ipv6Addr::LOCALHOST.octets()),
+                bytes(2, &8080u16.to_be_bytes()),
+                bytes(4, &3u32.to_ne_bytes()),
+                bytes(7, &20u32.to_ne_bytes()),
+            ];
+            told.extend(more);
+            read_server(&Attributes::read(&emit(&told)), 2)
+        };
+        assert_eq!(server(None).at.to_string(), "0.0.0.0:8080");
+        let own = server(Some(bytes(11, &10u16.to_ne_bytes())));
+        assert_eq!(own.at.to_string(), "[::1]:8080");
+        assert_eq!((own.weight, own.active, own.inactive), (3, 20, 0));
+    }
+
+    #[test]
+    #[ignore = "tests/fuzz runs it"]
+    fn fuzz_services() {
+        vary(&[service()], |told| {
+            let told = Attributes::read(told);
+            let _ = (read_service(&told), read_server(&told, told.number(1)), service_key(&told));
+        });
+    }
+}

@@ -1,0 +1,194 @@
+//! Connections told to the other director: which tunnel and which daemons there should be, and how to get there.
+
+use vipward_sys::netlink::{Tunnel, Way};
+
+use super::ipvs::{Daemon, SyncRole};
+
+/// The tunnel between the directors.
+pub(super) const TUNNEL: &str = "vipward-sync";
+/// Written on it when both daemons were started on it, with the cluster's name. They keep to the device that they
+/// began with, and speak into the void when that was replaced by another of the same name.
+pub(super) fn label(cluster: &str) -> String {
+    format!("{cluster}: both IPVS sync daemons run here")
+}
+
+/// What is to be done next.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    /// All is as wanted.
+    Rest,
+    /// Stops a daemon that speaks where nobody hears it.
+    Stop(SyncRole),
+    /// Makes the tunnel.
+    Make(Way),
+    /// Removes the tunnel.
+    Remove(u32),
+    /// Starts both daemons on the tunnel.
+    Start(u32),
+}
+
+/// What stands in the way, and is somebody else's.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub(super) enum Foreign {
+    #[error(
+        "the link {TUNNEL} was not made for this cluster: `ip link del {TUNNEL}`, unless another vipward here needs it"
+    )]
+    Link,
+    #[error(
+        "a sync daemon runs on {device} already, and the kernel has one of a kind: stop it with `ipvsadm --stop-daemon \
+         {role}`, and take it out of what starts it (lvs_sync_daemon in keepalived.conf), or set lvs.sync = false"
+    )]
+    Daemon { role: &'static str, device: String },
+}
+
+/// The next step from what there is to what is wanted.
+pub(super) fn next_step(
+    wanted: Option<Way>,
+    tunnel: Option<&Tunnel>,
+    daemons: &[Daemon],
+    label: &str,
+) -> Result<Step, Foreign> {
+    let ours = || daemons.iter().find(|daemon| daemon.device == TUNNEL);
+    let Some(wanted) = wanted else {
+        return Ok(match tunnel.filter(|tunnel| tunnel.label == label) {
+            None => Step::Rest,
+            Some(tunnel) => ours().map_or(Step::Remove(tunnel.index), |it| Step::Stop(it.role)),
+        });
+    };
+    if let Some(other) = daemons.iter().find(|daemon| daemon.device != TUNNEL) {
+        return Err(Foreign::Daemon { role: other.role.as_str(), device: other.device.clone() });
+    }
+    let Some(tunnel) = tunnel else {
+        return Ok(ours().map_or(Step::Make(wanted), |stale| Step::Stop(stale.role)));
+    };
+    let ours_or_new = tunnel.label == label || tunnel.label.is_empty();
+    let way = tunnel.way.filter(|_| ours_or_new).ok_or(Foreign::Link)?;
+    let right = way == wanted && tunnel.up;
+    if right && tunnel.label == label && daemons.len() == SyncRole::BOTH.len() {
+        return Ok(Step::Rest);
+    }
+    Ok(match ours() {
+        Some(daemon) => Step::Stop(daemon.role),
+        None if right => Step::Start(tunnel.index),
+        None => Step::Remove(tunnel.index),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn way(to: [u8; 4]) -> Way {
+        Way { from: [10, 0, 1, 10].into(), to: to.into(), port: 4789 }
+    }
+
+    /// The kernel, as far as it matters here.
+    #[derive(Clone, Default)]
+    struct Kernel {
+        links: u32,
+        tunnel: Option<Tunnel>,
+        /// Each with the index of the link that it speaks on.
+        daemons: Vec<(Daemon, u32)>,
+    }
+
+    impl Kernel {
+        fn make(&mut self, way: Option<Way>) {
+            self.links += 1;
+            self.tunnel = Some(Tunnel { index: self.links, label: String::new(), way, up: true });
+        }
+
+        fn listed(&self) -> Vec<Daemon> {
+            self.daemons.iter().map(|(daemon, _)| daemon.clone()).collect()
+        }
+
+        fn take(&mut self, step: &Step) {
+            match step {
+                Step::Rest => {}
+                Step::Stop(role) => self.daemons.retain(|(daemon, _)| daemon.role != *role),
+                Step::Make(way) => self.make(Some(*way)),
+                Step::Remove(index) => {
+                    assert_eq!(self.tunnel.take().map(|it| it.index), Some(*index));
+                }
+                Step::Start(index) => {
+                    let device = || TUNNEL.to_owned();
+                    self.daemons = SyncRole::BOTH
+                        .map(|role| (Daemon { role, device: device() }, *index))
+                        .into();
+                    self.tunnel.as_mut().unwrap().label = label("web");
+                }
+            }
+        }
+
+        /// Until nothing is left to do: how many steps that took.
+        fn settle(&mut self, wanted: Option<Way>) -> Result<usize, Foreign> {
+            for steps in 0..10 {
+                let step = next_step(wanted, self.tunnel.as_ref(), &self.listed(), &label("web"))?;
+                if step == Step::Rest {
+                    return Ok(steps);
+                }
+                self.take(&step);
+            }
+            panic!("it never rests");
+        }
+
+        /// Whether both daemons speak on the tunnel that there is.
+        fn speaks(&self) -> bool {
+            let index = self.tunnel.as_ref().map(|it| it.index);
+            self.daemons.len() == 2 && self.daemons.iter().all(|(_, on)| Some(*on) == index)
+        }
+    }
+
+    #[test]
+    fn both_daemons_speak_on_the_tunnel_and_are_left_alone_from_then_on() {
+        let (mut kernel, wanted) = (Kernel::default(), Some(way([10, 0, 1, 11])));
+        assert_eq!(kernel.settle(wanted), Ok(2));
+        assert!(kernel.speaks());
+        assert_eq!(kernel.settle(wanted), Ok(0));
+    }
+
+    #[test]
+    fn whatever_is_lost_comes_back() {
+        let wanted = Some(way([10, 0, 1, 11]));
+        let mut well = Kernel::default();
+        well.settle(wanted).unwrap();
+        let harms: [fn(&mut Kernel); 6] = [
+            |kernel| kernel.tunnel = None,
+            // Deleted and made again: the daemons still seem to run.
+            |kernel| kernel.make(Some(way([10, 0, 1, 11]))),
+            |kernel| kernel.make(Some(way([10, 0, 1, 99]))),
+            |kernel| drop(kernel.daemons.pop()),
+            |kernel| kernel.daemons.clear(),
+            |kernel| kernel.tunnel.as_mut().unwrap().up = false,
+        ];
+        for harm in harms {
+            let mut kernel = well.clone();
+            harm(&mut kernel);
+            kernel.settle(wanted).unwrap();
+            assert!(kernel.speaks());
+            assert_eq!(kernel.tunnel.unwrap().way, wanted);
+        }
+    }
+
+    #[test]
+    fn only_what_vipward_made_is_removed() {
+        let mut kernel = Kernel::default();
+        kernel.settle(Some(way([10, 0, 1, 11]))).unwrap();
+        kernel.settle(None).unwrap();
+        assert!(kernel.tunnel.is_none() && kernel.daemons.is_empty());
+
+        // Nor another cluster's, whose daemon runs on this machine as well.
+        kernel.settle(Some(way([10, 0, 1, 11]))).unwrap();
+        let of_others = next_step(None, kernel.tunnel.as_ref(), &kernel.listed(), &label("api"));
+        assert_eq!(of_others, Ok(Step::Rest));
+        kernel.settle(None).unwrap();
+
+        let others = || Daemon { role: SyncRole::Master, device: "eth1".to_owned() };
+        kernel.make(None);
+        kernel.daemons.push((others(), 7));
+        assert_eq!(kernel.settle(None), Ok(0));
+        let told = kernel.settle(Some(way([10, 0, 1, 11]))).unwrap_err();
+        assert!(told.to_string().contains("runs on eth1 already"), "{told}");
+        kernel.daemons.clear();
+        assert_eq!(kernel.settle(Some(way([10, 0, 1, 11]))), Err(Foreign::Link));
+    }
+}

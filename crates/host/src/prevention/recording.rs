@@ -1,0 +1,273 @@
+//! The samples of the last days, one text file each, so that other limits can be tried on them.
+
+use std::fmt::Write as _;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use jiff::Timestamp;
+use vipward_config::prevention::{Sample, Signal};
+
+/// So many days are kept beside today's.
+const DAYS: usize = 7;
+/// No file is longer: all of them together take 16 MiB at most.
+const LONGEST: u64 = 2 << 20;
+/// The first column.
+const AT: &str = "at";
+
+/// A sample with its time.
+pub type Recorded = (Timestamp, Sample);
+
+/// Why a recording cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordingError {
+    /// The disk.
+    #[error("{path}: {source}", path = path.display())]
+    Unread {
+        /// The file or the directory.
+        path: PathBuf,
+        /// Why not.
+        source: io::Error,
+    },
+    /// Its text.
+    #[error("{path}, line {line}: {what}", path = path.display())]
+    Wrong {
+        /// The file.
+        path: PathBuf,
+        /// Which line.
+        line: usize,
+        /// What is wrong with it.
+        what: &'static str,
+    },
+}
+
+/// Appends a sample to the file of its day, and lets old days go. Blocks. `anew`: the names of the columns come first,
+/// as another version may have begun the file, or a line of it may be torn.
+pub(super) fn write(
+    directory: &Path,
+    at: Timestamp,
+    sample: &Sample,
+    anew: bool,
+) -> io::Result<()> {
+    let day = at.to_string();
+    let path = directory.join(day.get(..10).unwrap_or("unknown")).with_extension("csv");
+    let mut text = line(at, sample);
+    if !path.exists() {
+        fs::create_dir_all(directory)?;
+        text.insert_str(0, &header());
+        forget(directory)?;
+    } else if anew {
+        text.insert_str(0, &format!("\n{}", header()));
+    }
+    let mut file = OpenOptions::new().append(true).create(true).mode(0o640).open(&path)?;
+    if file.metadata()?.len() > LONGEST - 1024 {
+        return Ok(());
+    }
+    file.write_all(text.as_bytes())
+}
+
+fn header() -> String {
+    let names = Signal::ALL.map(Signal::as_str);
+    format!("{AT},{}\n", names.join(","))
+}
+
+fn line(at: Timestamp, sample: &Sample) -> String {
+    let mut text = format!("{at:.0}");
+    for signal in Signal::ALL {
+        text.push(',');
+        if let Some(value) = sample.get(signal) {
+            let value = format!("{value:.4}");
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{}", value.trim_end_matches('0').trim_end_matches('.'));
+        }
+    }
+    text.push('\n');
+    text
+}
+
+fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        files.extend(
+            Some(entry?.path()).filter(|path| path.extension().is_some_and(|it| it == "csv")),
+        );
+    }
+    files.sort_unstable(); // By their days.
+    Ok(files)
+}
+
+fn forget(directory: &Path) -> io::Result<()> {
+    let files = files(directory)?;
+    let old = files.len().saturating_sub(DAYS);
+    files.iter().take(old).try_for_each(fs::remove_file)
+}
+
+/// What a recording holds.
+#[derive(Debug, Default)]
+pub struct Recording {
+    /// Its samples, in order.
+    pub samples: Vec<Recorded>,
+    /// How many lines are none: a full disk or a power cut tears some.
+    pub odd: usize,
+    /// The first of them.
+    pub first_odd: Option<RecordingError>,
+}
+
+/// What was recorded since then: a file, or all days of a directory.
+///
+/// # Errors
+///
+/// [`RecordingError`] if nothing of it can be used.
+pub fn read(path: &Path, since: Timestamp) -> Result<Recording, RecordingError> {
+    let unread = |source| RecordingError::Unread { path: path.into(), source };
+    let files = if path.is_dir() { files(path).map_err(unread)? } else { vec![path.into()] };
+    let mut all = Recording::default();
+    for file in files {
+        let unread = |source| RecordingError::Unread { path: file.clone(), source };
+        let mut bytes = Vec::new();
+        let opened = fs::File::open(&file).map_err(unread)?;
+        opened.take(LONGEST * 16).read_to_end(&mut bytes).map_err(unread)?;
+        let wrong = |(line, what)| RecordingError::Wrong { path: file.clone(), line, what };
+        let (samples, odd) = parse(&String::from_utf8_lossy(&bytes)).map_err(wrong)?;
+        all.samples.extend(samples);
+        all.odd += odd.len();
+        all.first_odd = all.first_odd.or_else(|| odd.into_iter().next().map(wrong));
+    }
+    if let Some(error) = all.first_odd.take_if(|_| all.samples.is_empty()) {
+        return Err(error);
+    }
+    all.samples.retain(|(at, _)| *at >= since);
+    all.samples.sort_by_key(|(at, _)| *at);
+    Ok(all)
+}
+
+/// A line that is no sample, and what is wrong with it.
+type Odd = (usize, &'static str);
+
+/// Reads a recording: columns by their names, whatever their order, and they may be named anew further down. The last
+/// line may be cut off.
+fn parse(text: &str) -> Result<(Vec<Recorded>, Vec<Odd>), Odd> {
+    let mut columns: Option<Vec<Option<Signal>>> = None;
+    let whole = text.ends_with('\n');
+    let last = text.lines().count();
+    let (mut all, mut odd) = (Vec::new(), Vec::new());
+    let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines());
+    for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
+        let mut fields = line.split(',').map(str::trim);
+        let first = fields.next();
+        if first == Some(AT) {
+            columns = Some(fields.map(Signal::named).collect());
+            continue;
+        }
+        let columns = columns.as_ref().ok_or((
+            number,
+            "is no header: it begins with `at`, and names a signal for each further column",
+        ))?;
+        let at = first.and_then(|at| at.parse::<Timestamp>().ok());
+        let values: Option<Vec<Option<f64>>> = fields
+            .map(|text| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) })
+            .collect();
+        match (at, values) {
+            (Some(at), Some(values)) if values.len() == columns.len() => {
+                let mut sample = Sample::default();
+                for (column, value) in columns.iter().zip(values) {
+                    if let Some(signal) = column {
+                        sample.set(*signal, value);
+                    }
+                }
+                all.push((at, sample));
+            }
+            _ if number == last && !whole => {} // Being written.
+            (None, _) => {
+                odd.push((number, "does not begin with a time like 2026-12-18T21:30:00Z"));
+            }
+            (Some(_), None) => odd.push((number, "has a value that is no number")),
+            (Some(_), Some(_)) => {
+                odd.push((number, "has more or fewer values than the header has names"));
+            }
+        }
+    }
+    match columns {
+        Some(_) => Ok((all, odd)),
+        None => Err((1, "is empty")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_core::Decline;
+    use vipward_test_support::fuzz::vary;
+
+    use super::*;
+
+    const MEMORY: Signal = Signal::Decline(Decline::Memory);
+
+    fn at(text: &str) -> Timestamp {
+        text.parse().unwrap()
+    }
+
+    fn sample(memory: f64) -> Sample {
+        let mut sample = Sample::default();
+        sample.set(MEMORY, Some(memory));
+        sample
+    }
+
+    #[test]
+    fn what_is_written_is_read_again_and_a_week_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("signals");
+        for day in 10..22 {
+            for minute in [0, 10] {
+                let at = at(&format!("2026-12-{day}T12:{minute:02}:00Z"));
+                write(&directory, at, &sample(0.12345), minute == 0).unwrap();
+            }
+        }
+        let all = read(&directory, Timestamp::MIN).unwrap().samples;
+        assert_eq!((all.len(), all[0].0), (16, at("2026-12-14T12:00:00Z")));
+        assert_eq!(all[0].1, sample(0.1235));
+        let since = read(&directory, at("2026-12-21T12:05:00Z")).unwrap();
+        assert_eq!(since.samples.len(), 1);
+    }
+
+    #[test]
+    fn a_torn_line_costs_no_other_and_another_version_names_its_own_columns() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("2026-12-18.csv");
+        fs::write(&path, "at,steal,memory\n2026-12-18T10:00:00Z,,0.25\n2026-12-18T10:00:10Z,0.1")
+            .unwrap();
+        for (second, anew) in [(20, true), (30, false)] {
+            let at = at(&format!("2026-12-18T10:00:{second}Z"));
+            write(directory.path(), at, &sample(0.5), anew).unwrap();
+        }
+        let read = read(directory.path(), Timestamp::MIN).unwrap();
+        let values: Vec<_> = read.samples.iter().map(|(_, sample)| sample.get(MEMORY)).collect();
+        assert_eq!((values, read.odd), (vec![Some(0.25), Some(0.5), Some(0.5)], 1));
+        assert!(read.first_odd.unwrap().to_string().contains("line 3: has more or fewer values"));
+    }
+
+    #[test]
+    fn a_recording_from_elsewhere_may_have_other_columns() {
+        let text = "\u{feff}at, other ,memory\r\n2026-12-18T21:30:00Z,7,0.5\r\n2026-12-18T21:30:10Z,,\r\n2026-12-18T2";
+        let (all, odd) = parse(text).unwrap();
+        assert!(odd.is_empty());
+        assert_eq!(
+            all,
+            [
+                (at("2026-12-18T21:30:00Z"), sample(0.5)),
+                (at("2026-12-18T21:30:10Z"), Sample::default())
+            ]
+        );
+        assert_eq!((parse("").unwrap_err().0, parse("memory\n").unwrap_err().0), (1, 1));
+        for text in ["at,memory\nnow,1\n", "at,memory\n2026-12-18T21:30:00Z,x\n"] {
+            assert_eq!(parse(text).unwrap().1[0].0, 2, "{text:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "tests/fuzz runs it"]
+    fn fuzz_recording() {
+        let text = header() + &line(at("2026-12-18T21:30:00Z"), &sample(0.5));
+        vary(&[text], |text| drop(parse(&String::from_utf8_lossy(text))));
+    }
+}

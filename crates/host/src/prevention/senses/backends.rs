@@ -1,0 +1,46 @@
+//! Which share of the backends answers this machine.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::TcpStream;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use vipward_config::prevention::Signal;
+use vipward_core::Decline;
+
+use super::{Board, share};
+
+const PACE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Connects to each again and again.
+pub(super) async fn watch(backends: Vec<SocketAddr>, board: Board) {
+    let mut ticks = interval(PACE);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        board.note(Signal::Decline(Decline::Backends), missing(&backends).await);
+    }
+}
+
+async fn missing(backends: &[SocketAddr]) -> Option<f64> {
+    let tries = backends.iter().map(|backend| timeout(PATIENCE, TcpStream::connect(backend)));
+    let silent = join_all(tries).await.iter().filter(|tried| !matches!(tried, Ok(Ok(_)))).count();
+    let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+    share(number(silent), number(backends.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn those_that_refuse_are_counted() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let backends = [listener.local_addr().unwrap(), closed.local_addr().unwrap()];
+        drop(closed);
+        assert_eq!(missing(&backends).await, Some(0.5));
+    }
+}

@@ -1,0 +1,86 @@
+//! What EC2's network card counts, where this machine has one: the ENA driver's own statistics.
+
+use std::collections::BTreeMap;
+
+use below_ethtool::{Ethtool, EthtoolReader};
+use vipward_config::prevention::{Load, Signal};
+
+use super::{Growth, Seen, count, share};
+
+/// Packets that EC2 dropped, by what there was too much of.
+const EXCEEDED: [&str; 5] = [
+    "bw_in_allowance_exceeded",
+    "bw_out_allowance_exceeded",
+    "pps_allowance_exceeded",
+    "conntrack_allowance_exceeded",
+    "linklocal_allowance_exceeded",
+];
+const AVAILABLE: &str = "conntrack_allowance_available";
+
+/// The counters of the last look.
+#[derive(Debug, Default)]
+pub(super) struct Card {
+    dropped: Growth,
+    /// The most connections that could still be tracked.
+    most_available: u64,
+}
+
+impl Card {
+    pub(super) fn look(&mut self) -> Seen {
+        let told = EthtoolReader::new().read_stats::<Ethtool>();
+        let cards = told.map(|told| told.nic.into_values().map(|card| card.raw_stats).collect());
+        self.judge(cards.unwrap_or_default())
+    }
+
+    fn judge(&mut self, cards: Vec<BTreeMap<String, u64>>) -> Seen {
+        let sum = |names: &[&str]| {
+            let found: Vec<u64> = cards
+                .iter()
+                .flat_map(|card| names.iter().filter_map(|name| card.get(*name)))
+                .copied()
+                .collect();
+            (!found.is_empty()).then(|| found.into_iter().fold(0, u64::saturating_add))
+        };
+        let dropped = sum(&EXCEEDED).and_then(|dropped| self.dropped.to(dropped));
+        let tracked = sum(&[AVAILABLE]).and_then(|available| {
+            self.most_available = self.most_available.max(available);
+            share(self.most_available - available, self.most_available)
+        });
+        vec![
+            (Signal::Load(Load::EnaDrops), dropped.map(count)),
+            (Signal::Load(Load::EnaConntrack), tracked),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_ec2_drops_and_tracks_is_told_of_all_cards_together() {
+        let card = |exceeded: u64, available: u64| {
+            BTreeMap::from([
+                ("pps_allowance_exceeded".to_owned(), exceeded),
+                (AVAILABLE.to_owned(), available),
+                ("tx_timeout".to_owned(), 9),
+            ])
+        };
+        let mut seen = Card::default();
+        seen.judge(vec![card(5, 1_000), card(0, 1_000)]);
+        let told = seen.judge(vec![card(7, 300), card(1, 100)]);
+        let expected = [
+            (Signal::Load(Load::EnaDrops), Some(3.0)),
+            (Signal::Load(Load::EnaConntrack), Some(0.8)),
+        ];
+        assert_eq!(told, expected);
+        // Another card has no such numbers.
+        let other = BTreeMap::from([("rx_packets".to_owned(), 1)]);
+        assert!(Card::default().judge(vec![other]).iter().all(|(_, value)| value.is_none()));
+    }
+
+    #[test]
+    fn the_cards_of_this_machine_can_be_asked() {
+        assert_eq!(Card::default().look().len(), 2);
+    }
+}

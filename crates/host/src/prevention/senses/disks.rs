@@ -1,0 +1,128 @@
+//! File systems that fill up, report errors, or became read-only.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use vipward_config::prevention::Signal;
+use vipward_core::Decline;
+
+use super::{Growth, Seen, count, share};
+
+/// What of the disks was seen before.
+#[derive(Debug)]
+pub(super) struct Disks {
+    directories: Vec<PathBuf>,
+    errors: Growth,
+    /// What could be written.
+    writable: BTreeSet<String>,
+}
+
+impl Disks {
+    pub(super) fn new(directories: Vec<PathBuf>) -> Self {
+        Self { directories, errors: Growth::default(), writable: BTreeSet::new() }
+    }
+
+    pub(super) fn look(&mut self, root: &Path) -> Seen {
+        let full =
+            self.directories.iter().filter_map(|directory| used(directory)).max_by(f64::total_cmp);
+        let errors =
+            ext4_errors(root).and_then(|errors| self.errors.to(errors)).unwrap_or_default();
+        let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
+        let lost = self.became_read_only(&mounts);
+        vec![
+            (Signal::Decline(Decline::DiskFull), full),
+            (Signal::Decline(Decline::DiskErrors), Some(count(errors.saturating_add(lost)))),
+        ]
+    }
+
+    /// How many file systems could be written before, and cannot any more: of those that are watched, as others are
+    /// mounted read-only on purpose.
+    fn became_read_only(&mut self, mountinfo: &str) -> u64 {
+        let mut lost = BTreeSet::new();
+        let mounts: Vec<Mount<'_>> = mounts(mountinfo).collect();
+        let holds = |directory: &PathBuf| {
+            let above = mounts.iter().filter(|mount| directory.starts_with(mount.at));
+            above.max_by_key(|mount| mount.at.len())
+        };
+        for Mount { device, writable, .. } in self.directories.iter().filter_map(holds).copied() {
+            if writable {
+                self.writable.insert(device.to_owned());
+            } else if self.writable.contains(device) {
+                lost.insert(device);
+            }
+        }
+        u64::try_from(lost.len()).unwrap_or(u64::MAX)
+    }
+}
+
+/// Of the file system below a directory, as `df` counts: what only root may use is no room.
+fn used(directory: &Path) -> Option<f64> {
+    let told = rustix::fs::statvfs(directory).ok()?;
+    let used = told.f_blocks.saturating_sub(told.f_bfree);
+    share(used, used.saturating_add(told.f_bavail))
+}
+
+/// How many errors all ext4 file systems have reported; `None` where there is none.
+fn ext4_errors(root: &Path) -> Option<u64> {
+    let mut sum = None;
+    for entry in fs::read_dir(root.join("sys/fs/ext4")).ok()?.flatten() {
+        let text = fs::read_to_string(entry.path().join("errors_count")).ok();
+        let errors = text.and_then(|text| text.trim().parse::<u64>().ok());
+        sum = errors.map(|errors| errors.saturating_add(sum.unwrap_or_default())).or(sum);
+    }
+    sum
+}
+
+/// A device that is mounted.
+#[derive(Clone, Copy, Debug)]
+struct Mount<'a> {
+    device: &'a str,
+    at: &'a str,
+    /// Not by the options of the mount: those may be this service's own.
+    writable: bool,
+}
+
+fn mounts(mountinfo: &str) -> impl Iterator<Item = Mount<'_>> {
+    mountinfo.lines().filter_map(|line| {
+        let (mount, system) = line.split_once(" - ")?;
+        let mut fields = mount.split(' ').skip(2);
+        let (device, at) = (fields.next()?, fields.nth(1)?);
+        let options = system.split(' ').nth(2)?;
+        Some(Mount { device, at, writable: options.split(',').next() != Some("ro") })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOUNTS: &str = "22 1 259:1 / / ro,relatime shared:1 - ext4 /dev/root rw,discard\n\
+                          23 22 259:2 / /var rw,relatime - xfs /dev/nvme1n1 rw\n\
+                          24 22 0:21 / /iso ro - squashfs /dev/loop0 ro,errors=continue\n\
+                          25 22 259:3 / /boot rw - ext4 /dev/nvme2n1 rw\nodd\n";
+
+    #[test]
+    fn a_file_system_that_becomes_read_only_is_lost_and_one_that_always_was_is_not() {
+        let mut disks = Disks::new(vec!["/".into(), "/var/log".into(), "/iso".into()]);
+        assert_eq!(disks.became_read_only(MOUNTS), 0);
+        let lost = MOUNTS.replace("nvme1n1 rw", "nvme1n1 ro,nologreplay");
+        assert_eq!((disks.became_read_only(&lost), disks.became_read_only(&lost)), (1, 1));
+        assert_eq!(disks.became_read_only(MOUNTS), 0);
+        // Somebody may keep another one read-only, but for updates.
+        assert_eq!(disks.became_read_only(&MOUNTS.replace("nvme2n1 rw", "nvme2n1 ro")), 0);
+    }
+
+    #[test]
+    fn errors_of_all_file_systems_are_counted() {
+        let root = tempfile::tempdir().unwrap();
+        for (name, errors) in [("a", "2\n"), ("b", "3\n"), ("features", "")] {
+            let directory = root.path().join("sys/fs/ext4").join(name);
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("errors_count"), errors).unwrap();
+        }
+        assert_eq!(ext4_errors(root.path()), Some(5));
+        assert!((0.0..=1.0).contains(&used("/".as_ref()).unwrap()));
+        assert_eq!(used("/nonexistent".as_ref()), None);
+    }
+}

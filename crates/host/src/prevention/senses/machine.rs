@@ -1,0 +1,179 @@
+//! What the kernel says in /proc of memory, processors, disks' queues, listeners and tracked connections.
+
+use std::fs;
+use std::path::Path;
+
+use vipward_config::prevention::{Load, Signal};
+use vipward_core::{Decline, Timestamp};
+use vipward_sys::clock;
+
+use super::{Growth, Seen, count, share};
+
+/// The counters of the last look.
+#[derive(Debug, Default)]
+pub(super) struct Machine {
+    looked_at: Option<Timestamp>,
+    memory: Growth,
+    disks: Growth,
+    processors: Growth,
+    ticks: Growth,
+    stolen: Growth,
+    overflows: Growth,
+    dropped: Growth,
+}
+
+impl Machine {
+    /// Looks below `root`: `/`, but for tests.
+    pub(super) fn look(&mut self, root: &Path) -> Seen {
+        let read = |path: &str| fs::read_to_string(root.join(path)).ok();
+        let now = clock::now();
+        let since = self.looked_at.replace(now).map(|at| now.since(at));
+        let micros = since.and_then(|since| u64::try_from(since.as_micros()).ok());
+        // A stall is told as the time that it took.
+        let stalled = |counter: &mut Growth, kind: &str, line: &str| {
+            let total = stall(&read(&format!("proc/pressure/{kind}"))?, line)?;
+            share(counter.to(total)?, micros?)
+        };
+        let memory = stalled(&mut self.memory, "memory", "full");
+        let disks = stalled(&mut self.disks, "io", "full");
+        let processors = stalled(&mut self.processors, "cpu", "some");
+        let ticks = read("proc/stat").and_then(|text| processor_ticks(&text));
+        let steal = ticks.and_then(|(all, stolen)| {
+            let (all, stolen) = (self.ticks.to(all), self.stolen.to(stolen));
+            share(stolen?, all?)
+        });
+        let overflows = read("proc/net/netstat").and_then(|text| listen_overflows(&text));
+        let dropped = read("proc/net/stat/nf_conntrack").and_then(|text| untracked(&text));
+        let number = |path: &str| read(path)?.trim().parse::<u64>().ok();
+        let tracked = number("proc/sys/net/netfilter/nf_conntrack_count")
+            .and_then(|tracked| share(tracked, number("proc/sys/net/netfilter/nf_conntrack_max")?));
+        vec![
+            (
+                Signal::Decline(Decline::Memory),
+                read("proc/meminfo").and_then(|text| memory_used(&text)),
+            ),
+            (Signal::Decline(Decline::MemoryStall), memory),
+            (Signal::Decline(Decline::DiskStall), disks),
+            (Signal::Decline(Decline::Steal), steal),
+            (Signal::Load(Load::Cpu), processors),
+            (Signal::Load(Load::Listen), overflows.and_then(|it| self.overflows.to(it)).map(count)),
+            (Signal::Load(Load::Conntrack), tracked),
+            (
+                Signal::Load(Load::ConntrackDrops),
+                dropped.and_then(|it| self.dropped.to(it)).map(count),
+            ),
+        ]
+    }
+}
+
+/// Which share is in use, and could not be freed.
+fn memory_used(meminfo: &str) -> Option<f64> {
+    let of = |name: &str| {
+        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+        line.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let (total, free) = (of("MemTotal:")?, of("MemAvailable:")?);
+    share(total.saturating_sub(free), total)
+}
+
+/// For how many microseconds `some` or all (`full`) processes have waited since the boot.
+fn stall(pressure: &str, line: &str) -> Option<u64> {
+    let line = pressure.lines().find(|it| it.split_whitespace().next() == Some(line))?;
+    line.split_whitespace().find_map(|word| word.strip_prefix("total="))?.parse().ok()
+}
+
+/// All ticks of all processors, and those that the host gave to others.
+fn processor_ticks(stat: &str) -> Option<(u64, u64)> {
+    let numbers = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
+    // user, nice, system, idle, iowait, irq, softirq, steal; guests are in user already.
+    let numbers: Vec<u64> = numbers.take(8).map_while(|word| word.parse().ok()).collect();
+    let all = numbers.iter().fold(0_u64, |sum, number| sum.saturating_add(*number));
+    Some((all, *numbers.get(7)?))
+}
+
+/// How many connections no listener had room for, since the boot.
+fn listen_overflows(netstat: &str) -> Option<u64> {
+    let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("TcpExt:"));
+    let (names, numbers) = (lines.next()?, lines.next()?);
+    let mut all = names.split_whitespace().zip(numbers.split_whitespace());
+    all.find(|(name, _)| *name == "ListenOverflows")?.1.parse().ok()
+}
+
+/// How many packets were dropped because no more connections could be tracked, on all processors.
+fn untracked(stat: &str) -> Option<u64> {
+    let mut lines = stat.lines();
+    let names: Vec<&str> = lines.next()?.split_whitespace().collect();
+    let at = |name: &str| names.iter().position(|it| *it == name);
+    let columns = [at("drop")?, at("insert_failed")?];
+    let of = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let number = |column: &usize| u64::from_str_radix(words.get(*column)?, 16).ok();
+        columns.iter().filter_map(number).fold(0_u64, u64::saturating_add)
+    };
+    Some(lines.map(of).fold(0, u64::saturating_add))
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_test_support::fuzz::vary;
+
+    use super::*;
+
+    const MEMINFO: &str =
+        "MemTotal:        1000 kB\nMemFree:          10 kB\nMemAvailable:     250 kB\n";
+    const PRESSURE: &str = "some avg10=0.00 avg60=0.00 avg300=0.00 total=70\nfull avg10=1.50 avg60=0.00 avg300=0.00 total=42\n";
+    const STAT: &str = "cpu  10 0 10 70 0 0 0 10 3 0\ncpu0 10 0 10 70 0 0 0 10 3 0\nintr 1\n";
+    const NETSTAT: &str = "TcpExt: SyncookiesSent ListenOverflows ListenDrops\nTcpExt: 0 15 16\nIpExt: InNoRoutes\nIpExt: 0\n";
+    const CONNTRACK: &str = "entries  searched found new invalid ignore delete delete_list insert insert_failed drop early_drop\n\
+                             00000010 0 0 0 0 0 0 0 0 00000001 0000000a 0\n00000010 0 0 0 0 0 0 0 0 00000000 00000001 0\n";
+
+    #[test]
+    fn the_kernels_texts_are_read() {
+        assert_eq!(memory_used(MEMINFO), Some(0.75));
+        assert_eq!((stall(PRESSURE, "full"), stall(PRESSURE, "some")), (Some(42), Some(70)));
+        assert_eq!(processor_ticks(STAT), Some((100, 10)));
+        assert_eq!((listen_overflows(NETSTAT), untracked(CONNTRACK)), (Some(15), Some(12)));
+    }
+
+    #[test]
+    fn what_a_machine_lacks_is_not_known_and_the_rest_is() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        write("proc/meminfo", MEMINFO);
+        write("proc/net/netstat", NETSTAT);
+        let mut machine = Machine::default();
+        let value = |seen: &Seen, wanted| {
+            seen.iter().find(|(signal, _)| *signal == wanted).and_then(|(_, value)| *value)
+        };
+        let seen = machine.look(root.path());
+        assert_eq!(value(&seen, Signal::Decline(Decline::Memory)), Some(0.75));
+        // A counter tells something from the second look on.
+        assert_eq!(value(&seen, Signal::Load(Load::Listen)), None);
+        write("proc/net/netstat", &NETSTAT.replace("15", "18"));
+        let seen = machine.look(root.path());
+        assert_eq!(value(&seen, Signal::Load(Load::Listen)), Some(3.0));
+        assert_eq!(value(&seen, Signal::Decline(Decline::Steal)), None);
+    }
+
+    #[test]
+    fn this_machine_can_be_looked_at() {
+        let seen = Machine::default().look("/".as_ref());
+        let used =
+            seen.iter().find(|(signal, _)| *signal == Signal::Decline(Decline::Memory)).unwrap().1;
+        assert!((0.0..=1.0).contains(&used.unwrap()));
+    }
+
+    #[test]
+    #[ignore = "tests/fuzz runs it"]
+    fn fuzz_proc() {
+        vary(&[MEMINFO, PRESSURE, STAT, NETSTAT, CONNTRACK], |text| {
+            let text = String::from_utf8_lossy(text);
+            let _ = (memory_used(&text), stall(&text, "full"), processor_ticks(&text));
+            let _ = (listen_overflows(&text), untracked(&text));
+        });
+    }
+}

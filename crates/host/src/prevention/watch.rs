@@ -1,0 +1,273 @@
+//! The rules at work: samples with their times go in, and what is raised comes out. No clock and no source: the
+//! daemon, replays and tests use the same.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use vipward_config::prevention::{Fill, Limit, Over, Rule, Rules};
+use vipward_config::prevention::{Sample, Signal};
+
+/// So many samples are a minute.
+const MINUTE_OF_SAMPLES: usize = 6;
+const MINUTE: Duration = Duration::from_secs(60);
+/// After so long without a value nothing of before counts.
+const GAP: Duration = Duration::from_secs(60);
+
+/// What is known of one signal.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Reading {
+    /// The median of the last minute; of what is counted, how often it happened in it.
+    pub value: Option<f64>,
+    /// Since when it is raised.
+    pub raised_at: Option<Duration>,
+    /// Since when it is so: before it was raised for that.
+    pub since: Option<Duration>,
+    /// In how long it is full, while that is why it is raised.
+    pub full_in: Option<Duration>,
+    /// How much it grows in a minute then.
+    pub growth: f64,
+}
+
+/// Watches all signals.
+#[derive(Clone, Debug)]
+pub struct Watch {
+    rules: Rules,
+    judges: Vec<Judge>,
+}
+
+impl Watch {
+    /// One that has seen nothing yet.
+    #[must_use]
+    pub fn new(rules: Rules) -> Self {
+        let judges = rules.each().map(|(_, rule)| Judge::new(rule)).collect();
+        Self { rules, judges }
+    }
+
+    /// Takes a sample in. Returns which signals were raised (true), and which are over.
+    pub fn put(&mut self, at: Duration, sample: &Sample) -> Vec<(Signal, bool)> {
+        let mut changes = Vec::new();
+        for ((signal, rule), judge) in self.rules.each().zip(&mut self.judges) {
+            let before = judge.reading.raised_at.is_some();
+            judge.put(at, sample.get(signal).filter(|_| rule.watched), rule);
+            let after = judge.reading.raised_at.is_some();
+            if before != after {
+                changes.push((signal, after));
+            }
+        }
+        changes
+    }
+
+    /// What is known of each signal.
+    pub fn readings(&self) -> impl Iterator<Item = (Signal, &Rule, &Reading)> {
+        self.rules
+            .each()
+            .zip(&self.judges)
+            .map(|((signal, rule), judge)| (signal, rule, &judge.reading))
+    }
+
+    /// What is known of one.
+    #[must_use]
+    pub fn reading(&self, signal: Signal) -> Reading {
+        self.judges.get(signal.index()).map(|judge| judge.reading.clone()).unwrap_or_default()
+    }
+}
+
+/// One signal under its rule.
+#[derive(Clone, Debug)]
+struct Judge {
+    reading: Reading,
+    /// When the last value came.
+    seen_at: Option<Duration>,
+    /// The last minute.
+    recent: VecDeque<f64>,
+    /// Since when it is at its limit.
+    high_since: Option<Duration>,
+    is_high: bool,
+    /// The minute that has begun.
+    minute: Vec<f64>,
+    fillings: Vec<Filling>,
+    events: Events,
+}
+
+/// Something that may fill up.
+#[derive(Clone, Debug)]
+struct Filling {
+    fill: Fill,
+    /// The median of each minute.
+    minutes: VecDeque<f64>,
+    since: Option<Duration>,
+    is_on: bool,
+}
+
+/// What happens now and then.
+#[derive(Clone, Copy, Debug, Default)]
+struct Events {
+    minute_began: Option<Duration>,
+    in_this_minute: bool,
+    minutes_in_a_row: u32,
+    last_at: Option<Duration>,
+}
+
+impl Judge {
+    fn new(rule: &Rule) -> Self {
+        let fills = match &rule.limit {
+            Limit::Level { fills, .. } => *fills,
+            Limit::Events { .. } => &[],
+        };
+        let filling = |fill: &Fill| Filling {
+            fill: *fill,
+            minutes: VecDeque::new(),
+            since: None,
+            is_on: false,
+        };
+        Self {
+            reading: Reading::default(),
+            seen_at: None,
+            recent: VecDeque::with_capacity(MINUTE_OF_SAMPLES),
+            high_since: None,
+            is_high: false,
+            minute: Vec::with_capacity(MINUTE_OF_SAMPLES),
+            fillings: fills.iter().map(filling).collect(),
+            events: Events::default(),
+        }
+    }
+
+    fn put(&mut self, at: Duration, value: Option<f64>, rule: &Rule) {
+        if self.seen_at.is_some_and(|seen| at.saturating_sub(seen) > GAP) {
+            *self = Self::new(rule);
+        }
+        let Some(value) = value else { return };
+        self.seen_at = Some(at);
+        if self.recent.len() == MINUTE_OF_SAMPLES {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(value);
+        let raised = match rule.limit {
+            Limit::Level { at: limit, hold, over, .. } => {
+                self.is_level_raised(at, value, (limit, hold, over))
+            }
+            Limit::Events { minutes, quiet } => {
+                self.reading.value = Some(self.recent.iter().sum());
+                self.events.put(at, value > 0.0, minutes);
+                self.events.are_raised(at, minutes, quiet, self.reading.raised_at.is_some())
+            }
+        };
+        let begun = self.reading.since.or(self.high_since).unwrap_or(at);
+        self.reading.since = raised.then_some(begun);
+        self.reading.raised_at = raised.then(|| self.reading.raised_at.unwrap_or(at));
+    }
+
+    fn is_level_raised(
+        &mut self,
+        at: Duration,
+        value: f64,
+        (limit, hold, over): (f64, Duration, Over),
+    ) -> bool {
+        let median = median(self.recent.make_contiguous());
+        self.reading.value = Some(median);
+        let ends = match over {
+            Over::FivePoints => limit - 0.05,
+            Over::Half => limit / 2.0,
+        };
+        if self.is_high {
+            self.is_high = median >= ends;
+        } else if median >= limit {
+            let since = *self.high_since.get_or_insert(at);
+            self.is_high = at.saturating_sub(since) >= hold;
+        }
+        if median < limit {
+            self.high_since = None;
+        }
+        self.minute.push(value);
+        if self.minute.len() == MINUTE_OF_SAMPLES {
+            let last = self::median(&self.minute);
+            self.minute.clear();
+            self.fillings.iter_mut().for_each(|filling| filling.put(at, last));
+        }
+        let full = self.fillings.iter().filter(|it| it.is_on).filter_map(Filling::full_in);
+        let soonest = full.min_by(|a, b| a.0.cmp(&b.0));
+        self.reading.full_in = soonest.map(|(within, _)| within);
+        self.reading.growth = soonest.map_or(0.0, |(_, growth)| growth);
+        self.is_high || soonest.is_some()
+    }
+}
+
+impl Filling {
+    fn put(&mut self, at: Duration, median: f64) {
+        let length = usize::try_from(self.fill.within.as_secs() / MINUTE.as_secs()).unwrap_or(1);
+        if self.minutes.len() == length {
+            self.minutes.pop_front();
+        }
+        self.minutes.push_back(median);
+        let fills = self.minutes.len() == length && self.is_steady() && {
+            median >= self.fill.floor
+                && self.full_in().is_some_and(|(within, _)| within < self.fill.within)
+        };
+        self.since = fills.then(|| self.since.unwrap_or(at));
+        self.is_on = self.since.is_some_and(|since| at.saturating_sub(since) >= self.fill.hold);
+    }
+
+    /// Whether both halves of the time have their share in the growth: a step is no trend.
+    fn is_steady(&self) -> bool {
+        let all: Vec<f64> = self.minutes.iter().copied().collect();
+        let (first, second) = all.split_at(all.len() / 2);
+        let least = slope(&all) / 3.0;
+        least > 0.0 && slope(first) > least && slope(second) > least
+    }
+
+    /// In how long it is full if it goes on like that, and how much it grows in a minute.
+    fn full_in(&self) -> Option<(Duration, f64)> {
+        let all: Vec<f64> = self.minutes.iter().copied().collect();
+        let growth = slope(&all);
+        let left = 1.0 - all.last()?;
+        let within =
+            Duration::try_from_secs_f64(left.max(0.0) / growth * MINUTE.as_secs_f64()).ok()?;
+        (growth > 0.0).then_some((within, growth))
+    }
+}
+
+impl Events {
+    fn put(&mut self, at: Duration, happened: bool, minutes: u32) {
+        if happened {
+            self.last_at = Some(at);
+            self.in_this_minute = true;
+        }
+        let began = *self.minute_began.get_or_insert(at);
+        if at.saturating_sub(began) >= MINUTE {
+            let in_a_row = self.minutes_in_a_row.saturating_add(1).min(minutes);
+            self.minutes_in_a_row = if self.in_this_minute { in_a_row } else { 0 };
+            self.minute_began = Some(at);
+            self.in_this_minute = false;
+        }
+    }
+
+    fn are_raised(&self, at: Duration, minutes: u32, quiet: Duration, raised: bool) -> bool {
+        let lately = self.last_at.is_some_and(|last| at.saturating_sub(last) < quiet);
+        lately && (raised || self.minutes_in_a_row >= minutes)
+    }
+}
+
+/// Of an even number the upper one of the two in the middle.
+fn median(values: &[f64]) -> f64 {
+    let mut sorted = [0.0; MINUTE_OF_SAMPLES];
+    let length = values.len().min(MINUTE_OF_SAMPLES);
+    let Some(sorted) = sorted.get_mut(..length) else { return 0.0 };
+    sorted.copy_from_slice(values.get(..length).unwrap_or_default());
+    sorted.sort_unstable_by(f64::total_cmp);
+    sorted.get(length / 2).copied().unwrap_or_default()
+}
+
+/// By least squares, how much the values grow from one to the next.
+fn slope(values: &[f64]) -> f64 {
+    let count = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    let length = count(values.len());
+    let middle = (length - 1.0) / 2.0;
+    let mean = values.iter().sum::<f64>() / length;
+    let (mut above, mut below) = (0.0, 0.0);
+    for (index, value) in values.iter().enumerate() {
+        let x = count(index) - middle;
+        above += x * (value - mean);
+        below += x * x;
+    }
+    if below > 0.0 { above / below } else { 0.0 }
+}

@@ -1,0 +1,87 @@
+//! What is raised, in words.
+
+use std::time::Duration;
+
+use vipward_config::prevention::{Load, Signal};
+use vipward_core::Decline;
+
+use super::watch::Reading;
+
+/// What is wrong, in a few words with its numbers: `at` is now, as the watch counts.
+#[must_use]
+pub(super) fn describe(signal: Signal, reading: &Reading, at: Duration) -> String {
+    let share = percent(reading.value.unwrap_or_default());
+    let lasting = reading.since.map(|since| at.saturating_sub(since)).unwrap_or_default();
+    let lasting = minutes(lasting);
+    let growing = reading.full_in.map(|within| {
+        let growth = reading.growth * 100.0;
+        format!(", full in {} at {growth:.1} % a minute", minutes(within))
+    });
+    let how = growing.unwrap_or_else(|| format!(" for {lasting}"));
+    match signal {
+        Signal::Decline(Decline::Memory) => format!("memory {share} used{how}"),
+        Signal::Decline(Decline::DiskFull) => format!("a disk {share} full{how}"),
+        Signal::Decline(Decline::DiskErrors) => {
+            "a file system reports errors, or became read-only".into()
+        }
+        Signal::Decline(Decline::Backends) => format!("{share} of the backends do not answer"),
+        Signal::Decline(Decline::Link) => {
+            format!("{share} of the heartbeats to every peer are lost")
+        }
+        Signal::Decline(decline @ (Decline::MemoryStall | Decline::DiskStall | Decline::Steal)) => {
+            format!("{} {share}{how}", decline.as_str())
+        }
+        Signal::Load(load) => format!("{}; {}", loaded(load, &share), remedy(load)),
+    }
+}
+
+fn loaded(load: Load, share: &str) -> String {
+    match load {
+        Load::Connections => format!("the balancer has {share} of the connections that it takes"),
+        Load::BalancerBusy => format!("HAProxy is busy {share} of the time"),
+        Load::Conntrack => format!("the kernel tracks {share} of the connections that it can"),
+        Load::ConntrackDrops => {
+            "the kernel drops packets, as it can track no more connections".into()
+        }
+        Load::EnaConntrack => {
+            format!(
+                "the security group tracks {share} of the connections that this instance may have"
+            )
+        }
+        Load::EnaDrops => {
+            "EC2 drops packets: this instance is beyond its network allowances".into()
+        }
+        Load::Listen => "clients wait a second and more, as a listener has no room for them".into(),
+        Load::Cpu => format!("processes wait for a processor {share} of the time"),
+    }
+}
+
+fn remedy(load: Load) -> &'static str {
+    match load {
+        Load::Connections => "raise worker_connections or maxconn",
+        Load::BalancerBusy | Load::Cpu => "take a larger instance, or share the load among groups",
+        Load::Conntrack | Load::ConntrackDrops => "raise net.netfilter.nf_conntrack_max",
+        Load::EnaConntrack => {
+            "let the security group admit all sources on the service's ports, which is not tracked, or take a larger \
+             instance"
+        }
+        Load::EnaDrops => "`ethtool -S` on the interface says which; take a larger instance",
+        Load::Listen => "raise net.core.somaxconn and the backlog of the balancer's listen",
+    }
+}
+
+/// A share, for people.
+#[must_use]
+pub fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+/// A time, in the unit that fits.
+#[must_use]
+pub fn minutes(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..90 => format!("{seconds} s"),
+        seconds @ 90..5_400 => format!("{} min", (seconds + 30) / 60),
+        seconds => format!("{} h", (seconds + 1_800) / 3_600),
+    }
+}

@@ -1,0 +1,329 @@
+use std::os::unix::fs::symlink;
+
+use vipward_core::{
+    Admission, Digest, Membership, NodeId, Reference, ReferenceVersion, Term, Voters,
+};
+
+use super::*;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+fn settings(directory: &Path, groups: &[&str]) -> Settings {
+    let groups = groups.iter().map(ToString::to_string).collect();
+    let nodes = watch::channel(["lb-a", "lb-b"].map(str::to_owned).to_vec()).1;
+    Settings { directory: directory.to_owned(), owner: owner("web-prod", "lb-a"), groups, nodes }
+}
+
+fn owner(cluster: &str, node: &str) -> Owner {
+    Owner { cluster: cluster.to_owned(), node: node.to_owned(), machine: machine("id", "1") }
+}
+
+fn machine(kind: &str, id: &str) -> Option<Machine> {
+    serde_json::from_value(serde_json::json!({"kind": kind, "id": id})).unwrap()
+}
+
+/// Opens the directory as that owner.
+fn open_as(directory: &Path, owner: Owner) -> (Store, Loaded) {
+    open(Settings { owner, ..settings(directory, &["web"]) }).unwrap()
+}
+
+fn durable(ceiling: u64, elected: &[u64]) -> Durable {
+    Durable {
+        ceiling: Term(ceiling),
+        elected: elected.iter().copied().map(Term).collect(),
+        longest_promise: Duration::from_millis(600),
+        reference: None,
+        admissions: Vec::new(),
+        maintenance: false,
+        membership: None,
+        elsewhere: Voters::default(),
+        order: 0,
+    }
+}
+
+/// Runs a store through one order and returns what the core is told.
+async fn write(store: Store, order: Durable) -> Vec<Input> {
+    let (orders, newest) = watch::channel(Some(order));
+    let (inputs, mut told) = mpsc::channel(8);
+    drop(orders);
+    let run = store.run(newest, inputs, CancellationToken::new());
+    tokio::time::timeout(PATIENCE, run).await.unwrap();
+    let mut all = Vec::new();
+    while let Some(input) = told.recv().await {
+        all.push(input);
+    }
+    all
+}
+
+#[tokio::test]
+async fn what_was_written_is_read_by_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, loaded) = open(settings(dir.path(), &["web", "mail"])).unwrap();
+    assert_eq!(loaded, Loaded::default());
+    let order = durable(100, &[42, 7]);
+    assert_eq!(write(store, order.clone()).await, [Input::Persisted(order)]);
+
+    // The order of groups changes, and one is new.
+    let (store, loaded) = open(settings(dir.path(), &["new", "mail"])).unwrap();
+    assert_eq!(loaded.durable, Some(durable(100, &[0, 7])));
+    let _ = write(store, durable(200, &[1, 8])).await;
+
+    // The group that was away still has its term.
+    let (_, loaded) = open(settings(dir.path(), &["web", "mail", "new"])).unwrap();
+    assert_eq!(loaded.durable, Some(durable(200, &[42, 8, 1])));
+}
+
+#[tokio::test]
+async fn the_gate_is_remembered_by_name() {
+    // Given a reference, an admission of each node, and maintenance,
+    let version = |count| ReferenceVersion { term: Term(7), count };
+    let admission = |node, count| Admission {
+        version: version(count),
+        node: NodeId(node),
+        digest: Digest([2; 32]),
+        over: Digest([1; 32]),
+    };
+    let order = Durable {
+        reference: Some(Reference { version: version(1), digest: Digest([1; 32]) }),
+        admissions: vec![admission(0, 2), admission(1, 3)],
+        maintenance: true,
+        membership: Some(Membership {
+            voters: [("lb-a".to_owned(), "10.0.0.1:7400".to_owned())].into_iter().collect(),
+            former: vec![Voters::default()],
+        }),
+        ..durable(100, &[42])
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(settings(dir.path(), &["web"])).unwrap();
+    let _ = write(store, order.clone()).await;
+    // when it is read again, it is the same;
+    let (_, loaded) = open(settings(dir.path(), &["web"])).unwrap();
+    assert_eq!(loaded.durable, Some(order.clone()));
+    // and by a list that has lost the first node, only the other's admission is left, its new id.
+    let nodes = watch::channel(vec!["lb-b".to_owned()]).1;
+    let settings = Settings { nodes, ..settings(dir.path(), &["web"]) };
+    let (_, loaded) = open(settings).unwrap();
+    assert_eq!(loaded.durable, Some(Durable { admissions: vec![admission(0, 3)], ..order }));
+}
+
+/// Everything that a state may say.
+fn whole() -> Durable {
+    let version = ReferenceVersion { term: Term(7), count: 1 };
+    let (digest, over) = (Digest([2; 32]), Digest([1; 32]));
+    let list = |at: &str| -> Voters { [("lb-a".to_owned(), at.to_owned())].into_iter().collect() };
+    Durable {
+        reference: Some(Reference { version, digest }),
+        admissions: vec![Admission { version, node: NodeId(1), digest, over }],
+        maintenance: true,
+        membership: Some(Membership {
+            voters: list("10.0.0.1:7400"),
+            former: vec![list("10.0.0.2:7400"), list("10.0.0.3:7400")],
+        }),
+        elsewhere: list("10.0.0.4:7400"),
+        ..durable(100, &[42])
+    }
+}
+
+#[tokio::test]
+async fn a_state_of_another_cluster_is_set_aside_whole_and_is_no_loss() {
+    // Given a state that came from another cluster, by an image or an old directory,
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open_as(dir.path(), owner("web-test", "lb-a"));
+    let _ = write(store, whole()).await;
+    let before = std::fs::read(dir.path().join("state.json")).unwrap();
+    // when the daemon starts,
+    let (store, loaded) = open_as(dir.path(), owner("web-prod", "lb-a"));
+    // then it is as if nothing were there, it says so, and the file is kept.
+    assert_eq!((loaded.durable, loaded.lost), (None, None));
+    let told = loaded.foreign.unwrap();
+    for part in ["\"web-test\"", "\"web-prod\"", "moved to", "state.json.other"] {
+        assert!(told.contains(part), "{part}: {told}");
+    }
+    let _ = write(store, durable(1, &[0])).await;
+    assert_eq!(std::fs::read(dir.path().join("state.json.other")).unwrap(), before);
+    // The next start has its own.
+    let (_, loaded) = open_as(dir.path(), owner("web-prod", "lb-a"));
+    assert_eq!((loaded.durable, loaded.foreign), (Some(durable(1, &[0])), None));
+}
+
+#[tokio::test]
+async fn a_copy_of_another_node_or_machine_joins_as_a_new_node() {
+    let elsewhere = Owner { machine: machine("id", "2"), ..owner("web-prod", "lb-a") };
+    for (other, who) in [(elsewhere, "machine (id 1"), (owner("web-prod", "lb-b"), "\"lb-a\"")] {
+        // Given the state of one node,
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open_as(dir.path(), owner("web-prod", "lb-a"));
+        let _ = write(store, whole()).await;
+        // when another starts with it,
+        let (store, loaded) = open_as(dir.path(), other.clone());
+        // then what is true of the cluster is kept, and what was true of that node is not.
+        let elsewhere = Voters::default();
+        let kept = Durable { maintenance: false, membership: None, elsewhere, ..whole() };
+        assert_eq!((loaded.durable.as_ref(), loaded.lost), (Some(&kept), None));
+        let told = loaded.foreign.unwrap();
+        assert!(told.contains(who) && told.contains("joins as a new one"), "{told}");
+        // Once it has written its own, that is its own.
+        let _ = write(store, whole()).await;
+        let (_, loaded) = open_as(dir.path(), other);
+        assert_eq!((loaded.durable, loaded.foreign), (Some(whole()), None));
+    }
+}
+
+#[tokio::test]
+async fn where_nothing_tells_machines_apart_nothing_is_compared() {
+    for (before, now) in [
+        (None, machine("id", "1")),
+        (machine("id", "1"), None),
+        (machine("dmi", "1"), machine("id", "2")),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let of = |machine| Owner { machine, ..owner("web-prod", "lb-a") };
+        let (store, _) = open_as(dir.path(), of(before));
+        let _ = write(store, whole()).await;
+        let (_, loaded) = open_as(dir.path(), of(now));
+        assert_eq!((loaded.durable, loaded.foreign), (Some(whole()), None));
+    }
+}
+
+#[test]
+fn a_file_that_names_no_owner_is_this_nodes() {
+    // As vipward 0.1.0 wrote it.
+    let content = r#"{"version": 1, "ceiling": 100, "longest_promise_ns": 600000000,
+        "groups": {"web": {"elected": 42}}, "maintenance": true,
+        "voters": {"lb-a": "10.0.0.1:7400"}}"#;
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("state.json"), content).unwrap();
+    let (_, loaded) = open_as(dir.path(), owner("web-prod", "lb-a"));
+    let voters = [("lb-a".to_owned(), "10.0.0.1:7400".to_owned())].into_iter().collect();
+    let membership = Some(Membership { voters, former: Vec::new() });
+    let expected = Durable { maintenance: true, membership, ..durable(100, &[42]) };
+    assert_eq!((loaded.durable, loaded.foreign), (Some(expected), None));
+}
+
+#[test]
+fn an_illegible_file_is_set_aside_and_counts_as_lost() {
+    for content in ["", "{\"version\":1,\"ceil", "[]", "{\"version\":0}"] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("state.json"), content).unwrap();
+        let (_, loaded) = open(settings(dir.path(), &["web"])).unwrap();
+        assert_eq!(loaded.durable, None);
+        let lost = loaded.lost.unwrap();
+        assert!(lost.contains("state.json.corrupt"), "{lost}");
+        let kept = std::fs::read_to_string(dir.path().join("state.json.corrupt")).unwrap();
+        assert_eq!(kept, content);
+    }
+}
+
+#[test]
+fn one_daemon_one_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(settings(dir.path(), &["web"])).unwrap();
+    let other = dir.path().with_extension("link");
+    symlink(dir.path(), &other).unwrap();
+    let refused = open(settings(&other, &["web"])).unwrap_err();
+    std::fs::remove_file(&other).unwrap();
+    assert!(matches!(refused, StateError::InUse(_)), "{refused}");
+    drop(store);
+    assert!(open(settings(dir.path(), &["web"])).is_ok());
+}
+
+#[test]
+fn a_missing_directory_is_named_with_the_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let refused = open(settings(&dir.path().join("gone"), &[])).unwrap_err().to_string();
+    assert!(refused.contains("gone does not exist") && refused.contains("[state]"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_disk_that_fails_is_reported_and_tried_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = dir.path().join("state");
+    std::fs::create_dir(&state).unwrap();
+    let (store, _) = open(settings(&state, &["web"])).unwrap();
+    let away = dir.path().join("away");
+    std::fs::rename(&state, &away).unwrap();
+    let (orders, newest) = watch::channel(Some(durable(100, &[1])));
+    let (inputs, mut told) = mpsc::channel(8);
+    let stop = CancellationToken::new();
+    let running = tokio::spawn(store.run(newest, inputs, stop.clone()));
+    let first = tokio::time::timeout(PATIENCE, told.recv()).await.unwrap();
+    assert_eq!(first, Some(Input::PersistFailed));
+
+    // Only the newest is written once the disk is back.
+    orders.send_replace(Some(durable(200, &[2])));
+    std::fs::rename(&away, &state).unwrap();
+    let second = tokio::time::timeout(PATIENCE, told.recv()).await.unwrap();
+    assert_eq!(second, Some(Input::Persisted(durable(200, &[2]))));
+    stop.cancel();
+    tokio::time::timeout(PATIENCE, running).await.unwrap().unwrap();
+}
+
+#[test]
+fn what_an_operator_said_outlives_a_file_that_cannot_be_read() {
+    for (text, newer, maintenance) in [
+        (r#"{"version": 2, "maintenance": true, "groups": []}"#, true, true),
+        (r#"{"version": 2, "groups": []}"#, true, false),
+        (r#"{"version": 1, "maintenance" : true, "ceili"#, false, true),
+        (r#"{"version": 1, "maintenance": false, "ceili"#, false, false),
+        ("", false, false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(file::NAME), text).unwrap();
+        let (_, loaded) = open(settings(dir.path(), &["web"])).unwrap();
+        assert_eq!((loaded.durable, loaded.maintenance), (None, maintenance), "{text}");
+        // One of a later version is no fault of the disk, and is kept for that.
+        let lost = loaded.lost.unwrap();
+        assert_eq!(lost.contains("check the disk"), !newer, "{lost}");
+        assert_eq!(dir.path().join("state.json.newer").exists(), newer, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn what_another_version_wrote_beside_is_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(file::NAME);
+    let text = r#"{"version": 1, "ceiling": 7, "longest_promise_ns": 0, "later": {"a": [1]},
+        "groups": {"web": {"elected": 3, "since": "x"}, "old": {"elected": 2, "since": "y"}}}"#;
+    std::fs::write(&path, text).unwrap();
+    let (store, loaded) = open(settings(dir.path(), &["web"])).unwrap();
+    write(store, Durable { ceiling: Term(9), elected: vec![Term(5)], ..loaded.durable.unwrap() })
+        .await;
+    let written: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    assert_eq!(written["later"], serde_json::json!({"a": [1]}));
+    assert_eq!(written["groups"]["web"], serde_json::json!({"elected": 5, "since": "x"}));
+    assert_eq!(written["groups"]["old"], serde_json::json!({"elected": 2, "since": "y"}));
+}
+
+#[test]
+#[ignore = "tests/fuzz runs it"]
+fn fuzz_states() {
+    let samples = ["lb-a", "lb-b", "witness"].map(|node| {
+        vipward_test_support::compat_fixtures::earlier(&format!("state/{node}/state.json"))
+    });
+    let (groups, nodes) = (["web".to_owned()], ["lb-a", "lb-b", "witness"].map(str::to_owned));
+    vipward_test_support::fuzz::vary(&samples, |bytes| {
+        let _ = StateFile::tells_maintenance(bytes);
+        if let Ok(file) = StateFile::parse(bytes) {
+            let durable = file.durable(&groups, &nodes);
+            assert!(durable.ceiling < Term::END, "{durable:?}");
+        }
+    });
+}
+
+/// Numbers that no election can have reached would end all elections, if they came back with each start.
+#[test]
+fn a_file_with_absurd_numbers_is_no_state() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = vipward_test_support::compat_fixtures::earlier("state/lb-a/state.json");
+    let mut file: serde_json::Value = serde_json::from_str(&text).unwrap();
+    for path in ["/ceiling", "/groups/web/elected", "/reference/term", "/reference/count"] {
+        let before = std::mem::replace(file.pointer_mut(path).unwrap(), Term::END.0.into());
+        std::fs::write(dir.path().join("state.json"), file.to_string()).unwrap();
+        let (_, loaded) = open_as(dir.path(), owner("web-prod", "lb-a"));
+        assert_eq!(loaded.durable, None, "{path}");
+        let lost = loaded.lost.unwrap();
+        assert!(lost.contains("9007199254740992"), "{lost}");
+        *file.pointer_mut(path).unwrap() = before;
+    }
+}

@@ -1,0 +1,35 @@
+//! Durations as people write them.
+
+use std::time::Duration;
+
+use humantime::DurationError;
+
+/// So many digits are enough for thousands of years in seconds. With more the parts of a duration may
+/// overflow, and `humantime` 2.4 panics at some of these (`u64::MAX` seconds and 1000 ms).
+const DIGITS: usize = 11;
+
+/// A number and a unit, like "200ms", "5s" or "1m 30s".
+///
+/// # Errors
+///
+/// Whatever else it is.
+pub fn parse(text: &str) -> Result<Duration, DurationError> {
+    if text.chars().filter(char::is_ascii_digit).count() > DIGITS {
+        return Err(DurationError::NumberOverflow);
+    }
+    humantime::parse_duration(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_is_too_long_for_it() {
+        assert_eq!(parse("1m 30s"), Ok(Duration::from_secs(90)));
+        for text in ["18446744073709551615s1000ms", "184467440737 09551615s 1000ms", "x", ""] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+        assert!(parse("99999999999y").is_ok());
+    }
+}

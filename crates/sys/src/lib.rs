@@ -1,0 +1,10 @@
+//! Linux primitives that several of vipward's crates need.
+
+pub mod clock;
+pub mod duration;
+pub mod http;
+mod keyed_lock;
+pub mod netlink;
+pub mod process;
+pub mod socket;
+pub mod systemd;

@@ -1,0 +1,130 @@
+//! What the kernel has, as far as anybody here asks.
+
+use std::net::IpAddr;
+
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage};
+
+/// The kernel's links and addresses at one moment.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct View {
+    pub links: Vec<Link>,
+    pub held: Vec<Held>,
+}
+
+/// A network interface.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Link {
+    pub index: u32,
+    pub name: String,
+    /// Of an Ethernet interface; another kind speaks no ARP.
+    pub mac: Option<[u8; 6]>,
+    /// Up, and its lower layer can pass packets.
+    pub running: bool,
+    pub loopback: bool,
+    /// A port of a bridge or a bond, which has the addresses in its place.
+    pub port: bool,
+}
+
+/// An address that a link has.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Held {
+    pub link: u32,
+    pub ip: IpAddr,
+    pub prefix: u8,
+    /// Of IPv4, whether it goes when the first address of its subnet goes.
+    pub secondary: bool,
+}
+
+impl Held {
+    /// Whether `other` is of the subnet of this address, and of its link.
+    pub fn subnet_has(&self, other: &Self) -> bool {
+        let ignored = |bits: u32| bits - u32::from(self.prefix).min(bits);
+        let same = match (self.ip, other.ip) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => {
+                u64::from(own.to_bits() ^ other.to_bits()) >> ignored(32) == 0
+            }
+            (IpAddr::V6(own), IpAddr::V6(other)) => {
+                (own.to_bits() ^ other.to_bits()).checked_shr(ignored(128)).unwrap_or(0) == 0
+            }
+            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
+        };
+        (self.link, self.prefix) == (other.link, other.prefix) && same
+    }
+}
+
+impl Link {
+    pub(super) fn read(message: &LinkMessage) -> Option<Self> {
+        let LinkMessage { header, attributes, .. } = message;
+        let name = attributes.iter().find_map(|it| {
+            if let LinkAttribute::IfName(name) = it { Some(name.clone()) } else { None }
+        })?;
+        let mac = attributes.iter().find_map(|it| {
+            let LinkAttribute::Address(bytes) = it else { return None };
+            <[u8; 6]>::try_from(bytes.as_slice()).ok()
+        });
+        let ethernet = header.link_layer_type == LinkLayerType::Ether;
+        Some(Self {
+            index: header.index,
+            name,
+            mac: mac.filter(|_| ethernet),
+            running: header.flags.contains(LinkFlags::Running),
+            loopback: header.flags.contains(LinkFlags::Loopback),
+            port: attributes.iter().any(|it| matches!(it, LinkAttribute::Controller(_))),
+        })
+    }
+}
+
+impl Held {
+    pub(super) fn read(message: &AddressMessage) -> Option<Self> {
+        let AddressMessage { header, attributes, .. } = message;
+        // Of IPv4 `Address` is the other end's where a link has two; IPv6 has nothing else.
+        let local = |it: &AddressAttribute| {
+            if let AddressAttribute::Local(ip) | AddressAttribute::Address(ip @ IpAddr::V6(_)) = it
+            {
+                Some(*ip)
+            } else {
+                None
+            }
+        };
+        let ip = attributes.iter().find_map(local)?;
+        Some(Self {
+            link: header.index,
+            ip,
+            prefix: header.prefix_len,
+            // The same bit means something else there.
+            secondary: ip.is_ipv4() && header.flags.contains(AddressHeaderFlags::Secondary),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subnet_is_of_one_link_and_one_prefix() {
+        let held = |link, ip: [u8; 4], prefix| Held {
+            link,
+            ip: IpAddr::from(ip),
+            prefix,
+            secondary: false,
+        };
+        let first = held(2, [10, 0, 1, 10], 24);
+        for (other, expected) in [
+            (held(2, [10, 0, 1, 50], 24), true),
+            (held(2, [10, 0, 2, 50], 24), false),
+            (held(2, [10, 0, 1, 50], 32), false),
+            (held(3, [10, 0, 1, 50], 24), false),
+        ] {
+            assert_eq!(first.subnet_has(&other), expected, "{other:?}");
+        }
+        assert!(held(2, [10, 0, 1, 50], 0).subnet_has(&held(2, [192, 0, 2, 1], 0)));
+        let ipv6 =
+            |ip: &str, prefix| Held { link: 2, ip: ip.parse().unwrap(), prefix, secondary: false };
+        assert!(ipv6("2001:db8::10", 64).subnet_has(&ipv6("2001:db8::60", 64)));
+        assert!(!ipv6("2001:db8::10", 64).subnet_has(&ipv6("2001:db8:1::60", 64)));
+        assert!(ipv6("2001:db8::10", 0).subnet_has(&ipv6("fd00::1", 0)));
+        assert!(!ipv6("::a00:10a", 24).subnet_has(&held(2, [10, 0, 1, 10], 24)));
+    }
+}

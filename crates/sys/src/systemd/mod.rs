@@ -1,0 +1,9 @@
+//! Queries to systemd over D-Bus.
+
+mod bus;
+mod manager;
+mod unit;
+
+pub use bus::{BusError, system_bus};
+pub use manager::shuts_down;
+pub use unit::{UnitCheck, UnitError};

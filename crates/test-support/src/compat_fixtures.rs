@@ -1,0 +1,90 @@
+//! For tests: what others rely on. `docs/interfaces.md` has tables that are made from the program,
+//! and `tests/compat` has what an earlier version wrote.
+
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde_json::Value;
+
+/// The first thing that `old` says and `new` does not; `new` may say more.
+pub fn lost(old: &Value, new: &Value) -> Option<String> {
+    match (old, new) {
+        (Value::Object(old), Value::Object(new)) => old.iter().find_map(|(key, value)| {
+            let Some(now) = new.get(key) else { return Some(format!(".{key} is gone")) };
+            lost(value, now).map(|what| format!(".{key}{what}"))
+        }),
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => (0..)
+            .zip(old.iter().zip(new))
+            .find_map(|(index, (old, new))| Some(format!("[{index}]{}", lost(old, new)?))),
+        _ => (old != new).then(|| format!(" was {old} and is {new}")),
+    }
+}
+
+/// A file of `tests/compat`, read when the test runs: a changed one shows whether the test can fail.
+pub fn earlier(name: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat/b801aa4").join(name);
+    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Compares a table of the page with what the program says; writes it there if `VIPWARD_RENEW` is
+/// set.
+pub fn on_the_page(name: &str, table: &str) {
+    static PAGE: Mutex<()> = Mutex::new(());
+    let _alone = PAGE.lock().unwrap_or_else(PoisonError::into_inner);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/interfaces.md");
+    let page = std::fs::read_to_string(&path).unwrap();
+    let renew = "VIPWARD_RENEW=1 cargo test --lib interfaces";
+    let begin = format!("<!-- {name}: made from the program by `{renew}` -->\n");
+    let end = format!("<!-- end of {name} -->\n");
+    let (before, rest) = page.split_once(&begin).unwrap_or_else(|| panic!("no line {begin}"));
+    let (found, after) = rest.split_once(&end).unwrap_or_else(|| panic!("no line {end}"));
+    if found == table {
+        return;
+    }
+    if std::env::var_os("VIPWARD_RENEW").is_some() {
+        std::fs::write(&path, [before, &begin, table, &end, after].concat()).unwrap();
+        return;
+    }
+    let line = table.lines().find(|line| !found.lines().any(|known| known == *line));
+    panic!(
+        "docs/interfaces.md is not what the program says of the {name}; `{renew}` renews it. {}",
+        line.map_or_else(|| "It has lines too many.".to_owned(), |line| format!("Missing: {line}"))
+    );
+}
+
+/// A Markdown table of the keys of a JSON document.
+pub fn keys_of<T: JsonSchema>() -> String {
+    let settings = SchemaSettings::draft2020_12().for_serialize();
+    let settings = settings.with(|settings| settings.inline_subschemas = true);
+    let schema = settings.into_generator().into_root_schema_for::<T>().to_value();
+    let mut table = "| key | type | |\n| --- | --- | --- |\n".to_owned();
+    add_keys("", &schema, &mut table);
+    table
+}
+
+/// A row for each key of an object and of what is in it, in the order of the document.
+fn add_keys(path: &str, object: &Value, table: &mut String) {
+    for key in object["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        let property = &object["properties"][key];
+        let text = property["description"].as_str().unwrap_or_default().replace('\n', " ");
+        assert!(!text.is_empty(), "{path}{key} has no description");
+        // `T | null` is a type of two words, or a choice of two schemas.
+        let choices = property["anyOf"].as_array();
+        let value = choices.map_or(property, |choices| &choices[0]);
+        let (word, nullable) = match value["type"].as_array() {
+            Some(words) => (&words[0], true),
+            None => (&value["type"], choices.is_some()),
+        };
+        let word = match word.as_str().unwrap() {
+            "array" if value["items"]["type"] == "object" => "list of objects",
+            "array" => "list of strings",
+            word => word,
+        };
+        let null = if nullable { " or null" } else { "" };
+        *table += &format!("| `{path}{key}` | {word}{null} | {text} |\n");
+        add_keys(&format!("{path}{key}."), value, table);
+        add_keys(&format!("{path}{key}[]."), &value["items"], table);
+    }
+}

@@ -1,0 +1,400 @@
+//! Every kind of message, drawn at random for the tests.
+
+use std::cmp::Reverse;
+
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+use vipward_core::*;
+
+use super::*;
+
+const NODES: [&str; 3] = ["lb-a", "lb-b", "witness"];
+const GROUPS: [&str; 2] = ["api", "web"];
+
+/// Three nodes, two groups.
+pub(crate) fn names() -> Names {
+    Names {
+        repeated: super::Repeated::default(),
+        nodes: NODES.iter().map(ToString::to_string).collect(),
+        at: (1..=3).map(|host| Some(format!("10.0.0.{host}:7400"))).collect(),
+        me: NodeId(0),
+        groups: GROUPS.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn node() -> impl Strategy<Value = NodeId> {
+    (0..3u8).prop_map(NodeId)
+}
+
+fn group() -> impl Strategy<Value = GroupId> {
+    (0..2u8).prop_map(GroupId)
+}
+
+fn number() -> impl Strategy<Value = u64> {
+    0..1u64 << 53
+}
+
+fn term() -> impl Strategy<Value = Term> {
+    number().prop_map(Term)
+}
+
+fn send() -> impl Strategy<Value = SendNumber> {
+    any::<u64>().prop_map(SendNumber)
+}
+
+fn duration() -> impl Strategy<Value = Duration> {
+    any::<u64>().prop_map(Duration::from_micros)
+}
+
+/// Up to the longest of a configuration.
+fn lease() -> impl Strategy<Value = Duration> {
+    (0..=100_000_000u64).prop_map(Duration::from_micros)
+}
+
+fn hash() -> impl Strategy<Value = Digest> {
+    any::<[u8; 32]>().prop_map(Digest)
+}
+
+fn rank() -> impl Strategy<Value = u8> {
+    1..=254u8
+}
+
+fn standing() -> impl Strategy<Value = Standing> {
+    select(vec![
+        Standing::Joining,
+        Standing::Quarantined,
+        Standing::Maintenance,
+        Standing::Probation,
+        Standing::Ready,
+    ])
+}
+
+fn cause() -> impl Strategy<Value = Cause> {
+    select(vec![
+        Cause::MasterSilent,
+        Cause::MasterCrashed,
+        Cause::Resigned,
+        Cause::CheckFailed,
+        Cause::Switchover,
+        Cause::Preempt,
+        Cause::Preventive,
+        Cause::Startup,
+        Cause::MajorityRegained,
+    ])
+}
+
+fn elected() -> impl Strategy<Value = Elected> {
+    (term(), node()).prop_map(|(term, node)| Elected { term, node })
+}
+
+fn take_back() -> impl Strategy<Value = TakeBack> {
+    let resign = (option::of(node()), cause())
+        .prop_map(|(successor, cause)| TakeBackKind::Resign { successor, cause });
+    (group(), term(), prop_oneof![Just(TakeBackKind::Release), resign])
+        .prop_map(|(group, term, kind)| TakeBack { group, term, kind })
+}
+
+fn hold() -> impl Strategy<Value = Hold> {
+    let left = (0..=3_600_000_000u64).prop_map(Duration::from_micros);
+    (node(), term(), left).prop_map(|(node, term, left)| Hold { node, term, left })
+}
+
+fn group_beat() -> impl Strategy<Value = GroupBeat> {
+    let mastered = (term(), lease()).prop_map(|(term, lease)| Mastered { term, lease });
+    (
+        group(),
+        option::of(rank()),
+        any::<bool>(),
+        any::<bool>(),
+        (term(), term()),
+        option::of(mastered),
+        option::of(elected()),
+        (option::of(hold()), option::of(words()), any::<bool>()),
+    )
+        .prop_map(|(group, rank, healthy, holds, terms, mastered, elected, more)| GroupBeat {
+            group,
+            priority: rank.map(|rank| Priority::try_from(rank).unwrap()),
+            healthy,
+            failing: more.1,
+            holds,
+            unserved: more.2,
+            seen: terms.0,
+            mastered,
+            elected,
+            elected_term: terms.1,
+            hold: more.0,
+        })
+}
+
+/// What one node tells another in its own words.
+fn words() -> impl Strategy<Value = Arc<str>> {
+    "\\PC{0,40}".prop_map(Into::into)
+}
+
+/// Any heartbeat.
+pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
+    (
+        (send(), any::<u64>(), standing(), hash(), any::<bool>(), term()),
+        (
+            duration(),
+            hash(),
+            option::of(reference()),
+            prop::collection::vec(admission(), 0..3),
+            option::of(words()),
+        ),
+        prop::collection::vec(node(), 0..3),
+        prop::collection::vec(group_beat(), 0..3),
+        prop::collection::vec(take_back(), 0..3),
+        (
+            option::of((option::of(any::<u32>()), any::<bool>())),
+            option::of(duration()),
+            option::of(any::<bool>()),
+        ),
+    )
+        .prop_map(
+            |(
+                (send, at, standing, digest, preflight_ok, ceiling),
+                gate,
+                hears,
+                groups,
+                back,
+                lvs,
+            )| {
+                let sent_at = Timestamp::from_nanos(at);
+                let (up_for, shared, reference, admissions, preflight_reason) = gate;
+                Heartbeat {
+                    send,
+                    sent_at,
+                    up_for,
+                    standing,
+                    digest,
+                    shared,
+                    reference,
+                    admissions,
+                    preflight_ok,
+                    preflight_reason,
+                    hears,
+                    ceiling,
+                    groups,
+                    take_backs: back,
+                    leaves_in: lvs.1,
+                    declining: lvs.2,
+                    director: lvs
+                        .0
+                        .map(|(connections, complete)| DirectorBeat { connections, complete }),
+                }
+            },
+        )
+}
+
+fn version() -> impl Strategy<Value = ReferenceVersion> {
+    (term(), number()).prop_map(|(term, count)| ReferenceVersion { term, count })
+}
+
+fn reference() -> impl Strategy<Value = Reference> {
+    (version(), hash()).prop_map(|(version, digest)| Reference { version, digest })
+}
+
+fn admission() -> impl Strategy<Value = Admission> {
+    (version(), node(), hash(), hash()).prop_map(|(version, node, digest, over)| Admission {
+        version,
+        node,
+        digest,
+        over,
+    })
+}
+
+fn exception() -> impl Strategy<Value = Exception> {
+    prop_oneof![
+        Just(Exception::Drift),
+        Just(Exception::LastResort),
+        Just(Exception::Admitted),
+        Just(Exception::ColdStart),
+    ]
+}
+
+pub(super) fn vote_request() -> impl Strategy<Value = VoteRequest> {
+    let dead =
+        (node(), any::<u128>()).prop_map(|(node, boot)| Evidence { node, boot: BootId(boot) });
+    (
+        (send(), group(), term(), lease(), hash(), cause()),
+        (any::<bool>(), standing(), any::<bool>(), any::<bool>(), rank(), node()),
+        (option::of(reference()), option::of(exception()), option::of(dead)),
+    )
+        .prop_map(|((send, group, term, lease, digest, cause), place, rest)| {
+            let (equal, standing, preflight_ok, holds, rank, name) = place;
+            let (priority, name) = (Priority::try_from(rank).unwrap(), Reverse(NamePlace(name.0)));
+            let rank = Rank { reference: equal, standing, preflight_ok, holds, priority, name };
+            let (reference, exception, evidence) = rest;
+            VoteRequest {
+                send,
+                group,
+                term,
+                lease,
+                rank,
+                digest,
+                reference,
+                exception,
+                cause,
+                evidence,
+            }
+        })
+}
+
+fn share() -> impl Strategy<Value = Permille> {
+    (0..=1_000_u16).prop_map(Permille)
+}
+
+fn operator_request() -> impl Strategy<Value = OperatorRequest> {
+    let switchover = (group(), option::of(node()), any::<bool>())
+        .prop_map(|(group, to, force)| PeerCommand::Switchover(Switchover { group, to, force }));
+    let offer = (group(), term(), any::<bool>())
+        .prop_map(|(group, term, force)| PeerCommand::Offer { group, term, force });
+    let maintenance = any::<bool>().prop_map(|on| PeerCommand::Maintenance { on });
+    let compare = (group(), select(Decline::ALL.to_vec()), share())
+        .prop_map(|(group, signal, value)| PeerCommand::Compare { group, signal, value });
+    (
+        send(),
+        option::of(any::<u128>().prop_map(BootId)),
+        prop_oneof![switchover, offer, maintenance, compare],
+    )
+        .prop_map(|(send, life, command)| OperatorRequest { send, life, command })
+}
+
+pub(super) fn request() -> impl Strategy<Value = Request> {
+    prop_oneof![
+        heartbeat().prop_map(|beat| Request::Heartbeat(Arc::new(beat))),
+        vote_request().prop_map(Request::Vote),
+        (send(), prop::collection::vec(take_back(), 0..4))
+            .prop_map(|(send, list)| Request::TakeBack(TakeBacks { send, list })),
+        operator_request().prop_map(Request::Operator),
+    ]
+}
+
+fn denial() -> impl Strategy<Value = DenialReason> {
+    prop_oneof![
+        Just(DenialReason::Muted),
+        node().prop_map(DenialReason::PromisedToMaster),
+        node().prop_map(DenialReason::PromisedToCandidate),
+        node().prop_map(DenialReason::Reserved),
+        Just(DenialReason::TermTooLow),
+        Just(DenialReason::BetterCandidate),
+        standing().prop_map(DenialReason::Standing),
+        Just(DenialReason::Digest),
+        node().prop_map(DenialReason::ReferenceHeard),
+        Just(DenialReason::NotAMember),
+        Just(DenialReason::LeaseNotDurable),
+        Just(DenialReason::Withdrawn),
+    ]
+}
+
+fn refusal() -> impl Strategy<Value = Refusal> {
+    prop_oneof![
+        select(vec![
+            Refusal::NoMaster,
+            Refusal::NotMaster,
+            Refusal::NoSuccessor,
+            Refusal::MovesExhausted,
+            Refusal::Busy,
+            Refusal::Stopping,
+            Refusal::CallsPending,
+            Refusal::NoMajority,
+        ]),
+        (node(), standing()).prop_map(|(node, standing)| Refusal::Standing(node, standing)),
+        (node(), option::of(share())).prop_map(|(node, value)| Refusal::NoBetter(node, value)),
+        (0..14usize, node()).prop_map(|(which, node)| {
+            let about = [
+                Refusal::NotAMember,
+                Refusal::Silent,
+                Refusal::Unhealthy,
+                Refusal::Drift,
+                Refusal::Preflight,
+                Refusal::NotElected,
+                Refusal::OtherElected,
+                Refusal::NotClaimed,
+                Refusal::RolledBack,
+                Refusal::NoAnswer,
+                Refusal::NotABalancer,
+                Refusal::NotScanned,
+                Refusal::Held,
+                Refusal::Restarted,
+            ];
+            about[which](node)
+        }),
+    ]
+}
+
+fn beat_answer() -> impl Strategy<Value = HeartbeatAnswer> {
+    let renewal = prop_oneof![
+        Just(Renewal::None),
+        any::<bool>().prop_map(|had_run_out| Renewal::Renewed { had_run_out }),
+    ];
+    let promised =
+        (node(), term(), lease()).prop_map(|(node, term, left)| Promised { node, term, left });
+    let known = (option::of(elected()), option::of(hold()));
+    let of_group = (group(), renewal, option::of(promised), known).prop_map(
+        |(group, renewal, promised, (elected, hold))| GroupBeatAnswer {
+            group,
+            renewal,
+            promised,
+            elected,
+            hold,
+        },
+    );
+    let voters = || {
+        (0..4u8).prop_map(|count| {
+            (0..count).map(|node| (format!("lb-{node}"), format!("10.0.0.{node}:7400"))).collect()
+        })
+    };
+    let membership = (voters(), prop::collection::vec(voters(), 0..3))
+        .prop_map(|(voters, former)| Membership { voters, former });
+    let gate = (
+        option::of(reference()),
+        prop::collection::vec(admission(), 0..3),
+        option::of(duration()),
+        (option::of(membership), any::<bool>(), voters()),
+    );
+    (send(), any::<u64>(), duration(), term(), gate, prop::collection::vec(of_group, 0..3))
+        .prop_map(|(send, at, muted, ceiling, gate, groups)| {
+            let sent_at = Timestamp::from_nanos(at);
+            let (reference, admissions, away, (membership, agreed, elsewhere)) = gate;
+            HeartbeatAnswer {
+                send,
+                sent_at,
+                muted,
+                ceiling,
+                reference,
+                admissions,
+                away,
+                membership,
+                agreed,
+                elsewhere,
+                invites: agreed && at % 2 == 0,
+                contested: !agreed && at % 2 == 0,
+                groups,
+            }
+        })
+}
+
+pub(super) fn answer() -> impl Strategy<Value = Answer> {
+    let denied = (denial(), term(), duration())
+        .prop_map(|(reason, seen, left)| Vote::Denied(Denial { reason, seen, left }));
+    let vote = (send(), group(), term(), prop_oneof![Just(Vote::Granted), denied])
+        .prop_map(|(send, group, term, vote)| VoteAnswer { send, group, term, vote });
+    let done = prop_oneof![
+        node().prop_map(Done::Leads),
+        node().prop_map(Done::AlreadyMaster),
+        Just(Done::Accepted),
+        node().prop_map(Done::Admitted),
+        (node(), any::<bool>()).prop_map(|(node, on)| Done::Maintenance(node, on)),
+    ];
+    let result = prop_oneof![done.prop_map(Ok), refusal().prop_map(Err)];
+    let operator = (send(), result).prop_map(|(send, result)| OperatorAnswer { send, result });
+    prop_oneof![
+        beat_answer().prop_map(Answer::Heartbeat),
+        vote.prop_map(Answer::Vote),
+        send().prop_map(|send| Answer::TakenBack { send }),
+        operator.prop_map(Answer::Operator),
+    ]
+}

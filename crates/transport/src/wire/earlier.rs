@@ -1,0 +1,61 @@
+//! What version 1.0 of the protocol sends is understood, and what it understood is still sent.
+
+use serde_json::Value;
+use vipward_manifest::Manifest;
+use vipward_test_support::compat_fixtures::{earlier, lost};
+
+use super::drawn::names;
+use super::*;
+
+/// Reads a line of the file, and says the same again.
+fn again(line: &Value) -> (&Value, Vec<u8>) {
+    let names = names();
+    let kind = |path: &Value| Kind::of_path(path.as_str().unwrap()).unwrap();
+    let (said, body) = line.as_object().unwrap().iter().find(|(key, _)| *key != "body").unwrap();
+    let sent = line.get("body").unwrap_or(body);
+    let text = sent.to_string().into_bytes();
+    let written = match said.as_str() {
+        "request" => {
+            let request = decode_request(kind(body), names.me, &text, &names).unwrap();
+            encode_request(&request, &names)
+        }
+        "answer" => encode_answer(&decode_answer(kind(body), &text, &names).unwrap().0, &names),
+        "asked" => {
+            let (path, query) = match body.as_str().unwrap().split_once('?') {
+                Some((path, query)) => (path, Some(query)),
+                None => (body.as_str().unwrap(), None),
+            };
+            let target = Asked::read(path, query).unwrap().target().unwrap();
+            Ok(Value::from(target).to_string().into_bytes())
+        }
+        "page" => {
+            let Page { digest, start, entries, more } = Page::decode(&text).unwrap();
+            assert!(start == 0 && !more && entries.len() == 5);
+            let manifest = Manifest { entries: entries.into_iter().collect() };
+            Page::encode(&manifest, digest, start, MAX_CHUNK).map(Option::unwrap)
+        }
+        "chunk" => {
+            let Chunk { offset, total, bytes } = Chunk::decode(&text).unwrap();
+            Chunk::encode(offset, total, &bytes)
+        }
+        "refused" => {
+            let status = body.as_u64().unwrap().try_into().unwrap();
+            let refusal = ManifestRefusal::read(status, &text).unwrap();
+            assert_eq!(refusal.status(), status);
+            Ok(refusal.body())
+        }
+        other => panic!("what is {other}?"),
+    };
+    (sent, written.unwrap())
+}
+
+#[test]
+fn every_message_of_version_1_0_is_read_and_said_again() {
+    let lines = earlier("wire.jsonl");
+    for line in lines.lines() {
+        let line = serde_json::from_str(line).unwrap();
+        let (sent, written) = again(&line);
+        assert_eq!(lost(sent, &serde_json::from_slice(&written).unwrap()), None, "{line}");
+    }
+    assert_eq!(lines.lines().count(), 75);
+}

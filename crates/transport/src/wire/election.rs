@@ -1,0 +1,368 @@
+//! Vote requests, votes, and what is taken back.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vipward_core::{
+    Denial, DenialReason, Evidence, NodeId, Rank, SendNumber, TakeBack, TakeBackKind, TakeBacks,
+    Vote, VoteAnswer, VoteRequest,
+};
+
+use super::gate::{ExceptionWord, Mark};
+use super::{
+    CauseWord, FromPeer, Names, StandingWord, WireError, boot, bounds, digest, micros, priority,
+    read,
+};
+
+/// A vote request. From version 1.1 of the protocol on, a body may be a list of them.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Ballot {
+    /// Where the sender listens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    at: Option<String>,
+    send: u64,
+    group: String,
+    term: u64,
+    lease_us: u64,
+    rank: Place,
+    digest: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reference: Option<Mark>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    exception: Option<ExceptionWord>,
+    cause: CauseWord,
+    evidence: Option<Dead>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Place {
+    /// Whether its configuration is the reference's.
+    reference: bool,
+    standing: StandingWord,
+    preflight_ok: bool,
+    holds: bool,
+    priority: u8,
+    name: String,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Dead {
+    node: String,
+    boot: String,
+}
+
+impl FromPeer for Ballot {
+    fn at(&self) -> Option<&str> {
+        self.at.as_deref()
+    }
+}
+
+impl Ballot {
+    pub(super) fn encode(vote: &VoteRequest, names: &Names) -> Result<Self, WireError> {
+        Ok(Self {
+            at: names.own_at(),
+            send: vote.send.0,
+            group: names.group(vote.group)?,
+            term: vote.term.0,
+            lease_us: micros(vote.lease),
+            rank: Place {
+                reference: vote.rank.reference,
+                standing: vote.rank.standing.into(),
+                preflight_ok: vote.rank.preflight_ok,
+                holds: vote.rank.holds,
+                priority: vote.rank.priority.into(),
+                name: names.name_at(vote.rank.name.0)?,
+            },
+            digest: vote.digest.to_string(),
+            reference: vote.reference.map(Mark::encode),
+            exception: vote.exception.map(Into::into),
+            cause: vote.cause.into(),
+            evidence: vote
+                .evidence
+                .map(|dead| {
+                    Ok::<_, WireError>(Dead {
+                        node: names.node(dead.node)?,
+                        boot: dead.boot.to_string(),
+                    })
+                })
+                .transpose()?,
+        })
+    }
+
+    pub(super) fn decode(self, names: &Names) -> Result<VoteRequest, WireError> {
+        Ok(VoteRequest {
+            send: SendNumber(self.send),
+            group: names.group_id(&self.group)?,
+            term: bounds::term(self.term)?,
+            lease: bounds::lease(self.lease_us)?,
+            rank: Rank {
+                reference: self.rank.reference,
+                standing: self.rank.standing.into(),
+                preflight_ok: self.rank.preflight_ok,
+                holds: self.rank.holds,
+                priority: priority(self.rank.priority)?,
+                name: Reverse(names.place(&self.rank.name)),
+            },
+            digest: digest(&self.digest)?,
+            reference: self.reference.map(Mark::decode).transpose()?,
+            exception: self.exception.map(Into::into),
+            cause: self.cause.into(),
+            evidence: self
+                .evidence
+                .map(|dead| {
+                    Ok::<_, WireError>(Evidence {
+                        node: names.mentioned(&dead.node),
+                        boot: boot(&dead.boot)?,
+                    })
+                })
+                .transpose()?,
+        })
+    }
+}
+
+/// The answer to a vote request.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct BallotAnswer {
+    send: u64,
+    group: String,
+    term: u64,
+    vote: VoteWord,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum VoteWord {
+    Granted,
+    Denied { reason: Reason, seen: u64, left_us: u64 },
+}
+
+/// The journal's words, each with what it is about.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Reason {
+    Muted,
+    PromisedToMaster(String),
+    PromisedToCandidate(String),
+    ReservedForSuccessor(String),
+    TermTooLow,
+    BetterCandidate,
+    Standing(StandingWord),
+    Digest,
+    ReferenceHeard(String),
+    NotAMember,
+    LeaseNotDurable,
+    Withdrawn,
+}
+
+impl Reason {
+    fn encode(reason: DenialReason, names: &Names) -> Result<Self, WireError> {
+        Ok(match reason {
+            DenialReason::Muted => Self::Muted,
+            DenialReason::PromisedToMaster(node) => Self::PromisedToMaster(names.node(node)?),
+            DenialReason::PromisedToCandidate(node) => Self::PromisedToCandidate(names.node(node)?),
+            DenialReason::Reserved(node) => Self::ReservedForSuccessor(names.node(node)?),
+            DenialReason::TermTooLow => Self::TermTooLow,
+            DenialReason::BetterCandidate => Self::BetterCandidate,
+            DenialReason::Standing(standing) => Self::Standing(standing.into()),
+            DenialReason::Digest => Self::Digest,
+            DenialReason::ReferenceHeard(node) => Self::ReferenceHeard(names.node(node)?),
+            DenialReason::NotAMember => Self::NotAMember,
+            DenialReason::LeaseNotDurable => Self::LeaseNotDurable,
+            DenialReason::Withdrawn => Self::Withdrawn,
+        })
+    }
+
+    fn decode(self, names: &Names) -> DenialReason {
+        match self {
+            Self::Muted => DenialReason::Muted,
+            Self::PromisedToMaster(node) => DenialReason::PromisedToMaster(names.mentioned(&node)),
+            Self::PromisedToCandidate(node) => {
+                DenialReason::PromisedToCandidate(names.mentioned(&node))
+            }
+            Self::ReservedForSuccessor(node) => DenialReason::Reserved(names.mentioned(&node)),
+            Self::TermTooLow => DenialReason::TermTooLow,
+            Self::BetterCandidate => DenialReason::BetterCandidate,
+            Self::Standing(standing) => DenialReason::Standing(standing.into()),
+            Self::Digest => DenialReason::Digest,
+            Self::ReferenceHeard(node) => DenialReason::ReferenceHeard(names.mentioned(&node)),
+            Self::NotAMember => DenialReason::NotAMember,
+            Self::LeaseNotDurable => DenialReason::LeaseNotDurable,
+            Self::Withdrawn => DenialReason::Withdrawn,
+        }
+    }
+}
+
+impl BallotAnswer {
+    pub(super) fn encode(answer: &VoteAnswer, names: &Names) -> Result<Self, WireError> {
+        Ok(Self {
+            send: answer.send.0,
+            group: names.group(answer.group)?,
+            term: answer.term.0,
+            vote: match answer.vote {
+                Vote::Granted => VoteWord::Granted,
+                Vote::Denied(denial) => VoteWord::Denied {
+                    reason: Reason::encode(denial.reason, names)?,
+                    seen: denial.seen.0,
+                    left_us: micros(denial.left),
+                },
+            },
+        })
+    }
+
+    pub(super) fn decode(self, names: &Names) -> Result<VoteAnswer, WireError> {
+        Ok(VoteAnswer {
+            send: SendNumber(self.send),
+            group: names.group_id(&self.group)?,
+            term: bounds::term(self.term)?,
+            vote: match self.vote {
+                VoteWord::Granted => Vote::Granted,
+                VoteWord::Denied { reason, seen, left_us } => Vote::Denied(Denial {
+                    reason: reason.decode(names),
+                    seen: bounds::term(seen)?,
+                    left: Duration::from_micros(left_us),
+                }),
+            },
+        })
+    }
+}
+
+/// Vote requests of one sender.
+#[derive(Debug, Deserialize)]
+struct Ballots(Vec<Ballot>);
+
+impl FromPeer for Ballots {
+    fn at(&self) -> Option<&str> {
+        self.0.first().and_then(Ballot::at)
+    }
+}
+
+/// A list of what was written one by one.
+pub(crate) fn join<T: AsRef<[u8]>>(written: &[T]) -> Vec<u8> {
+    let mut list = vec![b'['];
+    for (index, one) in written.iter().enumerate() {
+        if index > 0 {
+            list.push(b',');
+        }
+        list.extend_from_slice(one.as_ref());
+    }
+    list.push(b']');
+    list
+}
+
+/// Whether the body of a vote request is a list of them.
+pub(crate) fn is_list(body: &[u8]) -> bool {
+    body.first() == Some(&b'[')
+}
+
+/// The vote requests in a list that came in the name of `from`: those of groups that this node has.
+pub(crate) fn decode_votes(
+    from: NodeId,
+    list: &[u8],
+    names: &Names,
+) -> Result<Vec<VoteRequest>, WireError> {
+    let Ballots(list) = read(from, list, names)?;
+    if list.is_empty() {
+        let wanted = &"a list of one vote or more";
+        return Err(<serde_json::Error as serde::de::Error>::invalid_length(0, wanted).into());
+    }
+    let known = list.into_iter().filter(|ballot| names.knows_group(&ballot.group));
+    known.map(|ballot| ballot.decode(names)).collect()
+}
+
+/// The answers in a part of what such a list is answered with.
+pub(crate) fn decode_vote_answers(
+    list: &[u8],
+    names: &Names,
+) -> Result<Vec<VoteAnswer>, WireError> {
+    let list: Vec<BallotAnswer> = serde_json::from_slice(list)?;
+    list.into_iter().map(|answer| answer.decode(names)).collect()
+}
+
+/// Everything taken back.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Returns {
+    /// Where the sender listens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    at: Option<String>,
+    send: u64,
+    list: Vec<Return>,
+}
+
+/// The answer to it.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Returned {
+    pub(super) send: u64,
+}
+
+/// One candidacy or mastership taken back.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Return {
+    group: String,
+    term: u64,
+    kind: ReturnKind,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum ReturnKind {
+    Release,
+    Resign { successor: Option<String>, cause: CauseWord },
+}
+
+impl Return {
+    pub(super) fn encode(taken: &TakeBack, names: &Names) -> Result<Self, WireError> {
+        Ok(Self {
+            group: names.group(taken.group)?,
+            term: taken.term.0,
+            kind: match taken.kind {
+                TakeBackKind::Release => ReturnKind::Release,
+                TakeBackKind::Resign { successor, cause } => ReturnKind::Resign {
+                    successor: successor.map(|node| names.node(node)).transpose()?,
+                    cause: cause.into(),
+                },
+            },
+        })
+    }
+
+    /// Those of groups that this node has.
+    pub(super) fn decode_known(list: Vec<Self>, names: &Names) -> Result<Vec<TakeBack>, WireError> {
+        list.into_iter()
+            .filter(|taken| names.knows_group(&taken.group))
+            .map(|taken| taken.decode(names))
+            .collect()
+    }
+
+    fn decode(self, names: &Names) -> Result<TakeBack, WireError> {
+        Ok(TakeBack {
+            group: names.group_id(&self.group)?,
+            term: bounds::term(self.term)?,
+            kind: match self.kind {
+                ReturnKind::Release => TakeBackKind::Release,
+                ReturnKind::Resign { successor, cause } => TakeBackKind::Resign {
+                    successor: successor.map(|name| names.mentioned(&name)),
+                    cause: cause.into(),
+                },
+            },
+        })
+    }
+}
+
+impl FromPeer for Returns {
+    fn at(&self) -> Option<&str> {
+        self.at.as_deref()
+    }
+}
+
+impl Returns {
+    pub(super) fn encode(taken: &TakeBacks, names: &Names) -> Result<Self, WireError> {
+        let list = taken.list.iter().map(|one| Return::encode(one, names));
+        let list = list.collect::<Result<_, _>>()?;
+        Ok(Self { at: names.own_at(), send: taken.send.0, list })
+    }
+
+    pub(super) fn decode(self, names: &Names) -> Result<TakeBacks, WireError> {
+        let list = Return::decode_known(self.list, names)?;
+        Ok(TakeBacks { send: SendNumber(self.send), list })
+    }
+}

@@ -1,0 +1,414 @@
+//! The JSON of requests and answers between nodes.
+//!
+//! Names travel instead of ids, boots as 32 hex digits, durations as microseconds (rounded up,
+//! so that "not quite over" never reads as "over") in fields that end in `_us`. Unknown fields
+//! are ignored and groups that only the other side has are skipped, so that neighbours one minor
+//! version or one roll-out apart work together. A node that is not in the list here, since the lists
+//! are being changed, is [`NodeId::UNLISTED`]; where a command names one, that is an error.
+
+mod bounds;
+#[cfg(test)]
+pub(super) mod drawn;
+#[cfg(test)]
+mod earlier;
+mod election;
+#[cfg(test)]
+mod fuzz;
+mod gate;
+mod heartbeat;
+mod manifest;
+mod operator;
+mod repeated;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+pub(super) use election::{decode_vote_answers, decode_votes, is_list, join};
+pub use manifest::{Asked, MAX_CHUNK, ManifestRefusal};
+pub(super) use manifest::{Chunk, Page};
+pub(super) use repeated::Repeated;
+use serde::{Deserialize, Serialize};
+use vipward_core::{
+    Answer, BootId, Cause, Digest, DigestError, GroupId, NamePlace, NodeId, Priority,
+    PriorityError, Request, Standing,
+};
+
+/// What a body could not be read as, or a message not be written as.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WireError {
+    /// Not the JSON that the path asks for.
+    #[error("the body is not what the path asks for: {0}")]
+    Json(#[from] serde_json::Error),
+    /// A node that this node's list does not have.
+    #[error("no node is named {0:?} here; the lists of nodes differ")]
+    UnknownNode(String),
+    /// A group that this node does not have, where one is needed.
+    #[error("no group is named {0:?} here; the lists of groups differ")]
+    UnknownGroup(String),
+    /// Something of a later version, which is not compared here.
+    #[error("{0:?} is not known here")]
+    Unknown(String),
+    /// An id of ours that names nothing.
+    #[error("node or group {0} is not in the settings")]
+    UnknownId(u8),
+    /// A priority outside 1 to 254.
+    #[error(transparent)]
+    Priority(#[from] PriorityError),
+    /// Not `sha256:` and 64 hex digits.
+    #[error(transparent)]
+    Digest(#[from] DigestError),
+    /// Not 32 hex digits.
+    #[error("a boot id is 32 hex digits, not {0:?}")]
+    Boot(String),
+    /// Another machine of that name: the one that it replaces, or is replaced by.
+    #[error("the node of that name listens at {at}; the lists of nodes differ")]
+    Twin {
+        /// Where it says that it listens.
+        at: String,
+    },
+    /// More than any configuration or election makes.
+    #[error(
+        "no vipward has a {what} of {value}: the peer's state is damaged, or it is somebody else who \
+         has the cluster's key"
+    )]
+    Absurd {
+        /// What it is said to be.
+        what: &'static str,
+        /// How much.
+        value: String,
+    },
+    /// Not base64.
+    #[error("a content is base64")]
+    Content,
+}
+
+/// The paths of requests.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Kind {
+    /// `POST /v1/heartbeat`.
+    Heartbeat,
+    /// `POST /v1/vote`.
+    Vote,
+    /// `POST /v1/resign`.
+    Resign,
+    /// `POST /v1/operator`.
+    Operator,
+}
+
+impl Kind {
+    /// Every kind.
+    const ALL: [Self; 4] = [Self::Heartbeat, Self::Vote, Self::Resign, Self::Operator];
+
+    /// Where requests of this kind go.
+    pub(super) fn path(self) -> &'static str {
+        match self {
+            Self::Heartbeat => "/v1/heartbeat",
+            Self::Vote => "/v1/vote",
+            Self::Resign => "/v1/resign",
+            Self::Operator => "/v1/operator",
+        }
+    }
+
+    /// The kind of request that goes to `path`.
+    pub(super) fn of_path(path: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.path() == path)
+    }
+
+    /// The kind of `request`.
+    pub(super) fn of(request: &Request) -> Self {
+        match request {
+            Request::Heartbeat(_) => Self::Heartbeat,
+            Request::Vote(_) => Self::Vote,
+            Request::TakeBack(_) => Self::Resign,
+            Request::Operator(_) => Self::Operator,
+        }
+    }
+}
+
+/// The names of nodes and groups, by id.
+#[derive(Debug)]
+pub(super) struct Names {
+    /// The index is the [`NodeId`].
+    pub(super) nodes: Vec<String>,
+    /// Where each listens, as the file has it; `None` for one that was taken out of the list.
+    pub(super) at: Vec<Option<String>>,
+    /// This node.
+    pub(super) me: NodeId,
+    /// The index is the [`GroupId`].
+    pub(super) groups: Vec<String>,
+    /// Digest, reference and voters as this node last wrote them.
+    pub(super) repeated: Repeated,
+}
+
+impl Names {
+    /// A node's name.
+    pub(super) fn node(&self, id: NodeId) -> Result<String, WireError> {
+        self.node_name(id).map(str::to_owned)
+    }
+
+    fn node_name(&self, id: NodeId) -> Result<&str, WireError> {
+        if id == NodeId::UNLISTED {
+            return Ok(UNLISTED);
+        }
+        self.nodes.get(id.index()).map(String::as_str).ok_or(WireError::UnknownId(id.0))
+    }
+
+    /// The node of that name in the list.
+    pub(super) fn node_id(&self, name: &str) -> Result<NodeId, WireError> {
+        let mut nodes = (0..=u8::MAX).map(NodeId).zip(self.nodes.iter().zip(&self.at));
+        let found = nodes.find(|(_, (known, at))| *known == name && at.is_some());
+        found.map(|(id, _)| id).ok_or_else(|| WireError::UnknownNode(name.to_owned()))
+    }
+
+    /// A node that is spoken of: in the list, taken out of it, or never in it.
+    fn mentioned(&self, name: &str) -> NodeId {
+        let gone = || position(&self.nodes, name).map_or(NodeId::UNLISTED, NodeId);
+        self.node_id(name).unwrap_or_else(|_| gone())
+    }
+
+    /// The place of a name among all names, and the name at a place.
+    fn place(&self, name: &str) -> NamePlace {
+        NamePlace::of(name, self.nodes.iter().map(String::as_str))
+    }
+
+    fn name_at(&self, place: NamePlace) -> Result<String, WireError> {
+        let found = self.nodes.iter().find(|name| self.place(name) == place);
+        found.cloned().ok_or(WireError::UnknownId(place.0))
+    }
+
+    /// Where this node listens, as its requests say it: two machines of one name, of which one
+    /// replaces the other, are told apart by it.
+    fn own_at(&self) -> Option<String> {
+        self.at.get(self.me.index()).cloned().flatten()
+    }
+
+    /// Where the sender of a request listens, if it says so and is not where the list here has that
+    /// node.
+    fn elsewhere<'a>(&self, node: NodeId, said: Option<&'a str>) -> Option<&'a str> {
+        let known = self.at.get(node.index()).and_then(Option::as_deref);
+        said.filter(|said| known != Some(*said))
+    }
+
+    fn group(&self, id: GroupId) -> Result<String, WireError> {
+        self.group_name(id).map(str::to_owned)
+    }
+
+    fn group_name(&self, id: GroupId) -> Result<&str, WireError> {
+        self.groups.get(id.index()).map(String::as_str).ok_or(WireError::UnknownId(id.0))
+    }
+
+    fn group_id(&self, name: &str) -> Result<GroupId, WireError> {
+        position(&self.groups, name)
+            .map(GroupId)
+            .ok_or_else(|| WireError::UnknownGroup(name.to_owned()))
+    }
+
+    fn knows_group(&self, name: &str) -> bool {
+        self.groups.iter().any(|group| group == name)
+    }
+}
+
+/// What a node that is not in the list is called.
+const UNLISTED: &str = "?";
+
+/// The body of a request.
+trait FromPeer {
+    /// Where the sender listens, as its own file has it.
+    fn at(&self) -> Option<&str>;
+}
+
+fn position(names: &[String], name: &str) -> Option<u8> {
+    names.iter().position(|known| known == name).and_then(|index| u8::try_from(index).ok())
+}
+
+/// Of a few groups, heartbeats are no longer.
+const BEAT: usize = 1024;
+
+/// What is written again and again, into memory that does not grow meanwhile.
+fn whole(body: &impl Serialize) -> Result<Vec<u8>, serde_json::Error> {
+    let mut written = Vec::with_capacity(BEAT);
+    serde_json::to_writer(&mut written, body)?;
+    Ok(written)
+}
+
+/// The body of a request.
+pub(super) fn encode_request(request: &Request, names: &Names) -> Result<Vec<u8>, WireError> {
+    Ok(match request {
+        Request::Heartbeat(beat) => whole(&heartbeat::Beat::encode(beat, names)?),
+        Request::Vote(vote) => serde_json::to_vec(&election::Ballot::encode(vote, names)?),
+        Request::TakeBack(list) => serde_json::to_vec(&election::Returns::encode(list, names)?),
+        Request::Operator(command) => serde_json::to_vec(&operator::Order::encode(command, names)?),
+    }?)
+}
+
+/// The request in a body that came in the name of `from`.
+pub(super) fn decode_request(
+    kind: Kind,
+    from: NodeId,
+    body: &[u8],
+    names: &Names,
+) -> Result<Request, WireError> {
+    Ok(match kind {
+        Kind::Heartbeat => Request::Heartbeat(Arc::new(
+            read::<heartbeat::Beat<'_>>(from, body, names)?.decode(names)?,
+        )),
+        Kind::Vote => Request::Vote(read::<election::Ballot>(from, body, names)?.decode(names)?),
+        Kind::Resign => {
+            Request::TakeBack(read::<election::Returns>(from, body, names)?.decode(names)?)
+        }
+        Kind::Operator => {
+            Request::Operator(read::<operator::Order>(from, body, names)?.decode(names)?)
+        }
+    })
+}
+
+/// A body that is found to be text as a whole, which is faster than string by string.
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, serde_json::Error> {
+    serde_json::from_str(str::from_utf8(body).map_err(serde::de::Error::custom)?)
+}
+
+fn read<'a, T: FromPeer + Deserialize<'a>>(
+    from: NodeId,
+    body: &'a [u8],
+    names: &Names,
+) -> Result<T, WireError> {
+    let request: T = parse(body)?;
+    match names.elsewhere(from, request.at()) {
+        Some(at) => Err(WireError::Twin { at: shown(at) }),
+        None => Ok(request),
+    }
+}
+
+/// The longest place that is shown: addresses and ports of eight links fit in.
+const SHOWN: usize = 400;
+
+/// Who a peer says that it is, or where it listens, for a sentence: neither has other characters.
+pub(super) fn shown(at: &str) -> String {
+    at.chars().filter(char::is_ascii_graphic).take(SHOWN).collect()
+}
+
+/// So much of a peer's words is taken in.
+const SAID: usize = 300;
+
+/// A peer's words, for a sentence.
+fn said(words: &str) -> Arc<str> {
+    words.chars().filter(|char| !char.is_control()).take(SAID).collect::<String>().into()
+}
+
+/// The body of an answer.
+pub(super) fn encode_answer(answer: &Answer, names: &Names) -> Result<Vec<u8>, WireError> {
+    Ok(match answer {
+        Answer::Heartbeat(answer) => whole(&heartbeat::BeatAnswer::encode(answer, names)?),
+        Answer::Vote(answer) => serde_json::to_vec(&election::BallotAnswer::encode(answer, names)?),
+        Answer::TakenBack { send } => serde_json::to_vec(&election::Returned { send: send.0 }),
+        Answer::Operator(answer) => {
+            serde_json::to_vec(&operator::OrderAnswer::encode(answer, names)?)
+        }
+    }?)
+}
+
+/// The answer in a body, to a request of that kind; and what its sender's clock showed, if it says so.
+pub(super) fn decode_answer(
+    kind: Kind,
+    body: &[u8],
+    names: &Names,
+) -> Result<(Answer, Option<SystemTime>), WireError> {
+    let answer = match kind {
+        Kind::Heartbeat => {
+            let answer: heartbeat::BeatAnswer<'_> = parse(body)?;
+            let clock = answer.clock();
+            return Ok((Answer::Heartbeat(answer.decode(names)?), clock));
+        }
+        Kind::Vote => {
+            Answer::Vote(serde_json::from_slice::<election::BallotAnswer>(body)?.decode(names)?)
+        }
+        Kind::Resign => {
+            let returned: election::Returned = serde_json::from_slice(body)?;
+            Answer::TakenBack { send: vipward_core::SendNumber(returned.send) }
+        }
+        Kind::Operator => {
+            Answer::Operator(serde_json::from_slice::<operator::OrderAnswer>(body)?.decode(names)?)
+        }
+    };
+    Ok((answer, None))
+}
+
+/// The body of the answer (409, or 200 to a check) that tells in which life its sender is.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Boot {
+    boot: String,
+}
+
+impl Boot {
+    /// Tells `boot`.
+    pub(super) fn encode(boot: BootId) -> Vec<u8> {
+        format!("{{\"boot\":\"{boot}\"}}").into_bytes()
+    }
+
+    /// Reads it.
+    pub(super) fn decode(body: &[u8]) -> Result<BootId, WireError> {
+        boot(&serde_json::from_slice::<Self>(body)?.boot)
+    }
+}
+
+/// A boot id from its 32 hex digits.
+pub(super) fn boot(text: &str) -> Result<BootId, WireError> {
+    let wrong = || WireError::Boot(text.to_owned());
+    if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(wrong());
+    }
+    u128::from_str_radix(text, 16).map(BootId).map_err(|_| wrong())
+}
+
+fn digest(text: &str) -> Result<Digest, WireError> {
+    Ok(text.parse()?)
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos().div_ceil(1_000)).unwrap_or(u64::MAX)
+}
+
+fn priority(value: u8) -> Result<Priority, WireError> {
+    Ok(Priority::try_from(value)?)
+}
+
+/// An enum of plain words, mirrored so that the core's cannot grow unnoticed.
+macro_rules! mirror {
+    ($(#[$doc:meta])* $wire:ident = $core:ident { $($variant:ident),* $(,)? }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+        #[serde(rename_all = "kebab-case")]
+        enum $wire { $($variant),* }
+        impl From<$core> for $wire {
+            fn from(core: $core) -> Self {
+                match core { $($core::$variant => Self::$variant),* }
+            }
+        }
+        impl From<$wire> for $core {
+            fn from(wire: $wire) -> Self {
+                match wire { $($wire::$variant => Self::$variant),* }
+            }
+        }
+    };
+}
+
+mirror!(
+    /// A right to stand.
+    StandingWord = Standing { Joining, Quarantined, Maintenance, Probation, Ready }
+);
+mirror!(
+    /// Why an election was held.
+    CauseWord = Cause {
+        MasterSilent,
+        MasterCrashed,
+        Resigned,
+        CheckFailed,
+        Switchover,
+        Preempt,
+        Preventive,
+        Startup,
+        MajorityRegained,
+    }
+);

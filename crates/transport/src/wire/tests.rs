@@ -1,0 +1,299 @@
+//! Every message survives the way over the wire; what only the other side knows does not hurt.
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use vipward_core::*;
+
+use super::drawn::{answer, names, request, vote_request};
+use super::*;
+
+fn kind_of(answer: &Answer) -> Kind {
+    match answer {
+        Answer::Heartbeat(_) => Kind::Heartbeat,
+        Answer::Vote(_) => Kind::Vote,
+        Answer::TakenBack { .. } => Kind::Resign,
+        Answer::Operator(_) => Kind::Operator,
+    }
+}
+
+proptest! {
+    #[test]
+    fn every_request_survives_the_wire(request in request()) {
+        let body = encode_request(&request, &names()).unwrap();
+        let read = decode_request(Kind::of(&request), names().me, &body, &names()).unwrap();
+        prop_assert_eq!(read, request);
+    }
+
+    #[test]
+    fn every_answer_survives_the_wire(answer in answer()) {
+        let body = encode_answer(&answer, &names()).unwrap();
+        let (read, _) = decode_answer(kind_of(&answer), &body, &names()).unwrap();
+        prop_assert_eq!(read, answer);
+    }
+
+    #[test]
+    fn what_a_node_said_before_changes_nothing_that_it_reads_or_writes(
+        said in prop::collection::vec((request(), answer()), 2..8),
+    ) {
+        let (writer, reader) = (names(), names());
+        for (request, answer) in said {
+            let asked = encode_request(&request, &writer).unwrap();
+            let answered = encode_answer(&answer, &writer).unwrap();
+            // One has just said the same, the other something else.
+            for names in [&writer, &reader] {
+                let read = decode_request(Kind::of(&request), names.me, &asked, names).unwrap();
+                prop_assert_eq!(&read, &request);
+                let (read, _) = decode_answer(kind_of(&answer), &answered, names).unwrap();
+                prop_assert_eq!(&read, &answer);
+            }
+            encode_request(&request, &reader).unwrap();
+            encode_answer(&answer, &reader).unwrap();
+        }
+    }
+
+    #[test]
+    fn every_list_of_votes_survives_the_wire(asked in prop::collection::vec(vote_request(), 1..4)) {
+        let written = asked.iter().map(|vote| {
+            encode_request(&Request::Vote(vote.clone()), &names()).unwrap()
+        });
+        let list = join(&written.collect::<Vec<_>>());
+        prop_assert!(is_list(&list));
+        prop_assert_eq!(decode_votes(names().me, &list, &names()).unwrap(), asked);
+    }
+
+    #[test]
+    fn no_body_makes_the_reader_panic(body in prop::collection::vec(any::<u8>(), 0..200)) {
+        for kind in Kind::ALL {
+            let _ = decode_request(kind, names().me, &body, &names());
+            let _ = decode_answer(kind, &body, &names());
+        }
+        let _ = decode_votes(names().me, &body, &names());
+        let _ = decode_vote_answers(&body, &names());
+    }
+
+    #[test]
+    fn no_mutilated_request_makes_the_reader_panic(
+        request in request(),
+        at in any::<prop::sample::Index>(),
+        byte in any::<u8>(),
+    ) {
+        let mut body = encode_request(&request, &names()).unwrap();
+        let at = at.index(body.len());
+        body[at] = byte;
+        let _ = decode_request(Kind::of(&request), names().me, &body, &names());
+    }
+}
+
+#[test]
+fn a_heartbeat_reads_as_documented() {
+    let json = r#"{"send":7,"sent_at_ns":1,"standing":"ready","preflight_ok":true,
+        "digest":"sha256:00000000000000000000000000000000000000000000000000000000000000ff",
+        "hears":["lb-b","newcomer"],"ceiling":9,"a field of the next version":{"x":[1]},
+        "groups":[{"group":"web","priority":200,"healthy":true,"holds":false,
+            "mastered":{"term":4,"lease_us":600000},"elected":{"term":4,"node":"lb-a"}},
+            {"group":"only theirs","priority":1,"healthy":true,"holds":false,
+            "mastered":null,"elected":{"term":1,"node":"newcomer"}}],
+        "take_backs":[{"group":"only theirs","term":1,"kind":"release"}]}"#;
+    let read = decode_request(Kind::Heartbeat, names().me, json.as_bytes(), &names()).unwrap();
+    let Request::Heartbeat(beat) = read else { panic!("{read:?}") };
+    assert_eq!(beat.hears, [NodeId(1)]);
+    assert_eq!(beat.groups.len(), 1);
+    assert_eq!(beat.groups[0].mastered.unwrap().lease, Duration::from_millis(600));
+    assert!(beat.take_backs.is_empty());
+}
+
+#[test]
+fn a_node_that_is_not_in_the_list_is_spoken_of_all_the_same() {
+    // Given a list from which the witness was taken out, and another in its place,
+    let mut names = names();
+    names.nodes.push("witness".into());
+    names.at[2] = None;
+    names.at.push(Some("10.0.0.9:7400".into()));
+    // then its name is that of the present one, whose place among the names it shares;
+    assert_eq!(names.node_id("witness").unwrap(), NodeId(3));
+    assert_eq!((names.place("witness"), names.place("lb-b")), (NamePlace(2), NamePlace(1)));
+    // and of one that never was in the list, what is said of it still counts.
+    let json = br#"{"send":1,"sent_at_ns":1,"muted_us":0,"ceiling":1,"groups":[{"group":"web",
+        "renewal":"none","promised":null,"elected":{"term":9,"node":"lb-x"}}]}"#;
+    let (read, _) = decode_answer(Kind::Heartbeat, json, &names).unwrap();
+    let Answer::Heartbeat(HeartbeatAnswer { groups, .. }) = &read else { panic!("{read:?}") };
+    let elected = Elected { term: Term(9), node: NodeId::UNLISTED };
+    assert_eq!(groups[0].elected, Some(elected));
+    // It can be told on.
+    let body = encode_answer(&read, &names).unwrap();
+    assert_eq!(decode_answer(Kind::Heartbeat, &body, &names).unwrap().0, read);
+}
+
+#[test]
+fn two_machines_of_one_name_are_told_apart_by_their_links() {
+    let request = Request::TakeBack(TakeBacks { send: SendNumber(1), list: Vec::new() });
+    let body = encode_request(&request, &names()).unwrap();
+    let read = |from, body: &[u8]| decode_request(Kind::Resign, from, body, &names());
+    assert_eq!(read(NodeId(0), &body).unwrap(), request);
+    let twin = |body: &[u8]| match read(NodeId(1), body) {
+        Err(WireError::Twin { at }) => at,
+        other => panic!("it is that of lb-a: {other:?}"),
+    };
+    assert_eq!(twin(&body), "10.0.0.1:7400");
+    // What it says ends in a sentence: it is bounded, and nothing but text.
+    let strange = json!({"at": "1.2.3.4:5\u{1b}[2J\n\u{202e} x", "send": 1, "list": []});
+    assert_eq!(twin(strange.to_string().as_bytes()), "1.2.3.4:5[2Jx");
+    let long = json!({"at": "1".repeat(50_000), "send": 1, "list": []});
+    assert_eq!(twin(long.to_string().as_bytes()).len(), 400);
+    // Whoever does not say is believed by name.
+    assert_eq!(read(NodeId(1), br#"{"send":1,"list":[]}"#).unwrap(), request);
+}
+
+#[test]
+fn of_a_list_of_votes_those_for_groups_that_only_the_other_side_has_are_skipped() {
+    let ballot = |group: &str| {
+        format!(
+            r#"{{"send":1,"group":"{group}","term":4,"lease_us":1,"cause":"startup","evidence":null,
+            "rank":{{"reference":true,"standing":"ready","preflight_ok":true,"holds":false,
+                "priority":1,"name":"lb-a"}},"a field of the next version":1,
+            "digest":"sha256:00000000000000000000000000000000000000000000000000000000000000ff"}}"#
+        )
+    };
+    let list = join(&[ballot("web"), ballot("only theirs"), ballot("api")]);
+    let read = decode_votes(names().me, &list, &names()).unwrap();
+    assert_eq!(read.iter().map(|vote| vote.group).collect::<Vec<_>>(), [GroupId(1), GroupId(0)]);
+}
+
+#[test]
+fn what_must_be_known_is_refused_by_name() {
+    let json = br#"{"send":1,"command":{"switchover":{"group":"web","to":"lb-c","force":false}}}"#;
+    let error = decode_request(Kind::Operator, names().me, json, &names()).unwrap_err();
+    assert!(matches!(&error, WireError::UnknownNode(name) if name == "lb-c"), "{error}");
+    let json = br#"{"send":1,"command":{"offer":{"group":"db","term":1,"force":false}}}"#;
+    let error = decode_request(Kind::Operator, names().me, json, &names()).unwrap_err();
+    assert!(matches!(&error, WireError::UnknownGroup(name) if name == "db"), "{error}");
+}
+
+/// Where in a body there are numbers, as JSON pointers.
+fn numbers(value: &Value, at: &str, found: &mut Vec<String>) {
+    match value {
+        Value::Number(_) => found.push(at.to_owned()),
+        Value::Array(list) => {
+            (0..).zip(list).for_each(|(index, it)| numbers(it, &format!("{at}/{index}"), found));
+        }
+        Value::Object(map) => {
+            map.iter().for_each(|(key, it)| numbers(it, &format!("{at}/{key}"), found));
+        }
+        Value::Null | Value::Bool(_) | Value::String(_) => {}
+    }
+}
+
+/// The most that a peer may say there, if there is a bound.
+fn most(at: &str) -> Option<u64> {
+    match at.rsplit('/').next().unwrap() {
+        "term" | "count" | "seen" | "ceiling" | "elected_term" => Some((1 << 53) - 1),
+        "lease_us" => Some(100_000_000),
+        "left_us" if at.contains("/promised/") => Some(100_000_000),
+        "left_us" if at.contains("/hold/") => Some(3_600_000_000),
+        _ => None,
+    }
+}
+
+/// Reads a body with each of its bounded numbers at its bound, and one above. How many there are.
+fn try_bounds(body: &Value, read: impl Fn(&[u8]) -> Option<WireError>) -> usize {
+    let mut found = Vec::new();
+    numbers(body, "", &mut found);
+    let bounded = found.iter().filter_map(|at| Some((at, most(at)?)));
+    let try_one = |(at, most): (&String, u64)| {
+        let with = |value: u64| {
+            let mut body = body.clone();
+            *body.pointer_mut(at).unwrap() = value.into();
+            read(body.to_string().as_bytes())
+        };
+        assert!(with(most).is_none(), "{at} at its bound: {:?}", with(most));
+        let error = with(most + 1);
+        assert!(matches!(error, Some(WireError::Absurd { .. })), "{at} above: {error:?}");
+    };
+    bounded.map(try_one).count()
+}
+
+#[test]
+fn no_peer_says_more_than_a_configuration_or_elections_make() {
+    let digest = Digest([7; 32]).to_string();
+    let reference = json!({"term": 1, "count": 1, "digest": digest});
+    let admission =
+        json!({"term": 1, "count": 1, "node": "lb-a", "digest": digest, "over": digest});
+    let elected = json!({"term": 1, "node": "lb-a"});
+    let hold = json!({"term": 1, "node": "lb-a", "left_us": 1});
+    let taken = json!({"group": "web", "term": 1, "kind": "release"});
+    let rank = json!({"reference": true, "standing": "ready", "preflight_ok": true, "holds": true,
+        "priority": 1, "name": "lb-a"});
+    // Given every kind of request that has such numbers, and of answer,
+    let requests = [
+        (
+            Kind::Heartbeat,
+            13,
+            json!({"send": 1, "sent_at_ns": 1, "standing": "ready",
+            "digest": digest, "reference": reference, "admissions": [admission],
+            "preflight_ok": true, "hears": [], "ceiling": 1, "take_backs": [taken],
+            "groups": [{"group": "web", "priority": 1, "healthy": true, "holds": true, "seen": 1,
+                "mastered": {"term": 1, "lease_us": 1}, "elected": elected, "elected_term": 1,
+                "hold": hold}]}),
+        ),
+        (
+            Kind::Vote,
+            4,
+            json!({"send": 1, "group": "web", "term": 1, "lease_us": 1, "rank": rank,
+            "digest": digest, "reference": reference, "cause": "startup"}),
+        ),
+        (Kind::Resign, 1, json!({"send": 1, "list": [taken]})),
+        (
+            Kind::Operator,
+            1,
+            json!({"send": 1,
+            "command": {"offer": {"group": "web", "term": 1, "force": false}}}),
+        ),
+    ];
+    let answers = [
+        (
+            Kind::Heartbeat,
+            10,
+            json!({"send": 1, "sent_at_ns": 1, "muted_us": 1, "ceiling": 1,
+            "reference": reference, "admissions": [admission],
+            "groups": [{"group": "web", "renewal": "none", "elected": elected, "hold": hold,
+                "promised": {"node": "lb-a", "term": 1, "left_us": 1}}]}),
+        ),
+        (
+            Kind::Vote,
+            2,
+            json!({"send": 1, "group": "web", "term": 1,
+            "vote": {"denied": {"reason": "muted", "seen": 1, "left_us": 1}}}),
+        ),
+    ];
+    // then each number may be as high as its bound and no higher.
+    for (kind, count, body) in requests {
+        let read = |body: &[u8]| decode_request(kind, names().me, body, &names()).err();
+        assert_eq!(try_bounds(&body, read), count, "{kind:?}");
+    }
+    for (kind, count, body) in answers {
+        let read = |body: &[u8]| decode_answer(kind, body, &names()).err();
+        assert_eq!(try_bounds(&body, read), count, "the answer to {kind:?}");
+    }
+}
+
+#[test]
+fn a_place_may_be_kept_for_as_long_as_a_configuration_may_say() {
+    let schema = vipward_config::schema();
+    let longest = &schema["properties"]["timing"]["properties"]["restart_grace"]["x-maximum"];
+    let longest = vipward_sys::duration::parse(longest.as_str().unwrap()).unwrap();
+    assert_eq!(bounds::PLACE, longest);
+}
+
+#[test]
+fn a_rest_below_a_microsecond_is_not_over() {
+    assert_eq!(micros(Duration::from_nanos(1)), 1);
+    assert_eq!(micros(Duration::from_millis(600)), 600_000);
+}
+
+#[test]
+fn a_boot_id_is_32_hex_digits() {
+    let id = BootId(0x0123_4567_89ab_cdef);
+    assert_eq!(Boot::decode(&Boot::encode(id)).unwrap(), id);
+    assert!(boot("+0000000000000000123456789abcdef").is_err());
+    assert!(boot("12").is_err());
+}

@@ -1,0 +1,100 @@
+//! Wakes the heartbeat thread at a deadline: once, not before, and also after the machine was suspended.
+//!
+//! The runtime's own timers wake a thread several times for one deadline beyond 64 ms, and round it up to the next
+//! millisecond.
+
+use std::future::poll_fn;
+use std::io;
+use std::time::Duration;
+
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use vipward_core::Timestamp;
+use vipward_sys::clock;
+
+/// The longest time that is waited for at once.
+const LONGEST: Duration = Duration::from_secs(3_600);
+
+/// A timer of the kernel's.
+pub(super) struct Alarm {
+    timer: AsyncFd<std::os::fd::OwnedFd>,
+    /// For when it is set.
+    set: Option<Timestamp>,
+}
+
+impl Alarm {
+    /// For the runtime that this is called in.
+    #[allow(
+        deprecated,
+        reason = "what it is deprecated for an `OwnedFd` cannot do; the new one is unsafe"
+    )]
+    pub(super) fn new() -> io::Result<Self> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
+        Ok(Self { timer: AsyncFd::with_interest(timer, Interest::READABLE)?, set: None })
+    }
+
+    /// Ends when the clock shows `deadline`, or after an hour.
+    pub(super) async fn wait(&mut self, deadline: Timestamp) {
+        let left = deadline.left(clock::now()).min(LONGEST);
+        if left.is_zero() {
+            return;
+        }
+        if self.set != Some(deadline) {
+            if self.set_to(left).is_err() {
+                return tokio::time::sleep(left).await;
+            }
+            self.set = Some(deadline);
+        }
+        // It is not read: to set it again does the same.
+        let _ = poll_fn(|context| self.timer.poll_read_ready(context)).await;
+        self.set = None;
+    }
+
+    fn set_to(&self, left: Duration) -> rustix::io::Result<()> {
+        // That it rang for another deadline is forgotten. Only this thread asks the kernel for news, so none comes between.
+        let _ = self
+            .timer
+            .try_io(Interest::READABLE, |_| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        let none = Timespec { tv_sec: 0, tv_nsec: 0 };
+        let seconds = i64::try_from(left.as_secs()).unwrap_or(i64::MAX);
+        let once = Timespec { tv_sec: seconds, tv_nsec: left.subsec_nanos().into() };
+        let time = Itimerspec { it_interval: none, it_value: once };
+        timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &time).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn it_rings_at_the_last_deadline_it_was_given() {
+        let mut alarm = Alarm::new().unwrap();
+        let start = clock::now();
+        // Given up before it rang, as when a message comes first; then set to an earlier deadline.
+        let far = alarm.wait(start + Duration::from_secs(60));
+        tokio::time::timeout(Duration::from_millis(5), far).await.unwrap_err();
+        for deadline in [20, 40].map(|ms| start + Duration::from_millis(ms)) {
+            alarm.wait(deadline).await;
+            let late = clock::now().since(deadline);
+            assert!(clock::now() >= deadline && late < Duration::from_secs(10), "{late:?}");
+        }
+        alarm.wait(start).await; // It has passed.
+    }
+
+    #[tokio::test]
+    async fn ringing_that_nobody_waited_for_does_not_end_the_next_wait() {
+        let mut alarm = Alarm::new().unwrap();
+        alarm.set_to(Duration::from_millis(1)).unwrap();
+        let rung = tokio::time::timeout(Duration::from_secs(10), alarm.timer.readable());
+        rung.await.unwrap().unwrap().retain_ready();
+        let deadline = clock::now() + Duration::from_millis(50);
+        alarm.wait(deadline).await;
+        assert!(clock::now() >= deadline);
+    }
+}

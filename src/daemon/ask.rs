@@ -1,0 +1,314 @@
+//! Answers the admin interface's questions.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use vipward_admin::api::{
+    self, CheckReport, EventQuery, EventSource, ExplainDocument, Finding, Handle, MetricsSource,
+    Severity, StatusDocument, Surroundings,
+};
+use vipward_admin::journal::{Journal, Query, parse_since};
+use vipward_admin::names::Names;
+use vipward_aws::arbiter::{self, Arbiter};
+use vipward_aws::ec2::Ec2;
+use vipward_cloud::Mover;
+use vipward_core::{NodeId, Status, Timestamp};
+use vipward_host::checks::Reasons;
+use vipward_host::consistency::Consistency;
+use vipward_host::lvs;
+use vipward_host::seamless::View;
+use vipward_manifest::DiffDocument;
+use vipward_sys::clock;
+use vipward_transport::{self as transport, Stats};
+
+use super::balanced;
+use super::gauges::Gauges;
+use super::heart::Ask;
+use super::journals::Journals;
+use super::live;
+use super::manifests::OverLinks;
+use super::providers::Cloud;
+use super::seamless;
+use super::signals::Signals;
+use crate::drill::Archive;
+
+/// The core's loop answers in microseconds; if it takes this long, it does not turn.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// So long a peer that is not heard may take to answer a question.
+const ANSWER: Duration = Duration::from_secs(3);
+/// Questions that may wait.
+const QUESTIONS: usize = 64;
+
+/// What the admin interface asks, answered.
+pub(crate) struct Runtime {
+    pub(super) heart: mpsc::Sender<Ask>,
+    pub(super) names: watch::Receiver<Arc<Names>>,
+    pub(super) stats: Arc<Stats>,
+    pub(super) cloud: Cloud,
+    arbiter: Option<Arbiter>,
+    reasons: Reasons,
+    pub(super) journals: Arc<Journals>,
+    consistency: Consistency<OverLinks>,
+    pub(super) lvs: watch::Receiver<Option<Arc<lvs::View>>>,
+    pub(super) signals: Signals,
+    pub(super) drills: Archive,
+    member: bool,
+    /// What is done for connections over a planned move.
+    kept: watch::Receiver<View>,
+    /// When the last preflight ended.
+    preflight_at: Mutex<Option<Timestamp>>,
+}
+
+impl Runtime {
+    pub(crate) fn new(
+        heart: mpsc::Sender<Ask>,
+        names: watch::Receiver<Arc<Names>>,
+        stats: Arc<Stats>,
+        (cloud, arbiter): (Cloud, Option<Arbiter>),
+        (reasons, journals): (Reasons, Arc<Journals>),
+        (consistency, lvs, signals): (
+            Consistency<OverLinks>,
+            watch::Receiver<Option<Arc<lvs::View>>>,
+            Signals,
+        ),
+        (drills, member, kept): (Archive, bool, watch::Receiver<View>),
+    ) -> Self {
+        Self {
+            heart,
+            names,
+            stats,
+            cloud,
+            arbiter,
+            reasons,
+            journals,
+            consistency,
+            lvs,
+            signals,
+            drills,
+            member,
+            kept,
+            preflight_at: Mutex::new(None),
+        }
+    }
+
+    /// Whether the core's loop turns.
+    pub(crate) async fn is_alive(&self) -> bool {
+        self.status().await.is_some()
+    }
+
+    /// Gives the links other nodes, keys and time-outs. False if the daemon is stopping.
+    pub(crate) async fn set_links(&self, settings: transport::Settings) -> bool {
+        self.heart.send(Ask::Links(Box::new(settings))).await.is_ok()
+    }
+
+    /// Why the core cannot take a configuration now: `None` if the daemon is stopping.
+    pub(crate) async fn refusals(&self, config: Arc<vipward_core::Config>) -> Option<Vec<String>> {
+        let (reply, refusals) = oneshot::channel();
+        self.heart.send(Ask::Refusals(config, reply)).await.ok()?;
+        refusals.await.ok()
+    }
+
+    /// A preflight has ended just now.
+    pub(crate) fn preflight_ended(&self) {
+        *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(clock::now());
+    }
+
+    pub(super) async fn status(&self) -> Option<Status> {
+        let (reply, answer) = oneshot::channel();
+        let asked = async {
+            self.heart.send(Ask::Status(reply)).await.ok()?;
+            answer.await.ok()
+        };
+        tokio::time::timeout(PATIENCE, asked).await.ok().flatten()
+    }
+
+    pub(super) async fn document(&self) -> Option<StatusDocument> {
+        let status = self.status().await?;
+        let names = Arc::clone(&self.names.borrow());
+        let preflight_at = *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.consistency.known();
+        Some(StatusDocument::new(
+            &status,
+            &Surroundings {
+                names: &names,
+                wall: jiff::Timestamp::now(),
+                round_trip: &|peer, link| self.stats.last_round_trip(peer, link),
+                check_reason: &|check| self.reasons.of(check),
+                check_runs: &|check| self.reasons.runs(check),
+                preflight_checked_ago: preflight_at.map(|at| clock::now().since(at)),
+                is_simulated: self.cloud.mover().ec2().is_some_and(Ec2::is_simulated),
+                remarks: known.as_ref().map_or(&[], |known| &known.remarks),
+                lvs: self.lvs.borrow().as_deref().map(balanced::document),
+                draining: seamless::document(&self.kept),
+            },
+        ))
+    }
+
+    async fn explain(&self, group: Option<&str>) -> Result<ExplainDocument, String> {
+        let names = Arc::clone(&self.names.borrow());
+        let stopping = || "the daemon is stopping".to_owned();
+        let group = match group {
+            Some(name) => names
+                .group_named(name)
+                .ok_or_else(|| format!("no group is named {name:?}; see `vipward status`"))?,
+            // The one that is worst off.
+            None => {
+                let status = self.status().await.ok_or_else(stopping)?;
+                status.verdict.first().map(|worst| worst.group).ok_or("there is no group")?
+            }
+        };
+        let (reply, explanation) = oneshot::channel();
+        self.heart.send(Ask::Explain(group, reply)).await.map_err(|_| stopping())?;
+        let explanation = explanation.await.map_err(|_| stopping())?;
+        let explanation = explanation.ok_or("there is no such group")?;
+        let interval = self.status().await.and_then(|status| self.interval_is_off(&status));
+        Ok(ExplainDocument::new(&explanation, &names, interval))
+    }
+
+    /// The journals of all nodes, line by line.
+    async fn all_journals(&self, since: Option<&str>) -> Result<Vec<String>, String> {
+        let since = since.map(parse_since).transpose().map_err(|error| error.to_string())?;
+        let entries = self.journals.all(since.unwrap_or(jiff::Timestamp::MIN)).await;
+        Ok(entries.into_iter().map(|entry| entry.line).collect())
+    }
+
+    async fn diff(&self, node: &str) -> Result<DiffDocument, String> {
+        let named = self.names.borrow().node_named(node);
+        let with =
+            named.ok_or_else(|| format!("no node is named {node:?}; see `vipward status`"))?;
+        tokio::select! {
+            document = self.consistency.diff(with) => document,
+            () = self.silence(with) => Err(format!(
+                "{node} does not answer: no link to it is up; see `vipward status`, and the daemon and \
+                 the network there"
+            )),
+        }
+    }
+
+    /// Ends when a peer is not heard on any link, and had a while to answer all the same.
+    async fn silence(&self, of: NodeId) {
+        let silent = |status: Status| {
+            let peer = status.peers.into_iter().find(|peer| peer.node == of);
+            peer.is_some_and(|peer| peer.links.iter().all(|(up, _)| !up))
+        };
+        loop {
+            tokio::time::sleep(ANSWER).await;
+            if self.status().await.is_some_and(silent) {
+                return;
+            }
+        }
+    }
+
+    async fn check(&self) -> CheckReport {
+        if !self.member {
+            let message = "a witness makes no calls".to_owned();
+            return CheckReport { findings: vec![Finding { severity: Severity::Ok, message }] };
+        }
+        let problems = self.cloud.mover().preflight().await;
+        if !problems.is_empty() {
+            self.cloud.doubt_preflight(); // The daemon must not go on believing in the last one.
+        }
+        let mut findings: Vec<Finding> = problems
+            .into_iter()
+            .map(|message| Finding { severity: Severity::Error, message })
+            .collect();
+        if findings.is_empty() {
+            let message = "every call that a takeover needs is permitted".to_owned();
+            findings.push(Finding { severity: Severity::Ok, message });
+        }
+        let found = self.cloud.mover().discover().await.into_iter();
+        findings.extend(found.map(|message| Finding { severity: Severity::Ok, message }));
+        if let Some(arbiter) = &self.arbiter {
+            let tried = match arbiter.settled(ANSWER).await {
+                true => arbiter.preflight().await,
+                false => Some(arbiter::NO_CLIENT.into()),
+            };
+            let (severity, message) = match tried {
+                Some(problem) => (Severity::Error, format!("{}: {problem}", arbiter::UNFIT)),
+                None => (Severity::Ok, arbiter::FIT.to_owned()),
+            };
+            findings.push(Finding { severity, message });
+        }
+        findings.extend(self.status().await.and_then(|status| self.interval_finding(&status)));
+        if let Some(problem) = &self.kept.borrow().problem {
+            let message = format!("a planned move would break connections: {problem}");
+            findings.push(Finding { severity: Severity::Warning, message });
+        }
+        CheckReport { findings }
+    }
+
+    async fn answer(&self, ask: api::Ask) {
+        // A reply that nobody waits for any more is no loss.
+        match ask {
+            api::Ask::Status { reply } => {
+                if let Some(document) = self.document().await {
+                    let _ = reply.send(document);
+                }
+            }
+            api::Ask::Order { order, by, reply } => {
+                let _ = reply.send(self.order(order, &by).await);
+            }
+            api::Ask::Explain { group, reply } => {
+                let _ = reply.send(self.explain(group.as_deref()).await);
+            }
+            api::Ask::Journals { since, reply } => {
+                let _ = reply.send(self.all_journals(since.as_deref()).await);
+            }
+            api::Ask::Moves { reply } => {
+                let _ = reply.send(self.journals.moves().await);
+            }
+            api::Ask::Drills { reply } => {
+                if let Ok(reports) = serde_json::value::to_raw_value(&self.reports().await) {
+                    let _ = reply.send(reports);
+                }
+            }
+            api::Ask::Signals { reply } => {
+                let _ = reply.send(self.signals().await);
+            }
+            api::Ask::Tuning { reply } => {
+                if let Some(document) = self.tuning().await {
+                    let _ = reply.send(document);
+                }
+            }
+            api::Ask::Diff { node, reply } => {
+                let _ = reply.send(self.diff(&node).await);
+            }
+            api::Ask::Check { reply } => {
+                let _ = reply.send(self.check().await);
+            }
+        }
+    }
+}
+
+/// What the admin interface holds on to, and the task that answers it.
+pub(super) fn handle(
+    runtime: Arc<Runtime>,
+    journal: Journal,
+    gauges: Arc<Gauges>,
+) -> (Handle, impl Future<Output = ()> + Send) {
+    let (asks, mut questions) = mpsc::channel(QUESTIONS);
+    let live = watch::Sender::new(Arc::from(""));
+    let watched = Arc::new(Notify::new());
+    let showing =
+        live::show(Arc::clone(&runtime), journal.clone(), live.clone(), Arc::clone(&watched));
+    let events: EventSource = Arc::new(move |query| {
+        let EventQuery { since, after, follow } = query.clone();
+        // A reader with an id that is not ours gets what comes from now on.
+        let after = after.and_then(|after| after.parse().ok());
+        let query = Query { since, after, follow };
+        journal.stream(&query).map_err(|error| error.to_string())
+    });
+    let metrics: MetricsSource = Arc::new(move || Box::pin(Arc::clone(&gauges).render()));
+    let answering = async move {
+        while let Some(ask) = questions.recv().await {
+            let runtime = Arc::clone(&runtime);
+            // Each in a task: a handover that takes its time delays no status.
+            tokio::spawn(async move { runtime.answer(ask).await });
+        }
+    };
+    let both = async move {
+        tokio::join!(answering, showing);
+    };
+    (Handle { asks, events, metrics, live, watched }, both)
+}

@@ -1,0 +1,67 @@
+//! What LVS does, for people and for metrics.
+
+use std::collections::BTreeSet;
+
+use vipward_admin::api::{BalancedDocument, LvsDocument, ServerDocument};
+use vipward_admin::telemetry::{Balanced, Metrics};
+use vipward_host::lvs::{Service, View};
+
+/// For `status --json`.
+pub(super) fn document(view: &View) -> LvsDocument {
+    let server = |server: &vipward_host::lvs::Server| ServerDocument {
+        address: server.at.to_string(),
+        weight: server.weight,
+        active: server.active,
+        inactive: server.inactive,
+    };
+    let service = |service: &Service| BalancedDocument {
+        name: service.name.to_string(),
+        scheduler: service.scheduler.clone(),
+        connections_per_second: service.connections_per_second,
+        bytes_in_per_second: service.bytes_in_per_second,
+        bytes_out_per_second: service.bytes_out_per_second,
+        servers: service.servers.iter().map(server).collect(),
+    };
+    LvsDocument {
+        connections: view.connections(),
+        synced: view.synced,
+        followed: None,
+        remark: view.remark.clone(),
+        services: view.services.iter().map(service).collect(),
+    }
+}
+
+/// The services that have metrics: one that is gone has zeros from then on.
+#[derive(Default)]
+pub(super) struct Measured(BTreeSet<String>);
+
+impl Measured {
+    /// Brings the metrics up to date.
+    pub(super) fn observe(&mut self, view: Option<&View>, metrics: &Metrics) {
+        let services = view.map_or(&[][..], |view| &view.services);
+        let present = services.iter().map(|service| service.name.to_string()).collect();
+        for gone in self.0.difference(&present) {
+            metrics.balanced(gone, &Balanced::default());
+        }
+        for service in services {
+            let up = service.servers.iter().filter(|server| server.weight > 0).count();
+            let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+            metrics.balanced(
+                &service.name.to_string(),
+                &Balanced {
+                    connections: service
+                        .servers
+                        .iter()
+                        .map(|server| u64::from(server.active))
+                        .sum(),
+                    connections_per_second: service.connections_per_second,
+                    bytes_in_per_second: service.bytes_in_per_second,
+                    bytes_out_per_second: service.bytes_out_per_second,
+                    servers: count(up),
+                    drained: count(service.servers.len() - up),
+                },
+            );
+        }
+        self.0 = present;
+    }
+}

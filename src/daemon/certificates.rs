@@ -1,0 +1,267 @@
+//! The certificates of the links: read at the start, by a reload, and whenever their files change,
+//! since the tools that renew them send no signal.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use sha2::{Digest as _, Sha256};
+use tokio::sync::{mpsc, watch};
+use vipward_admin::names::Names;
+use vipward_admin::telemetry::Metrics;
+use vipward_config::{self as config, Config, Problem};
+use vipward_core::{Input, Surrounding};
+use vipward_transport::{Identity, IdentityError, Pem, Stats, Tls};
+
+/// How often the files are looked at.
+const LOOK: Duration = Duration::from_secs(3);
+
+/// An end that is closer is an alarm; of a certificate with a short life, that of the last fifth.
+const SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+/// The largest file: some dozen certificates.
+const FILE_MAX: u64 = 256 << 10;
+
+/// What encrypts the links now, and the files that it was made of.
+pub(crate) struct Certificates {
+    tls: watch::Sender<Tls>,
+    files: Mutex<Files>,
+}
+
+/// The files, and what became of them.
+#[derive(Clone)]
+struct Files {
+    config: Config,
+    /// This node's name.
+    name: String,
+    /// The content in use.
+    used: Option<Content>,
+    /// The content at the last look.
+    last: Option<Content>,
+    /// Why the present content is not in use.
+    refused: Option<String>,
+}
+
+/// A hash of all three files.
+type Content = [u8; 32];
+
+/// What a reload makes of the files.
+pub(crate) struct Reloaded(Tls, Files);
+
+impl Certificates {
+    /// Reads the files that the configuration names, for the node of that name.
+    pub(crate) fn read(config: &Config, name: &str) -> Result<Self, Problem> {
+        let (tls, used) = match &config.tls {
+            None => (Tls::Off, None),
+            Some(files) => {
+                let (identity, content) = load(config, files, name)?;
+                (policy(files, Arc::new(identity)), Some(content))
+            }
+        };
+        let (config, name) = (config.clone(), name.to_owned());
+        let files = Files { config, name, used, last: used, refused: None };
+        Ok(Self { tls: watch::Sender::new(tls), files: Mutex::new(files) })
+    }
+
+    /// For the links.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Tls> {
+        self.tls.subscribe()
+    }
+
+    /// Until when the certificate is accepted, if there is one.
+    pub(crate) fn ends(&self) -> Option<String> {
+        self.tls.borrow().identity().map(|identity| identity.ends())
+    }
+
+    /// Reads the files of a new configuration. `in_clear` are the peers that speak without TLS.
+    pub(crate) fn reload(
+        &self,
+        config: &Config,
+        name: &str,
+        in_clear: &[String],
+    ) -> Result<Reloaded, String> {
+        let new = Self::read(config, name).map_err(|problem| problem.to_string())?;
+        let new_files = new.files().clone();
+        let mut tls = new.tls.borrow().clone();
+        let now = self.tls.borrow().clone();
+        if tls.is_required() && !now.is_required() && !in_clear.is_empty() {
+            let who = in_clear.join(" and ");
+            let remedy =
+                "set `required = false` on all nodes first, and take it out when all have it";
+            let problem = format!("{who} would not be heard any more, for want of TLS; {remedy}");
+            return Err(config.problem("security.tls", problem).to_string());
+        }
+        // The same certificate keeps its connections.
+        if new_files.used == self.files().used
+            && let (Some(identity), Some(files)) = (now.identity(), &config.tls)
+        {
+            tls = policy(files, Arc::clone(identity));
+        }
+        Ok(Reloaded(tls, new_files))
+    }
+
+    /// Puts in force what a reload has read.
+    pub(crate) fn replace(&self, Reloaded(tls, files): Reloaded) {
+        *self.files() = files;
+        self.tls.send_replace(tls);
+    }
+
+    /// Follows the files, and tells the core what is wrong with this node's certificate or those
+    /// of its peers.
+    pub(crate) async fn follow(
+        self: Arc<Self>,
+        stats: Arc<Stats>,
+        names: watch::Receiver<Arc<Names>>,
+        inputs: mpsc::Sender<Input>,
+        metrics: Metrics,
+    ) {
+        let mut pace = tokio::time::interval(LOOK);
+        pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut told = Vec::new();
+        loop {
+            pace.tick().await;
+            let this = Arc::clone(&self);
+            let has_files = self.tls.borrow().identity().is_some();
+            // A disk that hangs holds up this look, and nothing else.
+            if has_files && tokio::task::spawn_blocking(move || this.look()).await.is_err() {
+                return;
+            }
+            let problems = self.problems(&stats, &Arc::clone(&names.borrow()));
+            if let Some(identity) = self.tls.borrow().identity() {
+                metrics.certificate_expiry(identity.left());
+            }
+            if problems != told {
+                told.clone_from(&problems);
+                let problems = problems.into_iter().map(Arc::from).collect();
+                if inputs
+                    .send(Input::Problems { with: Surrounding::Certificates, problems })
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Uses what changed, if it is good. A reload waits for it, or it for a reload.
+    fn look(&self) {
+        let mut state = self.files();
+        let Some(files) = &state.config.tls else { return };
+        let content = contents(&state.config, files).ok().map(|(_, content)| content);
+        if content.is_some() && content == state.used {
+            state.refused = None;
+        } else {
+            match load(&state.config, files, &state.name) {
+                Ok((identity, content)) => {
+                    tracing::info!(ends = identity.ends(), "the certificate was renewed");
+                    self.tls.send_replace(policy(files, Arc::new(identity)));
+                    state.used = Some(content);
+                    state.refused = None;
+                }
+                // Tools write one file after the other: only what stays is wrong.
+                Err(problem) if content == state.last => state.refused = Some(problem.to_string()),
+                Err(_) => {}
+            }
+        }
+        state.last = content;
+    }
+
+    /// What is wrong, one sentence each.
+    fn problems(&self, stats: &Stats, names: &Names) -> Vec<String> {
+        let mut problems = Vec::new();
+        if let Some(identity) = self.tls.borrow().clone().identity() {
+            let (left, ends) = (identity.left(), identity.ends());
+            if let Some(refused) = &self.files().refused {
+                problems.push(format!(
+                    "the new files cannot be used, and the certificate of before stays, which ends \
+                     {ends}: {refused}"
+                ));
+            }
+            if let Some(begins) = identity.begins() {
+                problems.push(format!(
+                    "this node's certificate begins {begins}, and peers refuse it until then; is \
+                     the clock right?"
+                ));
+            } else if left.is_zero() {
+                problems.push(format!(
+                    "this node's certificate ended {ends}: connections that are open stay, and \
+                     peers refuse new ones; renew it now"
+                ));
+            } else if left < SOON.min(identity.life() / 5) {
+                problems.push(format!("this node's certificate ends {ends}; renew it"));
+            }
+        }
+        let faults = stats.tls_faults();
+        let faults =
+            faults.iter().map(|((peer, _), fault)| format!("{} {fault}", names.node(*peer)));
+        problems.extend(faults.collect::<BTreeSet<_>>());
+        problems
+    }
+
+    fn files(&self) -> MutexGuard<'_, Files> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn policy(files: &config::Tls, identity: Arc<Identity>) -> Tls {
+    if files.required { Tls::Required(identity) } else { Tls::Preferred(identity) }
+}
+
+fn load(config: &Config, files: &config::Tls, name: &str) -> Result<(Identity, Content), Problem> {
+    let ([cert, key, ca], content) = contents(config, files)?;
+    let identity = Identity::parse(Pem { cert: &cert, key: &key, ca: &ca }, &[name]);
+    let identity = identity.map_err(|error| {
+        let (of, path) = match &error {
+            IdentityError::Cert(_) => ("security.tls.cert", &files.cert),
+            IdentityError::Key(_) => ("security.tls.key", &files.key),
+            IdentityError::Ca(_) => ("security.tls.ca", &files.ca),
+        };
+        config.problem(of, format!("{} {error}", path.display()))
+    })?;
+    Ok((identity, content))
+}
+
+fn contents(config: &Config, files: &config::Tls) -> Result<([Vec<u8>; 3], Content), Problem> {
+    let read = |key: &str, path: &Path, secret| {
+        read_file(path, secret)
+            .map_err(|fault| config.problem(key, format!("{} {fault}", path.display())))
+    };
+    let all = [
+        read("security.tls.cert", &files.cert, false)?,
+        read("security.tls.key", &files.key, true)?,
+        read("security.tls.ca", &files.ca, false)?,
+    ];
+    let mut hash = Sha256::new();
+    for file in &all {
+        hash.update((file.len() as u64).to_be_bytes());
+        hash.update(file);
+    }
+    Ok((all, hash.finalize().into()))
+}
+
+fn read_file(path: &Path, secret: bool) -> Result<Vec<u8>, String> {
+    let unreadable = |error: std::io::Error| {
+        format!("cannot be read: {error}; vipward's user must be able to read it")
+    };
+    let file = fs::File::open(path).map_err(unreadable)?;
+    let metadata = file.metadata().map_err(unreadable)?;
+    let mode = metadata.permissions().mode() & 0o7777;
+    if secret && mode & 0o007 != 0 {
+        return Err(format!(
+            "is open to everybody (mode {mode:04o}); run `chmod o= {}`, and renew the certificate \
+             if somebody may have read its key",
+            path.display()
+        ));
+    }
+    let mut bytes = Vec::new();
+    let length = file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if u64::try_from(length).unwrap_or(u64::MAX) > FILE_MAX {
+        return Err(format!("is larger than {FILE_MAX} bytes; is it the right file?"));
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,164 @@
+//! Drills, between the operator's socket, the core and who measures.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
+use vipward_admin::api::{DrillRequest, DrillStepDocument};
+use vipward_admin::journal::{Journal, Record};
+use vipward_admin::telemetry::Metrics;
+use vipward_core::{
+    Digest, Drill, DrillEnd, DrillKind, DrillOrder, DrillStep, DrillVerdict, Event, EventKind,
+};
+
+use super::ask::Runtime;
+use super::heart::{Ask, Command};
+use crate::drill::{self, Archive, Entry, Measured};
+
+/// So many events may wait for who measures.
+pub(super) const EVENTS: usize = 64;
+
+impl Runtime {
+    /// Tells a voter how far a drill is.
+    pub(super) async fn drill(&self, request: &DrillRequest) -> Result<String, String> {
+        let names = Arc::clone(&self.names.borrow());
+        let node = |name: &str| {
+            names
+                .node_named(name)
+                .ok_or_else(|| format!("no node is named {name:?}; see `vipward status`"))
+        };
+        let drill = Drill {
+            asked_at: request.asked_at,
+            kind: DrillKind::named(&request.fault).ok_or("there is no such fault")?,
+            node: node(&request.node)?,
+            observer: request.observer.as_deref().map(node).transpose()?,
+            lasts: Duration::from_millis(request.lasts_ms),
+        };
+        let order = DrillOrder { drill, step: step(&request.step)? };
+        let to = node(&request.to)?;
+        let (reply, outcome) = oneshot::channel();
+        let stopping = || "the daemon is stopping".to_owned();
+        self.heart
+            .send(Ask::Operator(Command::Drill(to, order), reply))
+            .await
+            .map_err(|_| stopping())?;
+        let outcome = outcome.await.map_err(|_| stopping())?;
+        let said =
+            |refusal: vipward_core::Refusal| refusal.describe(|node| names.node(node).to_owned());
+        outcome.map(|_| "accepted".to_owned()).map_err(said)
+    }
+
+    /// The drills of this node, the oldest first.
+    pub(super) async fn reports(&self) -> Vec<Entry> {
+        let archive = self.drills.clone();
+        let read = tokio::task::spawn_blocking(move || archive.entries()).await;
+        read.ok().and_then(Result::ok).unwrap_or_default().entries
+    }
+}
+
+fn step(step: &DrillStepDocument) -> Result<DrillStep, String> {
+    Ok(match step {
+        DrillStepDocument::Ask => DrillStep::Ask,
+        DrillStepDocument::Open => DrillStep::Open,
+        DrillStepDocument::Strike => DrillStep::Strike,
+        DrillStepDocument::End => DrillStep::End,
+        DrillStepDocument::Close { verdict, report, outage_ms } => DrillStep::Close(DrillEnd {
+            verdict: DrillVerdict::named(verdict).ok_or("there is no such verdict")?,
+            report: report.parse::<Digest>().map_err(|error| error.to_string())?,
+            outage: outage_ms.map(Duration::from_millis),
+        }),
+    })
+}
+
+/// Where the narrator tells of drills: to the journal, which names them in each record; to who measures; to the metrics.
+pub(super) struct Drills {
+    pub(super) events: mpsc::Sender<EventKind>,
+    pub(super) journal: Journal,
+    pub(super) metrics: Metrics,
+    /// The drill that is open.
+    pub(super) open: Mutex<Option<Drill>>,
+}
+
+impl Drills {
+    /// Before the record of an event is written.
+    pub(super) fn before(&self, event: &Event) {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let EventKind::DrillStarted { drill } = event.kind {
+            *open = Some(drill);
+            self.journal.set_drill(Some(vipward_config::drill_id(drill.asked_at, drill.kind)));
+            self.metrics.drill_running(true);
+        }
+        let about = matches!(
+            event.kind,
+            EventKind::DrillStarted { .. }
+                | EventKind::DrillStruck { .. }
+                | EventKind::DrillEnded { .. }
+                | EventKind::DrillFinished { .. }
+        );
+        // Who measures reads at once; a full queue is no drill's.
+        if about && self.events.try_send(event.kind.clone()).is_err() {
+            tracing::warn!("a drill is not measured: too many events wait");
+        }
+    }
+
+    /// After that.
+    pub(super) fn after(&self, event: &Event) {
+        let EventKind::DrillFinished { drill, end } = event.kind else { return };
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if open.take_if(|known| *known == drill).is_some() {
+            self.journal.set_drill(None);
+            self.metrics.drill_running(false);
+        }
+        if let Some(DrillEnd { verdict, outage, .. }) = end {
+            self.metrics.drill(drill.kind, verdict, drill.asked_at, outage);
+        }
+    }
+}
+
+/// What was measured goes into the journal, where the report finds it.
+pub(super) struct Told(pub(super) Journal);
+
+impl drill::Observer for Told {
+    fn baseline(&self, drill: &Drill, measured: &Measured) {
+        self.write("drill-baseline", drill, json!({ "requests": measured }));
+    }
+
+    fn outage(&self, drill: &Drill, lasts: Duration) {
+        let ms = u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX);
+        self.write("drill-outage", drill, json!({ "ms": ms }));
+    }
+
+    fn measured(&self, drill: &Drill, measured: &Measured, alerts: &drill::Alerts) {
+        self.write("drill-measured", drill, json!({ "requests": measured, "alerts": alerts }));
+    }
+}
+
+impl Told {
+    fn write(&self, event: &'static str, drill: &Drill, fields: Value) {
+        let mut record =
+            Record::new(event).with("drill", vipward_config::drill_id(drill.asked_at, drill.kind));
+        for (key, value) in fields.as_object().into_iter().flatten() {
+            record = record.with(key, value.clone());
+        }
+        self.0.write(record);
+    }
+}
+
+/// Brings the metrics up to date with what this node keeps: a start forgets them.
+pub(super) fn recall(archive: &Archive, metrics: &Metrics) {
+    for Entry { report, .. } in archive.entries().unwrap_or_default().entries {
+        let at = report
+            .started
+            .parse::<jiff::Timestamp>()
+            .ok()
+            .and_then(|at| u64::try_from(at.as_second()).ok());
+        let kind = DrillKind::named(&report.fault);
+        let verdict = DrillVerdict::named(&report.verdict);
+        if let (Some(at), Some(kind), Some(verdict)) = (at, kind, verdict) {
+            let outage =
+                report.measured.map(|seen| Duration::from_millis(seen.measured.at_most_ms));
+            metrics.drill(kind, verdict, at, outage);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Between the links and the configuration: peers' manifests fetched, this node's served.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::interval;
+use vipward_admin::names::Names;
+use vipward_core::NodeId;
+use vipward_host::consistency::{Consistency, Content, Known, Peers, Session};
+use vipward_host::prevention::View;
+use vipward_manifest::{EntryName, Hash, Manifest, Refused};
+use vipward_transport::{
+    self as transport, Asked, Fetcher, ManifestRefusal, ManifestRequest, Stats,
+};
+
+use super::journals::Journals;
+use super::{signals, tuning};
+
+/// How often contents that nobody asks for any more are let go.
+const FORGET: Duration = Duration::from_secs(10);
+
+/// The other nodes, over the links.
+#[derive(Clone)]
+pub(crate) struct OverLinks(pub(crate) Fetcher);
+
+/// One of them, over one connection.
+pub(crate) struct OverLink(transport::Session);
+
+impl Peers for OverLinks {
+    type Session = OverLink;
+
+    fn session(&self, node: NodeId) -> OverLink {
+        OverLink(self.0.session(node))
+    }
+}
+
+impl Session for OverLink {
+    async fn manifest(&mut self) -> Result<Manifest, String> {
+        let fetched = self.0.manifest().await.map_err(|error| error.to_string())?;
+        Ok(fetched.manifest)
+    }
+
+    async fn content(&mut self, name: &EntryName, digest: Hash) -> Result<Vec<u8>, String> {
+        self.0.entry(name, digest).await.map_err(|error| error.to_string())
+    }
+}
+
+/// What is told beside manifests.
+pub(super) struct Told {
+    pub(super) journals: Arc<Journals>,
+    /// What the machine senses of itself.
+    pub(super) signals: watch::Receiver<Option<Arc<View>>>,
+    /// How regularly this node hears the others.
+    pub(super) stats: Arc<Stats>,
+    pub(super) names: watch::Receiver<Arc<Names>>,
+    /// Who keeps connections alive over a move.
+    pub(super) seamless: mpsc::Sender<ManifestRequest>,
+}
+
+/// Answers peers, one after another: each gets a page or a part at a time.
+pub(crate) async fn serve<P: Peers>(
+    consistency: Consistency<P>,
+    Told { journals, signals, stats, names, seamless }: Told,
+    mut requests: mpsc::Receiver<ManifestRequest>,
+) {
+    let content = Content::default();
+    let mut pace = interval(FORGET);
+    loop {
+        let request = tokio::select! {
+            request = requests.recv() => request,
+            _ = pace.tick() => {
+                content.forget().await;
+                continue;
+            }
+        };
+        let Some(request) = request else { return };
+        if matches!(request.asked, Asked::Journal { .. }) {
+            journals.answer(request).await;
+            continue;
+        }
+        if request.asked == Asked::Signals {
+            let values = signals::values(signals.borrow().as_deref());
+            request.chunk(u64::try_from(values.len()).unwrap_or(u64::MAX), &values);
+            continue;
+        }
+        if matches!(request.asked, Asked::Seam { .. }) {
+            if let Err(error) = seamless.try_send(request) {
+                error.into_inner().refuse(ManifestRefusal::Busy);
+            }
+            continue;
+        }
+        if request.asked == Asked::Heard {
+            let heard = tuning::heard(&stats, &names.borrow());
+            let heard = serde_json::to_vec(&heard).unwrap_or_default();
+            request.chunk(u64::try_from(heard.len()).unwrap_or(u64::MAX), &heard);
+            continue;
+        }
+        match consistency.known() {
+            Some(known) => answer(&content, &known, request).await,
+            None => request.refuse(ManifestRefusal::Unserved),
+        }
+    }
+}
+
+async fn answer(content: &Content, known: &Arc<Known>, request: ManifestRequest) {
+    let Asked::Chunk { name, digest, offset } = request.asked.clone() else {
+        request.page(&known.manifest, known.digest);
+        return;
+    };
+    match content.of(known, &name, digest).await {
+        Ok(whole) => {
+            let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+            let total = u64::try_from(whole.len()).unwrap_or(u64::MAX);
+            request.chunk(total, whole.get(offset..).unwrap_or_default());
+        }
+        Err(Refused::Gone) => request.refuse(ManifestRefusal::Gone),
+        Err(Refused::Changed) => request.refuse(ManifestRefusal::Changed),
+        Err(Refused::DigestOnly) => request.refuse(ManifestRefusal::DigestOnly),
+        Err(Refused::None(why)) => {
+            tracing::info!(entry = name.words(), "its content cannot be told: {why}");
+            request.refuse(ManifestRefusal::Gone);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! What operators order: journaled with who it was, passed on to the core, and its outcome in a sentence.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use vipward_admin::api::{AdmitOrder, BootstrapOrder, MaintenanceOrder, Order, SwitchoverOrder};
+use vipward_admin::journal::Record;
+use vipward_admin::names::Names;
+use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Switchover};
+
+use super::ask::Runtime;
+use super::heart::{Ask, Command};
+
+impl Runtime {
+    /// Passes the order on to the core, and puts its outcome into a sentence.
+    pub(super) async fn order(&self, order: Order, by: &str) -> Result<String, String> {
+        let names = Arc::clone(&self.names.borrow());
+        if let Order::Drill(request) = &order {
+            return self.drill(request).await;
+        }
+        let (command, record) = read(&order, &names)?;
+        self.journals.record(record(by));
+        let (reply, outcome) = oneshot::channel();
+        let stopping = || "the daemon is stopping".to_owned();
+        self.heart.send(Ask::Operator(command, reply)).await.map_err(|_| stopping())?;
+        match outcome.await.map_err(|_| stopping())? {
+            Ok(done) => Ok(describe(done, &order, &names)),
+            Err(refusal) => {
+                let group =
+                    if let Command::Switchover(it) = command { Some(it.group) } else { None };
+                Err(self.in_full(&refusal, group, &names).await)
+            }
+        }
+    }
+
+    /// A refusal with what `status` says of the nodes that it is about: why each could not take over, and what helps.
+    async fn in_full(&self, refusal: &Refusal, group: Option<GroupId>, names: &Names) -> String {
+        let said = refusal.describe(|node| names.node(node).to_owned());
+        let Some(about) = about(refusal) else { return said };
+        let Some(status) = self.status().await else { return said };
+        let verdicts =
+            status.verdict.iter().filter(|it| group.is_none_or(|group| group == it.group));
+        let able = verdicts.flat_map(|verdict| &verdict.able);
+        let mut reasons: Vec<String> = able
+            .filter(|able| about.is_none_or(|node| node == able.node))
+            .filter_map(|able| {
+                let (why, remedy) = (able.why.as_ref()?, able.remedy.as_ref()?);
+                Some(format!("{} {why}: {remedy}", names.node(able.node)))
+            })
+            .collect();
+        // One that differs would take over from a dead master, and is not handed anything.
+        let differ = status.peers.iter().filter(|peer| {
+            peer.consistent == Some(false)
+                && !names.is_witness(peer.node)
+                && about.is_none_or(|node| node == peer.node)
+        });
+        reasons.extend(differ.map(|peer| {
+            let name = names.node(peer.node);
+            format!("{name} has another configuration: `vipward diff {name}`, or use --force")
+        }));
+        reasons.sort_unstable();
+        reasons.dedup();
+        match reasons.is_empty() {
+            true => said,
+            false => format!("{said}. {}", reasons.join("; ")),
+        }
+    }
+}
+
+/// Whether a refusal is about a node that could not take over (`Some(Some(node))`), about all of them
+/// (`Some(None)`), or about something else.
+fn about(refusal: &Refusal) -> Option<Option<NodeId>> {
+    match refusal {
+        Refusal::Silent(node)
+        | Refusal::Standing(node, _)
+        | Refusal::Unhealthy(node)
+        | Refusal::Drift(node)
+        | Refusal::Preflight(node) => Some(Some(*node)),
+        Refusal::NoSuccessor => Some(None),
+        Refusal::NoMaster
+        | Refusal::NotMaster
+        | Refusal::NotAMember(_)
+        | Refusal::MovesExhausted
+        | Refusal::Busy
+        | Refusal::Stopping
+        | Refusal::CallsPending
+        | Refusal::NotElected(_)
+        | Refusal::OtherElected(_)
+        | Refusal::RolledBack(_)
+        | Refusal::NotClaimed(_)
+        | Refusal::NoAnswer(_)
+        | Refusal::NotABalancer(_)
+        | Refusal::NotScanned(_)
+        | Refusal::Held(_)
+        | Refusal::NoMajority
+        | Refusal::Restarted(_)
+        | Refusal::ClusterLives
+        | Refusal::Refuses(..)
+        | Refusal::BelongsElsewhere(_)
+        | Refusal::NoBetter(..)
+        | Refusal::Drill(_)
+        | Refusal::OtherSpeaks(_) => None,
+    }
+}
+
+/// An order in the core's words, and its record once it is known who gave it.
+fn read<'a>(
+    order: &'a Order,
+    names: &'a Names,
+) -> Result<(Command, impl FnOnce(&str) -> Record + use<'a>), String> {
+    let node = |name: &str| {
+        names
+            .node_named(name)
+            .ok_or_else(|| format!("no node is named {name:?}; see `vipward status`"))
+    };
+    let (command, word, group, about) = match order {
+        Order::Switchover(SwitchoverOrder { group, to, force }) => {
+            let id = names
+                .group_named(group)
+                .ok_or_else(|| format!("no group is named {group:?}; see `vipward status`"))?;
+            let successor = to.as_deref().map(node).transpose()?;
+            let switchover = Switchover { group: id, to: successor, force: *force };
+            (Command::Switchover(switchover), "switchover", Some(group), to.as_deref())
+        }
+        Order::Maintenance(MaintenanceOrder { node: name, on }) => {
+            let name = name.as_deref().unwrap_or(names.my_name());
+            let word = if *on { "maintenance-on" } else { "maintenance-off" };
+            (Command::Maintenance(node(name)?, *on), word, None, Some(name))
+        }
+        Order::Admit(AdmitOrder { node: name }) => {
+            (Command::Admit(node(name)?), "admit", None, Some(name.as_str()))
+        }
+        Order::Bootstrap(BootstrapOrder {}) => (Command::Bootstrap, "bootstrap", None, None),
+        Order::Drill(_) => return Err("a drill is told step by step".to_owned()),
+    };
+    let record = move |by: &str| {
+        let record = Record::ordered(word, by).with("peer", about);
+        group.map_or(record.clone(), |group| record.of_group(group))
+    };
+    Ok((command, record))
+}
+
+fn describe(done: Done, order: &Order, names: &Names) -> String {
+    let group = if let Order::Switchover(it) = order { it.group.as_str() } else { "" };
+    match done {
+        Done::Leads(node) => {
+            format!("{} leads {group} now and holds its addresses", names.node(node))
+        }
+        Done::AlreadyMaster(node) => {
+            format!("{} is the master of {group} already", names.node(node))
+        }
+        Done::Accepted | Done::Better(..) => "accepted".into(),
+        Done::Admitted(node) => format!(
+            "{} is admitted with its present configuration; a majority has recorded it",
+            names.node(node)
+        ),
+        Done::NothingToAdmit(node, standing) => nothing_to_admit(names.node(node), standing),
+        Done::Maintenance(node, true) => {
+            format!("{} is in maintenance: it does not stand for election", names.node(node))
+        }
+        Done::Maintenance(node, false) => {
+            format!("{} is out of maintenance: it joins as after a restart", names.node(node))
+        }
+        Done::Bootstrapped => {
+            "the list of nodes in this node's file is the cluster's now; the others of the list \
+             take it over"
+                .into()
+        }
+    }
+}
+
+fn nothing_to_admit(node: &str, standing: Standing) -> String {
+    let equal = format!("nothing was done: the configuration of {node} is the cluster's");
+    match standing {
+        Standing::Ready => equal,
+        Standing::Maintenance => {
+            format!("{equal}; it is in maintenance: `vipward maintenance off --node {node}`")
+        }
+        Standing::Joining | Standing::Probation | Standing::Quarantined => {
+            format!(
+                "{equal}; it is {}: `vipward status` there has what it waits for",
+                standing.as_str()
+            )
+        }
+    }
+}

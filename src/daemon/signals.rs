@@ -1,0 +1,165 @@
+//! What this machine senses of itself: from the links to the watch, and from there to journal, metrics and people.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+use vipward_admin::api::{SignalDocument, SignalsDocument};
+use vipward_admin::journal::{Journal, Record};
+use vipward_admin::names::Names;
+use vipward_admin::telemetry::Metrics;
+use vipward_aws::ec2::Ec2;
+use vipward_core::{Input, NodeId};
+use vipward_host::prevention::{Change, Heartbeats, Limit, Observer, Reading, Rule, Signal, View};
+use vipward_transport::{Fetcher, Stats};
+
+use super::ask::Runtime;
+
+/// How long a peer may take to tell its own.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// What is known of the signals, and the way to the peers'.
+pub(crate) struct Signals {
+    pub(crate) view: watch::Receiver<Option<Arc<View>>>,
+    pub(crate) fetcher: Fetcher,
+}
+
+/// Heartbeats, as the links count them.
+pub(super) struct Counted {
+    pub(super) stats: Arc<Stats>,
+    pub(super) names: watch::Receiver<Arc<Names>>,
+}
+
+/// The nodes that this one speaks to.
+pub(super) fn peers(names: &Names) -> impl Iterator<Item = NodeId> {
+    let nodes = (0..=u8::MAX).map(NodeId).zip(&names.nodes);
+    nodes.filter(|(id, node)| *id != names.me && !node.links.is_empty()).map(|(id, _)| id)
+}
+
+impl Heartbeats for Counted {
+    fn counted(&self) -> Vec<(u64, u64)> {
+        peers(&self.names.borrow()).map(|peer| self.stats.heartbeats(peer)).collect()
+    }
+}
+
+/// Writes changes into the journal.
+pub(super) struct Told(pub(super) Journal);
+
+impl Observer for Told {
+    fn changed(&self, change: &Change) {
+        let Change { signal, raised, limit, reading, what } = change;
+        let thousandths = |share: f64| (share * 1_000.0).round() / 1_000.0;
+        self.0.write(
+            Record::new("signal-changed")
+                .with("signal", signal.as_str())
+                .with("state", state(*raised))
+                .with("value", reading.value.map(thousandths))
+                .with("limit", *limit)
+                .with("full_in_s", reading.full_in.map(|within| within.as_secs()))
+                .with("reason", raised.then_some(what.as_str())),
+        );
+    }
+}
+
+fn state(raised: bool) -> &'static str {
+    if raised { "raised" } else { "well" }
+}
+
+/// Brings the metrics up to date.
+pub(super) fn measure(view: Option<&View>, metrics: &Metrics) {
+    for (signal, _, reading) in view.into_iter().flat_map(|view| &view.signals) {
+        if let Some(value) = reading.value {
+            metrics.signal(signal.as_str(), value, reading.raised_at.is_some());
+        }
+    }
+}
+
+/// Heeds what EC2 announces, while the configuration says so.
+pub(super) async fn heed_notices(
+    cloud: Ec2,
+    mut heeded: watch::Receiver<bool>,
+    inputs: mpsc::Sender<Input>,
+) {
+    loop {
+        let heeds = *heeded.borrow_and_update();
+        let watching = async {
+            if heeds {
+                cloud.clone().watch_notices(inputs.clone()).await;
+            } else {
+                let _ = inputs.send(Input::Notices(Vec::new())).await; // Nobody listens at the end.
+                pending().await
+            }
+        };
+        tokio::select! {
+            () = watching => return,
+            changed = heeded.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// This node's values, as a peer is told them.
+pub(super) fn values(view: Option<&View>) -> Vec<u8> {
+    let signals = view.into_iter().flat_map(|view| &view.signals);
+    let values: BTreeMap<&str, f64> = signals
+        .filter_map(|(signal, _, reading)| Some((signal.as_str(), reading.value?)))
+        .collect();
+    serde_json::to_vec(&values).unwrap_or_default()
+}
+
+impl Runtime {
+    /// What this node senses, beside what its peers do.
+    pub(super) async fn signals(&self) -> SignalsDocument {
+        let names = Arc::clone(&self.names.borrow());
+        let view = self.signals.view.borrow().clone();
+        let asked = peers(&names).filter(|peer| !names.is_witness(*peer)).map(|peer| async move {
+            let mut session = self.signals.fetcher.session(peer);
+            let told = timeout(PATIENCE, session.signals()).await.ok()?.ok()?;
+            Some((peer, serde_json::from_slice::<BTreeMap<String, f64>>(&told).ok()?))
+        });
+        let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let wall = jiff::Timestamp::now();
+        let at = view.as_ref().map(|view| view.at).unwrap_or_default();
+        let of = |(signal, rule, reading): &(Signal, Rule, Reading)| {
+            let since =
+                reading.since.and_then(|since| wall.checked_sub(at.saturating_sub(since)).ok());
+            let peers = told.iter().filter_map(|(peer, values)| {
+                Some((names.node(*peer).to_owned(), *values.get(signal.as_str())?))
+            });
+            SignalDocument {
+                name: signal.as_str().to_owned(),
+                kind: match signal {
+                    Signal::Decline(_) => "decline",
+                    Signal::Load(_) => "load",
+                }
+                .to_owned(),
+                state: match (rule.watched, reading.value) {
+                    (false, _) => "off",
+                    (true, None) => "unavailable",
+                    (true, Some(_)) => state(reading.raised_at.is_some()),
+                }
+                .to_owned(),
+                value: reading.value,
+                counted: matches!(rule.limit, Limit::Events { .. }),
+                limit: rule.level(),
+                moves: rule.moves,
+                since: since.map(|since| format!("{since:.0}")),
+                full_in_s: reading.full_in.map(|within| within.as_secs()),
+                peers: peers.collect(),
+            }
+        };
+        SignalsDocument {
+            node: names.my_name().to_owned(),
+            mode: match &view {
+                None => "off",
+                Some(view) if view.acts => "act",
+                Some(_) => "watch",
+            }
+            .to_owned(),
+            signals: view.iter().flat_map(|view| &view.signals).map(of).collect(),
+        }
+    }
+}

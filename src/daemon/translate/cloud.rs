@@ -1,0 +1,154 @@
+//! What the clouds and the storage arbiter get to know of the configuration.
+
+use std::net::SocketAddr;
+
+use vipward_aws::arbiter;
+use vipward_aws::ec2;
+use vipward_cloud::command;
+use vipward_config::{self as config, Address, Config, Destination};
+use vipward_core::NodeId;
+
+use super::listed;
+use crate::daemon::providers;
+
+pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
+    ec2::Cluster {
+        me: Some(me),
+        nodes: config
+            .nodes
+            .iter()
+            .map(|node| ec2::NodeIds {
+                name: node.name.clone(),
+                may_hold: !node.witness && !node.gone,
+                // The instance may be another node's by now.
+                instance_id: node.instance_id.clone().filter(|_| !node.gone),
+                network_interface_id: node.network_interface_id.clone().filter(|_| !node.gone),
+                links: listed(node).iter().map(SocketAddr::ip).collect(),
+            })
+            .collect(),
+        groups: config
+            .groups
+            .iter()
+            .map(|group| ec2::GroupAddresses {
+                name: group.name.clone(),
+                mine: group.priorities.get(me.index()).is_some_and(Option::is_some),
+                addresses: group
+                    .addresses
+                    .iter()
+                    .map(|address| match address {
+                        Address::ElasticIp { allocation_id, private_ip } => {
+                            ec2::AddressIds::ElasticIp {
+                                allocation_id: allocation_id.clone(),
+                                private_ip: config
+                                    .nodes
+                                    .get(me.index())
+                                    .and_then(|node| private_ip.get(&node.name))
+                                    .map(ToString::to_string),
+                            }
+                        }
+                        Address::SecondaryIp { ip, .. } => ec2::AddressIds::SecondaryIp { ip: *ip },
+                        Address::Route { destination, route_table, .. } => {
+                            ec2::AddressIds::Route(ec2::RouteIds {
+                                route_table: route_table.clone(),
+                                destination: match destination {
+                                    Destination::Prefix(prefix) => {
+                                        ec2::Destination::Prefix(*prefix)
+                                    }
+                                    Destination::PrefixList(id) => {
+                                        ec2::Destination::PrefixList(id.clone())
+                                    }
+                                },
+                            })
+                        }
+                        Address::Command { id, .. } => ec2::AddressIds::Elsewhere(id.clone()),
+                        Address::Announced { ip, .. } => ec2::AddressIds::Elsewhere(ip.to_string()),
+                    })
+                    .collect(),
+            })
+            .collect(),
+    }
+}
+
+pub(crate) fn cloud(config: &Config, me: NodeId) -> providers::Settings {
+    providers::Settings { ec2: ec2(config, me), programs: programs(config, me) }
+}
+
+/// What programs move.
+fn programs(config: &Config, me: NodeId) -> command::Settings {
+    let node = |node: &config::Node| command::NodeIds {
+        name: node.name.clone(),
+        // It may be another node's by now.
+        cloud_id: node.cloud_id.clone().filter(|_| !node.gone),
+    };
+    let address = |address: &Address| match address {
+        Address::Command { id, program, fencing, marked } => Some(command::Address {
+            id: id.clone(),
+            program: program.clone(),
+            fencing: *fencing,
+            marked: *marked,
+        }),
+        Address::ElasticIp { .. }
+        | Address::SecondaryIp { .. }
+        | Address::Route { .. }
+        | Address::Announced { .. } => None,
+    };
+    let group = |group: &config::Group| command::Group {
+        name: group.name.clone(),
+        mine: group.priorities.get(me.index()).is_some_and(Option::is_some),
+        addresses: group.addresses.iter().map(address).collect(),
+    };
+    command::Settings {
+        me,
+        nodes: config.nodes.iter().map(node).collect(),
+        groups: config.groups.iter().map(group).collect(),
+        call_timeout: config.cloud.call_timeout,
+    }
+}
+
+/// EC2, unless all that moves is elsewhere. The arbiter's storage is reached by the same credentials.
+fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
+    let mut addresses = config.groups.iter().flat_map(|group| &group.addresses).peekable();
+    let elsewhere =
+        |address: &Address| matches!(address, Address::Announced { .. } | Address::Command { .. });
+    if config.arbiter.is_none() && addresses.peek().is_some() && addresses.all(elsewhere) {
+        return None;
+    }
+    Some(ec2::Settings {
+        provider: match config.cloud.provider {
+            config::Provider::Aws { .. } => ec2::Provider::Aws,
+            config::Provider::Simulated { .. } => ec2::Provider::Simulated,
+        },
+        region: config.cloud.region.clone(),
+        endpoint_url: config.cloud.endpoint_url().map(Into::into),
+        call_timeout: config.cloud.call_timeout,
+        keep_warm: ec2::KEEP_WARM,
+        cluster: cluster(config, me),
+    })
+}
+
+/// The storage arbiter's edge, where there is one.
+pub(crate) fn arbiter(config: &Config, node: &str) -> Option<arbiter::Settings> {
+    let arbiter = config.arbiter.as_ref()?;
+    Some(arbiter::Settings {
+        place: match &arbiter.store {
+            config::ArbiterStore::S3 { bucket } => arbiter::Place::S3 { bucket: bucket.clone() },
+            config::ArbiterStore::DynamoDb { table } => {
+                arbiter::Place::DynamoDb { table: table.clone() }
+            }
+        },
+        endpoint_url: arbiter.endpoint_url.clone(),
+        prefix: arbiter.prefix.clone(),
+        patience: config.cloud.call_timeout,
+        keep_warm: arbiter::KEEP_WARM,
+        names: record_names(config, node),
+    })
+}
+
+/// What the arbiter's records go by.
+pub(crate) fn record_names(config: &Config, node: &str) -> arbiter::Names {
+    arbiter::Names {
+        cluster: config.cluster.clone(),
+        node: node.into(),
+        groups: config.groups.iter().map(|group| group.name.clone()).collect(),
+    }
+}
