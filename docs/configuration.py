@@ -5,7 +5,7 @@
     docs/configuration.py --check    changes nothing; says what differs, and exits with 1 if anything does
 
 VIPWARD names the binary (target/release/vipward). A table stands between two markers; the rest of the page is written
-by hand. Descriptions, defaults and bounds are those of src/config/raw: change them there, build, and run this.
+by hand. Descriptions, defaults and bounds are those of crates/config/src/raw: change them there, build, and run this.
 """
 
 import json
@@ -25,53 +25,6 @@ RENEW = "docs/configuration.py"
 TABLE = re.compile(r"(<!-- ([\w-]+): made from the schema by `[^`]+` -->\n)(.*?)(<!-- end of \2 -->\n)", re.DOTALL)
 
 Schema = dict[str, Any]
-
-RELOAD = "reload"
-RESTART = "restart"
-# What a change takes. The schema does not tell: this repeats `fixed` in src/runtime/translate/mod.rs and
-# `reload_refusals` in core/src/node/membership.rs. An entry holds for all keys below it that have none of their own. A
-# key without any is an error, and so is an entry without a key.
-CHANGES = {
-    "cluster": RESTART,
-    "node": RESTART,
-    "timing": RELOAD,
-    "security.key_file": RESTART,
-    "security.tls": RELOAD,
-    "nodes.name": "reload; the node itself: restart",
-    "nodes.links": "reload; the node itself: restart",
-    "nodes.listen": "reload; the node itself: restart",
-    "nodes.role": RESTART,
-    "nodes.instance_id": RELOAD,
-    "nodes.cloud_id": RELOAD,
-    # The kernel's part learns the interface once.
-    "nodes.network_interface_id": "reload; the node itself: restart",
-    "arbiter": RESTART,
-    "groups.name": RESTART,
-    "groups.priority": "reload; a node's first: restart",
-    "groups.preempt": RELOAD,
-    "groups.preempt_delay": RELOAD,
-    "groups.on_isolation": RELOAD,
-    "groups.seamless": RELOAD,
-    "groups.drain": RELOAD,
-    "groups.ports": RELOAD,
-    "groups.addresses": RESTART,
-    "groups.addresses.private_ip": "restart; of other nodes: reload",
-    "cloud.provider": RESTART,
-    "cloud.endpoint_url": RESTART,
-    "cloud.region": RESTART,
-    "cloud.call_timeout": RELOAD,
-    "cloud.claim": RELOAD,
-    "limits": RELOAD,
-    "checks": RELOAD,
-    "consistency": RELOAD,
-    "lvs": RELOAD,
-    "prevention": RELOAD,
-    "drills": RELOAD,
-    "hooks": RELOAD,
-    "admin": RESTART,
-    "state": RESTART,
-    "telemetry": RESTART,
-}
 
 # The `x-kind` of a string, in a table.
 KINDS = {
@@ -165,28 +118,26 @@ class Tables:
     """Every table of the page, by the name in its markers."""
 
     def __init__(self, schema: Schema) -> None:
-        self.used: set[str] = set()
         self.made: dict[str, str] = {}
         sections = {name: it for name, it in schema["properties"].items() if "properties" in it.get("items", it)}
         plain = {name: it for name, it in schema["properties"].items() if name not in sections}
-        self.made["file"] = self.table("", {**schema, "properties": plain})
+        self.made["file"] = self.table({**schema, "properties": plain}, None)
         for name, section in sections.items():
             required = " Required." if name in schema["required"] else ""
-            table = self.table(f"{name}.", section.get("items", section))
+            table = self.table(section.get("items", section), section.get("x-change"))
             self.made[name] = paragraph(meaning(section) + required) + table
-        for one in schema["properties"]["groups"]["items"]["properties"]["addresses"]["items"]["oneOf"]:
+        addresses = schema["properties"]["groups"]["items"]["properties"]["addresses"]
+        for one in addresses["items"]["oneOf"]:
             keys = {name: it for name, it in one["properties"].items() if name != "kind"}
-            table = self.table("groups.addresses.", {**one, "properties": keys})
+            table = self.table({**one, "properties": keys}, addresses["x-change"])
             self.made[one["properties"]["kind"]["const"]] = paragraph(meaning(one)) + table
         self.made["most"] = most(sections)
-        if idle := CHANGES.keys() - self.used:
-            raise Unknown(f"CHANGES has keys that the schema lacks: {', '.join(sorted(idle))}")
 
-    def table(self, path: str, schema: Schema) -> str:
+    def table(self, schema: Schema, inherited: str | None) -> str:
         head = "| key | value | default | change | |\n| --- | --- | --- | --- | --- |\n"
-        return head + "".join(self.rows(path, "", schema))
+        return head + "".join(self.rows("", schema, inherited))
 
-    def rows(self, path: str, prefix: str, schema: Schema) -> Iterator[str]:
+    def rows(self, prefix: str, schema: Schema, inherited: str | None) -> Iterator[str]:
         required = schema.get("required", [])
         # What an entry goes by comes first, then what it must have.
         order = sorted(
@@ -196,19 +147,12 @@ class Tables:
             key = schema["properties"][name]
             default = "required" if name in required else f"`{json.dumps(key['default'])}`" if "default" in key else ""
             takes = ", ".join(filter(None, value(key)))
-            change = self.change(f"{path}{prefix}{name}")
+            change = key.get("x-change", inherited)
+            if change is None:
+                raise Unknown(f"{prefix}{name} needs an x-change that says whether a reload applies it")
             yield f"| `{prefix}{name}` | {takes} | {default} | {change} | {meaning(key)} |\n"
             if "properties" in key:
-                yield from self.rows(path, f"{prefix}{name}.", key)
-
-    def change(self, key: str) -> str:
-        above = key
-        while above not in CHANGES:
-            above, dot, _ = above.rpartition(".")
-            if not dot:
-                raise Unknown(f"CHANGES does not say whether a reload takes {key}")
-        self.used.add(above)
-        return CHANGES[above]
+                yield from self.rows(f"{prefix}{name}.", key, change)
 
 
 def most(sections: dict[str, Schema]) -> str:

@@ -221,7 +221,7 @@ fn judge_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
 /// What of this node's configuration is compared with that of the others. This command may run as
 /// another user than the daemon: what cannot be read is a warning.
 async fn look_at_configuration(identified: &Identified, findings: &mut Findings) {
-    let settings = daemon::consistency_settings(&identified.config, identified.me);
+    let settings = consistency::Settings::new(&identified.config, identified.me);
     match consistency::look(&settings).await {
         Ok(look) => {
             findings.good(match look.entries {

@@ -46,52 +46,21 @@ pub(crate) struct Runtime {
     pub(super) names: watch::Receiver<Arc<Names>>,
     pub(super) stats: Arc<Stats>,
     pub(super) cloud: Cloud,
-    arbiter: Option<Arbiter>,
-    reasons: Reasons,
+    pub(super) arbiter: Option<Arbiter>,
+    pub(super) reasons: Reasons,
     pub(super) journals: Arc<Journals>,
-    consistency: Consistency<OverLinks>,
+    pub(super) consistency: Consistency<OverLinks>,
     pub(super) lvs: watch::Receiver<Option<Arc<lvs::View>>>,
     pub(super) signals: Signals,
     pub(super) drills: Archive,
-    member: bool,
+    pub(super) member: bool,
     /// What is done for connections over a planned move.
-    kept: watch::Receiver<View>,
+    pub(super) kept: watch::Receiver<View>,
     /// When the last preflight ended.
-    preflight_at: Mutex<Option<Timestamp>>,
+    pub(super) preflight_at: Mutex<Option<Timestamp>>,
 }
 
 impl Runtime {
-    pub(crate) fn new(
-        heart: mpsc::Sender<Ask>,
-        names: watch::Receiver<Arc<Names>>,
-        stats: Arc<Stats>,
-        (cloud, arbiter): (Cloud, Option<Arbiter>),
-        (reasons, journals): (Reasons, Arc<Journals>),
-        (consistency, lvs, signals): (
-            Consistency<OverLinks>,
-            watch::Receiver<Option<Arc<lvs::View>>>,
-            Signals,
-        ),
-        (drills, member, kept): (Archive, bool, watch::Receiver<View>),
-    ) -> Self {
-        Self {
-            heart,
-            names,
-            stats,
-            cloud,
-            arbiter,
-            reasons,
-            journals,
-            consistency,
-            lvs,
-            signals,
-            drills,
-            member,
-            kept,
-            preflight_at: Mutex::new(None),
-        }
-    }
-
     /// Whether the core's loop turns.
     pub(crate) async fn is_alive(&self) -> bool {
         self.status().await.is_some()

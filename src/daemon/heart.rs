@@ -6,18 +6,18 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use vipward_cloud as cloud;
 use vipward_core::{
-    ArbiterCall, ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillOrder, Durable, Event,
-    EventKind, Explanation, GroupId, Hook, Input, Node, NodeId, OperatorId, OperatorResult, Output,
-    Permit, Status, Switchover, Timestamp,
+    ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillOrder, Event, EventKind, Explanation,
+    GroupId, Input, Node, NodeId, OperatorId, OperatorResult, Output, Permit, Status, Switchover,
+    Timestamp,
 };
 use vipward_host::consistency;
-use vipward_host::kernel::{Permits, Wanted};
+use vipward_host::kernel::Permits;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Transport};
 
@@ -73,20 +73,8 @@ pub(crate) struct Happened {
 /// Where orders go.
 pub(crate) struct Hands {
     pub(crate) transport: Transport,
-    pub(crate) calls: mpsc::Sender<cloud::Order>,
-    pub(crate) arbiter: mpsc::Sender<ArbiterCall>,
-    pub(crate) seamless: mpsc::Sender<GroupId>,
-    /// Told when a role has changed, or what is known of an address.
-    pub(crate) turned: Arc<Notify>,
-    pub(crate) kernel: watch::Sender<Wanted>,
     pub(crate) permits: Permits,
-    pub(crate) run_checks: watch::Sender<()>,
-    pub(crate) hooks: mpsc::Sender<Hook>,
-    pub(crate) consistency: mpsc::Sender<consistency::Order>,
-    pub(crate) persist: watch::Sender<Option<Durable>>,
-    pub(crate) events: mpsc::Sender<Happened>,
-    /// Events that found their queue full.
-    pub(crate) events_lost: Arc<AtomicU64>,
+    pub(super) queues: super::queues::OutputSenders,
     /// Told how late each deadline was met.
     pub(crate) stalled: Box<dyn Fn(Duration) + Send>,
 }
@@ -203,7 +191,7 @@ impl Heart {
 
     fn to_consistency(&self, order: consistency::Order) {
         // The core asks again: both have a time after which they count as failed.
-        if let Err(error) = self.hands.consistency.try_send(order) {
+        if let Err(error) = self.hands.queues.consistency.try_send(order) {
             tracing::error!(order = ?error.into_inner(), "dropped: too many such orders wait");
         }
     }
@@ -214,12 +202,12 @@ impl Heart {
             Output::Answer { id, answer } => self.hands.transport.answer(id, answer),
             Output::Probe { peer } => self.hands.transport.probe(peer),
             Output::Prepare { group } => {
-                if self.hands.seamless.try_send(group).is_err() {
+                if self.hands.queues.seamless.try_send(group).is_err() {
                     self.undone.push(Input::Prepared { group });
                 }
             }
             Output::Call(call) => {
-                if let Err(error) = self.hands.calls.try_send(self.ordered.order(call)) {
+                if let Err(error) = self.hands.queues.calls.try_send(self.ordered.order(call)) {
                     let call = error.into_inner().into_call();
                     self.ordered.end(call.id);
                     self.undone.push(not_made(&call));
@@ -231,20 +219,22 @@ impl Heart {
                 }
             }
             Output::Arbiter(call) => {
-                if let Err(error) = self.hands.arbiter.try_send(call) {
+                if let Err(error) = self.hands.queues.arbiter.try_send(call) {
                     let call = error.into_inner().id;
                     let outcome = ArbiterOutcome::NotStarted;
                     let took = Duration::ZERO;
                     self.undone.push(Input::ArbiterFinished { call, outcome, took });
                 }
             }
-            Output::Kernel { group, address, wanted } => self.hands.kernel.send_modify(|all| {
-                all.insert((group, address), wanted);
-            }),
+            Output::Kernel { group, address, wanted } => {
+                self.hands.queues.kernel.send_modify(|all| {
+                    all.insert((group, address), wanted);
+                })
+            }
             Output::Permit { group, permit } => self.permit(group, permit),
-            Output::RunChecks => self.hands.run_checks.send_replace(()),
+            Output::RunChecks => self.hands.queues.run_checks.send_replace(()),
             Output::Hook(hook) => {
-                if let Err(error) = self.hands.hooks.try_send(hook) {
+                if let Err(error) = self.hands.queues.hooks.try_send(hook) {
                     let point = error.into_inner().point;
                     tracing::error!(hook = point.as_str(), "dropped: too many hooks are waiting");
                 }
@@ -254,7 +244,7 @@ impl Heart {
                 self.to_consistency(consistency::Order::Pull { from, digest });
             }
             Output::Persist(durable) => {
-                self.hands.persist.send_replace(Some(durable));
+                self.hands.queues.persist.send_replace(Some(durable));
             }
             Output::OperatorDone { id, result } => {
                 if let Some(reply) = self.operators.remove(&id) {
@@ -264,12 +254,12 @@ impl Heart {
             Output::Event(event) => {
                 use EventKind::{OwnershipChanged, RoleChanged};
                 if matches!(event.kind, RoleChanged { .. } | OwnershipChanged { .. }) {
-                    self.hands.turned.notify_one();
+                    self.hands.queues.state_changed.notify_one();
                 }
                 #[allow(clippy::disallowed_methods)] // Shown in the journal, never compared.
                 let at = SystemTime::now();
-                if self.hands.events.try_send(Happened { at, event }).is_err() {
-                    self.hands.events_lost.fetch_add(1, Ordering::Relaxed);
+                if self.hands.queues.events.try_send(Happened { at, event }).is_err() {
+                    self.hands.queues.events_lost.fetch_add(1, Ordering::Relaxed);
                 }
             }
             Output::Stopped => return true,

@@ -1,81 +1,43 @@
 //! Signals: SIGTERM and SIGINT stop, SIGHUP reads the configuration again.
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use vipward_admin::journal::{Journal, Record};
-use vipward_admin::names::Names;
-use vipward_aws::arbiter::Arbiter;
+use tokio_util::task::AbortOnDropHandle;
+use vipward_admin::journal::Record;
 use vipward_config as config;
-use vipward_core::{BootId, Input, OnStop, Surrounding};
-use vipward_host::checks;
-use vipward_host::consistency;
-use vipward_host::hooks;
-use vipward_host::lvs;
-use vipward_host::prevention;
-use vipward_host::seamless;
-use vipward_transport::{self as transport, Stats};
+use vipward_core::{Input, OnStop, Surrounding};
+use vipward_transport as transport;
 
 use super::ask::Runtime;
-use super::certificates::{Certificates, Reloaded};
+use super::certificates::Reloaded;
 use super::identity::{Identified, identify_in};
-use super::providers::Cloud;
-use super::start::{RunError, read_keys};
+use super::start::{Daemon, RunError, read_keys};
+use super::subsystems::Subsystems;
 use super::translate;
 use super::verdict::machine_problems;
-use crate::drill;
 
 /// How often a file that was refused is looked at again.
 const LOOK: Duration = Duration::from_secs(10);
 
 /// What a reload changes.
-pub(crate) struct Reloads {
-    pub(crate) path: PathBuf,
-    pub(crate) node: Option<String>,
-    pub(crate) current: Identified,
-    pub(crate) boot: BootId,
-    pub(crate) inputs: mpsc::Sender<Input>,
-    pub(crate) names: watch::Sender<Arc<Names>>,
-    pub(crate) stats: Arc<Stats>,
-    pub(crate) certificates: Arc<Certificates>,
-    /// What the nodes are called on disk.
-    pub(crate) nodes: watch::Sender<Vec<String>>,
-    pub(crate) listen_links: Vec<SocketAddr>,
-    pub(crate) cloud: Cloud,
-    pub(crate) arbiter: Option<Arbiter>,
-    pub(crate) journal: Journal,
-    pub(crate) runtime: Arc<Runtime>,
-    /// Who runs the checks, until when, and what ends the present ones.
-    pub(crate) checks: (TaskTracker, CancellationToken, CancellationToken),
-    pub(crate) reasons: checks::Reasons,
-    pub(crate) run_checks: watch::Sender<()>,
-    pub(crate) hooks: watch::Sender<Arc<hooks::Settings>>,
-    pub(crate) consistency: watch::Sender<Arc<consistency::Settings>>,
-    pub(crate) lvs: watch::Sender<Option<Arc<lvs::Settings>>>,
-    pub(crate) seamless: watch::Sender<Option<Arc<seamless::Settings>>>,
-    /// Whether the daemon was told to stop.
-    pub(crate) stops: Arc<AtomicBool>,
-    /// What is looked at, and whether notices are heeded.
-    pub(crate) prevention: (watch::Sender<Option<Arc<prevention::Settings>>>, watch::Sender<bool>),
-    pub(crate) drills: watch::Sender<Option<Arc<drill::Settings>>>,
+struct Reloads<'a> {
+    daemon: &'a mut Daemon,
+    subsystems: &'a mut Subsystems,
     /// The text of the file that runs.
-    pub(crate) running: Option<Vec<u8>>,
+    running: Option<Vec<u8>>,
     /// What was refused since, if anything.
-    pub(crate) refused: Option<Refused>,
+    refused: Option<Refused>,
 }
 
 /// What was wrong with a reload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Refused {
+enum Refused {
     /// The file: it is well when the one that runs is back.
     File,
     /// Something else that it names, such as the key: only a reload shows that it is mended.
@@ -94,18 +56,21 @@ pub(crate) fn listen(kind: SignalKind) -> Option<Signal> {
 }
 
 /// Obeys signals until the heart has stopped.
-pub(crate) async fn obey_signals(
-    mut reloads: Reloads,
+pub(super) async fn obey_signals(
+    daemon: &mut Daemon,
+    subsystems: &mut Subsystems,
     mut hangup: Option<Signal>,
     mut ended: oneshot::Receiver<()>,
 ) {
+    let mut reloads = Reloads { daemon, subsystems, running: None, refused: None };
     let mut term = listen(SignalKind::terminate());
     let mut interrupt = listen(SignalKind::interrupt());
     tell_systemd(&[sd_notify::NotifyState::Ready]);
     reloads.running = reloads.text().await;
     let mut pace = tokio::time::interval(LOOK);
     // A task of its own: a reload reads files, and their disk may hang.
-    let _watchdog = AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&reloads.runtime))));
+    let _watchdog =
+        AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&reloads.subsystems.runtime))));
     loop {
         tokio::select! {
             _ = &mut ended => return,
@@ -145,14 +110,6 @@ fn tell_systemd(state: &[sd_notify::NotifyState<'_>]) {
     }
 }
 
-fn replace<T: PartialEq>(settings: &watch::Sender<T>, new: T) {
-    settings.send_if_modified(|current| {
-        let differs = *current != new;
-        *current = new;
-        differs
-    });
-}
-
 /// Reads a file, for so long at most: signals are not heard meanwhile.
 async fn from_disk<T: Send + 'static>(
     what: &str,
@@ -168,22 +125,24 @@ async fn from_disk<T: Send + 'static>(
     }
 }
 
-impl Reloads {
+impl Reloads<'_> {
     async fn stop(&self) {
-        self.stops.store(true, Ordering::Relaxed);
+        self.daemon.stopping.store(true, Ordering::Relaxed);
         tracing::info!("asked to stop");
         tell_systemd(&[sd_notify::NotifyState::Stopping]);
         // The heart may have stopped already: then nobody is left to be told.
-        if self.current.config.on_stop == OnStop::Hold && vipward_sys::systemd::shuts_down().await {
-            let _ = self.inputs.send(Input::ShutsDown).await;
+        if self.daemon.identified.config.on_stop == OnStop::Hold
+            && vipward_sys::systemd::shuts_down().await
+        {
+            let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
         }
-        let _ = self.inputs.send(Input::Stop).await;
+        let _ = self.daemon.context.inputs.send(Input::Stop).await;
     }
 
     async fn reload(&mut self) {
         match self.try_reload().await {
             Ok(()) => {
-                tracing::info!(path = %self.path.display(), "configuration reloaded");
+                tracing::info!(path = %self.daemon.options.config.display(), "configuration reloaded");
                 self.running = self.text().await;
                 self.tell_refusal(None).await;
             }
@@ -194,15 +153,15 @@ impl Reloads {
                 for problem in problems.lines() {
                     tracing::error!("reload refused as a whole: {problem}");
                 }
-                let path = self.path.display().to_string();
+                let path = self.daemon.options.config.display().to_string();
                 let record = Record::new("reload-refused").with("path", path);
-                self.journal.write(record.with("reason", problems));
+                self.daemon.journal.write(record.with("reason", problems));
             }
         }
     }
 
     async fn text(&self) -> Option<Vec<u8>> {
-        let path = self.path.clone();
+        let path = self.daemon.options.config.clone();
         from_disk("the configuration", move || std::fs::read(path)).await.ok()?.ok()
     }
 
@@ -229,12 +188,17 @@ impl Reloads {
                     "put that right before the daemon restarts, and `sudo systemctl reload vipward`"
                 }
             };
-            let path = self.path.display();
+            let path = self.daemon.options.config.display();
             format!("{path} was refused, and the file of before runs on: {said}; {remedy}")
         });
         let problems = problems.into_iter().map(Into::into).collect();
         // The daemon may be stopping: then nobody is left to be told.
-        let _ = self.inputs.send(Input::Problems { with: Surrounding::File, problems }).await;
+        let _ = self
+            .daemon
+            .context
+            .inputs
+            .send(Input::Problems { with: Surrounding::File, problems })
+            .await;
     }
 
     /// A file without this node: its operator has taken it out.
@@ -243,23 +207,26 @@ impl Reloads {
         format!(
             "[[nodes]]: {} is not in the file any more: stop this daemon, which hands over what it \
              leads",
-            self.current.name
+            self.daemon.identified.name
         )
     }
 
     async fn try_reload(&mut self) -> Result<(), String> {
-        let node = self.node.as_deref().unwrap_or(&self.current.name);
-        let path = self.path.clone();
+        let node = self.daemon.options.node.as_deref().unwrap_or(&self.daemon.identified.name);
+        let path = self.daemon.options.config.clone();
         let config = from_disk("the configuration", move || config::load(&path)).await?;
         let config = config.map_err(|errors| errors.to_string())?;
-        let new = identify_in(config, &self.path, Some(node)).await;
+        let new = identify_in(config, &self.daemon.options.config, Some(node)).await;
         let new = new.map_err(|error| self.taken_out(error))?;
-        let new = new.in_places_of(&self.current);
-        let mut refusals = translate::fixed(&self.current.config, &new.config, &self.current.name);
-        let checks = translate::checks(&new.config, new.me)?;
+        let new = new.in_places_of(&self.daemon.identified);
+        let mut refusals = translate::fixed(
+            &self.daemon.identified.config,
+            &new.config,
+            &self.daemon.identified.name,
+        );
         let core = translate::core(&new.config, &new.name).map_err(|error| error.to_string())?;
         let core = Arc::new(core);
-        let of_core = self.runtime.refusals(Arc::clone(&core)).await;
+        let of_core = self.subsystems.runtime.refusals(Arc::clone(&core)).await;
         if new.config.nodes.len() > transport::PLACES {
             refusals.push("[[nodes]]: too many have come and gone; restart the daemon".into());
         }
@@ -278,53 +245,48 @@ impl Reloads {
         let keys = from_disk("the key file", move || read_keys(&path)).await?;
         let keys = keys.map_err(|error| error.to_string())?;
         let certificates = self.read_certificates(&new).await?;
-        self.names.send_replace(Arc::new(translate::names(&new.config, new.me, self.boot)));
-        self.cloud.mover().reload(translate::cloud(&new.config, new.me));
-        if let Some(arbiter) = &self.arbiter {
+        self.daemon.names.send_replace(Arc::new(translate::names(
+            &new.config,
+            new.me,
+            self.daemon.boot,
+        )));
+        self.daemon.cloud.mover().reload(translate::cloud(&new.config, new.me));
+        if let Some(arbiter) = &self.daemon.arbiter {
             arbiter.reload(translate::record_names(&new.config, &new.name));
         }
-        self.nodes.send_replace(translate::node_names(&new.config));
-        let links = translate::links(&new.config, new.me, self.boot, keys, &self.listen_links);
-        let links = transport::Settings { tls: self.certificates.subscribe(), ..links };
-        let told = self.runtime.set_links(links).await
-            && self.inputs.send(Input::Reload(core)).await.is_ok();
+        self.daemon.nodes.send_replace(translate::node_names(&new.config));
+        let links = translate::links(
+            &new.config,
+            new.me,
+            self.daemon.boot,
+            keys,
+            &self.daemon.options.listen_links,
+        );
+        let links = transport::Settings { tls: self.daemon.certificates.subscribe(), ..links };
+        let told = self.subsystems.runtime.set_links(links).await
+            && self.daemon.context.inputs.send(Input::Reload(core)).await.is_ok();
         if !told {
             return Err("the daemon is stopping".into());
         }
-        self.certificates.replace(certificates);
-        let (tasks, stop, running) = &mut self.checks;
-        running.cancel();
-        *running = stop.child_token();
-        let reasons = self.reasons.clone();
-        tasks.spawn(checks::run(
-            checks,
-            self.inputs.clone(),
-            reasons,
-            self.run_checks.subscribe(),
-            running.clone(),
-        ));
-        self.hooks.send_replace(Arc::new(translate::hooks(&new.config, &new.name)));
-        let consistency = translate::consistency(&new.config, new.me);
-        self.consistency.send_replace(Arc::new(consistency));
-        self.lvs.send_replace(translate::lvs(&new.config, new.me).map(Arc::new));
-        replace(&self.seamless, translate::seamless(&new.config, new.me).map(Arc::new));
-        let (settings, heeds_notices) = &self.prevention;
-        // What stays the same is not forgotten.
-        replace(settings, translate::prevention(&new.config, new.me).map(Arc::new));
-        replace(heeds_notices, new.config.prevention.notices);
-        self.drills.send_replace(translate::drills(&new.config, new.me).map(Arc::new));
+        self.daemon.certificates.replace(certificates);
+        self.subsystems.reload(&new.config);
         for warning in &new.config.warnings {
             tracing::warn!("{warning}");
         }
-        self.current = new;
+        self.daemon.identified = new;
         Ok(())
     }
 
     async fn read_certificates(&self, new: &Identified) -> Result<Reloaded, String> {
-        let names = Arc::clone(&self.names.borrow());
-        let in_clear: Vec<_> =
-            self.stats.in_clear().into_iter().map(|peer| names.node(peer).to_owned()).collect();
-        let certificates = Arc::clone(&self.certificates);
+        let names = Arc::clone(&self.daemon.names.borrow());
+        let in_clear: Vec<_> = self
+            .daemon
+            .stats
+            .in_clear()
+            .into_iter()
+            .map(|peer| names.node(peer).to_owned())
+            .collect();
+        let certificates = Arc::clone(&self.daemon.certificates);
         let (config, name) = (new.config.clone(), new.name.clone());
         from_disk("a certificate", move || certificates.reload(&config, &name, &in_clear)).await?
     }

@@ -13,8 +13,6 @@ use vipward_transport::{Asked, Fetcher, ManifestRefusal, ManifestRequest};
 
 use super::ask::Runtime;
 
-/// Orders of the core that may wait: there is one planned move at a time.
-pub(super) const ORDERS: usize = 4;
 /// Questions of the other node that may wait.
 pub(super) const QUESTIONS: usize = 8;
 

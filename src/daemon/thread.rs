@@ -1,19 +1,18 @@
 //! The heartbeat thread: the loop and the links, at real-time priority where permitted.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use vipward_admin::telemetry::Metrics;
-use vipward_cloud as cloud;
-use vipward_core::{ArbiterCall, Durable, GroupId, Hook, Input, Node};
-use vipward_host::consistency;
-use vipward_host::kernel::{Permits, Wanted};
+use vipward_core::{Input, Node};
+use vipward_host::kernel::Permits;
 use vipward_transport::{self as transport, Fetcher, ManifestRequest, Stats, Transport};
 
-use super::heart::{Ask, Hands, Happened, Heart};
+use super::heart::{Ask, Hands, Heart};
 use super::realtime;
 use super::start::RunError;
+
+const ASK_CAPACITY: usize = 64;
 
 /// Everything that moves to the heartbeat thread.
 pub(crate) struct HeartThread {
@@ -21,18 +20,8 @@ pub(crate) struct HeartThread {
     pub(crate) links: transport::Settings,
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) stats: Arc<Stats>,
-    pub(crate) calls: mpsc::Sender<cloud::Order>,
-    pub(crate) arbiter: mpsc::Sender<ArbiterCall>,
-    pub(crate) seamless: mpsc::Sender<GroupId>,
-    pub(crate) turned: Arc<Notify>,
-    pub(crate) kernel: watch::Sender<Wanted>,
     pub(crate) permits: Permits,
-    pub(crate) run_checks: watch::Sender<()>,
-    pub(crate) hooks: mpsc::Sender<Hook>,
-    pub(crate) consistency: mpsc::Sender<consistency::Order>,
-    pub(crate) persist: watch::Sender<Option<Durable>>,
-    pub(crate) events: mpsc::Sender<Happened>,
-    pub(crate) events_lost: Arc<AtomicU64>,
+    pub(super) queues: super::queues::OutputSenders,
     pub(crate) metrics: Metrics,
 }
 
@@ -43,28 +32,36 @@ type Links = (Fetcher, mpsc::Receiver<ManifestRequest>);
 pub(crate) struct Started {
     /// Tells its end.
     pub(crate) end: oneshot::Receiver<()>,
+    pub(crate) links: CoreLinks,
+}
+
+/// How the rest of the daemon reaches the core and the peers.
+pub(crate) struct CoreLinks {
+    /// Questions and commands for the core.
+    pub(crate) asks: mpsc::Sender<Ask>,
+    /// Queries to peers.
     pub(crate) fetcher: Fetcher,
+    /// Queries from peers.
     pub(crate) requests: mpsc::Receiver<ManifestRequest>,
 }
 
 impl HeartThread {
     /// Starts the thread; returns when the links listen.
-    pub(crate) async fn start(
-        self,
-        inputs: mpsc::Receiver<Input>,
-        asks: mpsc::Receiver<Ask>,
-    ) -> Result<Started, RunError> {
+    pub(crate) async fn start(self, inputs: mpsc::Receiver<Input>) -> Result<Started, RunError> {
+        let (asks, received_asks) = mpsc::channel(ASK_CAPACITY);
         let (bound, listening) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         let thread = std::thread::Builder::new().name("heartbeat".into());
         thread
             .spawn(move || {
-                self.run(bound, inputs, asks);
+                self.run(bound, inputs, received_asks);
                 let _ = ended.send(()); // Nobody waits if the start failed.
             })
             .map_err(|source| RunError::System { what: "start the heartbeat thread", source })?;
         match listening.await {
-            Ok(Ok((fetcher, requests))) => Ok(Started { end, fetcher, requests }),
+            Ok(Ok((fetcher, requests))) => {
+                Ok(Started { end, links: CoreLinks { asks, fetcher, requests } })
+            }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(RunError::Machine("error: the heartbeat thread ended at once".into())),
         }
@@ -106,18 +103,8 @@ impl HeartThread {
             let metrics = self.metrics;
             let hands = Hands {
                 transport,
-                calls: self.calls,
-                arbiter: self.arbiter,
-                seamless: self.seamless,
-                turned: self.turned,
-                kernel: self.kernel,
                 permits: self.permits,
-                run_checks: self.run_checks,
-                hooks: self.hooks,
-                consistency: self.consistency,
-                persist: self.persist,
-                events: self.events,
-                events_lost: self.events_lost,
+                queues: self.queues,
                 stalled: Box::new(move |by| metrics.loop_stall(by)),
             };
             // A task: what this thread itself sends to the future of `block_on` wakes it by way of the kernel.

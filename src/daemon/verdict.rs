@@ -15,7 +15,6 @@ use super::translate;
 /// What cannot be made, in a sentence that names the key.
 pub(crate) fn startable(config: &Config) -> Result<(), String> {
     for (me, node) in (0..).map(NodeId).zip(&config.nodes).filter(|(_, node)| !node.gone) {
-        translate::checks(config, me)?;
         config.core(&node.name).map_err(|error| error.to_string())?;
         if let Some(settings) = translate::cloud(config, me).ec2 {
             ec2::check(&settings).map_err(|error| error.to_string())?;

@@ -102,9 +102,7 @@ pub(super) async fn of_this_machine(
 fn looks_at(check: &Check, ports: &[u16]) -> bool {
     let port = match &check.kind {
         CheckKind::Tcp { addr } => Some(addr.port()),
-        CheckKind::Http { url } => {
-            url.parse::<hyper::Uri>().ok().map(|url| url.port_u16().unwrap_or(80))
-        }
+        CheckKind::Http { url } => Some(url.port()),
         CheckKind::Command { .. }
         | CheckKind::Process { .. }
         | CheckKind::Interface { .. }

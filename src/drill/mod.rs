@@ -30,7 +30,7 @@ pub use alerts::Alerts;
 pub use archive::{Archive, ArchiveError, DIRECTORY, Entry, Kept};
 pub use asked::{Asked, Pace};
 pub use driver::{DrillError, Ran, add_measured, revert, run, stop};
-pub use observer::{Observer, Settings, observe};
+pub use observer::{Observer, ObserverHandle, spawn_observer};
 pub use probe::{Measured, Prober};
 pub use report::{Condition, Report, Seen, text};
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::interval;
+use vipward_config::{Config, Drills};
 use vipward_core::{Drill, EventKind, NodeId};
-use vipward_sys::http::HttpTarget;
+use vipward_host::Context;
 
 use super::alerts;
 use super::probe::{INTERVAL, Measured, Prober};
@@ -15,19 +16,29 @@ use super::probe::{INTERVAL, Measured, Prober};
 /// How often an outage is looked for.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// What is measured.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
-    /// This node.
-    pub me: NodeId,
-    /// The cluster's name, as alerts have it.
-    pub cluster: String,
-    /// What clients ask.
-    pub probe: HttpTarget,
-    /// An outage that lasts longer ends the drill.
-    pub abort_after: Duration,
-    /// Who is asked for alerts.
-    pub alertmanagers: Vec<String>,
+/// The running drill observer.
+pub struct ObserverHandle {
+    section: watch::Sender<Option<Drills>>,
+}
+
+/// Starts measuring the drills in `events` for which this node is the observer.
+#[must_use]
+pub fn spawn_observer(
+    context: &Context,
+    config: &Config,
+    events: mpsc::Receiver<EventKind>,
+    observer: Arc<dyn Observer>,
+) -> ObserverHandle {
+    let (section, current) = watch::channel(config.drills.clone());
+    context.spawn(observe(context.me, config.cluster.clone(), current, events, observer));
+    ObserverHandle { section }
+}
+
+impl ObserverHandle {
+    /// Applies the `[drills]` section of `config`.
+    pub fn reload(&self, config: &Config) {
+        self.section.send_replace(config.drills.clone());
+    }
 }
 
 /// Who writes down what was measured.
@@ -51,8 +62,10 @@ struct Watching {
 }
 
 /// Measures, for as long as there are events.
-pub async fn observe(
-    settings: watch::Receiver<Option<Arc<Settings>>>,
+async fn observe(
+    me: NodeId,
+    cluster: String,
+    settings: watch::Receiver<Option<Drills>>,
     mut events: mpsc::Receiver<EventKind>,
     observer: Arc<dyn Observer>,
 ) {
@@ -74,13 +87,10 @@ pub async fn observe(
             Some(EventKind::DrillStarted { drill }) => {
                 let settings = settings.borrow().clone();
                 watching =
-                    settings.filter(|it| drill.observer == Some(it.me)).map(|settings| Watching {
+                    settings.filter(|_| drill.observer == Some(me)).map(|settings| Watching {
                         drill,
                         prober: Prober::start(settings.probe.clone()),
-                        alerts: alerts::Watch::start(
-                            settings.alertmanagers.clone(),
-                            &settings.cluster,
-                        ),
+                        alerts: alerts::Watch::start(settings.alertmanagers.clone(), &cluster),
                         struck_at: None,
                         told: false,
                     });

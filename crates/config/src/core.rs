@@ -1,13 +1,8 @@
 //! From the configuration to what the core's decisions rest on.
 
-use std::time::Duration;
-
 use vipward_core as core;
 
 use super::typed::{Address, Config, Repair, UnknownNode};
-
-/// So long a group must have stayed where it is before a drill.
-const SETTLES: Duration = Duration::from_secs(3600);
 
 impl Config {
     /// What the core of the node `me` rests its decisions on.
@@ -63,7 +58,7 @@ impl Config {
             throttle: core::Throttle::EC2,
             moves_per_hour: self.limits.moves_per_hour,
             repairs: self.limits.repairs,
-            drills: self.drills.as_ref().map(|_| SETTLES),
+            drills: self.drills.as_ref().map(|drills| drills.settle_time),
         })
     }
 }

@@ -8,7 +8,8 @@ use super::raw::RawConfig;
 /// The JSON Schema of the configuration file, for editors and for checks elsewhere.
 ///
 /// `x-kind` says what a string must be beyond its `pattern`; `x-minimum` and `x-maximum` bound
-/// durations and sizes.
+/// durations and sizes. `x-change` says whether a change takes a reload or a restart, for a key and for all keys
+/// below it that have none of their own.
 #[must_use]
 pub fn schema() -> Value {
     let settings =

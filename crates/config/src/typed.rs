@@ -10,11 +10,12 @@ use vipward_core::{
     CheckEffect, ClaimMode, Digest, DrillKind, Fencing, GroupId, NodeId, OnIsolation, OnStop,
     Priority, Timing,
 };
+use vipward_sys::http::HttpTarget;
 
 use super::leaf::Destination;
 use super::problem::{Places, Problem, did_you_mean, either};
 use super::window::Window;
-use crate::prevention::{Rules, Signal};
+use crate::prevention::{Rules, Signal, StatusPage};
 
 /// A whole configuration file, checked.
 #[derive(Clone, Debug)]
@@ -284,7 +285,7 @@ pub enum CheckKind {
     /// A GET answers 2xx or 3xx.
     Http {
         /// Plain `http://`.
-        url: String,
+        url: HttpTarget,
     },
     /// A connection is accepted.
     Tcp {
@@ -368,7 +369,7 @@ pub struct Prevention {
     /// Whether it hands over when the cloud announces that its machine goes.
     pub notices: bool,
     /// Where the balancer tells of its connections.
-    pub balancer: Option<String>,
+    pub balancer: Option<StatusPage>,
     /// The most that Nginx can have.
     pub connections: Option<u32>,
     /// What is behind the balancer.
@@ -383,7 +384,7 @@ pub struct Prevention {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drills {
     /// What clients ask.
-    pub probe: String,
+    pub probe: HttpTarget,
     /// The balancer's ports.
     pub ports: Vec<u16>,
     /// When they are allowed.
@@ -392,6 +393,8 @@ pub struct Drills {
     pub max_outage: Duration,
     /// After so long a drill ends early.
     pub abort_after: Duration,
+    /// How long a group must have kept its master before a drill may start.
+    pub settle_time: Duration,
     /// Who is asked for alerts.
     pub alertmanagers: Vec<String>,
     /// Those that should fire.
@@ -515,6 +518,14 @@ impl Level {
     }
 }
 
+impl Group {
+    /// Whether `node` has a priority in this group, and so may become its master.
+    #[must_use]
+    pub fn includes(&self, node: NodeId) -> bool {
+        self.priorities.get(node.index()).is_some_and(Option::is_some)
+    }
+}
+
 impl Cloud {
     /// The API's URL, if the file names it.
     #[must_use]
@@ -628,6 +639,12 @@ impl Config {
         self.node(name)?;
         self.node = NodeChoice::Named(name.to_owned());
         Ok(self)
+    }
+
+    /// Whether `node` may become the master of any group.
+    #[must_use]
+    pub fn is_candidate(&self, node: NodeId) -> bool {
+        self.groups.iter().any(|group| group.includes(node))
     }
 
     /// Whether files, commands or packages of `node` are compared beside this file.

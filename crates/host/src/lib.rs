@@ -1,10 +1,16 @@
 //! The subsystems that observe or change the local host.
+//!
+//! Each starts with `spawn`, which takes a [`Context`] and the configuration. Those that a reload affects return a
+//! `Handle` with a `reload` method.
 
 pub mod checks;
 pub mod consistency;
+mod context;
 pub mod hooks;
 pub mod kernel;
 pub mod lvs;
 pub mod prevention;
 pub mod seamless;
 pub mod state;
+
+pub use context::{Context, update_if_changed};

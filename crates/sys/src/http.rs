@@ -30,6 +30,14 @@ pub struct HttpTarget {
 #[error("{0:?} is no http:// URL with a host; https is not supported for checks")]
 pub struct HttpTargetError(String);
 
+impl HttpTarget {
+    /// The TCP port.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+}
+
 impl FromStr for HttpTarget {
     type Err = HttpTargetError;
 

@@ -11,15 +11,10 @@ use vipward_host::prevention::is_told;
 
 use super::super::print::err;
 use super::Findings;
-use crate::daemon;
 
 /// Tries every health check once. One that fails may pass when the balancer runs; one that cannot be run never does.
 pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findings) {
-    let settings = match daemon::check_settings(config, me) {
-        Ok(settings) => settings,
-        Err(problem) => return findings.problem(&problem),
-    };
-    let tried = checks::try_once(settings).await;
+    let tried = checks::try_once(config, me).await;
     if !tried.is_empty() && rustix::process::geteuid().is_root() {
         err(
             "warning: the checks are tried as root; the service runs them as its own user: `sudo -u vipward vipward \
@@ -48,9 +43,11 @@ pub(super) fn tell_checks(checks: &[CheckDocument], findings: &mut Findings) {
 
 /// Whether this machine tells what `[prevention]` names.
 pub(super) async fn look_at_signals(config: &Config, me: NodeId, findings: &mut Findings) {
-    let Some(settings) = daemon::prevention_settings(config, me) else { return };
-    if let Some(balancer) = &settings.places.balancer {
-        match balancer.try_once().await {
+    if !vipward_host::prevention::is_enabled(config, me) {
+        return;
+    }
+    if let Some(balancer) = &config.prevention.balancer {
+        match vipward_host::prevention::try_status_page(balancer).await {
             Ok(()) => findings.good("prevention.balancer: it tells of its connections"),
             Err(why) => {
                 err(format_args!(
@@ -59,7 +56,7 @@ pub(super) async fn look_at_signals(config: &Config, me: NodeId, findings: &mut 
             }
         }
     }
-    for signal in config.prevention.named.iter().filter(|it| !is_told(**it, &settings.places)) {
+    for signal in config.prevention.named.iter().filter(|it| !is_told(**it, &config.prevention)) {
         err(format_args!(
             "warning: prevention.signals.{}: this machine does not tell it, so that it is never raised here",
             signal.as_str()

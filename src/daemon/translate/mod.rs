@@ -2,23 +2,18 @@
 //! one another.
 
 mod cloud;
-mod machine;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 pub(crate) use cloud::{arbiter, cloud, record_names};
-pub(crate) use machine::{announced, checks, drills, kernel, lvs, prevention, seamless};
 use tokio::sync::watch;
 use vipward_admin::journal;
 use vipward_admin::names::{AddressNames, GroupNames, Names, NodeNames};
 use vipward_admin::telemetry;
 use vipward_config::{self as config, Address, Config};
 use vipward_core::{BootId, NodeId, Throttle};
-use vipward_host::consistency;
-use vipward_host::hooks;
 use vipward_host::state;
-use vipward_manifest::{Hash, Shared, Variables, Wanted};
 use vipward_transport as transport;
 
 /// What may pass between neighbours one minor version apart.
@@ -122,7 +117,7 @@ pub(crate) fn links(
     }
 }
 
-/// What the core of that node rests its decisions on. Tests wait less between moves and drills: the file cannot say so.
+/// What the core of that node rests its decisions on. `VIPWARD_DRILL_SETTLES` overrides `drills.settle_time`.
 pub(crate) fn core(
     config: &Config,
     name: &str,
@@ -132,17 +127,6 @@ pub(crate) fn core(
     let settles = settles.and_then(|text| humantime::parse_duration(&text).ok());
     core.drills = core.drills.map(|usual| settles.unwrap_or(usual));
     Ok(core)
-}
-
-pub(crate) fn hooks(config: &Config, node: &str) -> hooks::Settings {
-    let config::Hooks { on_master, on_backup, on_holding, on_alarm } = config.hooks.clone();
-    hooks::Settings {
-        cluster: config.cluster.clone(),
-        node: node.into(),
-        groups: config.groups.iter().map(|group| group.name.clone()).collect(),
-        commands: hooks::Commands { on_master, on_backup, on_holding, on_alarm },
-        limits: hooks::Limits::default(),
-    }
 }
 
 pub(crate) fn state(
@@ -163,43 +147,6 @@ pub(crate) fn state(
 /// What nodes are called, by id.
 pub(crate) fn node_names(config: &Config) -> Vec<String> {
     config.nodes.iter().map(|node| node.name.clone()).collect()
-}
-
-/// What this node's configuration is made of. A witness has vipward's own part only.
-pub(crate) fn consistency(config: &Config, me: NodeId) -> consistency::Settings {
-    let variables = |node: &config::Node| Variables {
-        node: node.name.clone(),
-        links: node.links.iter().map(SocketAddr::ip).collect(),
-    };
-    let nodes: Vec<Variables> = config.nodes.iter().map(variables).collect();
-    let own = nodes.get(me.index()).cloned();
-    let unnamed = || Variables { node: String::new(), links: Vec::new() };
-    let ids = (0..).map(NodeId).zip(&config.nodes);
-    let witnesses: Vec<NodeId> = ids.filter(|(_, node)| node.witness).map(|(id, _)| id).collect();
-    let none = config::Consistency::default();
-    let said = if witnesses.contains(&me) { &none } else { &config.consistency };
-    let (pull_test, pull_reload) = match &said.repair {
-        config::Repair::Off => (None, None),
-        config::Repair::Pull { test, reload } => (test.clone(), reload.clone()),
-    };
-    consistency::Settings {
-        wanted: Wanted {
-            files: said.files.clone(),
-            ignore: said.ignore.clone(),
-            digest_only: said.digest_only.clone(),
-            pid_file: said.pid_file.clone(),
-            variables: own.unwrap_or_else(unnamed),
-        },
-        commands: said.commands.clone(),
-        packages: said.packages.clone(),
-        shared: Shared { digest: Hash(config.digest.0), text: config.canonical.clone() },
-        nodes,
-        me,
-        witnesses,
-        pull_test,
-        pull_reload,
-        state: config.state.directory.clone(),
-    }
 }
 
 pub(crate) fn journal(config: &Config, node: &str, boot: BootId) -> journal::Settings {
@@ -347,7 +294,7 @@ addresses = [{ kind = "secondary-ip", ip = "10.0.1.51" }]
         let config = config::parse(text, "vipward.toml").unwrap();
         let mac = watch::channel(None).1;
         // then its kernel may have its own ones, each when it should,
-        let settings = super::kernel(&config, NodeId(0), mac);
+        let settings = kernel::Settings::for_node(&config, NodeId(0), mac);
         let own = |ip: [u8; 4], interface: Option<&str>, keep, id| kernel::Address {
             ip: IpAddr::from(ip),
             place: interface.map_or(kernel::Place::Cloud, |it| kernel::Place::Named(it.to_owned())),

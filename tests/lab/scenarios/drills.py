@@ -21,9 +21,10 @@ DRILLS = """
 probe = "http://198.51.100.10/healthz"
 ports = [80]
 max_outage = "3s"
+settle_time = "0s"
 """
 SETTINGS = {
-    "extra": DRILLS, "checks": (FATAL_NGINX,), "limits": {"moves_per_hour": 1000}, "environment": {"VIPWARD_DRILL_SETTLES": "0s"},
+    "extra": DRILLS, "checks": (FATAL_NGINX,), "limits": {"moves_per_hour": 1000},
     "judged": False,
 }  # fmt: skip
 

@@ -2,6 +2,8 @@
 
 mod rules;
 mod signal;
+mod status_page;
 
 pub use rules::*;
 pub use signal::*;
+pub use status_page::StatusPage;

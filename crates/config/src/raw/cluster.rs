@@ -68,8 +68,10 @@ pub(crate) struct RawSecurity {
     /// File with the cluster's keys, one base64 key of 32 bytes or more a line (`vipward keygen`).
     /// The first signs, all verify, so that a key can be changed without an outage.
     #[schemars(extend("x-kind" = Kind::Path))]
+    #[schemars(extend("x-change" = "restart"))]
     pub key_file: PathBuf,
     /// Mutual TLS between nodes. Each node's own: it is not compared.
+    #[schemars(extend("x-change" = "reload"))]
     pub tls: Option<RawTls>,
 }
 
@@ -110,25 +112,32 @@ impl Default for RawSecurity {
 pub(crate) struct RawNode {
     /// Its name: letters, digits, `.`, `-` and `_`.
     #[schemars(required, extend("x-kind" = Kind::Name))]
+    #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub name: Option<String>,
     /// A balancer may hold addresses, a witness only votes.
+    #[schemars(extend("x-change" = "restart"))]
     pub role: RawRole,
     /// Its `IP:port`, one for each independent network path. The node listens on its own; link i
     /// speaks to link i of a peer.
     #[schemars(required, length(min = 1, max = 8), extend("x-item-kind" = Kind::Socket))]
+    #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub links: Option<Vec<SocketAddr>>,
     /// Where it listens itself, one for each link, if the others reach it by other addresses: behind NAT, or in a
     /// container with published ports. `0.0.0.0` is every address of its machine.
     #[schemars(length(min = 1, max = 8), extend("x-item-kind" = Kind::Socket))]
+    #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub listen: Option<Vec<SocketAddr>>,
     /// Its EC2 instance. Read from instance metadata when absent.
     #[schemars(extend("x-kind" = Kind::InstanceId))]
+    #[schemars(extend("x-change" = "reload"))]
     pub instance_id: Option<String>,
     /// The network interface that addresses are moved to. Read from instance metadata when absent.
     #[schemars(extend("x-kind" = Kind::InterfaceId))]
+    #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub network_interface_id: Option<String>,
     /// Its id in another cloud, as the programs of addresses with `kind = "command"` print it for the holder.
     #[schemars(extend("x-kind" = Kind::Word))]
+    #[schemars(extend("x-change" = "reload"))]
     pub cloud_id: Option<String>,
 }
 
@@ -148,29 +157,38 @@ pub(crate) enum RawRole {
 pub(crate) struct RawGroup {
     /// Its name: letters, digits, `.`, `-` and `_`.
     #[schemars(required, extend("x-kind" = Kind::Name))]
+    #[schemars(extend("x-change" = "restart"))]
     pub name: Option<String>,
     /// Who may hold the group, and how much it is preferred: 1 (least) to 254 (most). A node that
     /// is not named cannot hold it. Among equals the lexicographically smaller name wins.
     #[schemars(required)]
+    #[schemars(extend("x-change" = "reload; a node's first: restart"))]
     pub priority: Option<BTreeMap<String, RawPriority>>,
     /// Whether a better node takes a living master's place.
+    #[schemars(extend("x-change" = "reload"))]
     pub preempt: bool,
     /// How long a node must have been better before it takes a living master's place.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
+    #[schemars(extend("x-change" = "reload"))]
     pub preempt_delay: Span,
     /// What a master without a majority does.
+    #[schemars(extend("x-change" = "reload"))]
     pub on_isolation: RawOnIsolation,
     /// Whether connections live on when the group moves as planned: the new master passes on to the old one what
     /// is its. For one elastic IP and two balancers.
+    #[schemars(extend("x-change" = "reload"))]
     pub seamless: bool,
     /// How long connections of before a planned move may go on.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1day"))]
+    #[schemars(extend("x-change" = "reload"))]
     pub drain: Span,
     /// The TCP ports of the service whose connections live on.
     #[schemars(length(min = 1, max = 16))]
+    #[schemars(extend("x-change" = "reload"))]
     pub ports: Vec<u16>,
     /// What moves. A group without addresses still elects a master.
     #[schemars(length(max = 250))]
+    #[schemars(extend("x-change" = "restart"))]
     pub addresses: Vec<RawAddress>,
 }
 
@@ -214,6 +232,7 @@ pub(crate) enum RawAddress {
         #[schemars(required, extend("x-kind" = Kind::AllocationId))]
         allocation_id: Option<String>,
         /// By node, the secondary private address to bind it to; the primary one when absent.
+        #[schemars(extend("x-change" = "restart; of other nodes: reload"))]
         private_ip: Option<BTreeMap<String, String>>,
     },
     /// A secondary private address of the subnet that the balancers share.

@@ -25,6 +25,9 @@ pub(crate) struct RawDrills {
     /// A drill ends early when they have been for so long.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
     pub abort_after: Span,
+    /// How long a group must have kept its master before a drill may start.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
+    pub settle_time: Span,
     /// Alertmanagers that are asked whether somebody would have been told.
     #[schemars(length(max = 8), extend("x-item-kind" = Kind::Url))]
     pub alertmanager: Vec<String>,
@@ -40,6 +43,7 @@ impl Default for RawDrills {
             window: None,
             max_outage: Span::from_secs(5),
             abort_after: Span::from_secs(30),
+            settle_time: Span::from_secs(3600),
             alertmanager: Vec::new(),
             alerts: BTreeMap::new(),
         }

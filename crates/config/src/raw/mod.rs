@@ -36,12 +36,15 @@ use super::leaf::{Command, Kind, Span};
 pub(super) struct RawConfig {
     /// Name of the cluster. Nodes of another cluster are refused.
     #[schemars(required, extend("x-kind" = Kind::Name))]
+    #[schemars(extend("x-change" = "restart"))]
     pub cluster: Option<String>,
     /// Which of `[[nodes]]` this machine is: a name, or "auto" for the one with this
     /// machine's `instance_id`, a link on its address, or its hostname. May differ between files.
     #[schemars(extend("x-kind" = Kind::Name))]
+    #[schemars(extend("x-change" = "restart"))]
     pub node: String,
     /// The protocol's durations.
+    #[schemars(extend("x-change" = "reload"))]
     pub timing: RawTiming,
     /// How nodes recognise each other.
     pub security: RawSecurity,
@@ -54,27 +57,38 @@ pub(super) struct RawConfig {
     /// The cloud that holds the addresses.
     pub cloud: RawCloud,
     /// Budgets, so that a fault cannot make addresses fly back and forth.
+    #[schemars(extend("x-change" = "reload"))]
     pub limits: RawLimits,
     /// A third vote in storage, for two balancers without a third voter.
+    #[schemars(extend("x-change" = "restart"))]
     pub arbiter: Option<RawArbiter>,
     /// Health checks, run by every balancer of itself.
     #[schemars(length(max = 64))]
+    #[schemars(extend("x-change" = "reload"))]
     pub checks: Vec<RawCheck>,
     /// What must be equal on all nodes beside this file, for a node to be elected.
+    #[schemars(extend("x-change" = "reload"))]
     pub consistency: Option<RawConsistency>,
     /// Where LVS is the balancer: what it needs for connections to outlive a takeover.
+    #[schemars(extend("x-change" = "reload"))]
     pub lvs: Option<RawLvs>,
     /// Moves in good time, while all is well.
+    #[schemars(extend("x-change" = "reload"))]
     pub prevention: RawPrevention,
     /// Faults made on purpose, by `vipward drill`: without this table there are none.
+    #[schemars(extend("x-change" = "reload"))]
     pub drills: Option<RawDrills>,
     /// Commands run when this node's role in a group changes, or an alarm is raised.
+    #[schemars(extend("x-change" = "reload"))]
     pub hooks: Option<RawHooks>,
     /// Where operators and tools ask.
+    #[schemars(extend("x-change" = "restart"))]
     pub admin: RawAdmin,
     /// What this node keeps on disk.
+    #[schemars(extend("x-change" = "restart"))]
     pub state: RawState,
     /// What this node tells of itself.
+    #[schemars(extend("x-change" = "restart"))]
     pub telemetry: RawTelemetry,
 }
 
@@ -108,17 +122,22 @@ impl Default for RawConfig {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawCloud {
     /// Who is asked to move addresses.
+    #[schemars(extend("x-change" = "restart"))]
     pub provider: RawProvider,
     /// The region. Read from the AWS SDK's own sources, instance metadata last, when absent.
     #[schemars(length(min = 1))]
+    #[schemars(extend("x-change" = "restart"))]
     pub region: Option<String>,
     /// The API's URL: the AWS SDK's own rules when absent.
     #[schemars(extend("x-kind" = Kind::Url))]
+    #[schemars(extend("x-change" = "restart"))]
     pub endpoint_url: Option<String>,
     /// How long one call may take.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1min"))]
+    #[schemars(extend("x-change" = "reload"))]
     pub call_timeout: Span,
     /// How addresses are claimed.
+    #[schemars(extend("x-change" = "reload"))]
     pub claim: RawClaim,
 }
 

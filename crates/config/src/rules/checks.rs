@@ -76,19 +76,16 @@ fn kind(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKind
 fn built(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKind> {
     if let Some(url) = &raw.http {
         let path = format!("{path}.http");
-        if url.starts_with("https:") {
-            findings.error(
-                &path,
-                "https is not in this version; take a plain http page on this machine, tcp, or a \
-                 command",
-            );
-        } else if let Err(error) = url.parse::<HttpTarget>() {
-            findings.error(
-                &path,
-                format!("{error}; write http://127.0.0.1:80/healthz, without a user"),
-            );
-        }
-        return Some(CheckKind::Http { url: url.clone() });
+        let problem = match url.parse::<HttpTarget>() {
+            Ok(url) => return Some(CheckKind::Http { url }),
+            Err(_) if url.starts_with("https:") => {
+                "https is not in this version; take a plain http page on this machine, tcp, or a command"
+                    .to_owned()
+            }
+            Err(error) => format!("{error}; write http://127.0.0.1:80/healthz, without a user"),
+        };
+        findings.error(&path, problem);
+        return None;
     }
     if let Some(addr) = raw.tcp {
         return Some(CheckKind::Tcp { addr });

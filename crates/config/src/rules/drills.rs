@@ -33,11 +33,12 @@ pub(super) fn drills(raw: Option<&RawDrills>, findings: &mut Findings) -> Option
         }
     }
     Some(Drills {
-        probe: raw.probe.clone()?,
+        probe: raw.probe.as_ref()?.parse().ok()?,
         ports: raw.ports.clone(),
         window: raw.window.clone(),
         max_outage: raw.max_outage.0,
         abort_after: raw.abort_after.0,
+        settle_time: raw.settle_time.0,
         alertmanagers: raw.alertmanager.clone(),
         alerts,
     })

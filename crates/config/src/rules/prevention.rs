@@ -48,6 +48,10 @@ pub(super) fn prevention(raw: &RawPrevention, findings: &mut Findings) -> Preven
             "has no effect without prevention.balancer: say where Nginx tells of its connections",
         );
     }
+    let balancer = raw.balancer.as_deref().map(str::parse).transpose().unwrap_or_else(|error| {
+        findings.warn("prevention.balancer", format!("has no effect: {error}"));
+        None
+    });
     Prevention {
         mode: match raw.mode {
             RawPreventionMode::Off => PreventionMode::Off,
@@ -55,7 +59,7 @@ pub(super) fn prevention(raw: &RawPrevention, findings: &mut Findings) -> Preven
             RawPreventionMode::Act => PreventionMode::Act,
         },
         notices: raw.notices && raw.mode != RawPreventionMode::Off,
-        balancer: raw.balancer.clone(),
+        balancer,
         connections: raw.connections,
         backends: raw.backends.clone(),
         rules,

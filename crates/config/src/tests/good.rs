@@ -144,7 +144,7 @@ fn checks_of_every_kind() {
         argv: words.iter().map(|&word| word.to_owned()).collect(),
         remark: None,
     };
-    assert_eq!(kind(http), CheckKind::Http { url: "http://127.0.0.1:80/healthz".to_owned() });
+    assert_eq!(kind(http), CheckKind::Http { url: "http://127.0.0.1:80/healthz".parse().unwrap() });
     let addr = std::net::SocketAddr::from(([127, 0, 0, 1], 80));
     assert_eq!(kind("tcp = \"127.0.0.1:80\"\n"), CheckKind::Tcp { addr });
     assert_eq!(kind("process = \"nginx\"\n"), CheckKind::Process { name: "nginx".to_owned() });

@@ -9,7 +9,6 @@ mod reasons;
 #[cfg(test)]
 mod tests;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use command::CommandCheck;
@@ -19,56 +18,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
-use vipward_core::{CheckId, Input, NOT_RUN, Random};
+use vipward_config::{Check, CheckKind, Config};
+use vipward_core::{CheckId, Input, NOT_RUN, NodeId, Random};
 use vipward_sys::http::{self, HttpError, HttpTarget};
-use vipward_sys::systemd::{UnitCheck, UnitError};
+use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
-/// The checks of this node, in the order of `CheckId`.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    /// One entry each.
-    pub checks: Vec<Check>,
-}
-
-/// One check.
-#[derive(Clone, Debug)]
-pub struct Check {
-    /// Its name, for the log.
-    pub name: String,
-    /// What is tried.
-    pub kind: CheckKind,
-    /// From one start to the next.
-    pub interval: Duration,
-    /// After which it counts as failed.
-    pub timeout: Duration,
-}
-
-/// What a check tries.
-#[derive(Clone, Debug)]
-pub enum CheckKind {
-    /// GET on a fresh connection: 2xx and 3xx pass.
-    Http(HttpTarget),
-    /// A connection to `host:port`.
-    Tcp(String),
-    /// A program and its arguments, without a shell: exit status 0 passes.
-    Command {
-        /// The program first.
-        argv: Vec<String>,
-        /// Why it may fail for ever, for whoever reads that it failed.
-        remark: Option<String>,
-    },
-    /// A process of exactly that name runs.
-    Process(String),
-    /// The network interface of that name is up, and its lower layer can pass packets.
-    Interface(String),
-    /// A systemd unit is active.
-    Unit {
-        /// Its name, with its type.
-        name: String,
-        /// The socket of the system bus.
-        system_bus: PathBuf,
-    },
-}
+use crate::Context;
 
 /// Why a check did not pass.
 #[derive(Debug, thiserror::Error)]
@@ -118,9 +73,9 @@ pub enum Tried {
 }
 
 /// Tries each check once, all at the same time. Each comes with its name.
-pub async fn try_once(settings: Settings) -> Vec<(String, Tried)> {
+pub async fn try_once(config: &Config, me: NodeId) -> Vec<(String, Tried)> {
     let mut tries = JoinSet::new();
-    for (index, check) in settings.checks.into_iter().enumerate() {
+    for (index, check) in config.checks_of(me).cloned().enumerate() {
         tries.spawn(async move {
             let mut runner = Runner::new(check.kind);
             let tried = match timeout(check.timeout, runner.attempt()).await {
@@ -142,10 +97,51 @@ pub async fn try_once(settings: Settings) -> Vec<(String, Tried)> {
 /// The first run of a check comes within this time, so that not all start at once.
 const JITTER: Duration = Duration::from_millis(500);
 
+/// The running health checks.
+pub struct Handle {
+    context: Context,
+    reasons: Reasons,
+    run_now: watch::Receiver<()>,
+    /// Stops the checks of the current configuration.
+    running: CancellationToken,
+}
+
+/// Starts this node's health checks. A change of `run_now` runs each check ahead of its interval.
+#[must_use]
+pub fn spawn(context: &Context, config: &Config, run_now: watch::Receiver<()>) -> Handle {
+    let (reasons, running) = Default::default();
+    let mut handle = Handle { context: context.clone(), reasons, run_now, running };
+    handle.reload(config);
+    handle
+}
+
+impl Handle {
+    /// Replaces the running checks with those of `config`.
+    pub fn reload(&mut self, config: &Config) {
+        let Context { me, inputs, stop, tasks } = &self.context;
+        std::mem::replace(&mut self.running, stop.child_token()).cancel();
+        self.run_now.mark_unchanged();
+        let checks = config.checks_of(*me).cloned().collect();
+        tasks.spawn(run(
+            checks,
+            inputs.clone(),
+            self.reasons(),
+            self.run_now.clone(),
+            self.running.clone(),
+        ));
+    }
+
+    /// Why checks are failing. The value stays valid across reloads.
+    #[must_use]
+    pub fn reasons(&self) -> Reasons {
+        self.reasons.clone()
+    }
+}
+
 /// Runs all checks until `stop` is cancelled. None delays another, none overlaps itself. Why one
 /// fails is in `reasons` before its verdict is an input. A change of `run_now` runs each check ahead of its interval.
-pub async fn run(
-    settings: Settings,
+async fn run(
+    checks: Vec<Check>,
     inputs: mpsc::Sender<Input>,
     reasons: Reasons,
     run_now: watch::Receiver<()>,
@@ -155,7 +151,7 @@ pub async fn run(
     // Without randomness they start together, which only costs a moment's load.
     let mut random = Random::new(getrandom::u64().unwrap_or_default());
     let mut tasks = JoinSet::new();
-    for (index, check) in (0..=u8::MAX).zip(settings.checks) {
+    for (index, check) in (0..=u8::MAX).zip(checks) {
         let wait = random.up_to(check.interval.min(JITTER));
         tasks.spawn(repeat(
             CheckId(index),
@@ -222,7 +218,7 @@ async fn repeat(
 /// A check and what it keeps from run to run.
 enum Runner {
     Http(HttpTarget),
-    Tcp(String),
+    Tcp(std::net::SocketAddr),
     Command(CommandCheck),
     Process(ProcessCheck),
     Interface(String),
@@ -232,12 +228,12 @@ enum Runner {
 impl Runner {
     fn new(kind: CheckKind) -> Self {
         match kind {
-            CheckKind::Http(target) => Self::Http(target),
-            CheckKind::Tcp(target) => Self::Tcp(target),
+            CheckKind::Http { url } => Self::Http(url),
+            CheckKind::Tcp { addr } => Self::Tcp(addr),
             CheckKind::Command { argv, remark } => Self::Command(CommandCheck { argv, remark }),
-            CheckKind::Process(name) => Self::Process(ProcessCheck::new(name)),
-            CheckKind::Interface(name) => Self::Interface(name),
-            CheckKind::Unit { name, system_bus } => Self::Unit(UnitCheck::new(&system_bus, &name)),
+            CheckKind::Process { name } => Self::Process(ProcessCheck::new(name)),
+            CheckKind::Interface { name } => Self::Interface(name),
+            CheckKind::Unit { name } => Self::Unit(UnitCheck::new(&system_bus(), &name)),
         }
     }
 
@@ -246,7 +242,7 @@ impl Runner {
         match self {
             Self::Http(target) => Ok(http::get(target).await?),
             Self::Tcp(target) => {
-                tokio::net::TcpStream::connect(target.as_str()).await?;
+                tokio::net::TcpStream::connect(*target).await?;
                 Ok(())
             }
             Self::Command(check) => check.run().await,

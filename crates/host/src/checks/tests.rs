@@ -5,6 +5,20 @@ use super::*;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
+fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
+    let effect = vipward_core::CheckEffect::Fatal;
+    Check {
+        name: "x".to_owned(),
+        kind,
+        interval,
+        timeout,
+        rise: 1,
+        fall: 1,
+        effect,
+        groups: Vec::new(),
+    }
+}
+
 async fn verdict(kind: CheckKind, limit: Duration) -> Result<(), Failure> {
     match timeout(limit, Runner::new(kind).attempt()).await {
         Ok(verdict) => verdict,
@@ -42,7 +56,7 @@ async fn http_passes_on_success_and_redirection() {
         ("not http at all\r\n\r\n", false),
     ] {
         let target = server(answer).await;
-        let verdict = verdict(CheckKind::Http(target), PATIENCE).await;
+        let verdict = verdict(CheckKind::Http { url: target }, PATIENCE).await;
         assert_eq!(verdict.is_ok(), passes, "{answer:?}: {verdict:?}");
     }
 }
@@ -51,15 +65,15 @@ async fn http_passes_on_success_and_redirection() {
 async fn http_silence_is_a_timeout_and_refusal_a_failure() {
     let limit = Duration::from_millis(50);
     let silent = server("").await;
-    let verdict_of_silence = verdict(CheckKind::Http(silent), limit).await;
+    let verdict_of_silence = verdict(CheckKind::Http { url: silent }, limit).await;
     assert!(matches!(verdict_of_silence, Err(Failure::Timeout(_))), "{verdict_of_silence:?}");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    assert!(verdict(CheckKind::Tcp(address.to_string()), PATIENCE).await.is_ok());
+    assert!(verdict(CheckKind::Tcp { addr: address }, PATIENCE).await.is_ok());
     drop(listener);
-    assert!(verdict(CheckKind::Tcp(address.to_string()), PATIENCE).await.is_err());
+    assert!(verdict(CheckKind::Tcp { addr: address }, PATIENCE).await.is_err());
     let target = format!("http://{address}").parse().unwrap();
-    assert!(verdict(CheckKind::Http(target), PATIENCE).await.is_err());
+    assert!(verdict(CheckKind::Http { url: target }, PATIENCE).await.is_err());
 }
 
 #[test]
@@ -141,12 +155,7 @@ async fn a_command_that_hangs_dies_with_its_children() {
 
 #[tokio::test]
 async fn a_check_that_hangs_delays_no_other() {
-    let check = |kind, limit| Check {
-        name: "x".to_owned(),
-        kind,
-        interval: Duration::from_millis(10),
-        timeout: limit,
-    };
+    let check = |kind, limit| new_check(kind, Duration::from_millis(10), limit);
     let checks = vec![
         check(argv(&["sleep", "1000"]), Duration::from_secs(1000)),
         check(argv(&["true"]), PATIENCE),
@@ -154,8 +163,7 @@ async fn a_check_that_hangs_delays_no_other() {
     let (inputs, mut verdicts) = mpsc::channel(8);
     let stop = CancellationToken::new();
     let reasons = Reasons::default();
-    let running =
-        tokio::spawn(run(Settings { checks }, inputs, reasons, watch::channel(()).1, stop.clone()));
+    let running = tokio::spawn(run(checks, inputs, reasons, watch::channel(()).1, stop.clone()));
     for _ in 0..3 {
         let verdict = timeout(PATIENCE, verdicts.recv()).await.unwrap();
         assert_eq!(verdict, Some(Input::CheckResult { check: CheckId(1), passed: true }));
@@ -168,31 +176,21 @@ async fn a_check_that_hangs_delays_no_other() {
 async fn a_process_is_found_by_its_name() {
     let comm = std::fs::read_to_string("/proc/self/comm").unwrap();
     let name = comm.trim_end().to_owned();
-    assert!(verdict(CheckKind::Process(name), PATIENCE).await.is_ok());
-    let none = verdict(CheckKind::Process("no-such-process".to_owned()), PATIENCE).await;
+    assert!(verdict(CheckKind::Process { name }, PATIENCE).await.is_ok());
+    let none = verdict(CheckKind::Process { name: "no-such-process".to_owned() }, PATIENCE).await;
     assert!(matches!(none, Err(Failure::NoProcess)), "{none:?}");
 }
 
 #[tokio::test]
 async fn why_a_check_fails_is_known_when_its_verdict_comes() {
-    let check = |kind| Check {
-        name: "x".to_owned(),
-        kind,
-        interval: Duration::from_millis(10),
-        timeout: PATIENCE,
-    };
+    let check = |kind| new_check(kind, Duration::from_millis(10), PATIENCE);
     let dir = tempfile::tempdir().unwrap();
     let flag = dir.path().join("flag");
     let checks = vec![check(argv(&["test", "-e", flag.to_str().unwrap()]))];
     let (inputs, mut verdicts) = mpsc::channel(1);
     let (reasons, stop) = (Reasons::default(), CancellationToken::new());
-    let running = tokio::spawn(run(
-        Settings { checks },
-        inputs,
-        reasons.clone(),
-        watch::channel(()).1,
-        stop.clone(),
-    ));
+    let running =
+        tokio::spawn(run(checks, inputs, reasons.clone(), watch::channel(()).1, stop.clone()));
     for passes in [false, true] {
         loop {
             let verdict = timeout(PATIENCE, verdicts.recv()).await.unwrap();
@@ -223,16 +221,10 @@ async fn a_command_finds_nothing_of_the_daemons_environment_but_its_path() {
 
 #[tokio::test]
 async fn a_check_runs_ahead_of_its_interval_on_request() {
-    let check = Check {
-        name: "x".to_owned(),
-        kind: argv(&["true"]),
-        interval: PATIENCE * 100,
-        timeout: PATIENCE,
-    };
+    let check = new_check(argv(&["true"]), PATIENCE * 100, PATIENCE);
     let (inputs, mut results) = mpsc::channel(1);
     let (request, run_now) = watch::channel(());
-    let settings = Settings { checks: vec![check] };
-    tokio::spawn(run(settings, inputs, Reasons::default(), run_now, CancellationToken::new()));
+    tokio::spawn(run(vec![check], inputs, Reasons::default(), run_now, CancellationToken::new()));
     for _ in 0..3 {
         let result = timeout(PATIENCE, results.recv()).await.unwrap();
         assert_eq!(result, Some(Input::CheckResult { check: CheckId(0), passed: true }));

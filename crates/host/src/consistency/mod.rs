@@ -14,6 +14,7 @@
 mod changes;
 mod commands;
 mod compare;
+mod handle;
 mod pull;
 mod scan;
 mod serve;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use handle::{Handle, spawn};
 pub use scan::{Look, look};
 pub use serve::Content;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -142,15 +144,14 @@ pub struct Consistency<P> {
 }
 
 /// The tasks of the edge, to be run.
-pub struct Tasks {
+struct Tasks {
     requests: mpsc::Receiver<scan::Request>,
     notifier: Notifier,
 }
 
 impl<P: Peers> Consistency<P> {
     /// Knows nothing yet. New settings count from the next scan on, which they begin.
-    #[must_use]
-    pub fn new(
+    fn new(
         settings: watch::Receiver<Arc<Settings>>,
         peers: P,
         notifier: Notifier,
@@ -170,7 +171,7 @@ impl<P: Peers> Consistency<P> {
 
     /// Scans again and again, and tells the core of each change. First of all it brings a repair
     /// to an end that an earlier life of this process began.
-    pub async fn run(self, tasks: Tasks, inputs: mpsc::Sender<Input>) {
+    async fn run(self, tasks: Tasks, inputs: mpsc::Sender<Input>) {
         let guard = self.repairing.lock().await;
         self.recover().await;
         drop(guard);
@@ -178,7 +179,7 @@ impl<P: Peers> Consistency<P> {
     }
 
     /// Carries out the core's orders, one comparison and one repair at a time.
-    pub async fn obey(self, mut orders: mpsc::Receiver<Order>, inputs: mpsc::Sender<Input>) {
+    async fn obey(self, mut orders: mpsc::Receiver<Order>, inputs: mpsc::Sender<Input>) {
         while let Some(order) = orders.recv().await {
             let input = match order {
                 Order::Compare { with } => {

@@ -20,7 +20,10 @@ use std::time::Duration;
 use lanes::Lanes;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use vipward_core::{Cause, Hook, HookPoint, RoleName};
+use vipward_config::{Config, Hooks};
+use vipward_core::{Cause, Hook, HookPoint, NodeId, RoleName};
+
+use crate::Context;
 
 /// What the edge needs to know.
 #[derive(Clone, Debug, Default)]
@@ -32,22 +35,9 @@ pub struct Settings {
     /// The groups' names, by `GroupId`.
     pub groups: Vec<String>,
     /// The commands of each point: a program and its arguments.
-    pub commands: Commands,
+    pub commands: Hooks,
     /// How long things may take.
     pub limits: Limits,
-}
-
-/// Programs and their arguments, by when they are run.
-#[derive(Clone, Debug, Default)]
-pub struct Commands {
-    /// When this node became Master of a group.
-    pub on_master: Vec<Vec<String>>,
-    /// When another leads it.
-    pub on_backup: Vec<Vec<String>>,
-    /// When this node lost its majority, or gave its mastership up, and serves on.
-    pub on_holding: Vec<Vec<String>>,
-    /// When an alarm was raised.
-    pub on_alarm: Vec<Vec<String>>,
 }
 
 /// How long things may take.
@@ -72,7 +62,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// How long [`run`] takes at most after `stop`.
+    /// How long the subsystem takes at most after `stop`.
     #[must_use]
     pub fn longest_end(self) -> Duration {
         // A second each for the kernel and for a busy machine.
@@ -136,9 +126,43 @@ pub trait Observer: Send + Sync {
     fn finished(&self, finished: &Finished<'_>);
 }
 
+/// The running hook subsystem.
+pub struct Handle {
+    me: NodeId,
+    settings: watch::Sender<Arc<Settings>>,
+    task: tokio::task::JoinHandle<()>,
+}
+
+/// Starts running the hooks that arrive on `hooks`.
+#[must_use]
+pub fn spawn(
+    context: &Context,
+    config: &Config,
+    hooks: mpsc::Receiver<Hook>,
+    observer: Arc<dyn Observer>,
+) -> Handle {
+    let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
+    // Not one of the context's tasks: hooks get more time at shutdown.
+    let task = tokio::spawn(run(current, hooks, observer, context.stop.clone()));
+    Handle { me: context.me, settings, task }
+}
+
+impl Handle {
+    /// Uses the commands of `config` from the next hook on.
+    pub fn reload(&self, config: &Config) {
+        self.settings.send_replace(Arc::new(Settings::new(config, self.me)));
+    }
+
+    /// After the context's shutdown, waits a bounded time for hooks that are still running or queued.
+    pub async fn finish(self) {
+        let timeout = self.settings.borrow().limits.longest_end();
+        let _ = tokio::time::timeout(timeout, self.task).await;
+    }
+}
+
 /// Runs hooks in their order until `stop`, and what waits then for a bounded time. New settings
 /// are taken with the next hook.
-pub async fn run(
+async fn run(
     settings: watch::Receiver<Arc<Settings>>,
     mut orders: mpsc::Receiver<Hook>,
     observer: Arc<dyn Observer>,
@@ -165,6 +189,16 @@ pub async fn run(
 }
 
 impl Settings {
+    fn new(config: &Config, me: NodeId) -> Self {
+        Self {
+            cluster: config.cluster.clone(),
+            node: config.nodes.get(me.index()).map(|node| node.name.clone()).unwrap_or_default(),
+            groups: config.groups.iter().map(|group| group.name.clone()).collect(),
+            commands: config.hooks.clone(),
+            limits: Limits::default(),
+        }
+    }
+
     fn commands(&self, point: &HookPoint) -> &[Vec<String>] {
         match point {
             HookPoint::Master => &self.commands.on_master,

@@ -78,10 +78,10 @@ fn settings(on_master: &[&[&str]], on_backup: &[&[&str]]) -> Settings {
         cluster: "web-prod".to_owned(),
         node: "lb-a".to_owned(),
         groups: vec!["web".to_owned(), "mail".to_owned()],
-        commands: Commands {
+        commands: Hooks {
             on_master: on_master.iter().map(argv).collect(),
             on_backup: on_backup.iter().map(argv).collect(),
-            ..Commands::default()
+            ..Hooks::default()
         },
         limits: Limits::default(),
     }

@@ -10,6 +10,7 @@ mod item;
 mod keeper;
 mod permit;
 mod place;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod ways;
@@ -20,11 +21,15 @@ use std::time::Duration;
 
 use keeper::Keeper;
 pub use permit::{NoPermits, Permits};
+pub use settings::announced;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use vipward_config::Config;
 use vipward_core::{AddressId, GroupId, Input, Presence};
 pub use ways::{Stray, strays};
+
+use crate::Context;
 
 /// What the core wants of each address; one that is not named is left as it is.
 pub type Wanted = BTreeMap<(GroupId, AddressId), Presence>;
@@ -93,8 +98,14 @@ impl Default for Settings {
 /// How long the end may take to carry out what is still wanted.
 const LAST_ORDERS: Duration = Duration::from_millis(500);
 
+/// Starts keeping the kernel's addresses as `wanted` says. A reload cannot change the set of addresses.
+pub fn spawn(context: &Context, config: &Config, mac: Mac, wanted: watch::Receiver<Wanted>) {
+    let settings = Settings::for_node(config, context.me, mac);
+    context.tasks.spawn(run(settings, wanted, context.inputs.clone(), context.stop.clone()));
+}
+
 /// Keeps the kernel as wanted until `stop`, and then once more. What it has then, it keeps.
-pub async fn run(
+async fn run(
     settings: Settings,
     wanted: watch::Receiver<Wanted>,
     inputs: mpsc::Sender<Input>,

@@ -11,6 +11,7 @@
 //! no difference to it, and nothing of it is on the failover path.
 
 mod advice;
+mod handle;
 mod ipvs;
 mod sync;
 mod table;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use advice::Sysctls;
+pub use handle::{Handle, spawn};
 use ipvs::{Ipvs, SyncRole};
 pub use ipvs::{Protocol, Server, Service, ServiceName};
 use rustix::io::Errno;
@@ -51,10 +53,8 @@ const STEPS: usize = 8;
 pub struct Settings {
     /// The other director, if connections are told to it.
     pub sync: Option<Peer>,
-    /// What the table is made from.
-    pub file: Option<PathBuf>,
-    /// Whether any scheduler will do.
-    pub any_scheduler: bool,
+    /// The `[lvs]` section.
+    pub section: vipward_config::Lvs,
 }
 
 /// The way to the other director.
@@ -128,7 +128,7 @@ impl From<io::Error> for Trouble {
 }
 
 /// Guards LVS as the settings say, for as long as the core listens.
-pub async fn run(
+async fn run(
     cluster: String,
     mut settings: watch::Receiver<Option<Arc<Settings>>>,
     view: watch::Sender<Option<Arc<View>>>,
@@ -234,7 +234,7 @@ impl<'a> Guard<'a> {
         inputs: &'a mpsc::Sender<Input>,
     ) -> Self {
         let (read, file) = watch::channel(None);
-        let reading = tokio::spawn(follow(settings.file.clone(), read));
+        let reading = tokio::spawn(follow(settings.section.file.clone(), read));
         let _reading = AbortOnDropHandle::new(reading);
         // What was told before the settings changed is taken back at the first look, unless it is still so.
         let differs = (Vec::new(), Instant::now(), true);
@@ -273,7 +273,7 @@ impl<'a> Guard<'a> {
         &mut self,
         seen: Result<Seen, Trouble>,
     ) -> Result<(), mpsc::error::SendError<Input>> {
-        let Settings { sync, any_scheduler, .. } = *self.settings;
+        let (sync, any_scheduler) = (self.settings.sync, self.settings.section.any_scheduler);
         let wanted = sync.is_some();
         let (view, missing) = match seen {
             Err(trouble) => (View::default(), vec![trouble.to_string()]),
@@ -300,7 +300,7 @@ impl<'a> Guard<'a> {
         services: &[Service],
     ) -> Result<Option<String>, mpsc::error::SendError<Input>> {
         let read = self.file.borrow().clone();
-        let (differences, remark) = match (&self.settings.file, read) {
+        let (differences, remark) = match (&self.settings.section.file, read) {
             (None, _) => (Vec::new(), None),
             (Some(_), None) => return Ok(None),
             (Some(file), Some(Ok(table))) => {

@@ -24,31 +24,72 @@ use std::time::Duration;
 
 pub use recording::{Recorded, Recording, RecordingError, read as read_recording};
 pub use replay::{Follows, Found, replay};
-pub use senses::{Balancer, BalancerError, Heartbeats, Places, host_sampler, is_told};
+pub use senses::{BalancerError, Heartbeats, host_sampler, is_told, try_status_page};
 use tokio::sync::{mpsc, watch as channel};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 pub use vipward_config::prevention::{Adjustment, Limit, Rule, Rules};
 pub use vipward_config::prevention::{Load, Sample, Signal};
-use vipward_core::{Declining, Input, Permille, Vitals};
+use vipward_config::{Config, Prevention, PreventionMode};
+use vipward_core::{Declining, Input, NodeId, Permille, Vitals};
 use vipward_sys::clock;
 pub use watch::{Reading, Watch};
 pub use words::{minutes, percent};
 
+use crate::{Context, update_if_changed};
+
 /// Where a node keeps its samples, in its state directory.
 pub const RECORDING: &str = "signals";
 
-/// What to look at, and what to make of it.
+/// The `[prevention]` section, and the state directory in which samples are recorded.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
-    /// Whether a decline moves groups, or is only told.
-    pub acts: bool,
-    /// When something is raised.
-    pub rules: Rules,
-    /// Where numbers come from.
-    pub places: Places,
-    /// Where samples are kept.
-    pub recording: PathBuf,
+struct Settings {
+    section: Prevention,
+    state_directory: PathBuf,
+}
+
+impl Settings {
+    /// `None` if this node does not monitor itself.
+    fn new(config: &Config, me: NodeId) -> Option<Self> {
+        let (section, state_directory) =
+            (config.prevention.clone(), config.state.directory.clone());
+        is_enabled(config, me).then_some(Self { section, state_directory })
+    }
+}
+
+/// Whether this node monitors its own signals: `[prevention]` is on, and the node may become master.
+#[must_use]
+pub fn is_enabled(config: &Config, me: NodeId) -> bool {
+    config.prevention.mode != PreventionMode::Off && config.is_candidate(me)
+}
+
+/// The running host monitoring.
+pub struct Handle {
+    me: NodeId,
+    settings: channel::Sender<Option<Arc<Settings>>>,
+    /// The latest readings; `None` while monitoring is off.
+    pub view: channel::Receiver<Option<Arc<View>>>,
+}
+
+/// Starts sampling the host's signals and reporting them to the core.
+#[must_use]
+pub fn spawn(
+    context: &Context,
+    config: &Config,
+    heartbeats: Arc<dyn Heartbeats>,
+    observer: Arc<dyn Observer>,
+) -> Handle {
+    let (settings, current) = channel::channel(Settings::new(config, context.me).map(Arc::new));
+    let (updates, view) = channel::channel(None);
+    context.spawn(run(current, heartbeats, observer, updates, context.inputs.clone()));
+    Handle { me: context.me, settings, view }
+}
+
+impl Handle {
+    /// Applies the `[prevention]` section of `config`. The history of readings is kept if the section is unchanged.
+    pub fn reload(&self, config: &Config) {
+        update_if_changed(&self.settings, Settings::new(config, self.me).map(Arc::new));
+    }
 }
 
 /// What is known now, for people and metrics.
@@ -84,7 +125,7 @@ pub trait Observer: Send + Sync {
 }
 
 /// Looks, judges and tells as the settings say, for as long as the core listens.
-pub async fn run(
+async fn run(
     mut settings: channel::Receiver<Option<Arc<Settings>>>,
     heartbeats: Arc<dyn Heartbeats>,
     observer: Arc<dyn Observer>,
@@ -126,8 +167,8 @@ impl Guard<'_> {
     /// Until nobody listens.
     async fn keep(&self, heartbeats: Arc<dyn Heartbeats>) {
         let board = senses::Board::default();
-        let _looking = senses::look(&self.settings.places, heartbeats, &board);
-        let mut watch = Watch::new(self.settings.rules.clone());
+        let _looking = senses::look(&self.settings, heartbeats, &board);
+        let mut watch = Watch::new(self.settings.section.rules.clone());
         let begin = clock::now();
         // The first look has ended by then, and counters tell something from the second on.
         let mut ticks = interval_at(Instant::now() + senses::PACE / 4, senses::PACE);
@@ -138,7 +179,7 @@ impl Guard<'_> {
             let (at, sample) = (clock::now().since(begin), board.sample());
             for (signal, raised) in watch.put(at, &sample) {
                 let (reading, limit) =
-                    (watch.reading(signal), self.settings.rules.of(signal).level());
+                    (watch.reading(signal), self.settings.section.rules.of(signal).level());
                 let what = words::describe(signal, &reading, at);
                 self.observer.changed(&Change { signal, raised, limit, reading, what });
             }
@@ -155,13 +196,14 @@ impl Guard<'_> {
         let readings =
             watch.readings().map(|(signal, rule, reading)| (signal, rule.clone(), reading.clone()));
         let signals: Vec<_> = readings.collect();
-        let vitals = vitals(self.settings.acts, at, &signals);
-        self.view.send_replace(Some(Arc::new(View { acts: self.settings.acts, at, signals })));
+        let acts = self.settings.section.mode == PreventionMode::Act;
+        let vitals = vitals(acts, at, &signals);
+        self.view.send_replace(Some(Arc::new(View { acts, at, signals })));
         self.inputs.send(Input::Vitals(Some(vitals))).await
     }
 
     fn record(&self, sample: Sample, anew: bool) -> JoinHandle<()> {
-        let directory = self.settings.recording.clone();
+        let directory = self.settings.state_directory.join(RECORDING);
         spawn_blocking(move || {
             if let Err(error) = recording::write(&directory, jiff::Timestamp::now(), &sample, anew)
             {

@@ -130,7 +130,7 @@ pub struct Hand<A> {
 }
 
 impl<A: Around> Hand<A> {
-    pub fn new(
+    pub(super) fn new(
         around: A,
         settings: watch::Receiver<Option<Arc<Settings>>>,
         view: watch::Sender<View>,
@@ -216,7 +216,7 @@ impl<A: Around> Hand<A> {
             SeamOrder::Prepare | SeamOrder::Leave => {
                 let lead = self.around.lead(settings.group).await.ok_or("its loop stands still")?;
                 self.machine.set_up(&ready, Some(Change::Expect)).await?;
-                self.machine.forget_ended(&settings.ports).await;
+                self.machine.forget_ended(&settings.section.ports).await;
                 let stops = order == SeamOrder::Leave;
                 state.part = Part::Moving { term: lead.term, since: now, stops };
             }
@@ -237,13 +237,13 @@ impl<A: Around> Hand<A> {
                 state.part = Part::Rest;
             }
         }
-        let connections = count(here, &settings.ports).await?;
+        let connections = count(here, &settings.section.ports).await?;
         let (stops, heard) = (self.around.stops(), self.machine.heard().await);
         Ok(Answer { at: ready.place.at, connections, heard, stops, problem: None })
     }
 
     /// Sees to it until the daemon ends.
-    pub async fn run(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>) {
         let mut tried: Option<Timestamp> = None;
         let mut told: Option<Option<String>> = None;
         loop {
@@ -301,7 +301,7 @@ impl<A: Around> Hand<A> {
             self.machine.set_up(&ready, None).await?;
             state.ready = Some(ready);
         }
-        count(here.service, &settings.ports).await?;
+        count(here.service, &settings.section.ports).await?;
         self.machine.call(there).map_err(|error| format!("the tunnel: {error}"))?;
         sleep(ARRIVES).await;
         let again = self.ask(settings, here, SeamOrder::Meet, PATIENCE).await?;
@@ -389,7 +389,7 @@ impl<A: Around> Hand<A> {
         match self.ask(&ready.settings, ready.place.at, SeamOrder::Renew, PATIENCE).await {
             Ok(answer) => {
                 let over = answer.connections == 0 && now.since(since) >= LEAST;
-                if over || now.since(since) >= ready.settings.drain {
+                if over || now.since(since) >= ready.settings.section.drain {
                     return self.end(ready, "").await;
                 }
                 if let Err(why) = self.machine.change(Change::Renew, here).await {
@@ -408,7 +408,7 @@ impl<A: Around> Hand<A> {
     }
 
     fn show(&self, ready: &Ready, since: Timestamp, answer: &Answer) {
-        let left = ready.settings.drain.saturating_sub(clock::now().since(since));
+        let left = ready.settings.section.drain.saturating_sub(clock::now().since(since));
         let draining = Draining {
             node: ready.settings.peer_name.clone(),
             connections: answer.connections,
@@ -452,7 +452,7 @@ impl<A: Around> Hand<A> {
                 let until = clock::now() + if shuts_down { SHUTS_DOWN } else { STOPS };
                 loop {
                     let _ = self.machine.change(Change::Last, here).await; // Else it ends sooner.
-                    let left = count(here, &ready.settings.ports).await;
+                    let left = count(here, &ready.settings.section.ports).await;
                     if left.unwrap_or(0) == 0 || clock::now() >= until {
                         return;
                     }

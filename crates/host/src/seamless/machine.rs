@@ -91,7 +91,7 @@ impl Machine {
         if !shown.is_ok_and(|shown| shown.contains(&wanted)) {
             self.make_tunnel(place, *peer, [&here, &there]).await?;
         }
-        let mut wanted = rules::all(place, *peer, &settings.ports);
+        let mut wanted = rules::all(place, *peer, &settings.section.ports);
         if let Some(change) = change {
             wanted += &self.wording(change, place.at.service);
         }

@@ -13,6 +13,7 @@
 
 mod connections;
 mod hand;
+mod handle;
 mod machine;
 mod rules;
 
@@ -20,6 +21,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 pub use hand::{Around, Hand, Lead, Unanswered};
+pub use handle::{Handle, spawn};
 use serde::{Deserialize, Serialize};
 use vipward_core::{GroupId, NodeId};
 
@@ -32,10 +34,8 @@ pub struct Settings {
     pub peer: NodeId,
     /// Its name.
     pub peer_name: String,
-    /// The service's ports.
-    pub ports: Vec<u16>,
-    /// How long the old holder's connections may go on.
-    pub drain: Duration,
+    /// The group's ports and drain time.
+    pub section: vipward_config::Seamless,
     /// The secondary private address that this node's elastic IP belongs to; the primary one if absent.
     pub bound_to: Option<Ipv4Addr>,
 }

@@ -1,30 +1,19 @@
 //! What the balancer says of itself: Nginx's `stub_status`, or HAProxy's socket.
 
 use std::io;
-use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use vipward_config::prevention::{Load, Signal};
-use vipward_sys::http::{self, HttpTarget, HttpTargetError};
+use vipward_config::prevention::{Load, Signal, StatusPage};
+use vipward_sys::http;
 
 use super::{Board, PACE, share};
 
 const PATIENCE: Duration = Duration::from_secs(2);
 /// No answer is longer.
 const LONGEST: usize = 64 << 10;
-
-/// Where a balancer tells of itself.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Balancer {
-    /// Nginx's `stub_status`.
-    Nginx(HttpTarget),
-    /// HAProxy's socket.
-    Haproxy(PathBuf),
-}
 
 /// Why it does not.
 #[derive(Debug, thiserror::Error)]
@@ -37,17 +26,6 @@ pub enum BalancerError {
     Strange,
 }
 
-impl FromStr for Balancer {
-    type Err = HttpTargetError;
-
-    fn from_str(text: &str) -> Result<Self, HttpTargetError> {
-        match text.strip_prefix("unix:") {
-            Some(path) => Ok(Self::Haproxy(path.into())),
-            None => text.parse().map(Self::Nginx),
-        }
-    }
-}
-
 /// What it says.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Told {
@@ -58,12 +36,12 @@ struct Told {
 }
 
 /// Asks it again and again.
-pub(super) async fn watch(balancer: Balancer, most: Option<u32>, board: Board) {
+pub(super) async fn watch(page: StatusPage, most: Option<u32>, board: Board) {
     let mut ticks = interval(PACE);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let told = balancer.ask().await.ok();
+        let told = read(&page).await.ok();
         let most = told.and_then(|told| told.most).or(most.map(u64::from));
         let connections = told.and_then(|told| share(told.connections, most?));
         board.note(Signal::Load(Load::Connections), connections);
@@ -71,38 +49,35 @@ pub(super) async fn watch(balancer: Balancer, most: Option<u32>, board: Board) {
     }
 }
 
-impl Balancer {
-    /// Whether it can be asked.
-    ///
-    /// # Errors
-    ///
-    /// [`BalancerError`].
-    pub async fn try_once(&self) -> Result<(), BalancerError> {
-        self.ask().await.map(drop)
-    }
+/// Reads the load balancer's status page once, to see whether it can be used.
+///
+/// # Errors
+///
+/// [`BalancerError`] if the page is unreachable or has an unknown format.
+pub async fn try_status_page(page: &StatusPage) -> Result<(), BalancerError> {
+    read(page).await.map(drop)
+}
 
-    async fn ask(&self) -> Result<Told, BalancerError> {
-        let read = async {
-            match self {
-                Self::Nginx(target) => http::text_of(target, LONGEST).await,
-                Self::Haproxy(path) => {
-                    let mut stream = UnixStream::connect(path).await?;
-                    stream.write_all(b"show info\n").await?;
-                    let mut text = String::new();
-                    stream.take(LONGEST as u64).read_to_string(&mut text).await?;
-                    Ok(text)
-                }
+async fn read(page: &StatusPage) -> Result<Told, BalancerError> {
+    let read = async {
+        match page {
+            StatusPage::Nginx(target) => http::text_of(target, LONGEST).await,
+            StatusPage::Haproxy(path) => {
+                let mut stream = UnixStream::connect(path).await?;
+                stream.write_all(b"show info\n").await?;
+                let mut text = String::new();
+                stream.take(LONGEST as u64).read_to_string(&mut text).await?;
+                Ok(text)
             }
-        };
-        let text = timeout(PATIENCE, read)
-            .await
-            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        let told = match self {
-            Self::Nginx(_) => of_nginx(&text),
-            Self::Haproxy(_) => of_haproxy(&text),
-        };
-        told.ok_or(BalancerError::Strange)
-    }
+        }
+    };
+    let text =
+        timeout(PATIENCE, read).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let told = match page {
+        StatusPage::Nginx(_) => of_nginx(&text),
+        StatusPage::Haproxy(_) => of_haproxy(&text),
+    };
+    told.ok_or(BalancerError::Strange)
 }
 
 fn of_nginx(text: &str) -> Option<Told> {

@@ -11,10 +11,12 @@ mod machine;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-pub use balancer::{Balancer, BalancerError};
+pub use balancer::{BalancerError, try_status_page};
 pub use links::Heartbeats;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use vipward_config::Prevention;
+use vipward_config::prevention::StatusPage;
 use vipward_config::prevention::{Load, Sample, Signal};
 use vipward_core::Decline;
 
@@ -45,42 +47,34 @@ impl Board {
     }
 }
 
-/// What is looked at, beside what every machine has.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Places {
-    /// The balancer's own numbers.
-    pub balancer: Option<Balancer>,
-    /// The most connections that Nginx can have.
-    pub connections: Option<u32>,
-    /// What is behind the balancer.
-    pub backends: Vec<std::net::SocketAddr>,
-    /// Directories whose file systems must not fill up.
-    pub directories: Vec<std::path::PathBuf>,
-}
-
 /// Looks at everything, until it is dropped.
-pub(super) fn look(places: &Places, heartbeats: Arc<dyn Heartbeats>, board: &Board) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
+pub(super) fn look(
+    settings: &super::Settings,
+    heartbeats: Arc<dyn Heartbeats>,
+    board: &Board,
+) -> JoinSet<()> {
+    let (section, mut tasks) = (&settings.section, JoinSet::new());
     let mut machine = machine::Machine::default();
     tasks.spawn(repeat(board.clone(), move || machine.look("/".as_ref())));
-    let mut disks = disks::Disks::new(places.directories.clone());
+    let mut disks =
+        disks::Disks::new(vec!["/".into(), "/var/log".into(), settings.state_directory.clone()]);
     tasks.spawn(repeat(board.clone(), move || disks.look("/".as_ref())));
     let mut card = card::Card::default();
     tasks.spawn(repeat(board.clone(), move || card.look()));
     let mut links = links::Links::new(heartbeats);
     tasks.spawn(repeat(board.clone(), move || links.look()));
-    if let Some(balancer) = places.balancer.clone() {
-        tasks.spawn(balancer::watch(balancer, places.connections, board.clone()));
+    if let Some(balancer) = section.balancer.clone() {
+        tasks.spawn(balancer::watch(balancer, section.connections, board.clone()));
     }
-    if !places.backends.is_empty() {
-        tasks.spawn(backends::watch(places.backends.clone(), board.clone()));
+    if !section.backends.is_empty() {
+        tasks.spawn(backends::watch(section.backends.clone(), board.clone()));
     }
     tasks
 }
 
 /// Whether this machine tells it, as far as one look shows.
 #[must_use]
-pub fn is_told(signal: Signal, places: &Places) -> bool {
+pub fn is_told(signal: Signal, section: &Prevention) -> bool {
     let there = |path: &str| std::path::Path::new(path).exists();
     match signal {
         Signal::Decline(Decline::MemoryStall) => there("/proc/pressure/memory"),
@@ -93,9 +87,11 @@ pub fn is_told(signal: Signal, places: &Places) -> bool {
             let seen = card::Card::default().look();
             seen.iter().any(|(_, value)| value.is_some())
         }
-        Signal::Decline(Decline::Backends) => !places.backends.is_empty(),
-        Signal::Load(Load::Connections) => places.balancer.is_some(),
-        Signal::Load(Load::BalancerBusy) => matches!(places.balancer, Some(Balancer::Haproxy(_))),
+        Signal::Decline(Decline::Backends) => !section.backends.is_empty(),
+        Signal::Load(Load::Connections) => section.balancer.is_some(),
+        Signal::Load(Load::BalancerBusy) => {
+            matches!(section.balancer, Some(StatusPage::Haproxy(_)))
+        }
         Signal::Decline(
             Decline::Memory
             | Decline::DiskErrors

@@ -1,0 +1,84 @@
+//! Starts and reloads the configuration consistency check.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, watch};
+use vipward_config::{self as config, Config};
+use vipward_core::NodeId;
+use vipward_manifest::{Hash, Notifier, Shared, Variables, Wanted};
+
+use super::{Consistency, Order, Peers, Settings};
+use crate::Context;
+
+/// The running consistency check.
+pub struct Handle<P> {
+    settings: watch::Sender<Arc<Settings>>,
+    /// Answers questions about this node's configuration.
+    pub checker: Consistency<P>,
+}
+
+/// Starts scanning this node's configuration, and executing the core's comparisons and repairs.
+#[must_use]
+pub fn spawn<P: Peers>(
+    context: &Context,
+    config: &Config,
+    peers: P,
+    notifier: Notifier,
+    orders: mpsc::Receiver<Order>,
+) -> Handle<P> {
+    let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
+    let (checker, tasks) = Consistency::new(current, peers, notifier);
+    context.spawn(checker.clone().run(tasks, context.inputs.clone()));
+    context.spawn(checker.clone().obey(orders, context.inputs.clone()));
+    Handle { settings, checker }
+}
+
+impl<P> Handle<P> {
+    /// Applies `config`, and starts a scan.
+    pub fn reload(&self, config: &Config) {
+        self.settings
+            .send_modify(|settings| *settings = Arc::new(Settings::new(config, settings.me)));
+    }
+}
+
+impl Settings {
+    /// What is compared on the node `me`. On a witness that is only vipward's own configuration.
+    #[must_use]
+    pub fn new(config: &Config, me: NodeId) -> Self {
+        let variables = |node: &config::Node| Variables {
+            node: node.name.clone(),
+            links: node.links.iter().map(SocketAddr::ip).collect(),
+        };
+        let nodes: Vec<Variables> = config.nodes.iter().map(variables).collect();
+        let own = nodes.get(me.index()).cloned();
+        let unnamed = || Variables { node: String::new(), links: Vec::new() };
+        let ids = (0..).map(NodeId).zip(&config.nodes);
+        let witnesses: Vec<NodeId> =
+            ids.filter(|(_, node)| node.witness).map(|(id, _)| id).collect();
+        let none = config::Consistency::default();
+        let section = if witnesses.contains(&me) { &none } else { &config.consistency };
+        let (pull_test, pull_reload) = match &section.repair {
+            config::Repair::Off => (None, None),
+            config::Repair::Pull { test, reload } => (test.clone(), reload.clone()),
+        };
+        Self {
+            wanted: Wanted {
+                files: section.files.clone(),
+                ignore: section.ignore.clone(),
+                digest_only: section.digest_only.clone(),
+                pid_file: section.pid_file.clone(),
+                variables: own.unwrap_or_else(unnamed),
+            },
+            commands: section.commands.clone(),
+            packages: section.packages.clone(),
+            shared: Shared { digest: Hash(config.digest.0), text: config.canonical.clone() },
+            nodes,
+            me,
+            witnesses,
+            pull_test,
+            pull_reload,
+            state: config.state.directory.clone(),
+        }
+    }
+}

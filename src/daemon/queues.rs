@@ -1,0 +1,89 @@
+//! The bounded queues that carry the core's outputs from the heartbeat thread to the subsystems.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use tokio::sync::{Notify, mpsc, watch};
+use vipward_core::{ArbiterCall, Durable, GroupId, Hook};
+use vipward_host::{consistency, kernel};
+
+use super::heart::Happened;
+
+/// One call for each address of the largest configuration, and the reads.
+const CLOUD_CALL_CAPACITY: usize = 2048;
+/// The core has at most one arbiter request outstanding for each group.
+const ARBITER_CALL_CAPACITY: usize = 64;
+/// There is one switchover at a time.
+const DRAIN_CAPACITY: usize = 4;
+const HOOK_CAPACITY: usize = 256;
+/// The core requests one comparison and one repair at a time.
+const CONSISTENCY_CAPACITY: usize = 8;
+const EVENT_CAPACITY: usize = 4096;
+
+/// The heartbeat thread's ends of the queues.
+pub(super) struct OutputSenders {
+    pub(super) calls: mpsc::Sender<vipward_cloud::Order>,
+    pub(super) arbiter: mpsc::Sender<ArbiterCall>,
+    pub(super) seamless: mpsc::Sender<GroupId>,
+    /// Notified when a role or an address's ownership changes.
+    pub(super) state_changed: Arc<Notify>,
+    pub(super) kernel: watch::Sender<kernel::Wanted>,
+    pub(super) run_checks: watch::Sender<()>,
+    pub(super) hooks: mpsc::Sender<Hook>,
+    pub(super) consistency: mpsc::Sender<consistency::Order>,
+    pub(super) persist: watch::Sender<Option<Durable>>,
+    pub(super) events: mpsc::Sender<Happened>,
+    /// The number of events dropped because their queue was full.
+    pub(super) events_lost: Arc<AtomicU64>,
+}
+
+/// The subsystems' ends of the queues in [`OutputSenders`].
+pub(super) struct OutputReceivers {
+    pub(super) calls: mpsc::Receiver<vipward_cloud::Order>,
+    pub(super) arbiter: mpsc::Receiver<ArbiterCall>,
+    pub(super) seamless: mpsc::Receiver<GroupId>,
+    pub(super) state_changed: Arc<Notify>,
+    pub(super) kernel: watch::Receiver<kernel::Wanted>,
+    pub(super) run_checks: watch::Receiver<()>,
+    pub(super) hooks: mpsc::Receiver<Hook>,
+    pub(super) consistency: mpsc::Receiver<consistency::Order>,
+    pub(super) persist: watch::Receiver<Option<Durable>>,
+    pub(super) events: mpsc::Receiver<Happened>,
+    pub(super) events_lost: Arc<AtomicU64>,
+}
+
+pub(super) fn open() -> (OutputSenders, OutputReceivers) {
+    let (calls, calls_rx) = mpsc::channel(CLOUD_CALL_CAPACITY);
+    let (arbiter, arbiter_rx) = mpsc::channel(ARBITER_CALL_CAPACITY);
+    let (seamless, seamless_rx) = mpsc::channel(DRAIN_CAPACITY);
+    let (hooks, hooks_rx) = mpsc::channel(HOOK_CAPACITY);
+    let (consistency, consistency_rx) = mpsc::channel(CONSISTENCY_CAPACITY);
+    let (events, events_rx) = mpsc::channel(EVENT_CAPACITY);
+    let senders = OutputSenders {
+        calls,
+        arbiter,
+        seamless,
+        state_changed: Arc::default(),
+        kernel: watch::Sender::default(),
+        run_checks: watch::Sender::default(),
+        hooks,
+        consistency,
+        persist: watch::Sender::default(),
+        events,
+        events_lost: Arc::default(),
+    };
+    let receivers = OutputReceivers {
+        calls: calls_rx,
+        arbiter: arbiter_rx,
+        seamless: seamless_rx,
+        state_changed: Arc::clone(&senders.state_changed),
+        kernel: senders.kernel.subscribe(),
+        run_checks: senders.run_checks.subscribe(),
+        hooks: hooks_rx,
+        consistency: consistency_rx,
+        persist: senders.persist.subscribe(),
+        events: events_rx,
+        events_lost: Arc::clone(&senders.events_lost),
+    };
+    (senders, receivers)
+}

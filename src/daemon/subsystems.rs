@@ -1,0 +1,261 @@
+//! Starts, reloads and stops everything that runs on the main runtime.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use vipward_admin::api;
+use vipward_aws::arbiter;
+use vipward_cloud::{self as cloud, Mover};
+use vipward_config::Config;
+use vipward_core::{ArbiterCall, EventKind};
+use vipward_host::{
+    Context, checks, consistency, hooks, kernel, lvs, prevention, seamless, state,
+    update_if_changed,
+};
+use vipward_manifest::Notifier;
+use vipward_sys::clock;
+
+use super::ask::{self, Runtime};
+use super::crowding::Crowding;
+use super::gauges::Gauges;
+use super::journals::Journals;
+use super::observers::HookTold;
+use super::queues::OutputReceivers;
+use super::start::{Daemon, RunError};
+use super::thread::CoreLinks;
+use super::{addresses, drills, manifests, narrator, seamless as draining, signals};
+use crate::drill::{self, Archive};
+
+/// How long the first cloud call waits for the node's IDs and credentials.
+const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The handles of the subsystems that a reload or the shutdown concerns.
+pub(super) struct Subsystems {
+    pub(super) runtime: Arc<Runtime>,
+    checks: checks::Handle,
+    consistency: consistency::Handle<manifests::OverLinks>,
+    drills: drill::ObserverHandle,
+    hooks: hooks::Handle,
+    lvs: lvs::Handle,
+    /// Whether EC2's scheduled events are acted on.
+    notices: watch::Sender<bool>,
+    prevention: prevention::Handle,
+    seamless: seamless::Handle<draining::OverLinks>,
+}
+
+impl Subsystems {
+    pub(super) async fn spawn(
+        daemon: &Daemon,
+        core: CoreLinks,
+        outputs: OutputReceivers,
+        store: state::Store,
+        notifier: Notifier,
+    ) -> Result<Self, RunError> {
+        let Daemon { context, names, journal, stats, telemetry, .. } = daemon;
+        let (config, inputs) = (&daemon.identified.config, &context.inputs);
+        let (metrics, traces) = (telemetry.metrics(), telemetry.traces());
+        let CoreLinks { asks, fetcher, requests } = core;
+
+        context.spawn(store.run(outputs.persist, inputs.clone(), context.stop.clone()));
+        spawn_cloud(daemon, outputs.calls);
+        spawn_arbiter(daemon, outputs.arbiter);
+        spawn_link_watchers(daemon);
+        kernel::spawn(context, config, daemon.cloud.mover().own_mac(), outputs.kernel);
+        let checks = checks::spawn(context, config, outputs.run_checks);
+        let peers = manifests::OverLinks(fetcher.clone());
+        let consistency = consistency::spawn(context, config, peers, notifier, outputs.consistency);
+        let observer = HookTold {
+            names: names.subscribe(),
+            journal: journal.clone(),
+            metrics: metrics.clone(),
+            traces: traces.clone(),
+        };
+        let hooks = hooks::spawn(context, config, outputs.hooks, Arc::new(observer));
+        let lvs = lvs::spawn(context, config);
+        let (prevention, notices) = spawn_prevention(daemon);
+        let (drills, drill_events) = spawn_drills(daemon);
+        context.tasks.spawn(narrator::narrate(
+            outputs.events,
+            names.subscribe(),
+            journal.clone(),
+            (metrics.clone(), traces.clone()),
+            checks.reasons(),
+            outputs.events_lost,
+            drills::Drills {
+                events: drill_events,
+                journal: journal.clone(),
+                metrics: metrics.clone(),
+                open: Mutex::default(),
+            },
+        ));
+
+        let (drain_updates, drain_view) = watch::channel(seamless::View::default());
+        let runtime = Arc::new(Runtime {
+            heart: asks,
+            names: names.subscribe(),
+            stats: Arc::clone(stats),
+            cloud: daemon.cloud.clone(),
+            arbiter: daemon.arbiter.clone(),
+            reasons: checks.reasons(),
+            journals: Journals::new(journal.clone(), fetcher.clone(), names.subscribe()),
+            consistency: consistency.checker.clone(),
+            lvs: lvs.view.clone(),
+            signals: signals::Signals { view: prevention.view.clone(), fetcher: fetcher.clone() },
+            drills: Archive::of(&config.state.directory),
+            member: config.is_candidate(context.me),
+            kept: drain_view,
+            preflight_at: Mutex::default(),
+        });
+        let drain_context = draining::OverLinks {
+            runtime: Arc::clone(&runtime),
+            fetcher,
+            turned: outputs.state_changed,
+            stops: Arc::clone(&daemon.stopping),
+        };
+        let seamless = seamless::spawn(context, config, drain_context, drain_updates);
+        let (drain_queries, drain_queries_rx) = mpsc::channel(draining::QUESTIONS);
+        let coordinator = Arc::clone(&seamless.coordinator);
+        context.spawn(draining::obey(
+            coordinator,
+            outputs.seamless,
+            drain_queries_rx,
+            inputs.clone(),
+        ));
+        let sources = manifests::Told {
+            seamless: drain_queries,
+            journals: Arc::clone(&runtime.journals),
+            signals: prevention.view.clone(),
+            stats: Arc::clone(stats),
+            names: names.subscribe(),
+        };
+        context.spawn(manifests::serve(consistency.checker.clone(), sources, requests));
+        spawn_admin(daemon, &runtime).await?;
+        spawn_preflight(daemon, &runtime);
+        Ok(Self { runtime, checks, consistency, drills, hooks, lvs, notices, prevention, seamless })
+    }
+
+    pub(super) fn reload(&mut self, config: &Config) {
+        self.checks.reload(config);
+        self.hooks.reload(config);
+        self.consistency.reload(config);
+        self.lvs.reload(config);
+        self.seamless.reload(config);
+        self.prevention.reload(config);
+        update_if_changed(&self.notices, config.prevention.notices);
+        self.drills.reload(config);
+    }
+
+    /// Stops everything after the core has stopped. Hooks come last, because no peer waits for them.
+    pub(super) async fn shutdown(self, context: &Context, timeout: Duration) {
+        self.seamless.coordinator.leave().await;
+        context.shutdown(timeout).await;
+        self.hooks.finish().await;
+    }
+}
+
+fn spawn_cloud(daemon: &Daemon, calls: mpsc::Receiver<cloud::Order>) {
+    let (cloud, inputs) = (daemon.cloud.clone(), daemon.context.inputs.clone());
+    daemon.context.spawn(async move {
+        // An earlier call could only fail.
+        cloud.mover().settled(CLOUD_READY_TIMEOUT).await;
+        cloud::run(cloud, calls, inputs, Arc::new(clock::now)).await;
+    });
+}
+
+fn spawn_arbiter(daemon: &Daemon, calls: mpsc::Receiver<ArbiterCall>) {
+    let Some(arbiter) = daemon.arbiter.clone() else { return };
+    let inputs = daemon.context.inputs.clone();
+    daemon.context.spawn(arbiter::run_checks(arbiter.clone(), inputs.clone()));
+    daemon.context.spawn(async move {
+        arbiter.settled(CLOUD_READY_TIMEOUT).await;
+        arbiter::run(arbiter, calls, inputs, Arc::new(clock::now)).await;
+    });
+}
+
+/// Watches the links' certificates and local addresses.
+fn spawn_link_watchers(daemon: &Daemon) {
+    let Daemon { context, .. } = daemon;
+    context.spawn(Arc::clone(&daemon.certificates).follow(
+        Arc::clone(&daemon.stats),
+        daemon.names.subscribe(),
+        context.inputs.clone(),
+        daemon.telemetry.metrics().clone(),
+    ));
+    if daemon.options.listen_links.is_empty() {
+        context.spawn(addresses::watch(daemon.identified.clone(), context.inputs.clone()));
+    }
+}
+
+/// Monitors the host's signals and EC2's scheduled events. The sender turns the latter on and off.
+fn spawn_prevention(daemon: &Daemon) -> (prevention::Handle, watch::Sender<bool>) {
+    let (context, config) = (&daemon.context, &daemon.identified.config);
+    let heartbeats =
+        signals::Counted { stats: Arc::clone(&daemon.stats), names: daemon.names.subscribe() };
+    let observer = signals::Told(daemon.journal.clone());
+    let handle = prevention::spawn(context, config, Arc::new(heartbeats), Arc::new(observer));
+    let (notices, enabled) = watch::channel(config.prevention.notices);
+    if let Some(ec2) = daemon.cloud.mover().ec2().cloned() {
+        context.spawn(signals::heed_notices(ec2, enabled, context.inputs.clone()));
+    }
+    (handle, notices)
+}
+
+/// Starts the drill observer. The sender takes the core's drill events.
+fn spawn_drills(daemon: &Daemon) -> (drill::ObserverHandle, mpsc::Sender<EventKind>) {
+    let config = &daemon.identified.config;
+    let (events, events_rx) = mpsc::channel(drills::EVENTS);
+    let observer = Arc::new(drills::Told(daemon.journal.clone()));
+    let archive = Archive::of(&config.state.directory);
+    let metrics = daemon.telemetry.metrics().clone();
+    // Detached, so that a hung disk delays nothing else.
+    drop(tokio::task::spawn_blocking(move || drills::recall(&archive, &metrics)));
+    (drill::spawn_observer(&daemon.context, config, events_rx, observer), events)
+}
+
+fn spawn_preflight(daemon: &Daemon, runtime: &Arc<Runtime>) {
+    let Daemon { context, cloud, .. } = daemon;
+    if !runtime.member {
+        runtime.preflight_ended(); // A witness makes no cloud calls.
+        return;
+    }
+    // Each result is timestamped for the status on its way to the core.
+    let (results, mut results_rx) = mpsc::channel(1);
+    let (inputs, runtime) = (context.inputs.clone(), Arc::clone(runtime));
+    context.spawn(async move {
+        while let Some(input) = results_rx.recv().await {
+            runtime.preflight_ended();
+            if inputs.send(input).await.is_err() {
+                return;
+            }
+        }
+    });
+    context.spawn(cloud::run_preflight(cloud.clone(), results));
+    if let Some(ec2) = cloud.mover().ec2().cloned() {
+        context.spawn(ec2.watch_metadata(context.inputs.clone()));
+    }
+}
+
+async fn spawn_admin(daemon: &Daemon, runtime: &Arc<Runtime>) -> Result<(), RunError> {
+    let (context, config) = (&daemon.context, &daemon.identified.config.admin);
+    let metrics = daemon.telemetry.metrics().clone();
+    let gauges = Gauges::new(Arc::clone(runtime), metrics.clone());
+    context.spawn(Arc::clone(&gauges).keep_fresh(daemon.telemetry.has_collector()));
+    let (handle, answers) = ask::handle(Arc::clone(runtime), daemon.journal.clone(), gauges);
+    let socket = api::bind_unix(&config.socket).await?;
+    let listener = api::bind_tcp(config.listen).await?;
+    context.spawn(answers);
+    let operators = api::operator_routes(handle.clone());
+    context.tasks.spawn(api::serve_unix(socket, operators, context.stop.clone()));
+    let hostname = vipward_config::hostname();
+    let hosts = api::Hosts::new(&[&daemon.identified.name, &hostname], &config.hosts);
+    let public = api::public_routes(handle, hosts);
+    let crowding = Crowding::default();
+    context.spawn(crowding.clone().watch(context.inputs.clone()));
+    let crowded = move || {
+        metrics.admin_crowded();
+        crowding.note();
+    };
+    context.tasks.spawn(api::serve_tcp(listener, public, context.stop.clone(), crowded));
+    Ok(())
+}
