@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 use serde::Serialize;
 use vipward::demo::lab::{Lab, LabSettings};
 use vipward::demo::trial::{self, Fault, Trial};
@@ -265,11 +267,8 @@ async fn idle(settings: &LabSettings) -> anyhow::Result<(f64, f64)> {
     lab.settled(Duration::from_secs(30)).await?;
     let pids: Vec<u32> = lab.hosts.iter().map(vipward::demo::host::Host::daemon_pid).collect();
     let ticks = |pid: u32| -> Option<f64> {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let user: f64 = fields.get(11)?.parse().ok()?;
-        let system: f64 = fields.get(12)?.parse().ok()?;
-        Some(user + system)
+        let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+        Some((stat.utime + stat.stime) as f64)
     };
     let before: Vec<f64> = pids.iter().filter_map(|pid| ticks(*pid)).collect();
     tokio::time::sleep(IDLE).await;
@@ -278,10 +277,7 @@ async fn idle(settings: &LabSettings) -> anyhow::Result<(f64, f64)> {
         Some((ticks(*pid)? - before) / per_second / IDLE.as_secs_f64() * 100.0)
     });
     let rss = pids.iter().filter_map(|pid| {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
-        let kib: f64 = line.split_whitespace().nth(1)?.parse().ok()?;
-        Some(kib / 1024.0)
+        Some(Status::from_file(format!("/proc/{pid}/status")).ok()?.vmrss? as f64 / 1024.0)
     });
     Ok((rss.fold(0.0, f64::max), cpu.fold(0.0, f64::max)))
 }

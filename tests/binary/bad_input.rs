@@ -133,7 +133,7 @@ fn a_second_daemon_of_the_same_node() {
 fn unshared(script: &str, plan: &Plan) -> Option<Process> {
     let possible = Command::new("unshare").args(["-m", "true"]).status();
     if !possible.is_ok_and(|status| status.success()) {
-        eprintln!("skipped: mounting needs root and `unshare`");
+        vipward_test_support::skip("mounting needs root and `unshare`");
         return None;
     }
     let file = plan.file(1);

@@ -218,7 +218,7 @@ fn copy(from: &Path, to: &Path) {
 #[test]
 fn a_cluster_goes_on_with_the_state_of_an_earlier_version() {
     if !geteuid().is_root() {
-        eprintln!("left out: only root can own the files as they were owned then");
+        vipward_test_support::skip("only root can own the files as they were owned then");
         return;
     }
     // Given what three nodes left, one of them admitted with another configuration, and then taken

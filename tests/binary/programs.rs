@@ -201,7 +201,7 @@ fn answer(
 #[test]
 fn the_program_for_hetzner_keeps_the_contract() {
     if Command::new("curl").arg("--version").output().is_err() {
-        eprintln!("skipped: curl is not installed");
+        vipward_test_support::skip("curl is not installed");
         return;
     }
     let cloud = Hetzner::start();

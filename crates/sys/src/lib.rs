@@ -8,3 +8,4 @@ pub mod netlink;
 pub mod process;
 pub mod socket;
 pub mod systemd;
+pub mod tcp_table;

@@ -54,7 +54,7 @@ mod tests {
             let (client, served) = tokio::join!(TcpStream::connect(address), listener.accept());
             assert_eq!(client.unwrap().local_addr().unwrap(), served.unwrap().1);
         };
-        isolated("socket::tests::an_address_may_come_after_the_socket", None, test);
+        isolated(None, test);
     }
 
     #[tokio::test]

@@ -5,3 +5,18 @@ pub mod compat_fixtures;
 pub mod fuzz;
 pub mod namespace;
 pub mod sample_config;
+
+/// Reports that the calling test is skipped because a prerequisite is missing.
+///
+/// # Panics
+///
+/// If `VIPWARD_CI` is set: continuous integration must run every test.
+pub fn skip(reason: &str) {
+    use std::io::Write as _;
+
+    assert!(std::env::var_os("VIPWARD_CI").is_none(), "missing prerequisite: {reason}");
+    // Not `eprintln!`, whose output the test harness hides for a test that passes.
+    let line =
+        format!("\nskipped: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    let _ = std::io::stderr().write_all(line.as_bytes());
+}

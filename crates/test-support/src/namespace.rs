@@ -9,12 +9,9 @@ use tokio::time::timeout;
 const INSIDE: &str = "VIPWARD_TEST_NAMESPACE";
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Runs `test`, which is the test called `path` (as the test runner lists it), in a network
-/// namespace: this program is started again inside one, for that test alone, without the
-/// capabilities named in `without` (like `-net_raw`).
-///
-/// Where no namespace can be made, the test is skipped, and says so.
-pub fn isolated(path: &str, without: Option<&str>, test: impl Future<Output = ()>) {
+/// Runs the calling test's body in a new network namespace, by starting the test program again inside one. `without`
+/// names capabilities to drop, such as `-net_raw`. The test is skipped if no namespace can be created.
+pub fn isolated(without: Option<&str>, test: impl Future<Output = ()>) {
     if std::env::var_os(INSIDE).is_some() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async { timeout(LONGEST, test).await.expect("the test hangs") });
@@ -26,9 +23,10 @@ pub fn isolated(path: &str, without: Option<&str>, test: impl Future<Output = ()
         command.status().is_ok_and(|status| status.success())
     };
     let Some(flags) = [&["-n"][..], &["-U", "-r", "-n"]].into_iter().find(makes) else {
-        eprintln!("skipped: no network namespace can be made here, not even in a user namespace");
-        return;
+        return crate::skip("no network namespace can be created, not even in a user namespace");
     };
+    let thread = std::thread::current();
+    let path = thread.name().expect("the test harness names the thread after the test");
     let mut command = Command::new("unshare");
     command.args(flags).env(INSIDE, "1");
     if let Some(capabilities) = without {

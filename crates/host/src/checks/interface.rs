@@ -36,8 +36,7 @@ mod tests {
 
     #[test]
     fn it_passes_while_the_interface_has_a_carrier() {
-        let path = "checks::interface::tests::it_passes_while_the_interface_has_a_carrier";
-        isolated(path, None, async {
+        isolated(None, async {
             until("Err(NoInterface)").await;
             pair("eth0", "peer");
             until("Ok(())").await;

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use tokio::sync::oneshot;
 
 use super::Failure;
@@ -51,23 +53,15 @@ fn runs(proc: &Path, name: &str) -> bool {
         .flatten()
         .filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit))
         .filter_map(|entry| {
-            let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
-            let (comm, state) = comm_and_state(&stat)?;
+            let Stat { comm, state, .. } = Stat::from_file(entry.path().join("stat")).ok()?;
             // A zombie serves nobody.
-            (!matches!(state, 'Z' | 'X')).then(|| (entry.path(), comm.to_owned()))
+            (!matches!(state, 'Z' | 'X')).then(|| (entry.path(), comm))
         })
         .collect();
     if name.len() <= COMM && alive.iter().any(|(_, comm)| comm == name) {
         return true;
     }
     alive.iter().any(|(path, _)| argv0_is(path, name))
-}
-
-/// The name and the state in `PID (name) S ...`; the name may contain parentheses.
-fn comm_and_state(stat: &str) -> Option<(&str, char)> {
-    let (_, rest) = stat.split_once('(')?;
-    let (comm, rest) = rest.rsplit_once(')')?;
-    Some((comm, rest.trim_start().chars().next()?))
 }
 
 /// Whether the program's name as it was called is `name`, its folder aside.
@@ -87,7 +81,7 @@ mod tests {
         let process = |pid: &str, stat: &str, cmdline: &str| {
             let path = proc.path().join(pid);
             fs::create_dir(&path).unwrap();
-            fs::write(path.join("stat"), stat).unwrap();
+            fs::write(path.join("stat"), stat.to_owned() + &" 0".repeat(48)).unwrap();
             fs::write(path.join("cmdline"), cmdline).unwrap();
         };
         process("10", "10 (nginx) S 1", "nginx: master process\0");

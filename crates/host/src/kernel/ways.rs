@@ -77,7 +77,6 @@ mod tests {
             ip("rule add from 10.0.1.20 lookup 101");
             assert_eq!(strays(&[own, second], &[]).await.unwrap(), []);
         };
-        let path = "kernel::ways::tests::answers_that_leave_by_another_interface_are_found_until_there_is_a_rule";
-        isolated(path, None, test);
+        isolated(None, test);
     }
 }

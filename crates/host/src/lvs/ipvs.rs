@@ -261,7 +261,7 @@ impl Ipvs {
         let talk = Talk::open(NETLINK_GENERIC)?;
         let name = DefaultNla::new(FAMILY_NAME, b"IPVS\0".to_vec());
         let question = Message { family: CONTROL, command: GET_FAMILY, attributes: emit(&[name]) };
-        let (answers, _) = talk.ask(question, NLM_F_ACK).await?;
+        let answers = talk.ask(question, NLM_F_ACK).await?;
         let answer = answers.first().ok_or(io::ErrorKind::NotFound)?;
         let family = Attributes::read(&answer.attributes).small(FAMILY_ID);
         let family = u16::try_from(family).map_err(|_| io::ErrorKind::InvalidData)?;
@@ -317,7 +317,7 @@ impl Ipvs {
     async fn list(&self, command: u8, attributes: Vec<u8>) -> io::Result<Vec<Message>> {
         let question = Message { family: self.family, command, attributes };
         // One that changed meanwhile is read again in a moment.
-        Ok(self.talk.ask(question, NLM_F_DUMP).await?.0)
+        self.talk.ask(question, NLM_F_DUMP).await
     }
 }
 

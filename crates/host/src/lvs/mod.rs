@@ -37,6 +37,8 @@ use tokio_util::task::AbortOnDropHandle;
 use vipward_core::{Director, Input, Surrounding};
 use vipward_sys::netlink::{Netlink, Way, is, is_refusal};
 
+/// The VXLAN network identifier that distinguishes vipward's sync tunnel from others.
+const VNI: u32 = 7400;
 /// From one look to the next.
 const PACE: Duration = Duration::from_secs(1);
 /// The table's file changes rarely, and is read from a disk.
@@ -161,7 +163,7 @@ async fn run(
 /// Removes the tunnel and the daemons of a configuration that had them.
 async fn clean_up(label: &str) -> Result<(), Trouble> {
     let kernel = Netlink::open()?;
-    if kernel.tunnel(TUNNEL).await?.is_none_or(|tunnel| tunnel.label != label) {
+    if kernel.tunnel(TUNNEL, VNI).await?.is_none_or(|tunnel| tunnel.label != label) {
         return Ok(());
     }
     let ipvs = Ipvs::open().await?;
@@ -176,16 +178,18 @@ async fn put_right(
     label: &str,
 ) -> Result<(), Trouble> {
     for _ in 0..STEPS {
-        let (tunnel, daemons) = (kernel.tunnel(TUNNEL).await?, ipvs.daemons().await?);
+        let (tunnel, daemons) = (kernel.tunnel(TUNNEL, VNI).await?, ipvs.daemons().await?);
         let step = next_step(wanted, tunnel.as_ref(), &daemons, label)?;
         tracing::debug!(?step, "IPVS sync");
         match step {
             Step::Rest => return Ok(()),
             Step::Stop(role) => answered(ipvs.stop(role).await)?,
-            Step::Make(way) => kernel.make_tunnel(TUNNEL, way).await.map_err(|error| {
-                let taken = is(&error, Errno::EXIST) || is(&error, Errno::ADDRINUSE);
-                if taken { Trouble::PortTaken(error) } else { Trouble::NoTunnel(error) }
-            })?,
+            Step::Make(way) => {
+                kernel.make_tunnel(TUNNEL, VNI, way, None).await.map(drop).map_err(|error| {
+                    let taken = is(&error, Errno::EXIST) || is(&error, Errno::ADDRINUSE);
+                    if taken { Trouble::PortTaken(error) } else { Trouble::NoTunnel(error) }
+                })?
+            }
             Step::Remove(link) => kernel.remove_tunnel(link).await?,
             Step::Start(link) => {
                 for role in SyncRole::BOTH {

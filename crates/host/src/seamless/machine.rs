@@ -1,4 +1,4 @@
-//! What this machine's kernel is told, by the programs that every system has for it: `ip`, `nft` and `ss`.
+//! Programs the kernel for connection draining: the tunnel and routes over netlink, the rules with `nft`.
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
-use vipward_sys::netlink::Netlink;
+use vipward_sys::netlink::{GatewayRoute, MarkedTable, Netlink, TunnelOptions, Way};
 use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
 
 use super::Address;
@@ -22,7 +22,9 @@ const OVERHEAD: u32 = 50;
 /// Packets of this size must pass, in fragments if need be.
 const USUAL_MTU: u32 = 1_500;
 /// Any address outside: by which way do packets leave?
-const OUTSIDE: &str = "192.0.2.1";
+const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+/// Routes marked packets into the tunnel.
+const TABLE: MarkedTable = MarkedTable { id: TUNNEL as u32, mark: INTO, priority: 100 };
 
 /// How this machine reaches its clients.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -65,18 +67,11 @@ impl Machine {
 
     /// Where this node stands.
     pub(super) async fn place(&self, bound_to: Option<Ipv4Addr>) -> Result<Place, String> {
-        let said = self.run(&["ip", "-4", "-o", "route", "get", OUTSIDE]).await?;
-        let words: Vec<&str> = said.split_ascii_whitespace().collect();
-        let after = |name: &str| {
-            let mut pairs = words.iter().zip(words.iter().skip(1));
-            pairs.find(|(word, _)| **word == name).map(|(_, value)| *value)
-        };
-        let none = || format!("this machine has no default route: ip says {said:?}");
-        let device = after("dev").ok_or_else(none)?.to_owned();
-        let gateway = after("via").and_then(|it| it.parse().ok()).ok_or_else(none)?;
-        let tunnel = after("src").and_then(|it| it.parse().ok()).ok_or_else(none)?;
-        let mtu = tokio::fs::read_to_string(format!("/sys/class/net/{device}/mtu")).await;
-        let mtu = mtu.ok().and_then(|it| it.trim().parse().ok()).unwrap_or(USUAL_MTU);
+        let route = async { Netlink::open()?.gateway_route(OUTSIDE).await };
+        let route =
+            route.await.map_err(|error| format!("the default route cannot be read: {error}"))?;
+        let GatewayRoute { device, mtu, gateway, source: tunnel } =
+            route.ok_or("this machine has no default route")?;
         let service = bound_to.unwrap_or(tunnel);
         Ok(Place { device, mtu, gateway, at: Address { tunnel, service } })
     }
@@ -85,12 +80,8 @@ impl Machine {
     /// What is there already is left as it is: a daemon that restarts takes up what its former life began.
     pub(super) async fn set_up(&self, ready: &Ready, change: Option<Change>) -> Result<(), String> {
         let Ready { settings, place, peer } = ready;
-        let (here, there) = (place.at.tunnel.to_string(), peer.tunnel.to_string());
-        let shown = self.run(&["ip", "-d", "-o", "link", "show", "dev", LINK]).await;
-        let wanted = format!("remote {there} local {here} ");
-        if !shown.is_ok_and(|shown| shown.contains(&wanted)) {
-            self.make_tunnel(place, *peer, [&here, &there]).await?;
-        }
+        let tunnel = self.ensure_tunnel(place, *peer).await;
+        tunnel.map_err(|error| format!("the tunnel cannot be set up: {error}"))?;
         let mut wanted = rules::all(place, *peer, &settings.section.ports);
         if let Some(change) = change {
             wanted += &self.wording(change, place.at.service);
@@ -98,49 +89,37 @@ impl Machine {
         self.run(&["nft", &wanted]).await.map(drop)
     }
 
-    async fn make_tunnel(
-        &self,
-        place: &Place,
-        peer: Address,
-        [here, there]: [&String; 2],
-    ) -> Result<(), String> {
-        self.remove_tunnel().await;
-        let (number, service) = (TUNNEL.to_string(), peer.service.to_string());
-        let mtu = place.mtu.saturating_sub(OVERHEAD).max(USUAL_MTU).to_string();
+    async fn ensure_tunnel(&self, place: &Place, peer: Address) -> std::io::Result<()> {
+        let way = Way { from: place.at.tunnel.into(), to: peer.tunnel.into(), port: TUNNEL };
+        let netlink = Netlink::open()?;
+        if netlink.tunnel(LINK, TUNNEL.into()).await?.is_some_and(|tunnel| tunnel.way == Some(way))
+        {
+            return Ok(());
+        }
+        self.remove_tunnel(&netlink).await?;
         let mac = |ip: Ipv4Addr| {
             let [a, b, c, d] = ip.octets();
-            format!("02:76:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+            [0x02, 0x76, a, b, c, d]
         };
-        let (own, other) = (mac(place.at.tunnel), mac(peer.tunnel));
-        let link = ["ip", "link", "add", LINK, "address", &own, "mtu", &mtu];
-        let kind = ["type", "vxlan", "id", &number, "local", here, "remote", there];
-        self.run(&[&link[..], &kind, &["dstport", &number, "nolearning"]].concat()).await?;
-        // Where IPv6 is switched off there is nothing to mute.
-        let _ = self.run(&["ip", "link", "set", LINK, "addrgenmode", "none"]).await;
-        self.run(&["ip", "link", "set", LINK, "up"]).await?;
-        for ip in [there, &service] {
-            let neighbour = ["ip", "neigh", "replace", ip, "lladdr", &other, "dev", LINK];
-            self.run(&[&neighbour[..], &["nud", "permanent"]].concat()).await?;
+        let options = TunnelOptions {
+            mac: mac(place.at.tunnel),
+            mtu: place.mtu.saturating_sub(OVERHEAD).max(USUAL_MTU),
+        };
+        let link = netlink.make_tunnel(LINK, TUNNEL.into(), way, Some(options)).await?;
+        for ip in [peer.tunnel, peer.service] {
+            netlink.set_neighbour(link, ip, mac(peer.tunnel)).await?;
         }
-        // The tunnel's own packets inherit the mark.
-        self.run(&["ip", "route", "replace", "throw", there, "table", &number]).await?;
-        let default = ["ip", "route", "replace", "default", "via", there, "dev", LINK, "onlink"];
-        self.run(&[&default[..], &["table", &number]].concat()).await?;
-        self.run(&["ip", "rule", "add", "pref", "100", "fwmark", INTO, "lookup", &number]).await?;
-        let netlink = Netlink::open().map_err(|error| error.to_string())?;
-        let link = netlink.link(LINK).await.map_err(|error| error.to_string())?;
-        let link = link.ok_or("the tunnel is gone")?;
-        netlink.check_marked_sources(link.index).await.map_err(|error| error.to_string())
+        netlink.add_marked_table(TABLE, link, peer.tunnel).await?;
+        netlink.check_marked_sources(link).await
     }
 
-    async fn remove_tunnel(&self) {
-        let number = TUNNEL.to_string();
-        // None of them need be there.
+    async fn remove_tunnel(&self, netlink: &Netlink) -> std::io::Result<()> {
+        // The table may not exist.
         let _ = self.run(&["nft", "delete", "table", "ip", "vipward_seamless"]).await;
-        let rule = ["ip", "rule", "del", "pref", "100", "fwmark", INTO, "lookup", &number];
-        while self.run(&rule).await.is_ok() {}
-        let _ = self.run(&["ip", "link", "del", LINK]).await;
-        let _ = self.run(&["ip", "route", "flush", "table", &number]).await;
+        if let Some(link) = netlink.link(LINK).await? {
+            netlink.remove_tunnel(link.index).await?;
+        }
+        netlink.remove_marked_table(TABLE).await
     }
 
     pub(super) fn has_tunnel(&self) -> bool {
@@ -149,8 +128,11 @@ impl Machine {
 
     /// Leaves nothing behind.
     pub(super) async fn remove(&self) {
-        if self.has_tunnel() {
-            self.remove_tunnel().await;
+        let remove = async { self.remove_tunnel(&Netlink::open()?).await };
+        if self.has_tunnel()
+            && let Err(error) = remove.await
+        {
+            tracing::warn!(%error, "the draining tunnel {LINK} cannot be removed");
         }
     }
 

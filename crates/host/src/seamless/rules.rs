@@ -10,7 +10,7 @@ pub(super) const TUNNEL: u16 = 7601;
 /// The link.
 pub(super) const LINK: &str = "vipward-hand";
 /// Marks packets that go into the tunnel.
-pub(super) const INTO: &str = "0x7601";
+pub(super) const INTO: u32 = 0x7601;
 /// The table of nftables.
 pub(super) const TABLE: &str = "ip vipward_seamless";
 /// Nobody comes by an elastic IP from there.
@@ -35,7 +35,7 @@ pub(super) fn all(place: &Place, peer: Address, ports: &[u16]) -> String {
         ("@TABLE@", TABLE.to_owned()),
         ("@LINK@", LINK.to_owned()),
         ("@PORT@", TUNNEL.to_string()),
-        ("@INTO@", INTO.to_owned()),
+        ("@INTO@", format!("{INTO:#x}")),
         ("@DEVICE@", place.device.clone()),
         ("@GATEWAY@", place.gateway.to_string()),
         ("@HERE@", place.at.service.to_string()),

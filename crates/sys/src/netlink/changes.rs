@@ -70,8 +70,7 @@ mod tests {
 
     #[test]
     fn it_survives_an_overrun() {
-        let path = "netlink::changes::tests::it_survives_an_overrun";
-        isolated(path, None, async {
+        isolated(None, async {
             let patience = Duration::from_secs(10);
             let mut changes = Changes::open().unwrap();
             let nothing = timeout(Duration::from_millis(50), changes.next()).await;

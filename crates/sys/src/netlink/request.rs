@@ -1,114 +1,111 @@
-//! Questions and orders to the kernel, each with a deadline.
+//! Requests about links and addresses over route netlink, each with a deadline.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use netlink_packet_core::{
+    NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+};
+use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkMessage};
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use netlink_proto::sys::protocols::NETLINK_ROUTE;
+use rtnetlink::{Error, Handle};
 use rustix::io::Errno;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::{Held, Link, Talk, View};
+use super::{Held, Link, REQUEST_TIMEOUT, View};
 
-/// A list that changed while it was read is read again so often.
-const READS: usize = 5;
+/// How often a list is read if it keeps changing while it is read.
+const MAX_DUMP_ATTEMPTS: usize = 5;
 
-/// Links, addresses and routes.
-pub struct Netlink(Talk<RouteNetlinkMessage>);
+/// A route netlink socket.
+pub struct Netlink {
+    pub(super) handle: Handle,
+    /// Set when the socket has failed. `rtnetlink` reports the requests that were cut off as successful.
+    broken: Arc<AtomicBool>,
+    _connection: AbortOnDropHandle<()>,
+}
 
 impl Netlink {
+    /// Opens a socket in the calling thread's network namespace.
     pub fn open() -> io::Result<Self> {
-        Talk::open(NETLINK_ROUTE).map(Self)
+        let (mut connection, handle, _) = rtnetlink::new_connection()?;
+        let broken = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&broken);
+        let task = tokio::spawn(async move {
+            (&mut connection).await;
+            flag.store(true, Ordering::Release); // Before the connection drops its pending requests.
+        });
+        Ok(Self { handle, broken, _connection: AbortOnDropHandle::new(task) })
     }
 
     /// All links and addresses.
     pub async fn view(&self) -> io::Result<View> {
         let mut links = LinkMessage::default();
         links.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
-        let mut addresses = AddressMessage::default();
-        addresses.header.family = AddressFamily::Unspec;
-        let links = self.list(RouteNetlinkMessage::GetLink(links)).await?;
-        let held = self.list(RouteNetlinkMessage::GetAddress(addresses)).await?;
-        Ok(View {
-            links: links.iter().filter_map(link).collect(),
-            held: held.iter().filter_map(held_by).collect(),
-        })
-    }
-
-    /// One link, if there is one of that name.
-    pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
-        let mut message = LinkMessage::default();
-        message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        message.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
-        match self.ask(RouteNetlinkMessage::GetLink(message), NLM_F_ACK).await {
-            Ok((answers, _)) => Ok(answers.iter().find_map(link)),
-            Err(error) if is(&error, Errno::NODEV) => Ok(None),
-            Err(error) => Err(error),
+        let mut messages = self.dump(RouteNetlinkMessage::GetLink(links)).await?;
+        messages
+            .extend(self.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default())).await?);
+        let mut view = View::default();
+        for message in &messages {
+            if let RouteNetlinkMessage::NewLink(link) = message {
+                view.links.extend(Link::read(link));
+            } else if let RouteNetlinkMessage::NewAddress(address) = message {
+                view.held.extend(Held::read(address));
+            }
         }
+        Ok(view)
     }
 
-    /// Adds an address, without a route and never to be chosen as the source of other traffic: of IPv4
-    /// scope "host" does that, of IPv6 an age. That it is there already is no error. With `lasts` it goes by itself then,
-    /// unless it is added again.
-    pub async fn add(&self, link: u32, ip: IpAddr, lasts: Option<Duration>) -> io::Result<()> {
-        let mut message = address(link, ip, if ip.is_ipv4() { 32 } else { 128 });
+    /// The link of that name, if there is one.
+    pub async fn link(&self, name: &str) -> io::Result<Option<Link>> {
+        Ok(self.link_message(name).await?.as_ref().and_then(Link::read))
+    }
+
+    pub(super) async fn link_message(&self, name: &str) -> io::Result<Option<LinkMessage>> {
+        let mut links = self.handle.link().get().match_name(name).execute();
+        ignoring(&[Errno::NODEV], self.execute(links.try_next()).await)
+    }
+
+    /// Adds a host address that is never chosen as the source of other traffic: an IPv4 address gets the scope
+    /// "host", and an IPv6 address is deprecated. An existing address is not an error. With a `lifetime`, the kernel
+    /// removes the address after that time unless it is added again.
+    pub async fn add(&self, link: u32, ip: IpAddr, lifetime: Option<Duration>) -> io::Result<()> {
+        let mut request = self.handle.address().add(link, ip, if ip.is_ipv4() { 32 } else { 128 });
+        let message = request.message_mut();
+        message.attributes.retain(|it| !matches!(it, AddressAttribute::Broadcast(_)));
         if ip.is_ipv4() {
             message.header.scope = AddressScope::Host;
         } else {
-            // Who has it was decided: nobody is asked for two seconds whether it is free.
+            // The election has decided who owns it; duplicate address detection would take two seconds.
             message.header.flags = AddressHeaderFlags::Nodad;
         }
-        let mut aged = CacheInfo::default();
-        aged.ifa_valid =
-            lasts.map_or(u32::MAX, |it| u32::try_from(it.as_secs()).unwrap_or(u32::MAX));
-        aged.ifa_preferred = if ip.is_ipv4() { aged.ifa_valid } else { 0 };
-        message.attributes.push(AddressAttribute::CacheInfo(aged));
-        let again = if lasts.is_some() { NLM_F_REPLACE } else { NLM_F_EXCL };
-        let flags = NLM_F_ACK | NLM_F_CREATE | again;
-        match self.ask(RouteNetlinkMessage::NewAddress(message), flags).await {
-            Err(error) if !is(&error, Errno::EXIST) => Err(error),
-            Ok(_) | Err(_) => Ok(()),
-        }
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid =
+            lifetime.map_or(u32::MAX, |it| u32::try_from(it.as_secs()).unwrap_or(u32::MAX));
+        lifetimes.ifa_preferred = if ip.is_ipv4() { lifetimes.ifa_valid } else { 0 };
+        message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        let request = if lifetime.is_some() { request.replace() } else { request };
+        ignoring(&[Errno::EXIST], self.execute(request.execute()).await)
     }
 
-    /// Removes an address. That it is gone already is no error.
-    pub async fn remove(&self, held: Held) -> io::Result<()> {
-        let message = address(held.link, held.ip, held.prefix);
-        let gone = |error: &io::Error| is(error, Errno::ADDRNOTAVAIL) || is(error, Errno::NODEV);
-        match self.ask(RouteNetlinkMessage::DelAddress(message), NLM_F_ACK).await {
-            Err(error) if !gone(&error) => Err(error),
-            Ok(_) | Err(_) => Ok(()),
-        }
+    /// Removes an address. A missing address or link is not an error.
+    pub async fn remove(&self, address: Held) -> io::Result<()> {
+        let mut adding = self.handle.address().add(address.link, address.ip, address.prefix);
+        let request = self.handle.address().del(adding.message_mut().clone());
+        ignoring(&[Errno::ADDRNOTAVAIL, Errno::NODEV], self.execute(request.execute()).await)
     }
 
-    /// By which link a packet would leave that goes from one address to another; `None` if nowhere.
-    pub async fn way_out(&self, from: Ipv4Addr, to: Ipv4Addr) -> io::Result<Option<u32>> {
-        let mut message = RouteMessage::default();
-        message.header.address_family = AddressFamily::Inet;
-        (message.header.source_prefix_length, message.header.destination_prefix_length) = (32, 32);
-        message.attributes = vec![
-            RouteAttribute::Source(RouteAddress::Inet(from)),
-            RouteAttribute::Destination(RouteAddress::Inet(to)),
-        ];
-        let unreachable =
-            |error: &io::Error| is(error, Errno::NETUNREACH) || is(error, Errno::HOSTUNREACH);
-        match self.ask(RouteNetlinkMessage::GetRoute(message), NLM_F_ACK).await {
-            Ok((answers, _)) => Ok(answers.iter().find_map(leaves_by)),
-            Err(error) if unreachable(&error) => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Whether this process may change addresses: it is found out by removing one of no link.
+    /// Whether this process may change addresses, tested by removing one from a link that does not exist.
     pub async fn may_change(&self) -> io::Result<bool> {
-        let nowhere =
-            Held { link: 0, ip: Ipv4Addr::LOCALHOST.into(), prefix: 32, secondary: false };
+        let nowhere = Held { link: 0, ip: [127, 0, 0, 1].into(), prefix: 32, secondary: false };
         match self.remove(nowhere).await {
             Ok(()) => Ok(true),
             Err(error) if is_refusal(&error) => Ok(false),
@@ -116,56 +113,61 @@ impl Netlink {
         }
     }
 
-    async fn list(&self, question: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
-        for _ in 1..READS {
-            let (answers, whole) = self.ask(question.clone(), NLM_F_DUMP).await?;
-            if whole {
-                return Ok(answers);
+    /// Reads a list, again if the kernel reports that it changed meanwhile: `rtnetlink`'s own requests drop that flag.
+    /// An incomplete last attempt is accepted, because the change also raises an event that causes another read.
+    async fn dump(&self, query: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
+        let mut request = NetlinkMessage::from(query);
+        request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
+        let mut replies = Vec::new();
+        for _ in 0..MAX_DUMP_ATTEMPTS {
+            let read = async { Ok(self.handle.clone().request(request.clone())?.collect().await) };
+            replies = self.execute(read).await?;
+            if replies
+                .iter()
+                .all(|reply: &NetlinkMessage<_>| reply.header.flags & NLM_F_DUMP_INTR == 0)
+            {
+                break;
             }
         }
-        // Each change of it is an event too, with which it is read again.
-        Ok(self.ask(question, NLM_F_DUMP).await?.0)
+        let mut messages = Vec::new();
+        for reply in replies {
+            if let NetlinkPayload::Error(error) = reply.payload {
+                return Err(error.to_io());
+            } else if let NetlinkPayload::InnerMessage(message) = reply.payload {
+                messages.push(message);
+            }
+        }
+        Ok(messages)
     }
 
-    /// The answers, and whether nothing changed while they were gathered.
-    pub(super) async fn ask(
+    /// Runs a request with a deadline.
+    pub(super) async fn execute<T>(
         &self,
-        question: RouteNetlinkMessage,
-        flags: u16,
-    ) -> io::Result<(Vec<RouteNetlinkMessage>, bool)> {
-        self.0.ask(question, flags).await
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> io::Result<T> {
+        match timeout(REQUEST_TIMEOUT, request).await {
+            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+            Ok(_) if self.broken.load(Ordering::Acquire) => Err(io::ErrorKind::BrokenPipe.into()),
+            Ok(Err(Error::NetlinkError(error))) => Err(error.to_io()),
+            Ok(result) => result.map_err(io::Error::other),
+        }
     }
 }
 
-/// Whether the kernel answered with that error.
+/// Turns the given errors into the default value.
+pub(super) fn ignoring<T: Default>(errnos: &[Errno], result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if errnos.iter().any(|errno| is(&error, *errno)) => Ok(T::default()),
+        result => result,
+    }
+}
+
+/// Whether the kernel returned that error.
 pub fn is(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno.raw_os_error())
 }
 
-/// Whether the kernel answered that this process may not do so.
+/// Whether the kernel denied the request for lack of permission.
 pub fn is_refusal(error: &io::Error) -> bool {
     is(error, Errno::PERM) || is(error, Errno::ACCESS)
-}
-
-fn address(link: u32, ip: IpAddr, prefix: u8) -> AddressMessage {
-    let mut message = AddressMessage::default();
-    message.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    message.header.index = link;
-    message.header.prefix_len = prefix;
-    message.attributes = vec![AddressAttribute::Local(ip), AddressAttribute::Address(ip)];
-    message
-}
-
-fn link(message: &RouteNetlinkMessage) -> Option<Link> {
-    if let RouteNetlinkMessage::NewLink(message) = message { Link::read(message) } else { None }
-}
-
-fn leaves_by(message: &RouteNetlinkMessage) -> Option<u32> {
-    let RouteNetlinkMessage::NewRoute(route) = message else { return None };
-    let mut attributes = route.attributes.iter();
-    attributes.find_map(|it| if let RouteAttribute::Oif(link) = it { Some(*link) } else { None })
-}
-
-fn held_by(message: &RouteNetlinkMessage) -> Option<Held> {
-    if let RouteNetlinkMessage::NewAddress(message) = message { Held::read(message) } else { None }
 }

@@ -2,20 +2,16 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use netlink_packet_core::{
-    NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
-    NetlinkPayload, NetlinkSerializable,
+    NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+    NetlinkSerializable,
 };
 use netlink_proto::sys::SocketAddr;
 use netlink_proto::{ConnectionHandle, new_connection};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-
-/// The kernel answers within microseconds, unless something holds its lock.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 /// A netlink socket for requests.
 pub struct Talk<T>
@@ -38,31 +34,29 @@ where
         Ok(Self { handle, _connection: AbortOnDropHandle::new(tokio::spawn(connection)) })
     }
 
-    /// The answers, and whether nothing changed while they were gathered.
-    pub async fn ask(&self, question: T, flags: u16) -> io::Result<(Vec<T>, bool)> {
-        let asked = timeout(PATIENCE, self.ask_on(question, flags)).await;
+    /// Sends a request and returns its replies.
+    pub async fn ask(&self, question: T, flags: u16) -> io::Result<Vec<T>> {
+        let asked = timeout(super::REQUEST_TIMEOUT, self.ask_on(question, flags)).await;
         asked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    async fn ask_on(&self, question: T, flags: u16) -> io::Result<(Vec<T>, bool)> {
+    async fn ask_on(&self, question: T, flags: u16) -> io::Result<Vec<T>> {
         let mut header = NetlinkHeader::default();
         header.flags = NLM_F_REQUEST | flags;
         let request = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(question));
         let kernel = SocketAddr::new(0, 0);
         let answers = self.handle.request(request, kernel);
         let mut answers = answers.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
-        let (mut all, mut whole) = (Vec::new(), true);
+        let mut all = Vec::new();
         while let Some(answer) = answers.next().await {
-            whole &= answer.header.flags & NLM_F_DUMP_INTR == 0;
             match answer.payload {
                 NetlinkPayload::InnerMessage(message) => all.push(message),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
                 NetlinkPayload::Done(done) if done.code < 0 => {
                     return Err(io::Error::from_raw_os_error(-done.code));
                 }
-                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok((all, whole)),
-                NetlinkPayload::Overrun(_) => whole = false,
-                NetlinkPayload::Noop => {}
+                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(all),
+                NetlinkPayload::Overrun(_) | NetlinkPayload::Noop => {}
                 _ => {}
             }
         }

@@ -3,18 +3,25 @@
 use std::io;
 use std::net::IpAddr;
 
-use netlink_packet_core::{DefaultNla, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
-use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_core::DefaultNla;
 use netlink_packet_route::link::{
-    AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoKind, InfoVxlan, LinkAttribute,
-    LinkExtentMask, LinkFlags, LinkInfo, LinkMessage,
+    AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoVxlan, LinkAttribute, LinkFlags,
+    LinkInfo, LinkMessage,
 };
+use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVxlan};
 use rustix::io::Errno;
 
-use super::{Netlink, is};
+use super::Netlink;
+use super::request::ignoring;
 
-/// Names the network inside of the tunnel, and tells ours from others'.
-const NETWORK: u32 = 7400;
+/// The settings of a tunnel whose neighbours are configured statically. It does not learn MAC addresses.
+#[derive(Clone, Copy, Debug)]
+pub struct TunnelOptions {
+    /// The link's own MAC address.
+    pub mac: [u8; 6],
+    /// The link's MTU.
+    pub mtu: u32,
+}
 
 /// From where to where a tunnel leads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -36,52 +43,46 @@ pub struct Tunnel {
 }
 
 impl Netlink {
-    /// The link of that name, if there is one.
-    pub async fn tunnel(&self, name: &str) -> io::Result<Option<Tunnel>> {
-        let mut message = LinkMessage::default();
-        message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-        message.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
-        match self.ask(RouteNetlinkMessage::GetLink(message), NLM_F_ACK).await {
-            Ok((answers, _)) => Ok(answers.iter().find_map(Tunnel::read)),
-            Err(error) if is(&error, Errno::NODEV) => Ok(None),
-            Err(error) => Err(error),
-        }
+    /// The link of that name, if there is one. It counts as ours only if it has the VXLAN network identifier `vni`.
+    pub async fn tunnel(&self, name: &str, vni: u32) -> io::Result<Option<Tunnel>> {
+        Ok(self.link_message(name).await?.map(|link| Tunnel::read(&link, vni)))
     }
 
-    /// Makes one and takes it up. It gets no address of its own, by which whoever can write into it might reach
-    /// what listens on this machine.
-    pub async fn make_tunnel(&self, name: &str, way: Way) -> io::Result<()> {
-        let mut message = LinkMessage::default();
-        let mut data = vec![InfoVxlan::Id(NETWORK), InfoVxlan::Port(way.port)];
-        data.push(match way.from {
-            IpAddr::V4(ip) => InfoVxlan::Local(ip),
-            IpAddr::V6(ip) => InfoVxlan::Local6(ip),
-        });
-        data.push(match way.to {
-            IpAddr::V4(ip) => InfoVxlan::Group(ip),
-            IpAddr::V6(ip) => InfoVxlan::Group6(ip),
-        });
-        message.attributes = vec![
-            LinkAttribute::IfName(name.to_owned()),
-            LinkAttribute::LinkInfo(vec![
-                LinkInfo::Kind(InfoKind::Vxlan),
-                LinkInfo::Data(InfoData::Vxlan(data)),
-            ]),
-        ];
-        let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-        self.ask(RouteNetlinkMessage::NewLink(message), flags).await?;
-        let named = || {
-            let mut message = LinkMessage::default();
-            message.attributes.push(LinkAttribute::IfName(name.to_owned()));
-            message
+    /// Creates a tunnel, brings it up, and returns its link index. It gets no address of its own, through which
+    /// anyone who can send into the tunnel could reach this host's services.
+    pub async fn make_tunnel(
+        &self,
+        name: &str,
+        vni: u32,
+        way: Way,
+        options: Option<TunnelOptions>,
+    ) -> io::Result<u32> {
+        let link = LinkVxlan::new(name, vni).port(way.port);
+        let link = match way.from {
+            IpAddr::V4(ip) => link.local(ip),
+            IpAddr::V6(ip) => link.local6(ip),
         };
-        let (mut mute, mut up) = (named(), named());
-        let none = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
-        mute.attributes.push(LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![none])]));
-        // Where IPv6 is switched off there is nothing to mute.
-        let _ = self.ask(RouteNetlinkMessage::SetLink(mute), NLM_F_ACK).await;
-        (up.header.flags, up.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
-        self.ask(RouteNetlinkMessage::SetLink(up), NLM_F_ACK).await.map(drop)
+        let mut link = match way.to {
+            IpAddr::V4(ip) => link.remote(ip),
+            IpAddr::V6(ip) => link.remote6(ip),
+        };
+        if let Some(TunnelOptions { mac, mtu }) = options {
+            link = link.address(mac.into()).mtu(mtu).learning(false);
+        }
+        self.execute(self.handle.link().add(link.build()).execute()).await?;
+        let index = self.link_message(name).await?.ok_or(Errno::NODEV)?.header.index;
+        let no_address = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
+        let link = || LinkUnspec::new_with_index(index);
+        // This fails if IPv6 is disabled, and then the link gets no address either.
+        let _ = self
+            .set(link().append_extra_attribute(LinkAttribute::AfSpecUnspec(vec![no_address])))
+            .await;
+        self.set(link().up()).await?;
+        Ok(index)
+    }
+
+    async fn set(&self, change: LinkMessageBuilder<LinkUnspec>) -> io::Result<()> {
+        self.execute(self.handle.link().set(change.build()).execute()).await
     }
 
     /// Lets the check of source addresses on a link heed marks: what comes by it for a marked way passes. The same as
@@ -95,36 +96,23 @@ impl Netlink {
         // Of IFLA_AF_SPEC: AF_INET, IFLA_INET_CONF, IPV4_DEVCONF_SRC_VMARK.
         let setting = nested(24, &1_u32.to_ne_bytes());
         let inet = nested(2 | NESTED, &nested(1 | NESTED, &setting));
-        let mut message = LinkMessage::default();
-        message.header.index = link;
-        message.attributes.push(LinkAttribute::Other(DefaultNla::new(26 | NESTED, inet)));
-        self.ask(RouteNetlinkMessage::SetLink(message), NLM_F_ACK).await.map(drop)
+        let attribute = LinkAttribute::Other(DefaultNla::new(26 | NESTED, inet));
+        self.set(LinkUnspec::new_with_index(link).append_extra_attribute(attribute)).await
     }
 
     /// Writes something on it, which goes with it.
     pub async fn label(&self, link: u32, label: &str) -> io::Result<()> {
-        let mut message = LinkMessage::default();
-        message.header.index = link;
-        message.attributes.push(LinkAttribute::IfAlias(label.to_owned()));
-        self.ask(RouteNetlinkMessage::SetLink(message), NLM_F_ACK).await.map(drop)
+        self.set(LinkUnspec::new_with_index(link).alias(label)).await
     }
 
     /// Removes it. That it is gone already is no error.
     pub async fn remove_tunnel(&self, link: u32) -> io::Result<()> {
-        let mut message = LinkMessage::default();
-        message.header.index = link;
-        match self.ask(RouteNetlinkMessage::DelLink(message), NLM_F_ACK).await {
-            Err(error) if !is(&error, Errno::NODEV) => Err(error),
-            Ok(_) | Err(_) => Ok(()),
-        }
+        ignoring(&[Errno::NODEV], self.execute(self.handle.link().del(link).execute()).await)
     }
 }
 
 impl Tunnel {
-    fn read(message: &RouteNetlinkMessage) -> Option<Self> {
-        let RouteNetlinkMessage::NewLink(LinkMessage { header, attributes, .. }) = message else {
-            return None;
-        };
+    fn read(LinkMessage { header, attributes, .. }: &LinkMessage, vni: u32) -> Self {
         let label = attributes.iter().find_map(|it| {
             if let LinkAttribute::IfAlias(label) = it { Some(label.clone()) } else { None }
         });
@@ -134,18 +122,18 @@ impl Tunnel {
                 if let LinkInfo::Data(InfoData::Vxlan(data)) = it { Some(data) } else { None }
             })
         });
-        Some(Self {
+        Self {
             index: header.index,
             label: label.unwrap_or_default(),
-            way: info.and_then(|data| way(data)),
+            way: info.and_then(|data| way(data, vni)),
             up: header.flags.contains(LinkFlags::Up),
-        })
+        }
     }
 }
 
-fn way(data: &[InfoVxlan]) -> Option<Way> {
+fn way(data: &[InfoVxlan], vni: u32) -> Option<Way> {
     let (mut from, mut to, mut port) = (None, None, None);
-    if !data.contains(&InfoVxlan::Id(NETWORK)) {
+    if !data.contains(&InfoVxlan::Id(vni)) {
         return None;
     }
     for attribute in data {

@@ -6,15 +6,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::bus::{Bus, BusError, Property, system_bus};
+use super::bus::{Bus, BusError, system_bus};
 
 /// `systemctl is-system-running` (systemctl(1)); "stopping" as soon as `shutdown.target` is queued.
-const STATE: Property<'_> = Property {
-    service: "org.freedesktop.systemd1",
-    object: "/org/freedesktop/systemd1",
-    interface: "org.freedesktop.systemd1.Manager",
-    name: "SystemState",
-};
+const STATE: &str = "SystemState";
+const MANAGER: &str = "org.freedesktop.systemd1.Manager";
 const STOPPING: &str = "stopping";
 /// There exactly where systemd is the system's manager (`sd_booted`(3)).
 const BOOTED: &str = "/run/systemd/system";
@@ -36,7 +32,9 @@ async fn ask(bus: &Path, booted: bool) -> bool {
     if !booted && !bus.exists() {
         return false;
     }
-    let state = async { Bus::connect(bus).await?.property(STATE).await };
+    let state = async {
+        Bus::connect(bus).await?.property("/org/freedesktop/systemd1", MANAGER, STATE).await
+    };
     match timeout(PATIENCE, state).await {
         Ok(Ok(state)) => state == STOPPING,
         Ok(Err(error @ BusError::Refused { .. })) if !booted => {
@@ -53,37 +51,14 @@ async fn ask(bus: &Path, booted: bool) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufStream};
-    use tokio::net::UnixListener;
-
-    use super::super::bus::tests::{Says, answer};
+    use super::super::fake_bus::{self, Reply};
     use super::*;
 
     /// What is made of a bus on which systemd says that of itself; `None`: it never answers.
-    async fn told(state: Option<Says<'static>>, booted: bool) -> bool {
+    async fn told(state: Option<Reply>, booted: bool) -> bool {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("bus");
-        let listener = UnixListener::bind(&path).unwrap();
-        let bus = tokio::spawn(async move {
-            let (stream, _) = listener.accept().await.unwrap();
-            let mut stream = BufStream::new(stream);
-            let mut line = String::new();
-            stream.read_line(&mut line).await.unwrap();
-            stream.write_all(b"OK 0123456789abcdef\r\n").await.unwrap();
-            stream.flush().await.unwrap();
-            stream.read_line(&mut line).await.unwrap();
-            let mut states = [Some(Says::Text(":1.5")), state].into_iter();
-            let mut fixed = [0; 16];
-            while stream.read_exact(&mut fixed).await.is_ok() {
-                let number = |at: usize| u32::from_le_bytes(fixed[at..at + 4].try_into().unwrap());
-                let (body, serial, fields) = (number(4), number(8), number(12));
-                let mut rest = vec![0; fields.next_multiple_of(8) as usize + body as usize];
-                stream.read_exact(&mut rest).await.unwrap();
-                let Some(says) = states.next().flatten() else { continue };
-                stream.write_all(&answer(serial, &says)).await.unwrap();
-                stream.flush().await.unwrap();
-            }
-        });
+        let bus = fake_bus::serve(&path, move |_, _| state.unwrap_or(Reply::Silence));
         let told = ask(&path, booted).await;
         bus.abort();
         told
@@ -91,16 +66,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_machine_shuts_down_when_systemd_says_so_or_says_nothing() {
-        let refused = || Says::Error("org.freedesktop.DBus.Error.ServiceUnknown", "no");
+        let refused = || Reply::Error("org.freedesktop.DBus.Error.ServiceUnknown", "no");
         for (says, booted, expected) in [
-            (Some(Says::Text("stopping")), true, true),
-            (Some(Says::Text("running")), true, false),
-            (Some(Says::Text("degraded")), true, false),
+            (Some(Reply::Text("stopping")), true, true),
+            (Some(Reply::Text("running")), true, false),
+            (Some(Reply::Text("degraded")), true, false),
             (Some(refused()), true, true),
             (None, true, true),
             // A container may have the bus of another.
             (Some(refused()), false, false),
-            (Some(Says::Text("stopping")), false, true),
+            (Some(Reply::Text("stopping")), false, true),
             (None, false, false),
         ] {
             assert_eq!(told(says, booted).await, expected, "{booted}");

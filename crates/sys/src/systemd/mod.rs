@@ -1,6 +1,8 @@
 //! Queries to systemd over D-Bus.
 
 mod bus;
+#[cfg(test)]
+mod fake_bus;
 mod manager;
 mod unit;
 

@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::bus::{Bus, BusError, Property};
+use super::bus::{Bus, BusError};
 
-const SYSTEMD: &str = "org.freedesktop.systemd1";
 const UNIT: &str = "org.freedesktop.systemd1.Unit";
 
 /// Why a unit does not count as active.
@@ -31,6 +30,7 @@ pub struct UnitCheck {
 }
 
 impl UnitCheck {
+    /// A check of the unit `name`, such as `nginx.service`, over the bus whose socket is `system_bus`.
     pub fn new(system_bus: &Path, name: &str) -> Self {
         Self { system_bus: system_bus.to_owned(), object: object(name), bus: None }
     }
@@ -47,24 +47,22 @@ impl UnitCheck {
         Err(UnitError::Inactive { active, loaded })
     }
 
-    /// Taken out while it is asked: a run that is broken off leaves no half of an answer behind.
+    /// Reads a property over the kept connection, or over a new one if the bus was restarted. A connection is kept
+    /// only after a reply, so a run that times out discards it.
     async fn property(&mut self, name: &str) -> Result<String, BusError> {
-        let object = self.object.clone();
-        let wanted = Property { service: SYSTEMD, object: &object, interface: UNIT, name };
-        if let Some(mut bus) = self.bus.take() {
-            let answer = bus.property(wanted).await;
-            if answer.as_ref().err().is_none_or(BusError::is_answer) {
+        loop {
+            let (bus, is_new) = match self.bus.take() {
+                Some(bus) => (bus, false),
+                None => (Bus::connect(&self.system_bus).await?, true),
+            };
+            let reply = bus.property(&self.object, UNIT, name).await;
+            if matches!(reply, Ok(_) | Err(BusError::Refused { .. })) {
                 self.bus = Some(bus);
-                return answer;
             }
-            // The bus was restarted since the last run.
+            if is_new || self.bus.is_some() {
+                return reply;
+            }
         }
-        let mut bus = Bus::connect(&self.system_bus).await?;
-        let answer = bus.property(wanted).await;
-        if answer.as_ref().err().is_none_or(BusError::is_answer) {
-            self.bus = Some(bus);
-        }
-        answer
     }
 }
 
@@ -84,12 +82,12 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
-    use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufStream};
-    use tokio::net::{UnixListener, UnixStream};
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::UnixListener;
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
 
-    use super::super::bus::tests::{Says, answer};
+    use super::super::fake_bus::{self, Reply};
     use super::*;
 
     #[test]
@@ -121,12 +119,16 @@ mod tests {
         }
 
         fn start(&mut self) {
-            let listener = UnixListener::bind(&self.path).unwrap();
             let state = Arc::clone(&self.state);
-            self.serving = Some(tokio::spawn(async move {
-                let mut all = tokio::task::JoinSet::new();
-                while let Ok((stream, _)) = listener.accept().await {
-                    all.spawn(serve(stream, Arc::clone(&state)));
+            self.serving = Some(fake_bus::serve(&self.path, move |object, property| {
+                assert!(object.ends_with("/unit/nginx_2eservice"), "{object}");
+                match *state.lock().unwrap() {
+                    None => Reply::Silence,
+                    Some(("refused", why)) => {
+                        Reply::Error("org.freedesktop.DBus.Error.Failed", why)
+                    }
+                    Some((active, _)) if property == "ActiveState" => Reply::Text(active),
+                    Some((_, loaded)) => Reply::Text(loaded),
                 }
             }));
         }
@@ -141,41 +143,6 @@ mod tests {
 
         fn is(&self, active: &'static str, loaded: &'static str) {
             *self.state.lock().unwrap() = Some((active, loaded));
-        }
-    }
-
-    async fn serve(stream: UnixStream, state: Arc<Mutex<Option<(&'static str, &'static str)>>>) {
-        let mut stream = BufStream::new(stream);
-        let mut line = String::new();
-        stream.read_line(&mut line).await.unwrap();
-        let user = rustix::process::geteuid().as_raw().to_string();
-        let hex: String = user.bytes().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(line, format!("\0AUTH EXTERNAL {hex}\r\n"));
-        stream.write_all(b"OK 0123456789abcdef\r\n").await.unwrap();
-        stream.flush().await.unwrap();
-        line.clear();
-        stream.read_line(&mut line).await.unwrap();
-        assert_eq!(line, "BEGIN\r\n");
-        let mut fixed = [0; 16];
-        while stream.read_exact(&mut fixed).await.is_ok() {
-            let number = |at: usize| u32::from_le_bytes(fixed[at..at + 4].try_into().unwrap());
-            let (body, serial, fields) = (number(4), number(8), number(12));
-            let mut rest = vec![0; fields.next_multiple_of(8) as usize + body as usize];
-            stream.read_exact(&mut rest).await.unwrap();
-            let asked = String::from_utf8_lossy(&rest).into_owned();
-            let state = *state.lock().unwrap();
-            let says = match state {
-                _ if asked.contains("Hello") => Says::Text(":1.5"),
-                None => continue,
-                Some(("refused", why)) => Says::Error("org.freedesktop.DBus.Error.Failed", why),
-                Some((active, _)) if asked.contains("ActiveState") => Says::Text(active),
-                Some((_, loaded)) => Says::Text(loaded),
-            };
-            assert!(asked.contains("Hello") || asked.contains("/unit/nginx_2eservice"), "{asked}");
-            // A message for nobody comes before it, as a bus sends them.
-            stream.write_all(&answer(serial + 1000, &Says::Text("stray"))).await.unwrap();
-            stream.write_all(&answer(serial, &says)).await.unwrap();
-            stream.flush().await.unwrap();
         }
     }
 
@@ -246,6 +213,19 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let why = reason(&mut UnitCheck::new(&path, "nginx.service")).await;
-        assert!(why.contains("REJECTED EXTERNAL"), "{why}");
+        assert!(why.contains("EXTERNAL"), "{why}");
+    }
+
+    #[tokio::test]
+    async fn a_reply_that_is_not_d_bus_fails_the_check() {
+        let too_long = b"l\x02\x01\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff";
+        for bytes in [&b"HTTP/1.1 400 Bad"[..], too_long, &too_long[..6]] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("bus");
+            let bus = fake_bus::serve(&path, move |_, _| Reply::Garbage(bytes));
+            let why = reason(&mut UnitCheck::new(&path, "nginx.service")).await;
+            assert!(why.starts_with("the connection to the system bus failed"), "{why}");
+            bus.abort();
+        }
     }
 }

@@ -25,9 +25,7 @@ fn answers(at: &SocketAddr) -> bool {
 
 #[test]
 fn the_kernel_answers_under_a_permit_alone_and_ends_it_by_itself() {
-    let path =
-        concat!(module_path!(), "::the_kernel_answers_under_a_permit_alone_and_ends_it_by_itself");
-    isolated(path.split_once("::").unwrap().1, None, async {
+    isolated(None, async {
         ip("link set lo up");
         for (address, length) in [("10.0.9.9", 32), ("2001:db8::9", 128)] {
             ip(&format!("addr add {address}/{length} dev lo"));

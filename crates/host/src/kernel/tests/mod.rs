@@ -19,9 +19,7 @@ macro_rules! isolated_test {
         #[test]
         fn $name() {
             let without: &[&str] = &[$($without)?];
-            let path = concat!(module_path!(), "::", stringify!($name));
-            let path = path.split_once("::").unwrap().1;
-            isolated(path, without.first().copied(), async $body);
+            isolated(without.first().copied(), async $body);
         }
     };
 }

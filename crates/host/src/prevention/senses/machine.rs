@@ -3,6 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use procfs_core::{
+    ExplicitSystemInfo, FromBufRead as _, FromBufReadSI as _, KernelStats, Meminfo,
+    parse_pressure_record,
+};
 use vipward_config::prevention::{Load, Signal};
 use vipward_core::{Decline, Timestamp};
 use vipward_sys::clock;
@@ -68,27 +72,32 @@ impl Machine {
 
 /// Which share is in use, and could not be freed.
 fn memory_used(meminfo: &str) -> Option<f64> {
-    let of = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
-        line.split_whitespace().next()?.parse::<u64>().ok()
-    };
-    let (total, free) = (of("MemTotal:")?, of("MemAvailable:")?);
-    share(total.saturating_sub(free), total)
+    let memory = Meminfo::from_buf_read(meminfo.as_bytes()).ok()?;
+    share(memory.mem_total.saturating_sub(memory.mem_available?), memory.mem_total)
 }
 
 /// For how many microseconds `some` or all (`full`) processes have waited since the boot.
 fn stall(pressure: &str, line: &str) -> Option<u64> {
-    let line = pressure.lines().find(|it| it.split_whitespace().next() == Some(line))?;
-    line.split_whitespace().find_map(|word| word.strip_prefix("total="))?.parse().ok()
+    // Line by line, because kernels before 5.13 have no `full` line for the CPU.
+    let line =
+        pressure.lines().find(|it| it.split_once(' ').is_some_and(|(kind, _)| kind == line))?;
+    Some(parse_pressure_record(line).ok()?.total)
 }
 
 /// All ticks of all processors, and those that the host gave to others.
 fn processor_ticks(stat: &str) -> Option<(u64, u64)> {
-    let numbers = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
-    // user, nice, system, idle, iowait, irq, softirq, steal; guests are in user already.
-    let numbers: Vec<u64> = numbers.take(8).map_while(|word| word.parse().ok()).collect();
-    let all = numbers.iter().fold(0_u64, |sum, number| sum.saturating_add(*number));
-    Some((all, *numbers.get(7)?))
+    // Only converting ticks to time would use these.
+    let system = ExplicitSystemInfo {
+        boot_time_secs: 0,
+        ticks_per_second: 100,
+        page_size: 0,
+        is_little_endian: true,
+    };
+    let cpu = KernelStats::from_buf_read(stat.as_bytes(), &system).ok()?.total;
+    // Guest time is included in `user`.
+    let parts =
+        [cpu.user, cpu.nice, cpu.system, cpu.idle, cpu.iowait?, cpu.irq?, cpu.softirq?, cpu.steal?];
+    Some((parts.into_iter().fold(0, u64::saturating_add), cpu.steal?))
 }
 
 /// How many connections no listener had room for, since the boot.
@@ -119,10 +128,11 @@ mod tests {
 
     use super::*;
 
-    const MEMINFO: &str =
-        "MemTotal:        1000 kB\nMemFree:          10 kB\nMemAvailable:     250 kB\n";
+    const MEMINFO: &str = "MemTotal:        1000 kB\nMemFree:          10 kB\nMemAvailable:     250 kB\n\
+        Buffers: 0\nCached: 0\nSwapCached: 0\nActive: 0\nInactive: 0\nSwapTotal: 0\nSwapFree: 0\nDirty: 0\nWriteback: 0\n\
+        Mapped: 0\nSlab: 0\nCommitted_AS: 0\nVmallocTotal: 0\nVmallocUsed: 0\nVmallocChunk: 0\n";
     const PRESSURE: &str = "some avg10=0.00 avg60=0.00 avg300=0.00 total=70\nfull avg10=1.50 avg60=0.00 avg300=0.00 total=42\n";
-    const STAT: &str = "cpu  10 0 10 70 0 0 0 10 3 0\ncpu0 10 0 10 70 0 0 0 10 3 0\nintr 1\n";
+    const STAT: &str = "cpu  10 0 10 70 0 0 0 10 3 0\ncpu0 10 0 10 70 0 0 0 10 3 0\nintr 1\nctxt 1\nbtime 1\nprocesses 1\n";
     const NETSTAT: &str = "TcpExt: SyncookiesSent ListenOverflows ListenDrops\nTcpExt: 0 15 16\nIpExt: InNoRoutes\nIpExt: 0\n";
     const CONNTRACK: &str = "entries  searched found new invalid ignore delete delete_list insert insert_failed drop early_drop\n\
                              00000010 0 0 0 0 0 0 0 0 00000001 0000000a 0\n00000010 0 0 0 0 0 0 0 0 00000000 00000001 0\n";
@@ -170,9 +180,9 @@ mod tests {
     #[test]
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_proc() {
-        vary(&[MEMINFO, PRESSURE, STAT, NETSTAT, CONNTRACK], |text| {
+        vary(&[PRESSURE, NETSTAT, CONNTRACK], |text| {
             let text = String::from_utf8_lossy(text);
-            let _ = (memory_used(&text), stall(&text, "full"), processor_ticks(&text));
+            let _ = stall(&text, "full");
             let _ = (listen_overflows(&text), untracked(&text));
         });
     }

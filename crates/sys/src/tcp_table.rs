@@ -1,0 +1,59 @@
+//! Streams the kernel's table of TCP sockets. On a busy load balancer it has hundreds of thousands of lines, which
+//! `procfs-core` would collect in memory.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::net::{IpAddr, SocketAddr};
+
+pub use procfs_core::net::TcpState;
+
+/// One TCP socket. IPv4-mapped IPv6 addresses are converted to IPv4.
+#[derive(Clone, Debug)]
+pub struct TcpSocket {
+    /// The local address.
+    pub local: SocketAddr,
+    /// The remote address.
+    pub remote: SocketAddr,
+    /// The connection state.
+    pub state: TcpState,
+    /// The bytes sent or queued but not yet acknowledged. A FIN counts as one.
+    pub unacknowledged: u32,
+}
+
+/// The IPv4 and IPv6 sockets of this network namespace.
+///
+/// # Errors
+///
+/// If the IPv4 table cannot be opened. The IPv6 table does not exist if IPv6 is disabled.
+pub fn sockets() -> io::Result<impl Iterator<Item = TcpSocket>> {
+    let tables = [Some(File::open("/proc/self/net/tcp")?), File::open("/proc/self/net/tcp6").ok()];
+    Ok(tables.into_iter().flatten().map(BufReader::new).flat_map(parse))
+}
+
+/// The sockets in a table of the format of `/proc/net/tcp`. Lines that cannot be parsed are skipped.
+pub fn parse(table: impl BufRead) -> impl Iterator<Item = TcpSocket> {
+    table.lines().map_while(Result::ok).filter_map(|line| parse_line(&line))
+}
+
+fn parse_line(line: &str) -> Option<TcpSocket> {
+    let mut fields = line.split_ascii_whitespace().skip(1);
+    let (local, remote) = (parse_address(fields.next()?)?, parse_address(fields.next()?)?);
+    let state = TcpState::from_u8(u8::from_str_radix(fields.next()?, 16).ok()?)?;
+    let unacknowledged = u32::from_str_radix(fields.next()?.split_once(':')?.0, 16).ok()?;
+    Some(TcpSocket { local, remote, state, unacknowledged })
+}
+
+/// The kernel prints an address as 32-bit words in native byte order.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let word = |index: usize| {
+        u32::from_str_radix(ip.get(index * 8..index * 8 + 8)?, 16).ok().map(u32::to_ne_bytes)
+    };
+    let ip = match ip.len() {
+        8 => IpAddr::from(word(0)?),
+        _ => IpAddr::from(
+            <[u8; 16]>::try_from([word(0)?, word(1)?, word(2)?, word(3)?].as_flattened()).ok()?,
+        ),
+    };
+    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+}
