@@ -1,4 +1,4 @@
-//! Which incoming connections may stay: strangers are few and short, peers are served.
+//! Limits on incoming connections: unauthenticated ones are few and short-lived, and peers have their own quota.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use vipward_core::NodeId;
 
-/// Connections that have not sent an authenticated request yet. Each costs at most its buffers
-/// and one body, about 130 KiB, so that all together stay below 16 MiB.
-const MAX_STRANGERS: usize = 96;
+/// Limit on connections that have not yet sent an authenticated request. Each uses at most its buffers and one body,
+/// about 130 KiB, so the total stays below 16 MiB.
+const MAX_UNAUTHENTICATED: usize = 96;
 
-/// A connection that has not sent an authenticated request by then is closed.
-pub(super) const STRANGER_TIME: Duration = Duration::from_secs(1);
+/// Time within which a new connection must send an authenticated request, or be closed.
+pub(super) const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Connections of one peer and link: twice what a link opens, since a peer's host may have
-/// restarted without closing those of before.
-const MAX_PER_LINK: usize = 16;
+/// Limit on connections per peer and link. Twice the number that a link opens, because a peer's host may have
+/// restarted without closing its old connections.
+const MAX_CONNECTIONS_PER_LINK: usize = 16;
 
 /// The open incoming connections, oldest first. Each can be hung up.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl Admission {
     /// Lets a stranger in; where there are too many, the oldest has to go.
     pub(super) fn admit(&mut self, id: u64, hangup: CancellationToken) {
         self.strangers.push_back((id, hangup));
-        if self.strangers.len() > MAX_STRANGERS
+        if self.strangers.len() > MAX_UNAUTHENTICATED
             && let Some((_, oldest)) = self.strangers.pop_front()
         {
             oldest.cancel();
@@ -49,7 +49,7 @@ impl Admission {
         let Some(stranger) = self.strangers.remove(index) else { return };
         let Some(connections) = self.known.get_mut(peer.index()) else { return };
         connections.push_back(stranger);
-        if connections.len() > usize::from(links) * MAX_PER_LINK
+        if connections.len() > usize::from(links) * MAX_CONNECTIONS_PER_LINK
             && let Some((_, oldest)) = connections.pop_front()
         {
             oldest.cancel();
@@ -80,14 +80,14 @@ mod tests {
         admission.recognise(0, NodeId(1), 1);
         let oldest = token(1, &mut admission);
         let others: Vec<_> =
-            (2..=MAX_STRANGERS as u64).map(|id| token(id, &mut admission)).collect();
+            (2..=MAX_UNAUTHENTICATED as u64).map(|id| token(id, &mut admission)).collect();
         assert!(!oldest.is_cancelled());
-        let newest = token(MAX_STRANGERS as u64 + 1, &mut admission);
+        let newest = token(MAX_UNAUTHENTICATED as u64 + 1, &mut admission);
         assert!(oldest.is_cancelled());
         assert!(!peer.is_cancelled() && !newest.is_cancelled());
         assert!(others.iter().all(|other| !other.is_cancelled()));
         admission.forget(2);
-        let _next = token(MAX_STRANGERS as u64 + 2, &mut admission);
+        let _next = token(MAX_UNAUTHENTICATED as u64 + 2, &mut admission);
         assert!(others.iter().all(|other| !other.is_cancelled()));
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster's keys, and what they sign.
+//! Cluster keys, and HMAC-SHA256 authentication of requests and responses.
 
 use std::fmt;
 
@@ -9,10 +9,10 @@ use sha2::Sha256;
 
 use super::header::{Envelope, boot_text};
 
-/// A key is at least so long.
-const KEY_BYTES: usize = 32;
+/// Minimum key length, and the length of generated keys.
+const MIN_KEY_BYTES: usize = 32;
 
-/// The cluster's keys: the first signs, all verify, so that a key can be replaced node by node.
+/// The cluster keys. The first signs and all verify, so keys can be rotated one node at a time.
 #[derive(Clone)]
 pub struct Keys {
     /// Each with its key already absorbed; never empty.
@@ -27,34 +27,34 @@ impl fmt::Debug for Keys {
     }
 }
 
-/// Why a key file cannot be used. Never shows its content.
+/// Why a key file is invalid. Never includes the file's content.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum KeyError {
-    /// No key in it.
+    /// The file contains no key.
     #[error("it has no key; write one with `vipward keygen`")]
     Empty,
-    /// Not base64.
+    /// A line is not valid base64.
     #[error("line {line} is not base64; each line is one key, as `vipward keygen` writes it")]
     NotBase64 {
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
     },
-    /// Fewer than 32 bytes.
+    /// A key is shorter than 32 bytes.
     #[error("the key in line {line} has {bytes} bytes, but 32 or more are needed")]
     TooShort {
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
-        /// Its length.
+        /// The key's decoded length.
         bytes: usize,
     },
 }
 
 impl Keys {
-    /// The keys in the text of a key file: one base64 key of 32 bytes or more a line.
+    /// Parses a key file: one base64 key of at least 32 bytes per line.
     ///
     /// # Errors
     ///
-    /// [`KeyError`] with the line.
+    /// [`KeyError`] if a line is invalid or the file contains no key.
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let mut keys = Vec::new();
         // Some editors begin a file with a mark that nobody sees.
@@ -65,7 +65,7 @@ impl Keys {
                 continue;
             }
             let key = STANDARD.decode(line_text).map_err(|_| KeyError::NotBase64 { line })?;
-            if key.len() < KEY_BYTES {
+            if key.len() < MIN_KEY_BYTES {
                 return Err(KeyError::TooShort { line, bytes: key.len() });
             }
             // A key of any length is accepted by HMAC; the error cannot happen.
@@ -78,24 +78,24 @@ impl Keys {
         Ok(Self { signer, others: keys.collect() })
     }
 
-    /// A new key, as a line of a key file.
+    /// Generates a random key, formatted as a line of a key file.
     ///
     /// # Errors
     ///
-    /// If the operating system gives no random bytes.
+    /// Fails if the operating system cannot provide random bytes.
     pub fn generate() -> Result<String, getrandom::Error> {
-        let mut key = [0; KEY_BYTES];
+        let mut key = [0; MIN_KEY_BYTES];
         getrandom::fill(&mut key)?;
         Ok(STANDARD.encode(key))
     }
 
     /// Signs a request.
-    pub(super) fn sign(&self, scope: &Scope<'_>) -> Mac {
+    pub(super) fn sign(&self, scope: &SignedFields<'_>) -> Mac {
         Mac(scope.absorb(self.signer.clone()).finalize().into_bytes().into())
     }
 
     /// Whether one of the keys made `mac` for this request.
-    pub(super) fn verify(&self, scope: &Scope<'_>, mac: &Mac) -> bool {
+    pub(super) fn verify(&self, scope: &SignedFields<'_>, mac: &Mac) -> bool {
         self.all().any(|key| scope.absorb(key.clone()).verify_slice(&mac.0).is_ok())
     }
 
@@ -117,9 +117,9 @@ impl Keys {
     }
 }
 
-/// All that a request's MAC covers.
+/// The parts of a request that its MAC covers.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scope<'a> {
+pub(super) struct SignedFields<'a> {
     /// `GET` or `POST`.
     pub(super) method: &'a str,
     /// With its query.
@@ -130,7 +130,7 @@ pub(super) struct Scope<'a> {
     pub(super) body: &'a [u8],
 }
 
-impl Scope<'_> {
+impl SignedFields<'_> {
     /// Every field with its length before it, so that no two requests sign alike.
     fn absorb(&self, mut key: Hmac<Sha256>) -> Hmac<Sha256> {
         let envelope = self.envelope;
@@ -209,7 +209,8 @@ mod tests {
     fn the_mac_covers_every_field() {
         let keys = Keys::parse(&Keys::generate().unwrap()).unwrap();
         let envelope = envelope();
-        let scope = Scope { method: "POST", path: "/v1/vote", envelope: &envelope, body: b"{}" };
+        let scope =
+            SignedFields { method: "POST", path: "/v1/vote", envelope: &envelope, body: b"{}" };
         let mac = keys.sign(&scope);
         assert!(keys.verify(&scope, &mac));
         let changed = [
@@ -224,11 +225,11 @@ mod tests {
             Envelope { sequence: 8, ..envelope.clone() },
         ];
         for envelope in &changed {
-            assert!(!keys.verify(&Scope { envelope, ..scope }, &mac), "{envelope:?}");
+            assert!(!keys.verify(&SignedFields { envelope, ..scope }, &mac), "{envelope:?}");
         }
-        assert!(!keys.verify(&Scope { method: "GET", ..scope }, &mac));
-        assert!(!keys.verify(&Scope { path: "/v1/votes", ..scope }, &mac));
-        assert!(!keys.verify(&Scope { body: b"{} ", ..scope }, &mac));
+        assert!(!keys.verify(&SignedFields { method: "GET", ..scope }, &mac));
+        assert!(!keys.verify(&SignedFields { path: "/v1/votes", ..scope }, &mac));
+        assert!(!keys.verify(&SignedFields { body: b"{} ", ..scope }, &mac));
         let answer = keys.sign_answer(200, b"{}", &mac);
         assert!(keys.verify_answer(200, b"{}", &mac, &answer));
         assert!(!keys.verify_answer(409, b"{}", &mac, &answer));
@@ -250,7 +251,7 @@ mod tests {
         let after = Keys::parse(&format!("{new}\n\n{old}\n")).unwrap();
         let only_new = Keys::parse(&new).unwrap();
         let envelope = envelope();
-        let scope = Scope { method: "POST", path: "/", envelope: &envelope, body: b"" };
+        let scope = SignedFields { method: "POST", path: "/", envelope: &envelope, body: b"" };
         assert!(after.verify(&scope, &before.sign(&scope)));
         assert!(before.verify(&scope, &after.sign(&scope)));
         assert!(only_new.verify(&scope, &after.sign(&scope)));

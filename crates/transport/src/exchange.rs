@@ -1,4 +1,4 @@
-//! One connection, one request, one answer.
+//! HTTP client primitives: opens a connection, sends a signed request and verifies the response.
 
 use std::io;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use tokio::time::Instant;
 use tokio_util::either::Either;
 use vipward_sys::socket::keep_packets_small;
 
-use super::auth::{Keys, Mac, Scope};
+use super::auth::{Keys, Mac, SignedFields};
 use super::header::{self, Envelope};
-use super::parts;
-use super::settings::Path;
+use super::settings::LinkPath;
 use super::stats::Rejection;
-use super::tls::{Identity, Stream, TlsFault};
+use super::streaming;
+use super::tls::{Identity, Stream, TlsError};
 
-/// No body is longer, in either direction.
-pub(super) const MAX_BODY: usize = 64 * 1024;
+/// Size limit of request and response bodies.
+pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
 
-/// Hyper's buffer for a connection, which grows up to this and holds the headers: of ours, less
-/// than 1 KiB, and at most 14 KiB where the path of a file is in them.
-pub(super) const BUFFER: usize = 16 * 1024;
+/// Size limit of hyper's per-connection buffer, which holds the headers. Those take less than 1 KiB, or up to 14 KiB
+/// if the request includes a file path.
+pub(super) const MAX_BUFFER_BYTES: usize = 16 * 1024;
 
 /// What was sent and not acknowledged for so long ends the connection.
 const USER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,12 +46,12 @@ pub(super) enum DialError {
     Http(#[from] hyper::Error),
     /// They do not speak TLS with each other.
     #[error("the peer {0}")]
-    Tls(#[from] TlsFault),
+    Tls(#[from] TlsError),
 }
 
 /// A connection over one path to the peer of that name, encrypted if there is an `identity`.
 pub(super) async fn open(
-    path: &Path,
+    path: &LinkPath,
     peer: &str,
     identity: Option<&Identity>,
 ) -> Result<Stream, DialError> {
@@ -63,7 +63,7 @@ pub(super) async fn open(
 }
 
 /// A connection over one path, bound to this node's own address.
-async fn dial(path: &Path) -> Result<TcpStream, DialError> {
+async fn dial(path: &LinkPath) -> Result<TcpStream, DialError> {
     let socket = match path.remote {
         std::net::SocketAddr::V4(_) => TcpSocket::new_v4(),
         std::net::SocketAddr::V6(_) => TcpSocket::new_v6(),
@@ -98,12 +98,17 @@ pub(super) fn tune(stream: &TcpStream) {
     }
 }
 
-/// The two halves of an HTTP connection: what sends, and what drives it.
-pub(super) type Halves = (SendRequest<Full<Bytes>>, Connection<TokioIo<Stream>, Full<Bytes>>);
+/// The two halves of an HTTP connection: the request sender, and the future that drives the connection.
+pub(super) type HttpConnection =
+    (SendRequest<Full<Bytes>>, Connection<TokioIo<Stream>, Full<Bytes>>);
 
 /// Speaks HTTP on a connection. Head and body are copied into one buffer: most are too small for `writev`.
-pub(super) async fn handshake(stream: Stream) -> Result<Halves, DialError> {
-    Ok(Builder::new().max_buf_size(BUFFER).writev(false).handshake(TokioIo::new(stream)).await?)
+pub(super) async fn handshake(stream: Stream) -> Result<HttpConnection, DialError> {
+    Ok(Builder::new()
+        .max_buf_size(MAX_BUFFER_BYTES)
+        .writev(false)
+        .handshake(TokioIo::new(stream))
+        .await?)
 }
 
 /// An authenticated answer.
@@ -124,7 +129,7 @@ pub(super) enum ExchangeError {
     #[error("the connection broke: {0}")]
     Connection(#[from] hyper::Error),
     /// It is not from the peer, or the peer could not authenticate us.
-    #[error("the answer ({status}) is not authenticated{}", said(.body))]
+    #[error("the answer ({status}) is not authenticated{}", refusal_hint(.body))]
     Unauthenticated {
         /// Its status.
         status: u16,
@@ -141,11 +146,11 @@ pub(super) enum ExchangeError {
 
 impl ExchangeError {
     /// The fault, if the peer does not accept how this node is, or is not, encrypted.
-    pub(super) fn tls_fault(&self) -> Option<TlsFault> {
+    pub(super) fn tls_fault(&self) -> Option<TlsError> {
         match self {
-            Self::Connection(error) => TlsFault::of_exchange(error),
+            Self::Connection(error) => TlsError::of_exchange(error),
             Self::Unauthenticated { body, .. } => {
-                (*body == refusal_body(Rejection::Tls)).then_some(TlsFault::Refused)
+                (*body == refusal_body(Rejection::Tls)).then_some(TlsError::Refused)
             }
             Self::Oversized | Self::Name => None,
         }
@@ -161,7 +166,7 @@ impl ExchangeError {
 }
 
 /// What a refusal says of itself, if it is one of ours.
-fn said(body: &Bytes) -> String {
+fn refusal_hint(body: &Bytes) -> String {
     refused_for(body)
         .map(|reason| format!("; the peer says it refused us for {:?}", reason.as_str()))
         .unwrap_or_default()
@@ -195,8 +200,8 @@ impl Target {
     }
 }
 
-/// A request that was sent, and the beginning of its answer.
-struct Begun {
+/// A request whose response head has arrived and whose body is still unread.
+struct PendingResponse {
     /// The request's.
     mac: Mac,
     /// Just before the request was written.
@@ -226,11 +231,11 @@ pub(super) async fn exchange_in_parts(
     tell: impl FnMut(&[u8]),
 ) -> Result<Reply, ExchangeError> {
     let begun = begin(sender, keys, envelope, target, body).await?;
-    if begun.response.status().as_u16() != parts::STATUS {
+    if begun.response.status().as_u16() != streaming::STATUS {
         return begun.end(keys).await;
     }
-    parts::read(begun.response.into_body(), keys, &begun.mac, tell).await?;
-    Ok(Reply { status: parts::STATUS, body: Bytes::new(), took: begun.sent.elapsed() })
+    streaming::read(begun.response.into_body(), keys, &begun.mac, tell).await?;
+    Ok(Reply { status: streaming::STATUS, body: Bytes::new(), took: begun.sent.elapsed() })
 }
 
 async fn begin(
@@ -239,26 +244,26 @@ async fn begin(
     envelope: &Envelope,
     target: &Target,
     body: Bytes,
-) -> Result<Begun, ExchangeError> {
+) -> Result<PendingResponse, ExchangeError> {
     let Target { method, uri } = target.clone();
     // The very text that the receiver sees.
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let mac = keys.sign(&Scope { method: method.as_str(), path, envelope, body: &body });
+    let mac = keys.sign(&SignedFields { method: method.as_str(), path, envelope, body: &body });
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = method;
     *request.uri_mut() = uri;
     let headers = request.headers_mut();
-    headers.reserve(header::COUNT);
+    headers.reserve(header::HEADER_COUNT);
     headers.append(HOST, HeaderValue::from_static("vipward"));
     headers.append(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     envelope.write(&mac, headers).ok_or(ExchangeError::Name)?;
 
     sender.ready().await?;
     let sent = Instant::now();
-    Ok(Begun { mac, sent, response: sender.send_request(request).await? })
+    Ok(PendingResponse { mac, sent, response: sender.send_request(request).await? })
 }
 
-impl Begun {
+impl PendingResponse {
     /// The whole answer.
     async fn end(self, keys: &Keys) -> Result<Reply, ExchangeError> {
         let (head, body) = self.response.into_parts();
@@ -275,10 +280,10 @@ impl Begun {
     }
 }
 
-/// A whole body; `None` if it is longer than [`MAX_BODY`].
+/// A whole body; `None` if it is longer than [`MAX_BODY_BYTES`].
 pub(super) async fn read_body(mut body: Incoming) -> Result<Option<Bytes>, hyper::Error> {
     let announced = body.size_hint();
-    if announced.lower() > MAX_BODY as u64 {
+    if announced.lower() > MAX_BODY_BYTES as u64 {
         return Ok(None);
     }
     // What came in one piece is taken as it is: so do heartbeats.
@@ -292,17 +297,18 @@ pub(super) async fn read_body(mut body: Incoming) -> Result<Option<Bytes>, hyper
             }
         }
     };
-    if body.is_end_stream() && first.len() <= MAX_BODY {
+    if body.is_end_stream() && first.len() <= MAX_BODY_BYTES {
         return Ok(Some(first));
     }
     // Room for all of it at once: growing would cost up to twice as much. The system gives the
     // memory as it is written, so that an announcement alone costs nothing.
-    let room = announced.upper().map_or(MAX_BODY, |upper| upper.min(MAX_BODY as u64) as usize);
+    let room =
+        announced.upper().map_or(MAX_BODY_BYTES, |upper| upper.min(MAX_BODY_BYTES as u64) as usize);
     let mut whole = Vec::with_capacity(room.max(first.len()));
     whole.extend_from_slice(&first);
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
-        if whole.len() + data.len() > MAX_BODY {
+        if whole.len() + data.len() > MAX_BODY_BYTES {
             return Ok(None);
         }
         whole.extend_from_slice(&data);

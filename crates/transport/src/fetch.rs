@@ -1,11 +1,10 @@
-//! Fetches a peer's manifest and the contents of its entries. For the main runtime.
+//! Fetches manifests, entry contents and other query results from peers. Runs on the main runtime.
 //!
-//! It uses a connection of its own, so that no heartbeat ever waits behind a page, and everything
-//! about it (dialling, checking MACs, reading JSON) runs where it is called. The connection is
-//! not told to the core as one of the peer's: the end of a peer is noticed on the heartbeat
-//! thread alone, however busy the main runtime is.
+//! Fetches use separate connections, so a heartbeat never waits behind a page. All the work (connecting, verifying
+//! MACs, parsing JSON) runs in the caller's runtime. These connections are not reported to the core, so detecting a
+//! peer's crash depends only on the heartbeat thread, however busy the main runtime is.
 //!
-//! A peer is believed in nothing: `assemble.rs` has what a manifest may be, here are the times.
+//! Responses are untrusted: `reassembly.rs` limits their size and structure, and this module limits their duration.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -21,27 +20,27 @@ use vipward_core::NodeId;
 use vipward_core::SeamOrder;
 use vipward_manifest::{EntryName, Hash};
 
-use super::assemble::{Contents, Fetched, Pages, Rest};
+use super::endpoint::Endpoint;
 use super::exchange::{self, DialError, ExchangeError, Reply, Target};
 use super::link::Link;
 use super::links::Links;
-use super::serve::SERVE_TIME;
-use super::shared::Endpoint;
+use super::queries::QUERY_TIMEOUT;
+use super::reassembly::{ContentAssembler, FetchedManifest, ManifestAssembler, Progress};
 use super::stats::Rejection;
-use super::wire::{self, Asked, Chunk, ManifestRefusal, Page};
+use super::wire::{self, Chunk, Page, PeerQuery, QueryRefusal};
 
-/// So many fetches at once, to all peers; the others wait for their turn.
-const AT_ONCE: usize = 2;
+/// Limit on concurrent fetches across all peers. Further fetches wait.
+const MAX_CONCURRENT_FETCHES: usize = 2;
 
-/// So often each link is tried for one request.
-const ROUNDS: usize = 2;
+/// Number of times each link is tried for one request.
+const MAX_ATTEMPTS_PER_LINK: usize = 2;
 
-/// So often a manifest that changed while it was read is read again from the beginning.
-const BEGINNINGS: usize = 4;
+/// Number of times a read is started if the data keeps changing while it is read.
+const MAX_READ_ATTEMPTS: usize = 4;
 
-/// How long a fetch may take.
+/// Timeouts and pacing of a fetch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct FetchLimits {
     /// A connection over one link.
     pub(super) dial: Duration,
     /// A request and its whole answer: what the peer may take, and the way.
@@ -55,11 +54,11 @@ pub(super) struct Limits {
     pub(super) pause: Duration,
 }
 
-impl Default for Limits {
+impl Default for FetchLimits {
     fn default() -> Self {
         Self {
             dial: Duration::from_secs(1),
-            request: SERVE_TIME + Duration::from_secs(2),
+            request: QUERY_TIMEOUT + Duration::from_secs(2),
             total: Duration::from_secs(30),
             pace: Duration::from_millis(1),
             pause: Duration::from_millis(100),
@@ -67,68 +66,68 @@ impl Default for Limits {
     }
 }
 
-/// Why something could not be fetched, in a sentence.
+/// A failed fetch: the peer, the requested item and the cause.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot fetch {what} of {peer}: {problem}")]
 pub struct FetchError {
-    /// From whom.
+    /// The peer's name.
     pub peer: String,
-    /// The manifest, or an entry.
+    /// A description of the requested item, such as "the manifest".
     pub what: String,
-    /// Why not.
-    pub problem: FetchProblem,
+    /// The cause of the failure.
+    pub problem: FetchErrorKind,
 }
 
-/// Why something could not be fetched: what the caller may do about it.
+/// The cause of a [`FetchError`]. Each message suggests a remedy where there is one.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum FetchProblem {
-    /// No link led to an answer that is authenticated.
+pub enum FetchErrorKind {
+    /// No link returned an authenticated response. Contains the last link's error.
     #[error(
         "no link leads there ({0}); try again when `vipward status` shows one up; if it does already, the way loses \
          large packets: raise its MTU to 1,280 bytes at least"
     )]
     Unreachable(String),
-    /// The total time ran out.
+    /// The fetch exceeded its total timeout.
     #[error("it took longer than {0:?}; look at the load of that node and its links")]
-    Late(Duration),
-    /// It does not serve it: an earlier version, or its manifest is not read yet.
+    TimedOut(Duration),
+    /// The peer does not serve the item: it runs an older version, or has not read its manifest yet.
     #[error("that node does not know it yet, or has a version without it; try again, or update it")]
     Unserved,
-    /// It was another each time.
+    /// The item changed on the peer while it was being fetched.
     #[error("it keeps changing; try again when the change is over")]
     Changed,
-    /// There is no such entry, or none any more.
+    /// The entry does not exist, or no longer exists.
     #[error("there is no such entry any more; compare again")]
     Gone,
-    /// That entry's content never travels.
+    /// The entry is `digest_only`, so its content is never transmitted.
     #[error("its content never leaves that node (digest_only)")]
     DigestOnly,
-    /// Beyond a bound of ours.
+    /// The item exceeds the named size limit.
     #[error("it is beyond {0}; name fewer or smaller files in [consistency]")]
     TooLarge(&'static str),
-    /// The peer proved who it is and said what no vipward says.
+    /// The peer sent an authenticated response that violates the protocol.
     #[error("its answer is wrong: {0}; look at the version and the health of that node")]
-    Wrong(String),
-    /// This node ends.
+    InvalidResponse(String),
+    /// This node is shutting down.
     #[error("this node is stopping")]
     Stopping,
 }
 
-impl FetchProblem {
-    /// Whether the peer's machine lives, and no daemon runs there.
+impl FetchErrorKind {
+    /// Whether the connection was refused, which means that the peer's host is up but its daemon is not running.
     #[must_use]
-    pub fn is_refused(&self) -> bool {
+    pub fn is_connection_refused(&self) -> bool {
         matches!(self, Self::Unreachable(why) if *why == DialError::Refused.to_string())
     }
 }
 
-/// Fetches from peers. Cheap to clone; all clones share their bounds.
+/// A client for queries to peers. Cheap to clone; all clones share one concurrency limit.
 #[derive(Clone, Debug)]
 pub struct Fetcher {
     shared: Arc<Endpoint>,
     links: Arc<Links>,
-    places: Arc<Semaphore>,
-    limits: Limits,
+    permits: Arc<Semaphore>,
+    limits: FetchLimits,
 }
 
 impl Fetcher {
@@ -136,31 +135,31 @@ impl Fetcher {
         Self {
             shared: Arc::clone(shared),
             links: Arc::clone(links),
-            places: Arc::new(Semaphore::new(AT_ONCE)),
-            limits: Limits::default(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_FETCHES)),
+            limits: FetchLimits::default(),
         }
     }
 
     #[cfg(test)]
-    pub(super) fn with_limits(self, limits: Limits) -> Self {
+    pub(super) fn with_limits(self, limits: FetchLimits) -> Self {
         Self { limits, ..self }
     }
 
-    /// A peer's whole manifest, at most 20,100 entries and 8 MiB, within 30 s.
+    /// Fetches a peer's complete manifest: at most 20,100 entries and 8 MiB, within 30 s.
     ///
     /// # Errors
     ///
-    /// [`FetchError`]. Nothing that the peer does makes this hang or take more memory.
-    pub async fn fetch_manifest(&self, peer: NodeId) -> Result<Fetched, FetchError> {
+    /// [`FetchError`] if the fetch fails. No response can make it hang or exceed these limits.
+    pub async fn fetch_manifest(&self, peer: NodeId) -> Result<FetchedManifest, FetchError> {
         self.session(peer).manifest().await
     }
 
-    /// The content of an entry whose digest in that peer's manifest is `digest`: at most 16 MiB,
-    /// within 30 s. Before normalisation, so that only the caller can check it by the digest.
+    /// Fetches the content of the entry that has `digest` in the peer's manifest: at most 16 MiB, within 30 s. The
+    /// content is not normalised, so only the caller can verify it against the digest.
     ///
     /// # Errors
     ///
-    /// [`FetchError`]; [`FetchProblem::Changed`] if it has another digest by now.
+    /// [`FetchError`] if the fetch fails, with [`FetchErrorKind::Changed`] if the entry's digest has changed.
     pub async fn fetch_entry(
         &self,
         peer: NodeId,
@@ -173,32 +172,32 @@ impl Fetcher {
     /// Waits for a turn, and ends in time, or with this node.
     async fn bounded<T>(
         &self,
-        read: impl Future<Output = Result<T, FetchProblem>>,
-    ) -> Result<T, FetchProblem> {
+        read: impl Future<Output = Result<T, FetchErrorKind>>,
+    ) -> Result<T, FetchErrorKind> {
         let limit = self.limits.total;
         let fetched = timeout(limit, async {
-            let _place = self.places.acquire().await.map_err(|_| FetchProblem::Stopping)?;
+            let _permit = self.permits.acquire().await.map_err(|_| FetchErrorKind::Stopping)?;
             read.await
         });
         tokio::select! {
-            fetched = fetched => fetched.unwrap_or(Err(FetchProblem::Late(limit))),
-            () = self.shared.closing.cancelled() => Err(FetchProblem::Stopping),
+            fetched = fetched => fetched.unwrap_or(Err(FetchErrorKind::TimedOut(limit))),
+            () = self.shared.closing.cancelled() => Err(FetchErrorKind::Stopping),
         }
     }
 
-    /// For several fetches from one peer over one connection, which is made when it is needed.
+    /// Starts a session for several fetches from `peer` over one connection, which is opened on first use.
     #[must_use]
-    pub fn session(&self, peer: NodeId) -> Session {
-        Session { fetcher: self.clone(), peer, line: None, link: 0, next: Instant::now() }
+    pub fn session(&self, peer: NodeId) -> FetchSession {
+        FetchSession { fetcher: self.clone(), peer, line: None, link: 0, next: Instant::now() }
     }
 }
 
-/// Several fetches from one peer. Dropping it closes its connection.
+/// A series of fetches from one peer. Dropping the session closes its connection.
 #[derive(Debug)]
-pub struct Session {
+pub struct FetchSession {
     fetcher: Fetcher,
     peer: NodeId,
-    line: Option<Line>,
+    line: Option<FetchConnection>,
     /// Which link is tried next, counted on and on.
     link: usize,
     /// When the next request may be sent.
@@ -206,16 +205,16 @@ pub struct Session {
 }
 
 #[derive(Debug)]
-struct Line {
+struct FetchConnection {
     sender: SendRequest<Full<Bytes>>,
     link: Arc<Link>,
     encrypted: bool,
     _hangup: DropGuard,
 }
 
-/// Why one link gave no answer.
+/// Why a request over one link got no response.
 #[derive(Debug, thiserror::Error)]
-enum NoAnswer {
+enum AttemptError {
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error(transparent)]
@@ -225,109 +224,111 @@ enum NoAnswer {
     #[error("none is configured")]
     NoLink,
     #[error("it names another life of itself each time")]
-    OtherLife,
+    BootIdChanged,
 }
 
-impl Session {
-    /// As [`Fetcher::fetch_manifest`].
+impl FetchSession {
+    /// Like [`Fetcher::fetch_manifest`], over this session's connection.
     ///
     /// # Errors
     ///
-    /// As there.
-    pub async fn manifest(&mut self) -> Result<Fetched, FetchError> {
+    /// [`FetchError`] if the fetch fails.
+    pub async fn manifest(&mut self) -> Result<FetchedManifest, FetchError> {
         let fetcher = self.fetcher.clone();
         let outcome = fetcher.bounded(self.read_manifest()).await;
         outcome.map_err(|problem| self.error("the manifest".into(), problem))
     }
 
-    /// As [`Fetcher::fetch_entry`].
+    /// Like [`Fetcher::fetch_entry`], over this session's connection.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// [`FetchError`] if the fetch fails, or the entry's digest has changed.
     pub async fn entry(&mut self, name: &EntryName, digest: Hash) -> Result<Vec<u8>, FetchError> {
         let fetcher = self.fetcher.clone();
         let outcome = fetcher.bounded(self.read_entry(name, digest)).await;
         outcome.map_err(|problem| self.error(described(name), problem))
     }
 
-    /// The lines of that peer's journal since then, or those of them that tell of moves; at most 16 MiB, within 30 s.
+    /// Fetches the peer's event log lines from `since` on, or only those about VIP moves if `moves_only` is set. At
+    /// most 16 MiB, within 30 s.
     ///
     /// # Errors
     ///
-    /// As above.
+    /// [`FetchError`] if the fetch fails.
     pub async fn journal(
         &mut self,
         since: SystemTime,
-        of_moves: bool,
+        moves_only: bool,
     ) -> Result<Vec<u8>, FetchError> {
         let fetcher = self.fetcher.clone();
-        let outcome = fetcher.bounded(self.read_journal(since, of_moves)).await;
+        let outcome = fetcher.bounded(self.read_journal(since, moves_only)).await;
         outcome.map_err(|problem| self.error("the journal".into(), problem))
     }
 
-    /// What that peer's machine senses of itself, as it writes it.
+    /// Fetches the peer's host metrics, as the peer encoded them.
     ///
     /// # Errors
     ///
-    /// As above.
-    pub async fn signals(&mut self) -> Result<Vec<u8>, FetchError> {
+    /// [`FetchError`] if the fetch fails.
+    pub async fn host_metrics(&mut self) -> Result<Vec<u8>, FetchError> {
         let fetcher = self.fetcher.clone();
-        let outcome = fetcher.bounded(self.read_parts(|_| Asked::Signals)).await;
+        let outcome = fetcher.bounded(self.read_parts(|_| PeerQuery::HostMetrics)).await;
         outcome.map_err(|problem| self.error("the signals".into(), problem))
     }
 
-    /// How regularly that node hears the others.
+    /// Fetches the peer's statistics on the heartbeats that it receives, as the peer encoded them.
     ///
     /// # Errors
     ///
-    /// As above.
-    pub async fn heard(&mut self) -> Result<Vec<u8>, FetchError> {
+    /// [`FetchError`] if the fetch fails.
+    pub async fn heartbeat_stats(&mut self) -> Result<Vec<u8>, FetchError> {
         let fetcher = self.fetcher.clone();
-        let outcome = fetcher.bounded(self.read_parts(|_| Asked::Heard)).await;
+        let outcome = fetcher.bounded(self.read_parts(|_| PeerQuery::HeartbeatStats)).await;
         outcome.map_err(|problem| self.error("what it heard".into(), problem))
     }
 
-    /// What keeps connections alive over a move. In no turn with others: a planned move waits for it.
+    /// Sends a connection draining command and returns the peer's response. Bypasses the concurrency limit and the
+    /// total timeout, because a switchover waits for it. See [`PeerQuery::Drain`] for the arguments.
     ///
     /// # Errors
     ///
-    /// As above.
-    pub async fn seam(
+    /// [`FetchError`] if the peer is unreachable or refuses the command.
+    pub async fn drain(
         &mut self,
         order: SeamOrder,
         tunnel: Ipv4Addr,
         service: Ipv4Addr,
     ) -> Result<Vec<u8>, FetchError> {
-        let told = self.read_parts(|_| Asked::Seam { order, tunnel, service }).await;
-        told.map_err(|problem| self.error("the answer about connections".into(), problem))
+        let response = self.read_parts(|_| PeerQuery::Drain { order, tunnel, service }).await;
+        response.map_err(|problem| self.error("the answer about connections".into(), problem))
     }
 
-    fn error(&self, what: String, problem: FetchProblem) -> FetchError {
+    fn error(&self, what: String, problem: FetchErrorKind) -> FetchError {
         let peer = self.fetcher.shared.names().node(self.peer);
         FetchError { peer: peer.unwrap_or_else(|_| self.peer.0.to_string()), what, problem }
     }
 
-    async fn read_manifest(&mut self) -> Result<Fetched, FetchProblem> {
-        for _ in 0..BEGINNINGS {
+    async fn read_manifest(&mut self) -> Result<FetchedManifest, FetchErrorKind> {
+        for _ in 0..MAX_READ_ATTEMPTS {
             match self.read_pages().await {
-                Err(FetchProblem::Changed) => {
+                Err(FetchErrorKind::Changed) => {
                     self.next = Instant::now() + self.fetcher.limits.pause
                 }
                 outcome => return outcome,
             }
         }
-        Err(FetchProblem::Changed)
+        Err(FetchErrorKind::Changed)
     }
 
-    async fn read_pages(&mut self) -> Result<Fetched, FetchProblem> {
-        let mut pages = Pages::default();
+    async fn read_pages(&mut self) -> Result<FetchedManifest, FetchErrorKind> {
+        let mut pages = ManifestAssembler::default();
         loop {
             let body = self.ask(&pages.next()).await?;
             let page = Page::decode(&body).map_err(|error| self.unreadable(&error))?;
             match pages.add(page, body.len())? {
-                Rest::More(so_far) => pages = so_far,
-                Rest::Done(fetched) => return Ok(fetched),
+                Progress::More(so_far) => pages = so_far,
+                Progress::Done(fetched) => return Ok(fetched),
             }
         }
     }
@@ -336,75 +337,86 @@ impl Session {
         &mut self,
         name: &EntryName,
         digest: Hash,
-    ) -> Result<Vec<u8>, FetchProblem> {
-        self.read_parts(|offset| Asked::Chunk { name: name.clone(), digest, offset }).await
+    ) -> Result<Vec<u8>, FetchErrorKind> {
+        self.read_parts(|offset| PeerQuery::Chunk { name: name.clone(), digest, offset }).await
     }
 
     async fn read_journal(
         &mut self,
         since: SystemTime,
-        of_moves: bool,
-    ) -> Result<Vec<u8>, FetchProblem> {
+        moves_only: bool,
+    ) -> Result<Vec<u8>, FetchErrorKind> {
         let since = since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let since_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-        for _ in 0..BEGINNINGS {
+        for _ in 0..MAX_READ_ATTEMPTS {
             // What was read to the half may have been let go.
-            match self.read_parts(|offset| Asked::Journal { since_ms, offset, of_moves }).await {
-                Err(FetchProblem::Changed) => {}
+            match self
+                .read_parts(|offset| PeerQuery::Journal { since_ms, offset, moves_only })
+                .await
+            {
+                Err(FetchErrorKind::Changed) => {}
                 outcome => return outcome,
             }
         }
-        Err(FetchProblem::Changed)
+        Err(FetchErrorKind::Changed)
     }
 
-    async fn read_parts(&mut self, asked: impl Fn(u64) -> Asked) -> Result<Vec<u8>, FetchProblem> {
-        let mut contents = Contents::default();
+    async fn read_parts(
+        &mut self,
+        query: impl Fn(u64) -> PeerQuery,
+    ) -> Result<Vec<u8>, FetchErrorKind> {
+        let mut contents = ContentAssembler::default();
         loop {
-            let body = self.ask(&asked(contents.offset())).await?;
+            let body = self.ask(&query(contents.offset())).await?;
             let chunk = Chunk::decode(&body).map_err(|error| self.unreadable(&error))?;
             match contents.add(chunk)? {
-                Rest::More(so_far) => contents = so_far,
-                Rest::Done(bytes) => return Ok(bytes),
+                Progress::More(so_far) => contents = so_far,
+                Progress::Done(bytes) => return Ok(bytes),
             }
         }
     }
 
-    fn unreadable(&self, error: &wire::WireError) -> FetchProblem {
+    fn unreadable(&self, error: &wire::WireError) -> FetchErrorKind {
         self.fetcher.shared.stats.rejected(Rejection::Malformed);
-        FetchProblem::Wrong(error.to_string())
+        FetchErrorKind::InvalidResponse(error.to_string())
     }
 
     /// The body of the answer to one request; a busy peer is asked again, until the total time
     /// has run out.
-    async fn ask(&mut self, asked: &Asked) -> Result<Bytes, FetchProblem> {
-        const TOO_LONG: FetchProblem = FetchProblem::TooLarge("the length of a name");
-        let target = asked.target().and_then(Target::get).ok_or(TOO_LONG)?;
+    async fn ask(&mut self, query: &PeerQuery) -> Result<Bytes, FetchErrorKind> {
+        const NAME_TOO_LONG: FetchErrorKind = FetchErrorKind::TooLarge("the length of a name");
+        let target = query.target().and_then(Target::get).ok_or(NAME_TOO_LONG)?;
         loop {
             let reply = self.send(&target).await?;
             if reply.status == 200 {
                 return Ok(reply.body);
             }
-            match ManifestRefusal::read(reply.status, &reply.body) {
-                Some(ManifestRefusal::Busy) => sleep(self.fetcher.limits.pause).await,
-                Some(ManifestRefusal::Gone) => return Err(FetchProblem::Gone),
-                Some(ManifestRefusal::Changed) => return Err(FetchProblem::Changed),
-                Some(ManifestRefusal::DigestOnly) => return Err(FetchProblem::DigestOnly),
-                Some(ManifestRefusal::TooLarge) => {
-                    return Err(FetchProblem::TooLarge("what one may send"));
+            match QueryRefusal::read(reply.status, &reply.body) {
+                Some(QueryRefusal::Busy) => sleep(self.fetcher.limits.pause).await,
+                Some(QueryRefusal::Gone) => return Err(FetchErrorKind::Gone),
+                Some(QueryRefusal::Changed) => return Err(FetchErrorKind::Changed),
+                Some(QueryRefusal::DigestOnly) => return Err(FetchErrorKind::DigestOnly),
+                Some(QueryRefusal::TooLarge) => {
+                    return Err(FetchErrorKind::TooLarge("what one may send"));
                 }
-                Some(ManifestRefusal::Unserved) => return Err(FetchProblem::Unserved),
+                Some(QueryRefusal::Unserved) => return Err(FetchErrorKind::Unserved),
                 // A version without manifests answers that, or an end that has begun.
-                None if matches!(reply.status, 404 | 503) => return Err(FetchProblem::Unserved),
-                None => return Err(FetchProblem::Wrong(format!("status {}", reply.status))),
+                None if matches!(reply.status, 404 | 503) => return Err(FetchErrorKind::Unserved),
+                None => {
+                    return Err(FetchErrorKind::InvalidResponse(format!(
+                        "status {}",
+                        reply.status
+                    )));
+                }
             }
         }
     }
 
     /// One request and its authenticated answer, over whichever link gives one.
-    async fn send(&mut self, target: &Target) -> Result<Reply, FetchProblem> {
+    async fn send(&mut self, target: &Target) -> Result<Reply, FetchErrorKind> {
         let links = self.fetcher.links.to(self.peer).len();
-        let mut failure = NoAnswer::NoLink;
-        for _ in 0..links * ROUNDS {
+        let mut failure = AttemptError::NoLink;
+        for _ in 0..links * MAX_ATTEMPTS_PER_LINK {
             match self.try_link(target).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => {
@@ -414,11 +426,11 @@ impl Session {
                 }
             }
         }
-        Err(FetchProblem::Unreachable(failure.to_string()))
+        Err(FetchErrorKind::Unreachable(failure.to_string()))
     }
 
     /// The same over one link: the connection that is open, or else a new one.
-    async fn try_link(&mut self, target: &Target) -> Result<Reply, NoAnswer> {
+    async fn try_link(&mut self, target: &Target) -> Result<Reply, AttemptError> {
         let mut line = match self.line.take().filter(|line| !line.sender.is_closed()) {
             Some(line) => line,
             None => self.connect().await?,
@@ -434,12 +446,12 @@ impl Session {
             let body = Bytes::new();
             let exchange = exchange::exchange(&mut line.sender, &keys, &envelope, target, body);
             let outcome = timeout(limits.request, exchange).await;
-            let reply = outcome.map_err(|_| NoAnswer::Silent(limits.request))?;
+            let reply = outcome.map_err(|_| AttemptError::Silent(limits.request))?;
             let reply = reply.inspect_err(|error| {
                 self.fetcher.shared.count_bad_answer(error);
                 line.link.note_tls_fault(line.encrypted, error);
             })?;
-            match wire::Boot::decode(&reply.body) {
+            match wire::BootResponse::decode(&reply.body) {
                 Ok(boot) if reply.status == 409 => line.link.learn_boot(boot),
                 Ok(_) | Err(_) => {
                     self.line = Some(line);
@@ -447,21 +459,21 @@ impl Session {
                 }
             }
         }
-        Err(NoAnswer::OtherLife)
+        Err(AttemptError::BootIdChanged)
     }
 
     /// A new connection over the link whose turn it is.
-    async fn connect(&mut self) -> Result<Line, NoAnswer> {
+    async fn connect(&mut self) -> Result<FetchConnection, AttemptError> {
         let links = self.fetcher.links.to(self.peer);
-        let turn = self.link.checked_rem(links.len()).ok_or(NoAnswer::NoLink)?;
-        let link = Arc::clone(links.get(turn).ok_or(NoAnswer::NoLink)?);
+        let turn = self.link.checked_rem(links.len()).ok_or(AttemptError::NoLink)?;
+        let link = Arc::clone(links.get(turn).ok_or(AttemptError::NoLink)?);
         self.link += 1;
         let limit = self.fetcher.limits.dial;
         let opened = async {
             let (stream, identity) = link.open().await?;
             Ok::<_, DialError>((exchange::handshake(stream).await?, identity.is_some()))
         };
-        let opened = timeout(limit, opened).await.map_err(|_| NoAnswer::Silent(limit))?;
+        let opened = timeout(limit, opened).await.map_err(|_| AttemptError::Silent(limit))?;
         let ((sender, connection), encrypted) = opened?;
         let hangup = CancellationToken::new();
         let (hung_up, closed) = (hangup.clone(), self.fetcher.shared.closed.clone());
@@ -472,7 +484,7 @@ impl Session {
                 () = closed.cancelled() => {}
             }
         }));
-        Ok(Line { sender, link, encrypted, _hangup: hangup.drop_guard() })
+        Ok(FetchConnection { sender, link, encrypted, _hangup: hangup.drop_guard() })
     }
 }
 

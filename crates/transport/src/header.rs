@@ -1,4 +1,4 @@
-//! The headers of a request: who says it to whom, in which lives, over which link.
+//! Request headers: protocol version, cluster, sender, receiver, boot IDs, link, sequence number and MAC.
 
 use bytes::BytesMut;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
@@ -17,14 +17,14 @@ const TO_BOOT: HeaderName = HeaderName::from_static("x-vipward-to-boot");
 const SEQUENCE: HeaderName = HeaderName::from_static("x-vipward-sequence");
 const MAC: HeaderName = HeaderName::from_static("x-vipward-mac");
 
-/// So many headers a request has, with two of HTTP's own and the length.
-pub(super) const COUNT: usize = 12;
+/// Number of headers in a request, including `Host`, `Content-Type` and `Content-Length`.
+pub(super) const HEADER_COUNT: usize = 12;
 
-/// What they say fits into one piece of memory, but for very long names.
-const TEXTS: usize = 256;
+/// Size of the buffer for header values. One allocation is enough unless names are very long.
+const VALUES_CAPACITY: usize = 256;
 
-/// What follows a sender's name when it is `vipward check` beside no daemon.
-const CHECK: &str = "#check";
+/// Suffix of the sender's name in requests from `vipward check`.
+const CHECK_SUFFIX: &str = "#check";
 
 /// All that the headers say, except the MAC over them.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -52,7 +52,7 @@ impl Envelope {
     pub(super) fn write(&self, mac: &Mac, headers: &mut HeaderMap) -> Option<()> {
         let (version, mac) = (self.version_text(), mac.encode());
         let (mut link, mut sequence) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let mut value = BytesMut::with_capacity(TEXTS);
+        let mut value = BytesMut::with_capacity(VALUES_CAPACITY);
         let mut put = |name: HeaderName, text: &[u8]| {
             value.extend_from_slice(text);
             headers.append(name, HeaderValue::from_maybe_shared(value.split().freeze()).ok()?);
@@ -98,7 +98,7 @@ impl Envelope {
 
     /// The sender's name, and whether it is only checking.
     pub(super) fn sender(&self) -> (&str, bool) {
-        match self.from.strip_suffix(CHECK) {
+        match self.from.strip_suffix(CHECK_SUFFIX) {
             Some(name) => (name, true),
             None => (&self.from, false),
         }
@@ -114,7 +114,7 @@ pub(super) fn boot_text(boot: BootId) -> [u8; 32] {
 
 /// How `vipward check` calls itself beside no daemon of that name.
 pub(super) fn checking_name(name: &str) -> String {
-    format!("{name}{CHECK}")
+    format!("{name}{CHECK_SUFFIX}")
 }
 
 /// The MAC in the headers of a request or an answer.

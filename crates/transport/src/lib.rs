@@ -1,57 +1,57 @@
-//! The links between the nodes: authenticated HTTP over kept-alive connections, both ways.
+//! Communication between nodes: authenticated HTTP over keep-alive connections, in both directions.
 //!
 //! ```text
-//!             Transport::send ──> link.rs: per peer and link, connections used in turn (pool.rs)
-//!   core                             │ exchange.rs: one request, one authenticated answer
+//!             Transport::send ──> link.rs: per peer and link, connections used in rotation (pool.rs)
+//!   core                             │ exchange.rs: one request, one authenticated response
 //!    ▲  ▲                            ▼
 //!    │  └── Input::Answer ──── HTTP between nodes ────┐
 //!    │                                               ▼
 //!    └── Input::Request <── receive.rs: MAC, boot, sequence <── server.rs, admission.rs
-//!         (Transport::answer goes back the same way)
+//!         (Transport::answer returns by the same route)
 //!
-//!   main runtime: Fetcher (fetch.rs, assemble.rs) ─── HTTP ──> receive.rs ──> serve.rs
+//!   main runtime: Fetcher (fetch.rs, reassembly.rs) ── HTTP ──> receive.rs ──> queries.rs
 //!                                                                                │ bounded queue
 //!                                                                                ▼
-//!                                                   main runtime: ManifestRequest, answered there
+//!                                                   main runtime: answers the IncomingQuery
 //! ```
 //!
-//! * The votes of many groups travel in one request (`ballots.rs`), and are answered one by one
-//!   (`votes.rs`, `parts.rs`): no group waits for another, and none for a connection.
-//! * `tls.rs` encrypts the connections, where that is configured; all else is the same inside.
-//! * `auth.rs` has the keys and what they sign; `header.rs` and `wire/` how it is written;
-//!   `window.rs` lets each sequence number through once.
-//! * Everything runs as small tasks on the runtime that [`bind`] was called in, which is to be a
-//!   current-thread one of its own (the heartbeat thread). None blocks, each has a deadline, and
-//!   every queue is bounded: what finds no room is lost, as on the wire.
-//! * Manifests and contents never pass through the core, and cost the heartbeat thread no more
-//!   than heartbeats do: the main runtimes at both ends read, write and sign them.
-//! * Nothing is decided here. What was seen is told to the core: answers, refused connections,
-//!   a peer's boot id, and how many connections are open.
+//! * Vote requests of many groups are batched (`vote_queue.rs`) and answered individually (`vote_stream.rs`,
+//!   `streaming.rs`), so no group waits for another group or for a connection.
+//! * `tls.rs` encrypts connections if TLS is configured. The protocol inside is the same.
+//! * `auth.rs` signs and verifies messages, `header.rs` and `wire/` encode them, and `replay_window.rs` rejects
+//!   replays.
+//! * Everything runs as small tasks on the runtime in which [`bind`] was called, which should be a dedicated
+//!   current-thread runtime (the heartbeat thread). No task blocks, each has a deadline, and every queue is bounded:
+//!   a message that does not fit is dropped, as if lost on the network.
+//! * Manifests and contents bypass the core and cost the heartbeat thread no more than heartbeats do. The main runtimes
+//!   at both ends read, encode and sign them.
+//! * This crate makes no election decisions. It reports observations to the core: responses, refused connections,
+//!   peers' boot IDs and the number of open connections.
 
 mod admission;
-mod assemble;
 mod auth;
-mod ballots;
-mod check;
+mod endpoint;
 mod exchange;
 mod fetch;
 mod header;
 mod link;
+mod link_check;
 mod links;
-mod parts;
 mod pool;
+mod queries;
+mod reassembly;
 mod receive;
-mod serve;
+mod replay_window;
 mod server;
 mod settings;
-mod shared;
 mod stats;
+mod streaming;
 #[cfg(test)]
 mod tests;
 mod tls;
 pub mod tuning;
-mod votes;
-mod window;
+mod vote_queue;
+mod vote_stream;
 mod wire;
 
 use std::io;
@@ -59,15 +59,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use assemble::Fetched;
 pub use auth::{KeyError, Keys};
-pub use check::{LinkError, LinkReport, check_links};
-pub use fetch::{FetchError, FetchProblem, Fetcher, Session};
+use endpoint::Endpoint;
+pub use fetch::{FetchError, FetchErrorKind, FetchSession, Fetcher};
+pub use link_check::{LinkError, LinkReport, check_links};
 use links::Links;
-pub use serve::ManifestRequest;
+pub use queries::IncomingQuery;
+pub use reassembly::FetchedManifest;
 use server::Server;
-pub use settings::{NodeLinks, PLACES, Settings, Timeouts};
-use shared::Endpoint;
+pub use settings::{MAX_NODE_IDS, NodeLinks, Settings, Timeouts};
 pub use stats::{Observer, Rejection, Stats};
 pub use tls::{Identity, IdentityError, Pem, Tls};
 use tokio::sync::mpsc;
@@ -75,12 +75,12 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use vipward_core::{Answer, Input, NodeId, Request, RequestId};
 use vipward_sys::socket;
-pub use wire::{Asked, MAX_CHUNK, ManifestRefusal};
+pub use wire::{MAX_CHUNK_BYTES, PeerQuery, QueryRefusal};
 
-/// How long the end waits for answers and requests that are under way.
-const GRACE: Duration = Duration::from_millis(250);
+/// How long each stage of shutdown waits for requests and responses in flight.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The links of this node. Dropping it ends everything at once.
+/// This node's listeners and links to its peers. Dropping it closes everything immediately.
 #[derive(Debug)]
 pub struct Transport {
     shared: Arc<Endpoint>,
@@ -90,18 +90,18 @@ pub struct Transport {
     listeners: TaskTracker,
 }
 
-/// Why the links could not be set up.
+/// Why the transport could not start listening.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// An address cannot be listened on.
+    /// Listening on an address failed.
     #[error("cannot listen on {address}: {source}; {}", remedy(.source))]
     Listen {
-        /// Which.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// Why.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Nothing to listen on.
+    /// The settings contain no listen address.
     #[error("this node has no link to listen on; give it one in [[nodes]]")]
     NoLinks,
 }
@@ -116,11 +116,11 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Listens on this node's links. What arrives is told to `inputs`, which is never waited for.
+/// Starts listening on this node's links. Received messages are sent to `inputs`, and dropped if it is full.
 ///
 /// # Errors
 ///
-/// [`BindError`] names the address that cannot be listened on.
+/// [`BindError`] if there is no listen address or one cannot be bound.
 #[allow(clippy::unused_async, reason = "it needs a runtime around it, and may come to wait")]
 pub async fn bind(
     settings: Settings,
@@ -148,9 +148,9 @@ pub async fn bind(
 }
 
 impl Transport {
-    /// Sends a request to a peer over every link. Returns at once; it may be lost. Votes and
-    /// heartbeats leave when the caller lets go of the thread: the votes of all groups together,
-    /// and of heartbeats the newest, which says all that those before it did.
+    /// Sends a request to a peer without waiting; delivery is not guaranteed. Votes and heartbeats are sent when the
+    /// caller yields: the votes of all groups in one batch, and only the newest heartbeat, which supersedes earlier
+    /// ones. A heartbeat tries one link first; other requests use every link.
     pub fn send(&self, to: NodeId, request: &Request) {
         if self.shared.closing.is_cancelled() {
             return;
@@ -169,13 +169,13 @@ impl Transport {
         }
     }
 
-    /// Answers a peer's request.
+    /// Sends the core's response to the incoming request `id`.
     pub fn answer(&self, id: RequestId, answer: Answer) {
         self.server.answer(id, answer);
     }
 
-    /// Tries at once, on a new connection over every link, whether the peer's process is there,
-    /// and in which life.
+    /// Immediately opens a new connection on every link to find out whether the peer's process is running, and its
+    /// boot ID.
     pub fn probe(&self, peer: NodeId) {
         if self.shared.closing.is_cancelled() {
             return;
@@ -185,37 +185,37 @@ impl Transport {
         }
     }
 
-    /// For the main runtime: fetches the peers' manifests, on connections of its own.
+    /// Creates a client with which the main runtime queries peers over separate connections.
     #[must_use]
     pub fn fetcher(&self) -> Fetcher {
         Fetcher::new(&self.shared, &self.links)
     }
 
-    /// For the main runtime: what peers ask of this node's manifest from now on. Until somebody
-    /// listens, and after, they are told that nobody knows it.
+    /// Returns the queue of peers' queries, for the main runtime to answer. Before this call, and after the receiver
+    /// is dropped, queries are refused with [`QueryRefusal::Unserved`].
     #[must_use]
-    pub fn serve_manifests(&self) -> mpsc::Receiver<ManifestRequest> {
-        self.server.manifests.serve()
+    pub fn serve_queries(&self) -> mpsc::Receiver<IncomingQuery> {
+        self.server.queries.serve()
     }
 
-    /// Replaces the keys, when the key file was read again.
+    /// Replaces the cluster keys after the key file was reloaded.
     pub fn set_keys(&self, keys: Keys) {
         self.shared.set_keys(keys);
     }
 
-    /// Replaces the nodes, when the configuration was read again: ids stay what they are.
+    /// Updates the cluster membership after a configuration reload. Node IDs do not change.
     pub fn set_nodes(&self, settings: &Settings) {
         self.shared.set_nodes(settings);
         self.links.set_nodes(&self.shared, settings);
     }
 
-    /// Replaces the time-outs, when the configuration was read again.
+    /// Replaces the timeouts after a configuration reload.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
         self.shared.set_timeouts(timeouts);
     }
 
-    /// Lets requests and answers under way end, for at most a quarter of a second, and closes
-    /// everything, the listeners last: while one listens, no peer takes this node for dead.
+    /// Gives requests and responses in flight up to 250 ms to finish, then closes everything. The listeners close
+    /// last, because no peer considers this node crashed while one is open.
     pub async fn shutdown(&self) {
         self.links.send_beats(&self.shared);
         self.shared.closing.cancel();
@@ -224,13 +224,13 @@ impl Transport {
         self.shared.exchanges.close();
         self.shared.connections.close();
         self.listeners.close();
-        if timeout(GRACE, self.shared.exchanges.wait()).await.is_err() {
+        if timeout(SHUTDOWN_TIMEOUT, self.shared.exchanges.wait()).await.is_err() {
             tracing::debug!("some exchanges were cut off by the end");
         }
         // The answers are handed to hyper by now; a connection ends once its last is written.
-        let flushed = timeout(GRACE, self.shared.connections.wait()).await.is_ok();
+        let flushed = timeout(SHUTDOWN_TIMEOUT, self.shared.connections.wait()).await.is_ok();
         self.shared.closed.cancel();
-        let closed = timeout(GRACE, self.listeners.wait()).await.is_ok();
+        let closed = timeout(SHUTDOWN_TIMEOUT, self.listeners.wait()).await.is_ok();
         tracing::debug!(flushed, closed, "the links are closed");
     }
 }

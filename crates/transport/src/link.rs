@@ -1,7 +1,7 @@
-//! One way to one peer: a few kept-alive connections, used in turn.
+//! One link to one peer: a few keep-alive connections, used in rotation.
 //!
-//! HTTP/1 answers in order, so a connection carries one request at a time. A lost packet, which
-//! TCP repeats only after 200 ms, blocks its connection; the next heartbeat takes another.
+//! HTTP/1 responds in order, so a connection carries one request at a time. A lost packet blocks its connection until
+//! TCP retransmits it after 200 ms; the next heartbeat uses a different connection.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,35 +16,34 @@ use tokio_util::sync::DropGuard;
 use vipward_core::{Answer, BootId, GroupId, Input, NodeId, Timestamp};
 use vipward_sys::clock;
 
-use super::ballots::Ballots;
+use super::endpoint::{ConnectionGuard, Endpoint, lock};
 use super::exchange::{self, DialError, ExchangeError, Reply, Target};
 use super::header::Envelope;
-use super::links::Again;
+use super::links::Resend;
 use super::pool::{Checkout, Pool};
-use super::settings::Path;
-use super::shared::{Counted, Endpoint, lock};
+use super::settings::LinkPath;
 use super::stats::Rejection;
-use super::tls::{Identity, Stream, TlsFault};
-use super::wire::{self, Kind};
+use super::tls::{Identity, Stream, TlsError};
+use super::vote_queue::VoteQueue;
+use super::wire::{self, RequestKind};
 
-/// How long after its time-out an exchange may still end: the answer of a slow peer is still
-/// told, and the connection used again. A connection that is stuck for longer is replaced, since
-/// TCP repeats ever more rarely and would be late when the path heals.
-const STUCK: Duration = Duration::from_millis(500);
+/// How long an exchange may continue after its timeout. Within this period a late response is still delivered and the
+/// connection is reused. After it, the connection is replaced, because TCP's backoff would delay it when the path
+/// recovers.
+const LATE_RESPONSE_PERIOD: Duration = Duration::from_millis(500);
 
-/// When too many heartbeats wait, the one that has for longer than this and four round trips
-/// gives way: TCP has repeated a packet by then, and if that was lost as well it waits
-/// twice as long the next time, while a new connection gets through as soon as the path does.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// When too many heartbeats are in flight, one older than this plus four round trips is cancelled. TCP has
+/// retransmitted once by then and doubles its wait if that packet is lost too, whereas a new connection works as soon
+/// as the path does.
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// From which time on the answer to a heartbeat is missed: so many of the last round trips, within
-/// these bounds.
-const ROUND_TRIPS: u32 = 4;
-const SOONEST: Duration = Duration::from_millis(2);
+/// A heartbeat is sent again if it has no response after this multiple of the last round-trip time.
+const RESEND_ROUND_TRIPS: u32 = 4;
+/// Lower bound on the delay before a heartbeat is sent again.
+const MIN_RESEND_DELAY: Duration = Duration::from_millis(2);
 
-/// After a connection could not be replaced: how long it is not tried again with the same
-/// certificate.
-const REPLACE_PAUSE: Duration = Duration::from_secs(5);
+/// Delay before a failed connection replacement is retried with the same certificate.
+const REPLACE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// So many probes of one link at once; the core orders them when evidence changes.
 const MAX_PROBES: usize = 4;
@@ -54,11 +53,11 @@ const MAX_PROBES: usize = 4;
 pub(super) struct Link {
     shared: Arc<Endpoint>,
     peer: NodeId,
-    pub(super) path: Path,
+    pub(super) path: LinkPath,
     sequence: AtomicU64,
-    pool: Mutex<Pool<Line>>,
+    pool: Mutex<Pool<LinkConnection>>,
     /// Vote requests that wait for a connection.
-    ballots: Mutex<Ballots>,
+    ballots: Mutex<VoteQueue>,
     probes: Arc<Semaphore>,
     /// One connection is replaced at a time.
     replacing: Arc<Semaphore>,
@@ -66,12 +65,12 @@ pub(super) struct Link {
     answers: AtomicBool,
 }
 
-/// A connection. Dropping it closes it.
+/// An outgoing connection, closed on drop.
 #[derive(Debug)]
-struct Line {
+struct LinkConnection {
     sender: SendRequest<Full<Bytes>>,
     /// Filled once an answer was authenticated; emptied when the connection ends.
-    counted: Arc<Mutex<Option<Counted>>>,
+    counted: Arc<Mutex<Option<ConnectionGuard>>>,
     /// What encrypts it.
     identity: Option<Arc<Identity>>,
     _hangup: DropGuard,
@@ -86,16 +85,16 @@ impl Drop for Slot {
     }
 }
 
-/// How a request goes out.
-enum Start {
+/// The connection on which a request is sent.
+enum ConnectionSource {
     /// On a kept connection.
-    Kept(Line),
+    Reused(LinkConnection),
     /// On a new one.
     Dial(Slot),
 }
 
-/// What became of a request that was answered.
-enum Heard {
+/// The outcome of a request that received a response.
+enum ReplyOutcome {
     /// It was applied, and the core has the answer.
     Answered,
     /// It named another life of the peer; the right one is known now.
@@ -105,7 +104,7 @@ enum Heard {
 }
 
 impl Link {
-    pub(super) fn new(shared: &Arc<Endpoint>, peer: NodeId, path: Path) -> Arc<Self> {
+    pub(super) fn new(shared: &Arc<Endpoint>, peer: NodeId, path: LinkPath) -> Arc<Self> {
         Arc::new(Self {
             shared: Arc::clone(shared),
             peer,
@@ -125,7 +124,7 @@ impl Link {
     }
 
     /// Sends a request, now or never. What comes of it is told to the core.
-    pub(super) fn send(self: &Arc<Self>, kind: Kind, body: Bytes) {
+    pub(super) fn send(self: &Arc<Self>, kind: RequestKind, body: Bytes) {
         match self.checkout(kind) {
             Some(start) => self.carry(kind, body, start, None),
             None => self.lost(kind),
@@ -133,11 +132,11 @@ impl Link {
     }
 
     /// Sends a heartbeat, which goes over other ways as well unless it is answered soon.
-    pub(super) fn send_first(self: &Arc<Self>, body: Bytes, again: Again) {
-        match self.checkout(Kind::Heartbeat) {
-            Some(start) => self.carry(Kind::Heartbeat, body, start, Some(again)),
+    pub(super) fn send_first(self: &Arc<Self>, body: Bytes, again: Resend) {
+        match self.checkout(RequestKind::Heartbeat) {
+            Some(start) => self.carry(RequestKind::Heartbeat, body, start, Some(again)),
             None => {
-                self.lost(Kind::Heartbeat);
+                self.lost(RequestKind::Heartbeat);
                 again.send(&body);
             }
         }
@@ -165,14 +164,20 @@ impl Link {
                 return;
             }
             // Without a connection they wait: whoever gives one back sends them.
-            let Some(start) = self.checkout(Kind::Vote) else { return };
+            let Some(start) = self.checkout(RequestKind::Vote) else { return };
             let body = ballots.take(lists);
             drop(ballots);
-            self.carry(Kind::Vote, body, start, None);
+            self.carry(RequestKind::Vote, body, start, None);
         }
     }
 
-    fn carry(self: &Arc<Self>, kind: Kind, body: Bytes, start: Start, again: Option<Again>) {
+    fn carry(
+        self: &Arc<Self>,
+        kind: RequestKind,
+        body: Bytes,
+        start: ConnectionSource,
+        again: Option<Resend>,
+    ) {
         let limit = self.shared.timeouts().of(kind);
         let (number, replaced) = lock(&self.pool).begin(kind, Instant::now());
         let link = Arc::clone(self);
@@ -189,7 +194,7 @@ impl Link {
                 () = link.shared.closed.cancelled() => {}
             }
             lock(&link.pool).end(number);
-            if kind == Kind::Vote {
+            if kind == RequestKind::Vote {
                 link.send_ballots();
             }
         };
@@ -202,7 +207,7 @@ impl Link {
         let Ok(permit) = Arc::clone(&self.probes).try_acquire_owned() else { return };
         let link = Arc::clone(self);
         let probe = async move {
-            let limit = link.shared.timeouts().heartbeat + STUCK;
+            let limit = link.shared.timeouts().heartbeat + LATE_RESPONSE_PERIOD;
             tokio::select! {
                 _ = timeout(limit, link.ask_boot()) => {}
                 () = link.shared.closed.cancelled() => {}
@@ -214,9 +219,9 @@ impl Link {
 
     /// How long the answer to a heartbeat may take before it is sent again.
     fn patience(&self) -> Duration {
-        let latest = (self.shared.timeouts().interval / 4).max(SOONEST);
+        let latest = (self.shared.timeouts().interval / 4).max(MIN_RESEND_DELAY);
         let took = self.shared.stats.last_round_trip(self.peer, self.path.link);
-        took.map_or(latest, |took| (took * ROUND_TRIPS).clamp(SOONEST, latest))
+        took.map_or(latest, |took| (took * RESEND_ROUND_TRIPS).clamp(MIN_RESEND_DELAY, latest))
     }
 
     /// Closes the connections that rest.
@@ -225,9 +230,9 @@ impl Link {
         drop(idle);
     }
 
-    fn checkout(self: &Arc<Self>, kind: Kind) -> Option<Start> {
+    fn checkout(self: &Arc<Self>, kind: RequestKind) -> Option<ConnectionSource> {
         let patience = || match self.shared.stats.last_round_trip(self.peer, self.path.link) {
-            Some(took) => PATIENCE + took * 4,
+            Some(took) => STALL_TIMEOUT + took * 4,
             None => self.shared.timeouts().heartbeat,
         };
         let checkout = lock(&self.pool).checkout(
@@ -236,15 +241,15 @@ impl Link {
             || Instant::now().checked_sub(patience()),
         );
         match checkout {
-            Checkout::Kept { line, spare } => {
+            Checkout::Reused { line, spare } => {
                 if spare {
                     self.open_spare(Slot(Arc::clone(self)));
                 } else if !self.is_current(&line) {
                     self.replace_old();
                 }
-                Some(Start::Kept(line))
+                Some(ConnectionSource::Reused(line))
             }
-            Checkout::Dial => Some(Start::Dial(Slot(Arc::clone(self)))),
+            Checkout::Dial => Some(ConnectionSource::Dial(Slot(Arc::clone(self)))),
             Checkout::Full => None,
         }
     }
@@ -253,7 +258,7 @@ impl Link {
     fn open_spare(self: &Arc<Self>, slot: Slot) {
         let link = Arc::clone(self);
         let open = async move {
-            let limit = link.shared.timeouts().heartbeat + STUCK;
+            let limit = link.shared.timeouts().heartbeat + LATE_RESPONSE_PERIOD;
             tokio::select! {
                 dialled = timeout(limit, link.dial(slot)) => {
                     if let Ok(Some(line)) = dialled {
@@ -267,7 +272,7 @@ impl Link {
     }
 
     /// Whether it is encrypted by the present certificate, or by none as a new one would be.
-    fn is_current(&self, line: &Line) -> bool {
+    fn is_current(&self, line: &LinkConnection) -> bool {
         match &line.identity {
             Some(has) => self.shared.tls.borrow().identity().is_some_and(|it| Arc::ptr_eq(it, has)),
             None => self.shared.identity_for(self.peer).is_none(),
@@ -281,7 +286,7 @@ impl Link {
         let Ok(permit) = Arc::clone(&self.replacing).try_acquire_owned() else { return };
         let link = Arc::clone(self);
         let replace = async move {
-            let limit = link.shared.timeouts().heartbeat + STUCK;
+            let limit = link.shared.timeouts().heartbeat + LATE_RESPONSE_PERIOD;
             let mut tls = link.shared.tls.clone();
             tls.mark_unchanged();
             lock(&link.pool).enter();
@@ -299,7 +304,7 @@ impl Link {
                             std::future::pending().await
                         }
                     };
-                    let _ = timeout(REPLACE_PAUSE, renewed).await;
+                    let _ = timeout(REPLACE_RETRY_DELAY, renewed).await;
                 }
             }
             drop(permit);
@@ -311,7 +316,7 @@ impl Link {
         drop(self.shared.exchanges.spawn_on(replace, &self.shared.runtime));
     }
 
-    fn keep(&self, line: Line) {
+    fn keep(&self, line: LinkConnection) {
         if !line.sender.is_closed() && !self.shared.closing.is_cancelled() {
             lock(&self.pool).keep(line);
         }
@@ -319,11 +324,11 @@ impl Link {
 
     async fn deliver(
         self: &Arc<Self>,
-        kind: Kind,
+        kind: RequestKind,
         limit: Duration,
         body: &Bytes,
-        start: Start,
-        again: Option<Again>,
+        start: ConnectionSource,
+        again: Option<Resend>,
     ) {
         let mut attempt = std::pin::pin!(self.attempt(kind, body, start));
         if let Some(again) = again {
@@ -340,13 +345,15 @@ impl Link {
             }
         }
         match timeout(limit, attempt.as_mut()).await {
-            Ok(true) if kind == Kind::Heartbeat => self.answers.store(true, Ordering::Relaxed),
+            Ok(true) if kind == RequestKind::Heartbeat => {
+                self.answers.store(true, Ordering::Relaxed)
+            }
             Ok(true) => {}
             Ok(false) => self.lost(kind),
             Err(_) => {
                 self.lost(kind);
                 // A late answer is an answer: what it is worth, the core knows.
-                if timeout(STUCK, attempt).await.is_err() {
+                if timeout(LATE_RESPONSE_PERIOD, attempt).await.is_err() {
                     tracing::debug!(remote = %self.path.remote, "a stuck connection is replaced");
                 }
             }
@@ -355,10 +362,15 @@ impl Link {
 
     /// Sends the request; once more if the kept connection was broken, and once more if the peer
     /// turns out to be in another life. Whether it was answered.
-    async fn attempt(self: &Arc<Self>, kind: Kind, body: &Bytes, start: Start) -> bool {
+    async fn attempt(
+        self: &Arc<Self>,
+        kind: RequestKind,
+        body: &Bytes,
+        start: ConnectionSource,
+    ) -> bool {
         let (mut line, mut kept) = match start {
-            Start::Kept(line) => (line, true),
-            Start::Dial(slot) => match self.dial(slot).await {
+            ConnectionSource::Reused(line) => (line, true),
+            ConnectionSource::Dial(slot) => match self.dial(slot).await {
                 Some(line) => (line, false),
                 None => return false,
             },
@@ -368,12 +380,12 @@ impl Link {
             let to_boot = self.shared.peer_boot(self.peer);
             match self.exchange(&mut line, kind, to_boot, body).await {
                 Ok(reply) => match self.hear(kind, to_boot, &reply) {
-                    Heard::OtherBoot if !resent => resent = true,
-                    Heard::Answered => {
+                    ReplyOutcome::OtherBoot if !resent => resent = true,
+                    ReplyOutcome::Answered => {
                         self.keep(line);
                         return true;
                     }
-                    Heard::OtherBoot | Heard::Refused => {
+                    ReplyOutcome::OtherBoot | ReplyOutcome::Refused => {
                         self.keep(line);
                         return false;
                     }
@@ -396,7 +408,7 @@ impl Link {
 
     /// Whether the request may go out once more, on a new connection: since a kept one was broken,
     /// or since the peer does not accept this node's certificate, and can do without.
-    fn may_dial_again(&self, line: &Line, kept: bool, error: &ExchangeError) -> bool {
+    fn may_dial_again(&self, line: &LinkConnection, kept: bool, error: &ExchangeError) -> bool {
         let broken = matches!(error, ExchangeError::Connection(_));
         if kept {
             return broken;
@@ -408,7 +420,7 @@ impl Link {
     /// In TLS 1.3 the first request on a connection tells whether the peer accepts the certificate.
     pub(super) fn note_tls_fault(&self, encrypted: bool, error: &ExchangeError) {
         let broken = encrypted && matches!(error, ExchangeError::Connection(_));
-        let broken = || broken.then(|| TlsFault::Broken(error.to_string()));
+        let broken = || broken.then(|| TlsError::Broken(error.to_string()));
         if let Some(fault) = error.tls_fault().or_else(broken) {
             self.shared.tls_failed(self.peer, self.path.link, &fault);
         }
@@ -417,15 +429,15 @@ impl Link {
     /// One request and its authenticated answer.
     async fn exchange(
         &self,
-        line: &mut Line,
-        kind: Kind,
+        line: &mut LinkConnection,
+        kind: RequestKind,
         to_boot: Option<BootId>,
         body: &Bytes,
     ) -> Result<Reply, ExchangeError> {
         let envelope = self.envelope(to_boot).ok_or(ExchangeError::Name)?;
         let (keys, target) = (self.shared.keys(), Target::post(kind.path()));
         let (sender, sent) = (&mut line.sender, body.clone());
-        let reply = if kind == Kind::Vote && wire::is_list(body) {
+        let reply = if kind == RequestKind::Vote && wire::is_list(body) {
             let tell = |part: &[u8]| self.hear_votes(to_boot, part);
             Box::pin(exchange::exchange_in_parts(sender, &keys, &envelope, &target, sent, tell))
                 .await?
@@ -435,7 +447,7 @@ impl Link {
         let mut counted = lock(&line.counted);
         if counted.is_none() && !line.sender.is_closed() {
             let encrypted = line.identity.is_some();
-            *counted = Some(Counted::new(&self.shared, self.peer, encrypted));
+            *counted = Some(ConnectionGuard::new(&self.shared, self.peer, encrypted));
             if encrypted || self.shared.tls.borrow().identity().is_none() {
                 self.shared.stats.tls(self.peer, self.path.link, None);
             }
@@ -457,10 +469,12 @@ impl Link {
     }
 
     /// Tells the core what an authenticated answer says.
-    fn hear(&self, kind: Kind, to_boot: Option<BootId>, reply: &Reply) -> Heard {
+    fn hear(&self, kind: RequestKind, to_boot: Option<BootId>, reply: &Reply) -> ReplyOutcome {
         match (reply.status, to_boot) {
             // It came in parts, which were told.
-            (200, Some(_)) if kind == Kind::Vote && reply.body.is_empty() => Heard::Answered,
+            (200, Some(_)) if kind == RequestKind::Vote && reply.body.is_empty() => {
+                ReplyOutcome::Answered
+            }
             (200, Some(boot)) => {
                 let (answer, clock) = match wire::decode_answer(
                     kind,
@@ -472,31 +486,31 @@ impl Link {
                         tracing::debug!(remote = %self.path.remote, %error, "unreadable answer");
                         self.shared.tell_absurd(self.peer, &error);
                         self.shared.stats.rejected(Rejection::Malformed);
-                        return Heard::Refused;
+                        return ReplyOutcome::Refused;
                     }
                 };
-                if kind == Kind::Heartbeat {
+                if kind == RequestKind::Heartbeat {
                     self.shared.stats.round_trip(self.peer, self.path.link, reply.took);
                     if let Some(theirs) = clock {
                         self.shared.compare_clocks(self.peer, theirs, reply.took);
                     }
                 }
                 self.tell_answer(boot, answer);
-                Heard::Answered
+                ReplyOutcome::Answered
             }
-            (409, _) => match wire::Boot::decode(&reply.body) {
+            (409, _) => match wire::BootResponse::decode(&reply.body) {
                 Ok(boot) => {
                     self.learn_boot(boot);
-                    Heard::OtherBoot
+                    ReplyOutcome::OtherBoot
                 }
                 Err(_) => {
                     self.shared.stats.rejected(Rejection::Malformed);
-                    Heard::Refused
+                    ReplyOutcome::Refused
                 }
             },
             (status, _) => {
                 tracing::debug!(remote = %self.path.remote, status, "a request was refused");
-                Heard::Refused
+                ReplyOutcome::Refused
             }
         }
     }
@@ -535,10 +549,10 @@ impl Link {
 
     /// A request that names no life, so that it is answered by 409 and changes nothing. Whether it
     /// was answered.
-    async fn greet(&self, line: &mut Line) -> bool {
-        match self.exchange(line, Kind::Heartbeat, None, &Bytes::new()).await {
+    async fn greet(&self, line: &mut LinkConnection) -> bool {
+        match self.exchange(line, RequestKind::Heartbeat, None, &Bytes::new()).await {
             Ok(reply) => {
-                let _ = self.hear(Kind::Heartbeat, None, &reply); // Only the boot.
+                let _ = self.hear(RequestKind::Heartbeat, None, &reply); // Only the boot.
                 true
             }
             Err(error) => {
@@ -549,7 +563,7 @@ impl Link {
         }
     }
 
-    async fn dial(self: &Arc<Self>, slot: Slot) -> Option<Line> {
+    async fn dial(self: &Arc<Self>, slot: Slot) -> Option<LinkConnection> {
         let tried_at = clock::now();
         match self.connect(Some(slot)).await {
             Ok(line) => Some(line),
@@ -579,12 +593,12 @@ impl Link {
         }
     }
 
-    async fn connect(self: &Arc<Self>, slot: Option<Slot>) -> Result<Line, DialError> {
+    async fn connect(self: &Arc<Self>, slot: Option<Slot>) -> Result<LinkConnection, DialError> {
         // Boxed: else each request's task has room for the kilobytes of a TLS handshake.
         Box::pin(self.connect_in_place(slot)).await
     }
 
-    async fn connect_in_place(&self, slot: Option<Slot>) -> Result<Line, DialError> {
+    async fn connect_in_place(&self, slot: Option<Slot>) -> Result<LinkConnection, DialError> {
         let (stream, identity) = self.open().await?;
         let (sender, connection) = exchange::handshake(stream).await?;
         let counted = Arc::new(Mutex::new(None));
@@ -602,7 +616,7 @@ impl Link {
             }
         };
         drop(self.shared.connections.spawn_on(drive, &self.shared.runtime));
-        Ok(Line { sender, counted, identity, _hangup: hangup.drop_guard() })
+        Ok(LinkConnection { sender, counted, identity, _hangup: hangup.drop_guard() })
     }
 
     fn refused(&self, error: &DialError, tried_at: Timestamp) {
@@ -628,8 +642,8 @@ impl Link {
         self.shared.count_bad_answer(error);
     }
 
-    fn lost(&self, kind: Kind) {
-        if kind == Kind::Heartbeat {
+    fn lost(&self, kind: RequestKind) {
+        if kind == RequestKind::Heartbeat {
             self.answers.store(false, Ordering::Relaxed);
             self.shared.stats.lost(self.peer, self.path.link);
         }

@@ -1,4 +1,4 @@
-//! All ways to all peers, and which of them carries the next heartbeat.
+//! The set of links to all peers, and the choice of link for each heartbeat.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use vipward_core::{Heartbeat, NodeId, Request};
 
+use super::endpoint::{Endpoint, lock};
 use super::link::Link;
-use super::settings::{Path, Settings};
-use super::shared::{Endpoint, lock};
-use super::wire::{self, Kind};
+use super::settings::{LinkPath, Settings};
+use super::wire::{self, RequestKind};
 
 /// Every way to every peer. Peers come and go while the process runs.
 #[derive(Debug, Default)]
@@ -22,20 +22,20 @@ pub(super) struct Links {
     turn: AtomicUsize,
 }
 
-/// Where a heartbeat goes that was not answered soon.
-pub(super) struct Again {
+/// Where to resend a heartbeat that gets no prompt response.
+pub(super) struct Resend {
     /// All that lead to the peer.
     links: Arc<[Arc<Link>]>,
     /// The place of the one over which it went.
     over: usize,
 }
 
-impl Again {
+impl Resend {
     /// Sends it over the other links; where there is only one, over another connection.
     pub(super) fn send(&self, body: &Bytes) {
         for (index, link) in self.links.iter().enumerate() {
             if index != self.over || self.links.len() == 1 {
-                link.send(Kind::Heartbeat, body.clone());
+                link.send(RequestKind::Heartbeat, body.clone());
             }
         }
     }
@@ -58,7 +58,7 @@ impl Links {
         let mut all = lock(&self.all);
         all.resize_with(settings.nodes.len(), Arc::default);
         for (peer, links) in (0..=u8::MAX).map(NodeId).zip(all.iter_mut()) {
-            let paths: Vec<Path> = settings.paths(peer).collect();
+            let paths: Vec<LinkPath> = settings.paths(peer).collect();
             if !links.iter().map(|link| link.path).eq(paths.iter().copied()) {
                 links.iter().for_each(|link| link.close());
                 *links = paths.into_iter().map(|path| Link::new(shared, peer, path)).collect();
@@ -78,7 +78,7 @@ impl Links {
             match request {
                 Request::Vote(vote) => link.ask_vote(vote.group, body.clone()),
                 Request::Heartbeat(_) | Request::TakeBack(_) | Request::Operator(_) => {
-                    link.send(Kind::of(request), body.clone());
+                    link.send(RequestKind::of(request), body.clone());
                 }
             }
         }
@@ -114,10 +114,12 @@ impl Links {
             let alone = |link: &&Arc<Link>| link.answers() && !shared.closing.is_cancelled();
             match links.get(over).filter(alone) {
                 Some(link) => {
-                    let again = Again { links: Arc::clone(&links), over };
+                    let again = Resend { links: Arc::clone(&links), over };
                     link.send_first(body.clone(), again);
                 }
-                None => links.iter().for_each(|link| link.send(Kind::Heartbeat, body.clone())),
+                None => {
+                    links.iter().for_each(|link| link.send(RequestKind::Heartbeat, body.clone()))
+                }
             }
             last = Some((beat, body));
         }

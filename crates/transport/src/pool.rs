@@ -1,23 +1,23 @@
-//! Which of a link's connections carries the next request.
+//! A link's connection pool, which selects the connection for each request.
 
 use std::collections::VecDeque;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::wire::Kind;
+use super::wire::RequestKind;
 
-/// So many connections are kept open and used in turn.
-const KEPT: usize = 2;
+/// Number of connections kept open and used in rotation.
+const MAX_IDLE_CONNECTIONS: usize = 2;
 
-/// So many requests of one class at once, each on a connection of its own. A class never waits
-/// for another: votes are held back by their voters, and commands take as long as they take. Vote
-/// requests beyond that wait for their turn (`ballots.rs`); the others are lost.
-const MAX_BUSY: usize = 4;
+/// Limit on concurrent requests per class, each on its own connection. Classes never wait for each other, because
+/// voters delay votes and commands can run for long. Excess vote requests are queued (`vote_queue.rs`); other excess
+/// requests are dropped.
+const MAX_IN_FLIGHT: usize = 4;
 
-/// What waits alike.
+/// A group of request kinds with similar response times.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Class {
+enum RequestClass {
     /// Answered at once, repeated soon.
     State,
     /// Held back for up to one heartbeat interval.
@@ -26,37 +26,37 @@ enum Class {
     Command,
 }
 
-impl Class {
-    fn of(kind: Kind) -> Self {
+impl RequestClass {
+    fn of(kind: RequestKind) -> Self {
         match kind {
-            Kind::Heartbeat | Kind::Resign => Self::State,
-            Kind::Vote => Self::Vote,
-            Kind::Operator => Self::Command,
+            RequestKind::Heartbeat | RequestKind::Resign => Self::State,
+            RequestKind::Vote => Self::Vote,
+            RequestKind::Operator => Self::Command,
         }
     }
 }
 
 /// The connections of one link, and the requests that they carry.
 #[derive(Debug)]
-pub(super) struct Pool<Line> {
+pub(super) struct Pool<Conn> {
     /// The one that rested longest first.
-    idle: VecDeque<Line>,
+    idle: VecDeque<Conn>,
     /// Connections open or being opened, busy and idle ones.
     open: usize,
     /// Requests under way, oldest first.
-    busy: VecDeque<Busy>,
+    busy: VecDeque<InFlightRequest>,
     requests: u64,
 }
 
 #[derive(Debug)]
-struct Busy {
-    class: Class,
+struct InFlightRequest {
+    class: RequestClass,
     number: u64,
     since: Instant,
     give_way: CancellationToken,
 }
 
-impl<Line> Default for Pool<Line> {
+impl<Conn> Default for Pool<Conn> {
     fn default() -> Self {
         Self { idle: VecDeque::new(), open: 0, busy: VecDeque::new(), requests: 0 }
     }
@@ -64,11 +64,11 @@ impl<Line> Default for Pool<Line> {
 
 /// How the next request goes out.
 #[derive(Debug)]
-pub(super) enum Checkout<Line> {
+pub(super) enum Checkout<Conn> {
     /// On this connection; if `spare`, another is to be opened beside it.
-    Kept {
+    Reused {
         /// The connection.
-        line: Line,
+        line: Conn,
         /// The place of the other is taken already.
         spare: bool,
     },
@@ -78,27 +78,27 @@ pub(super) enum Checkout<Line> {
     Full,
 }
 
-impl<Line> Pool<Line> {
+impl<Conn> Pool<Conn> {
     /// A connection for a request. Where too many wait, the oldest heartbeat gives way to the
     /// next if it was begun before the time that `stuck_before` tells.
     pub(super) fn checkout(
         &mut self,
-        kind: Kind,
-        is_open: impl FnMut(&Line) -> bool,
+        kind: RequestKind,
+        is_open: impl FnMut(&Conn) -> bool,
         stuck_before: impl FnOnce() -> Option<Instant>,
-    ) -> Checkout<Line> {
+    ) -> Checkout<Conn> {
         self.idle.retain(is_open);
         if let Some(line) = self.idle.pop_front() {
-            let spare = self.open < KEPT;
+            let spare = self.open < MAX_IDLE_CONNECTIONS;
             if spare {
                 self.enter();
             }
-            return Checkout::Kept { line, spare };
+            return Checkout::Reused { line, spare };
         }
-        let class = Class::of(kind);
+        let class = RequestClass::of(kind);
         let mut waiting = self.busy.iter().filter(|busy| busy.class == class);
-        if waiting.clone().count() >= MAX_BUSY {
-            let oldest = waiting.next().filter(|_| class == Class::State);
+        if waiting.clone().count() >= MAX_IN_FLIGHT {
+            let oldest = waiting.next().filter(|_| class == RequestClass::State);
             let stuck = oldest.zip(stuck_before()).filter(|(busy, before)| busy.since < *before);
             let Some((busy, _)) = stuck else { return Checkout::Full };
             busy.give_way.cancel();
@@ -110,14 +110,14 @@ impl<Line> Pool<Line> {
     }
 
     /// Takes a connection back, to be used again. Those beyond what is kept are closed.
-    pub(super) fn keep(&mut self, line: Line) {
-        if self.idle.len() < KEPT {
+    pub(super) fn keep(&mut self, line: Conn) {
+        if self.idle.len() < MAX_IDLE_CONNECTIONS {
             self.idle.push_back(line);
         }
     }
 
     /// Takes a new connection in the place of one that `is_old`.
-    pub(super) fn replace(&mut self, line: Line, is_old: impl Fn(&Line) -> bool) {
+    pub(super) fn replace(&mut self, line: Conn, is_old: impl Fn(&Conn) -> bool) {
         if let Some(old) = self.idle.iter().position(is_old) {
             self.idle.remove(old);
         }
@@ -125,7 +125,7 @@ impl<Line> Pool<Line> {
     }
 
     /// Empties the pool of what rests.
-    pub(super) fn take_idle(&mut self) -> VecDeque<Line> {
+    pub(super) fn take_idle(&mut self) -> VecDeque<Conn> {
         std::mem::take(&mut self.idle)
     }
 
@@ -140,11 +140,16 @@ impl<Line> Pool<Line> {
     }
 
     /// A request is under way. It is to end when the token says so.
-    pub(super) fn begin(&mut self, kind: Kind, now: Instant) -> (u64, CancellationToken) {
+    pub(super) fn begin(&mut self, kind: RequestKind, now: Instant) -> (u64, CancellationToken) {
         self.requests += 1;
         let (number, give_way) = (self.requests, CancellationToken::new());
-        let class = Class::of(kind);
-        self.busy.push_back(Busy { class, number, since: now, give_way: give_way.clone() });
+        let class = RequestClass::of(kind);
+        self.busy.push_back(InFlightRequest {
+            class,
+            number,
+            since: now,
+            give_way: give_way.clone(),
+        });
         (number, give_way)
     }
 
@@ -160,23 +165,26 @@ mod tests {
 
     use super::*;
 
-    fn checkout(pool: &mut Pool<u8>, kind: Kind, stuck_before: Instant) -> Checkout<u8> {
+    fn checkout(pool: &mut Pool<u8>, kind: RequestKind, stuck_before: Instant) -> Checkout<u8> {
         pool.checkout(kind, |_| true, || Some(stuck_before))
     }
 
     #[tokio::test]
     async fn connections_are_used_in_turn_and_a_second_is_opened() {
         let (mut pool, now) = (Pool::default(), Instant::now());
-        assert!(matches!(checkout(&mut pool, Kind::Heartbeat, now), Checkout::Dial));
+        assert!(matches!(checkout(&mut pool, RequestKind::Heartbeat, now), Checkout::Dial));
         pool.keep(1);
-        let Checkout::Kept { line: 1, spare: true } = checkout(&mut pool, Kind::Heartbeat, now)
+        let Checkout::Reused { line: 1, spare: true } =
+            checkout(&mut pool, RequestKind::Heartbeat, now)
         else {
             panic!()
         };
         pool.keep(2);
         pool.keep(1);
         for expected in [2, 1, 2, 1] {
-            let Checkout::Kept { line, spare: false } = checkout(&mut pool, Kind::Vote, now) else {
+            let Checkout::Reused { line, spare: false } =
+                checkout(&mut pool, RequestKind::Vote, now)
+            else {
                 panic!()
             };
             assert_eq!(line, expected);
@@ -188,13 +196,16 @@ mod tests {
     async fn the_oldest_stuck_request_gives_way_and_a_fresh_one_does_not() {
         let (mut pool, now) = (Pool::<u8>::default(), Instant::now());
         let mut tokens = Vec::new();
-        for kind in [Kind::Operator, Kind::Vote].into_iter().chain([Kind::Heartbeat; 4]) {
+        for kind in [RequestKind::Operator, RequestKind::Vote]
+            .into_iter()
+            .chain([RequestKind::Heartbeat; 4])
+        {
             assert!(matches!(checkout(&mut pool, kind, now), Checkout::Dial));
             tokens.push(pool.begin(kind, now).1);
         }
-        assert!(matches!(checkout(&mut pool, Kind::Heartbeat, now), Checkout::Full));
+        assert!(matches!(checkout(&mut pool, RequestKind::Heartbeat, now), Checkout::Full));
         let later = now + Duration::from_millis(1);
-        assert!(matches!(checkout(&mut pool, Kind::Heartbeat, later), Checkout::Dial));
+        assert!(matches!(checkout(&mut pool, RequestKind::Heartbeat, later), Checkout::Dial));
         let gave_way: Vec<_> = tokens.iter().map(CancellationToken::is_cancelled).collect();
         assert_eq!(gave_way, [false, false, true, false, false, false]);
     }
@@ -203,7 +214,7 @@ mod tests {
     async fn votes_and_commands_never_take_the_place_of_heartbeats() {
         let (mut pool, now) = (Pool::<u8>::default(), Instant::now());
         let later = now + Duration::from_millis(1);
-        for kind in [Kind::Vote, Kind::Operator] {
+        for kind in [RequestKind::Vote, RequestKind::Operator] {
             for _ in 0..4 {
                 assert!(matches!(checkout(&mut pool, kind, later), Checkout::Dial));
                 pool.begin(kind, now);
@@ -211,6 +222,6 @@ mod tests {
             // They are held back, not stuck: none gives way.
             assert!(matches!(checkout(&mut pool, kind, later), Checkout::Full));
         }
-        assert!(matches!(checkout(&mut pool, Kind::Heartbeat, now), Checkout::Dial));
+        assert!(matches!(checkout(&mut pool, RequestKind::Heartbeat, now), Checkout::Dial));
     }
 }

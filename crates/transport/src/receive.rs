@@ -1,7 +1,7 @@
-//! One incoming request: who sent it, whether that is proved and new, and the core's answer.
+//! Handles one incoming request: authenticates it, rejects replays, and returns the core's response.
 //!
-//! The order of the checks matters: nothing is remembered, counted as a peer's, or told to
-//! the core before the MAC, this node's boot id and the sequence number were found good.
+//! The order of the checks matters. No state is stored, attributed to a peer or passed to the core until the MAC,
+//! this node's boot ID and the sequence number have been verified.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -21,14 +21,14 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, timeout};
 use vipward_core::{Answer, Input, NodeId, Request as CoreRequest, RequestId};
 
-use super::auth::{Mac, Scope};
-use super::exchange::{MAX_BODY, read_body, refusal_body};
+use super::auth::{Mac, SignedFields};
+use super::endpoint::lock;
+use super::exchange::{MAX_BODY_BYTES, read_body, refusal_body};
 use super::header::{self, Envelope};
-use super::serve::{SERVE_TIME, Signed};
-use super::server::{ReadBeat, Server, Visit};
-use super::shared::lock;
+use super::queries::{QUERY_TIMEOUT, SignedResponse};
+use super::server::{CachedHeartbeat, IncomingConnection, Server};
 use super::stats::Rejection;
-use super::wire::{self, Asked, Kind, Names};
+use super::wire::{self, Names, PeerQuery, RequestKind};
 
 /// An answer: whole, or in parts.
 pub(super) type Reply = Response<Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infallible>>>;
@@ -37,7 +37,7 @@ pub(super) type Reply = Response<Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infall
 #[derive(Clone, Copy, Debug)]
 enum Route {
     /// Something for the core.
-    Core(Kind),
+    Core(RequestKind),
     /// A part of the manifest.
     Manifest,
 }
@@ -46,14 +46,14 @@ impl Route {
     fn of(head: &Parts) -> Option<Self> {
         let path = head.uri.path();
         if head.method == Method::POST {
-            return Kind::of_path(path).map(Self::Core);
+            return RequestKind::of_path(path).map(Self::Core);
         }
-        (head.method == Method::GET && Asked::is_path(path)).then_some(Self::Manifest)
+        (head.method == Method::GET && PeerQuery::is_path(path)).then_some(Self::Manifest)
     }
 }
 
-/// A request whose sender is proved.
-pub(super) struct Authentic {
+/// A request whose sender has been authenticated.
+pub(super) struct AuthenticatedRequest {
     pub(super) from: NodeId,
     checking: bool,
     pub(super) envelope: Envelope,
@@ -65,7 +65,7 @@ impl Server {
     /// Answers one request.
     pub(super) async fn receive(
         self: &Arc<Self>,
-        visit: &Visit,
+        visit: &IncomingConnection,
         request: Request<Incoming>,
     ) -> Reply {
         let (head, body) = request.into_parts();
@@ -81,18 +81,20 @@ impl Server {
             Err(reason) => return self.refuse(reason, status_of(reason)),
         };
         if authentic.checking {
-            let boot = wire::Boot::encode(self.shared.boot);
+            let boot = wire::BootResponse::encode(self.shared.boot);
             return self.seal(StatusCode::OK, boot, &authentic.mac);
         }
         if authentic.envelope.to_boot != Some(self.shared.boot) {
-            let boot = wire::Boot::encode(self.shared.boot);
+            let boot = wire::BootResponse::encode(self.shared.boot);
             return self.seal(StatusCode::CONFLICT, boot, &authentic.mac);
         }
         if let Err(reason) = self.admit_once(visit, route, &authentic) {
             return self.refuse(reason, status_of(reason));
         }
         match route {
-            Route::Core(Kind::Vote) if wire::is_list(&authentic.body) => self.ask_votes(&authentic),
+            Route::Core(RequestKind::Vote) if wire::is_list(&authentic.body) => {
+                self.ask_votes(&authentic)
+            }
             Route::Core(kind) => self.ask_core(kind, &authentic).await,
             Route::Manifest => Box::pin(self.ask_manifest(&head, &authentic)).await,
         }
@@ -101,11 +103,11 @@ impl Server {
     /// Who sent the request, proved by its MAC.
     async fn authenticate(
         &self,
-        visit: &Visit,
+        visit: &IncomingConnection,
         head: &Parts,
         body: Incoming,
-    ) -> Result<Authentic, Rejection> {
-        if body.size_hint().lower() > MAX_BODY as u64 {
+    ) -> Result<AuthenticatedRequest, Rejection> {
+        if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
             return Err(Rejection::Oversized);
         }
         let (envelope, mac) = Envelope::read(&head.headers).ok_or(Rejection::Malformed)?;
@@ -138,28 +140,28 @@ impl Server {
             read_body(body).await.map_err(|_| Rejection::Malformed)?.ok_or(Rejection::Oversized)?;
         let method = head.method.as_str();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let scope = Scope { method, path, envelope: &envelope, body: &body };
+        let scope = SignedFields { method, path, envelope: &envelope, body: &body };
         if !self.shared.keys().verify(&scope, &mac) {
             return Err(Rejection::BadMac);
         }
         let Some(from) = known else {
             if !checking {
-                let name = wire::shown(sender).into();
+                let name = wire::sanitize_name(sender).into();
                 self.shared.tell(Input::Stranger { name });
             }
             return Err(Rejection::Stranger);
         };
-        Ok(Authentic { from, checking, envelope, mac, body })
+        Ok(AuthenticatedRequest { from, checking, envelope, mac, body })
     }
 
     /// Accepts the sequence number, once, and the connection as the peer's.
     fn admit_once(
         &self,
-        visit: &Visit,
+        visit: &IncomingConnection,
         route: Route,
-        authentic: &Authentic,
+        authentic: &AuthenticatedRequest,
     ) -> Result<(), Rejection> {
-        let Authentic { from, envelope, .. } = authentic;
+        let AuthenticatedRequest { from, envelope, .. } = authentic;
         if envelope.link.0 >= self.shared.link_count(*from) {
             return Err(Rejection::Malformed);
         }
@@ -171,21 +173,21 @@ impl Server {
         let timeouts = self.shared.timeouts();
         let held = match route {
             Route::Core(kind) => timeouts.of(kind),
-            Route::Manifest => SERVE_TIME,
+            Route::Manifest => QUERY_TIMEOUT,
         };
         let deadline = Instant::now() + held + timeouts.idle();
         if self.recognise(visit, *from, deadline) { Ok(()) } else { Err(Rejection::Malformed) }
     }
 
     /// Hands the request to the core and waits for its answer.
-    async fn ask_core(&self, kind: Kind, authentic: &Authentic) -> Reply {
-        let Authentic { from, envelope, mac, .. } = authentic;
+    async fn ask_core(&self, kind: RequestKind, authentic: &AuthenticatedRequest) -> Reply {
+        let AuthenticatedRequest { from, envelope, mac, .. } = authentic;
         let names = self.shared.names();
         let request = match self.read_request(kind, authentic, &names) {
             Ok(request) => request,
             Err(error) => return self.unreadable(authentic, &error),
         };
-        let waiting = Waiting::begin(self);
+        let waiting = PendingRequest::begin(self);
         let (boot, link, id) = (envelope.boot, envelope.link, waiting.id);
         if !self.shared.tell(Input::Request { from: *from, boot, link, id, request }) {
             return self.seal(StatusCode::SERVICE_UNAVAILABLE, b"{}".to_vec(), mac);
@@ -205,12 +207,12 @@ impl Server {
     /// What a body asks. A heartbeat comes over each link, and is read once.
     fn read_request(
         &self,
-        kind: Kind,
-        authentic: &Authentic,
+        kind: RequestKind,
+        authentic: &AuthenticatedRequest,
         names: &Arc<Names>,
     ) -> Result<CoreRequest, wire::WireError> {
-        let Authentic { from, envelope, body, .. } = authentic;
-        let place = self.read.get(from.index()).filter(|_| kind == Kind::Heartbeat);
+        let AuthenticatedRequest { from, envelope, body, .. } = authentic;
+        let place = self.read.get(from.index()).filter(|_| kind == RequestKind::Heartbeat);
         if let Some(read) = place.map(lock)
             && let Some(last) = &*read
             && Arc::ptr_eq(&last.names, names)
@@ -221,19 +223,27 @@ impl Server {
         let request = wire::decode_request(kind, *from, body, names)?;
         if let (Some(place), CoreRequest::Heartbeat(beat)) = (place, &request) {
             let interval = self.shared.timeouts().interval;
-            self.shared.stats.heard(*from, envelope.boot, beat.send, interval);
+            self.shared.stats.record_heartbeat(*from, envelope.boot, beat.send, interval);
             let mut read = lock(place);
             let mut kept = read.take().map(|last| last.body).unwrap_or_default();
             kept.clear();
             kept.extend_from_slice(body);
-            *read = Some(ReadBeat { body: kept, names: Arc::clone(names), beat: Arc::clone(beat) });
+            *read = Some(CachedHeartbeat {
+                body: kept,
+                names: Arc::clone(names),
+                beat: Arc::clone(beat),
+            });
         }
         Ok(request)
     }
 
     /// The answer to a body that says nothing to this node.
-    pub(super) fn unreadable(&self, authentic: &Authentic, error: &wire::WireError) -> Reply {
-        if let wire::WireError::Twin { at } = error {
+    pub(super) fn unreadable(
+        &self,
+        authentic: &AuthenticatedRequest,
+        error: &wire::WireError,
+    ) -> Reply {
+        if let wire::WireError::DuplicateNode { at } = error {
             self.shared.tell(Input::Twin { peer: authentic.from, at: at.as_str().into() });
             return self.refuse(Rejection::Stranger, status_of(Rejection::Stranger));
         }
@@ -246,15 +256,15 @@ impl Server {
     }
 
     /// Hands the request to those who know the manifest and waits for their answer.
-    async fn ask_manifest(&self, head: &Parts, authentic: &Authentic) -> Reply {
-        let Authentic { from, mac, .. } = authentic;
-        let Some(asked) = Asked::read(head.uri.path(), head.uri.query()) else {
+    async fn ask_manifest(&self, head: &Parts, authentic: &AuthenticatedRequest) -> Reply {
+        let AuthenticatedRequest { from, mac, .. } = authentic;
+        let Some(query) = PeerQuery::read(head.uri.path(), head.uri.query()) else {
             self.shared.stats.rejected(Rejection::Malformed);
             let hint = refusal_body(Rejection::Malformed).to_vec();
             return self.seal(StatusCode::BAD_REQUEST, hint, mac);
         };
-        let signed = self.manifests.ask(&self.shared, *from, mac, asked).await;
-        let Signed { status, body, mac } = signed;
+        let signed = self.queries.ask(&self.shared, *from, mac, query).await;
+        let SignedResponse { status, body, mac } = signed;
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = response(status, body);
         header::write_mac(&mac, response.headers_mut());
@@ -298,14 +308,14 @@ fn status_of(reason: Rejection) -> StatusCode {
     }
 }
 
-/// A request that waits for the core. Forgotten when its connection ends.
-struct Waiting<'a> {
+/// A request waiting for the core's response. Deregistered when its connection closes.
+struct PendingRequest<'a> {
     server: &'a Server,
     id: RequestId,
     answer: oneshot::Receiver<Answer>,
 }
 
-impl<'a> Waiting<'a> {
+impl<'a> PendingRequest<'a> {
     fn begin(server: &'a Server) -> Self {
         let id = RequestId(server.requests.fetch_add(1, Ordering::Relaxed));
         let (sender, answer) = oneshot::channel();
@@ -337,7 +347,7 @@ async fn after_those_woken() {
     .await;
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         self.server.take_pending(self.id);
     }

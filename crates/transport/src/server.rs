@@ -1,4 +1,4 @@
-//! Listens on this node's links and serves the connections that come in.
+//! Listens on this node's links and serves incoming connections.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -19,33 +19,33 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use vipward_core::{Answer, Heartbeat, NodeId, RequestId};
 
-use super::admission::{Admission, STRANGER_TIME};
-use super::exchange::{self, BUFFER};
-use super::serve::Manifests;
-use super::settings::PLACES;
-use super::shared::{Counted, Endpoint, lock};
+use super::admission::{AUTHENTICATION_TIMEOUT, Admission};
+use super::endpoint::{ConnectionGuard, Endpoint, lock};
+use super::exchange::{self, MAX_BUFFER_BYTES};
+use super::queries::QueryQueue;
+use super::replay_window::ReplayWindows;
+use super::settings::MAX_NODE_IDS;
 use super::stats::Rejection;
-use super::tls::{HANDSHAKE, Stream};
-use super::votes::Votes;
-use super::window::Windows;
+use super::tls::{HANDSHAKE_RECORD_TYPE, Stream};
+use super::vote_stream::PendingVotes;
 use super::wire::Names;
 
 /// So many connections wait in the kernel for their turn.
 pub(super) const BACKLOG: u32 = 1024;
 
-/// After so many connections accepted in a row those that are open get their turn: a peer's
-/// first request is read long before a crowd of strangers can push it out.
-const ACCEPTED_IN_A_ROW: u32 = 16;
+/// Number of connections accepted before yielding to open ones, so that a peer's first request is read long before a
+/// flood of unauthenticated connections can evict it.
+const MAX_ACCEPT_BATCH: u32 = 16;
 
-/// From one TLS handshake of a stranger to the next: each takes some tenths of a millisecond of the
-/// heartbeat thread. One that comes from the address of a node waits for nobody.
-const HANDSHAKE_PACE: Duration = Duration::from_millis(5);
+/// Minimum interval between TLS handshakes from unknown addresses. Each takes a few tenths of a millisecond on the
+/// heartbeat thread. Handshakes from a member's address are not delayed.
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What nodes do wrong is logged so often at most.
-const LOG_PACE: Duration = Duration::from_secs(60);
+/// Minimum interval between warnings about rejected members.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A peer's quiet connection is closed up to so much late, so that not every request sets a timer.
-const SLACK: Duration = Duration::from_secs(1);
+/// How late a peer's idle connection may be closed, which avoids setting a timer for every request.
+const MAX_IDLE_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// Ours has 12.
 const MAX_HEADERS: usize = 32;
@@ -55,48 +55,48 @@ const MAX_HEADERS: usize = 32;
 pub(super) struct Server {
     pub(super) shared: Arc<Endpoint>,
     /// By node.
-    pub(super) windows: Vec<Mutex<Windows>>,
+    pub(super) windows: Vec<Mutex<ReplayWindows>>,
     /// Requests that wait for the core's answer: at most one for each connection.
     pub(super) pending: Mutex<Vec<(RequestId, oneshot::Sender<Answer>)>>,
     /// Votes that wait for it: those that lists asked for.
-    pub(super) votes: Votes,
+    pub(super) votes: PendingVotes,
     pub(super) requests: AtomicU64,
-    pub(super) manifests: Manifests,
+    pub(super) queries: QueryQueue,
     /// By node, the last heartbeat that was read: its copies of the other links are not read again.
-    pub(super) read: Vec<Mutex<Option<ReadBeat>>>,
+    pub(super) read: Vec<Mutex<Option<CachedHeartbeat>>>,
     admission: Mutex<Admission>,
     visits: AtomicU64,
     handshakes: tokio::sync::Mutex<Interval>,
     logged: Mutex<Option<Instant>>,
 }
 
-/// A heartbeat, and what it was read from.
+/// A decoded heartbeat, with the body and names that it was decoded from.
 #[derive(Debug)]
-pub(super) struct ReadBeat {
+pub(super) struct CachedHeartbeat {
     pub(super) body: Vec<u8>,
     pub(super) names: Arc<Names>,
     pub(super) beat: Arc<Heartbeat>,
 }
 
-/// One incoming connection.
+/// The state of one incoming connection.
 #[derive(Debug)]
-pub(super) struct Visit {
+pub(super) struct IncomingConnection {
     id: u64,
     pub(super) from: IpAddr,
-    state: Mutex<VisitState>,
+    state: Mutex<IncomingState>,
 }
 
 #[derive(Debug)]
-struct VisitState {
+struct IncomingState {
     /// When it is closed, unless something authentic comes first.
     deadline: Instant,
     /// Whose it is, once that is proved.
-    counted: Option<Counted>,
+    counted: Option<ConnectionGuard>,
     /// By node, whether the certificate that it showed is that node's; `None` without TLS.
     certified: Option<Vec<bool>>,
 }
 
-impl Visit {
+impl IncomingConnection {
     pub(super) fn is_encrypted(&self) -> bool {
         lock(&self.state).certified.is_some()
     }
@@ -129,16 +129,16 @@ impl Visit {
 
 impl Server {
     pub(super) fn new(shared: &Arc<Endpoint>) -> Arc<Self> {
-        let mut handshakes = interval(HANDSHAKE_PACE);
+        let mut handshakes = interval(HANDSHAKE_INTERVAL);
         handshakes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Arc::new(Self {
-            windows: (0..PLACES).map(|_| Mutex::default()).collect(),
+            windows: (0..MAX_NODE_IDS).map(|_| Mutex::default()).collect(),
             pending: Mutex::default(),
-            votes: Votes::default(),
+            votes: PendingVotes::default(),
             requests: AtomicU64::new(0),
-            manifests: Manifests::new(PLACES),
-            read: (0..PLACES).map(|_| Mutex::default()).collect(),
-            admission: Mutex::new(Admission::new(PLACES)),
+            queries: QueryQueue::new(MAX_NODE_IDS),
+            read: (0..MAX_NODE_IDS).map(|_| Mutex::default()).collect(),
+            admission: Mutex::new(Admission::new(MAX_NODE_IDS)),
             visits: AtomicU64::new(0),
             handshakes: tokio::sync::Mutex::new(handshakes),
             logged: Mutex::default(),
@@ -193,7 +193,7 @@ impl Server {
                 }
             }
             in_a_row += 1;
-            if in_a_row % ACCEPTED_IN_A_ROW == 0 {
+            if in_a_row % MAX_ACCEPT_BATCH == 0 {
                 tokio::task::yield_now().await;
             }
         }
@@ -201,11 +201,11 @@ impl Server {
 
     fn admit(self: &Arc<Self>, stream: TcpStream, from: IpAddr) {
         exchange::tune(&stream);
-        let visit = Arc::new(Visit {
+        let visit = Arc::new(IncomingConnection {
             id: self.visits.fetch_add(1, Ordering::Relaxed),
             from,
-            state: Mutex::new(VisitState {
-                deadline: Instant::now() + STRANGER_TIME,
+            state: Mutex::new(IncomingState {
+                deadline: Instant::now() + AUTHENTICATION_TIMEOUT,
                 counted: None,
                 certified: None,
             }),
@@ -218,7 +218,7 @@ impl Server {
 
     async fn serve(
         self: Arc<Self>,
-        visit: Arc<Visit>,
+        visit: Arc<IncomingConnection>,
         hangup: CancellationToken,
         stream: TcpStream,
     ) {
@@ -235,11 +235,11 @@ impl Server {
     }
 
     /// The TLS handshake, where the other side begins one. `None` if it failed.
-    async fn enter(&self, visit: &Visit, stream: TcpStream) -> Option<Stream> {
+    async fn enter(&self, visit: &IncomingConnection, stream: TcpStream) -> Option<Stream> {
         let mut first = [0];
         stream.peek(&mut first).await.ok()?;
         let identity = self.shared.tls.borrow().identity().cloned();
-        let identity = match (identity, first == [HANDSHAKE]) {
+        let identity = match (identity, first == [HANDSHAKE_RECORD_TYPE]) {
             (Some(identity), true) => identity,
             (None, true) => {
                 self.log(visit, "speaks TLS, and this node has no [security] tls");
@@ -266,9 +266,9 @@ impl Server {
     }
 
     /// Tells a person what a node does wrong, now and then. What strangers do is counted.
-    pub(super) fn log(&self, visit: &Visit, what: &str) {
+    pub(super) fn log(&self, visit: &IncomingConnection, what: &str) {
         let mut logged = lock(&self.logged);
-        let due = logged.is_none_or(|at| at.elapsed() >= LOG_PACE);
+        let due = logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if due && self.shared.is_members(visit.from) {
             *logged = Some(Instant::now());
             tracing::warn!("refused: {} {what}", visit.from);
@@ -279,7 +279,7 @@ impl Server {
 
     async fn serve_http(
         self: &Arc<Self>,
-        visit: &Arc<Visit>,
+        visit: &Arc<IncomingConnection>,
         hangup: &CancellationToken,
         stream: Stream,
     ) {
@@ -293,7 +293,7 @@ impl Server {
             }
         });
         let connection = Builder::new()
-            .max_buf_size(BUFFER)
+            .max_buf_size(MAX_BUFFER_BYTES)
             .writev(false)
             .max_headers(MAX_HEADERS)
             // The visit's own deadline covers head and body.
@@ -324,7 +324,12 @@ impl Server {
 
     /// The connection proved to be of `peer`, which may now take until `deadline`. False if it
     /// was another peer's before.
-    pub(super) fn recognise(&self, visit: &Visit, peer: NodeId, deadline: Instant) -> bool {
+    pub(super) fn recognise(
+        &self,
+        visit: &IncomingConnection,
+        peer: NodeId,
+        deadline: Instant,
+    ) -> bool {
         let mut state = lock(&visit.state);
         match &state.counted {
             Some(counted) if counted.peer() != peer => return false,
@@ -333,14 +338,14 @@ impl Server {
                 let links = self.shared.link_count(peer);
                 lock(&self.admission).recognise(visit.id, peer, links);
                 let encrypted = state.certified.is_some();
-                state.counted = Some(Counted::new(&self.shared, peer, encrypted));
+                state.counted = Some(ConnectionGuard::new(&self.shared, peer, encrypted));
                 if encrypted {
                     self.shared.speaks_tls(peer);
                 }
             }
         }
-        if !(deadline..=deadline + SLACK).contains(&state.deadline) {
-            state.deadline = deadline + SLACK;
+        if !(deadline..=deadline + MAX_IDLE_CLOSE_DELAY).contains(&state.deadline) {
+            state.deadline = deadline + MAX_IDLE_CLOSE_DELAY;
         }
         true
     }

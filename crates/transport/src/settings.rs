@@ -1,4 +1,4 @@
-//! What the links need to know, and what follows from it.
+//! Transport settings, and the network paths derived from them.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -8,45 +8,44 @@ use vipward_core::{BootId, LinkId, NodeId};
 
 use super::auth::Keys;
 use super::tls::Tls;
-use super::wire::{Kind, Names, Repeated};
+use super::wire::{JsonCache, Names, RequestKind};
 
-/// So many nodes one process may meet in its life. A file has at most nine; who is taken out of the
-/// list keeps its id.
-pub const PLACES: usize = 64;
+/// Limit on the node IDs that one process can assign. A configuration has at most nine nodes, but removed nodes keep
+/// their IDs.
+pub const MAX_NODE_IDS: usize = 64;
 
-/// What the links need to know. The lists are those of the configuration, in its order.
+/// The transport's settings. Lists are in configuration order.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The cluster's name.
     pub cluster: String,
-    /// The protocol's version: major, minor. Neighbours one minor version apart understand each
-    /// other.
+    /// The protocol version as (major, minor). Nodes that are one minor version apart are compatible.
     pub version: (u16, u16),
-    /// This node.
+    /// This node's ID.
     pub me: NodeId,
-    /// This process's life: 128 bits drawn at its start.
+    /// This process's boot ID: 128 random bits generated at startup.
     pub boot: BootId,
-    /// Every node; the index is the [`NodeId`].
+    /// All nodes, indexed by [`NodeId`].
     pub nodes: Vec<NodeLinks>,
-    /// Where to listen: this node's own links, unless a forwarder stands before them.
+    /// The addresses to listen on: this node's own links, unless a forwarder is in front of them.
     pub listen: Vec<SocketAddr>,
-    /// The groups' names; the index is the `GroupId`.
+    /// Group names, indexed by `GroupId`.
     pub groups: Vec<String>,
-    /// The cluster's keys.
+    /// The cluster keys that authenticate messages.
     pub keys: Keys,
-    /// Whether the links are encrypted, now and from any moment on.
+    /// The TLS mode and certificate, which can change at any time.
     pub tls: watch::Receiver<Tls>,
-    /// How long exchanges may take.
+    /// The heartbeat interval and request timeouts.
     pub timeouts: Timeouts,
 }
 
-/// One node's name and links.
+/// One node's name and link addresses.
 #[derive(Clone, Debug)]
 pub struct NodeLinks {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// One address for each independent network path, as the file has them: who is at other
-    /// addresses is another node. None: it was taken out of the list.
+    /// One address per independent network path, as configured. A node with different addresses is a different node.
+    /// Empty if the node was removed from the cluster.
     pub links: Vec<SocketAddr>,
 }
 
@@ -58,25 +57,25 @@ impl NodeLinks {
     }
 }
 
-/// How long exchanges may take.
+/// The heartbeat interval, and the timeout for each kind of request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Timeouts {
-    /// From one heartbeat to the next.
+    /// The heartbeat interval.
     pub interval: Duration,
-    /// A heartbeat or a resignation, and its answer. Normally one heartbeat interval.
+    /// Timeout for a heartbeat or resignation. Normally one heartbeat interval.
     pub heartbeat: Duration,
-    /// A vote, which the voter may hold back for one heartbeat interval: at least two.
+    /// Timeout for a vote request. At least two heartbeat intervals, because the voter may delay its vote by one.
     pub vote: Duration,
-    /// An operator's command, which lasts as long as it takes.
+    /// Timeout for an operator command, which is answered only when it completes.
     pub operator: Duration,
 }
 
 impl Timeouts {
-    pub(super) fn of(&self, kind: Kind) -> Duration {
+    pub(super) fn of(&self, kind: RequestKind) -> Duration {
         match kind {
-            Kind::Heartbeat | Kind::Resign => self.heartbeat,
-            Kind::Vote => self.vote,
-            Kind::Operator => self.operator,
+            RequestKind::Heartbeat | RequestKind::Resign => self.heartbeat,
+            RequestKind::Vote => self.vote,
+            RequestKind::Operator => self.operator,
         }
     }
 
@@ -87,9 +86,9 @@ impl Timeouts {
     }
 }
 
-/// One way to a peer.
+/// The local and remote addresses of one link to a peer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Path {
+pub(super) struct LinkPath {
     /// Its number, the same at both ends.
     pub(super) link: LinkId,
     /// This node's own address.
@@ -99,7 +98,7 @@ pub(super) struct Path {
 }
 
 impl Settings {
-    /// By node, how many links lead there: as many as the side with more has.
+    /// The number of links to each node, indexed by [`NodeId`]: the larger of the two sides' address counts.
     #[must_use]
     pub fn link_counts(&self) -> Vec<u8> {
         let count = |index| u8::try_from(self.paths(NodeId(index)).count()).unwrap_or(u8::MAX);
@@ -108,14 +107,14 @@ impl Settings {
 
     /// The ways to `peer`: link `i` to link `i`; where one side has fewer, its last is used.
     /// None to this node itself. What leaves this node leaves from where it listens.
-    pub(super) fn paths(&self, peer: NodeId) -> impl Iterator<Item = Path> + '_ {
+    pub(super) fn paths(&self, peer: NodeId) -> impl Iterator<Item = LinkPath> + '_ {
         let theirs = self.nodes.get(peer.index()).map_or(&[][..], |node| node.links.as_slice());
         let mine = self.listen.as_slice();
         let none = peer == self.me || theirs.is_empty();
         let count = if none { 0 } else { mine.len().max(theirs.len()) };
         (0..=u8::MAX).take(count).map(LinkId).filter_map(move |link| {
             let at = |links: &[SocketAddr]| links.get(link.index()).or(links.last()).copied();
-            Some(Path { link, local: at(mine)?.ip(), remote: at(theirs)? })
+            Some(LinkPath { link, local: at(mine)?.ip(), remote: at(theirs)? })
         })
     }
 
@@ -138,7 +137,7 @@ impl Settings {
             at: self.nodes.iter().map(NodeLinks::at).collect(),
             me: self.me,
             groups: self.groups.clone(),
-            repeated: Repeated::default(),
+            repeated: JsonCache::default(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the links count. Read by the metrics and the status; counted without locks.
+//! Transport statistics for the metrics and status. The counters are lock-free.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,36 +9,36 @@ use std::time::Duration;
 use vipward_core::{BootId, LinkId, Mismatch, NodeId, SendNumber};
 use vipward_sys::clock;
 
-use super::settings::PLACES;
-use super::shared::lock;
-use crate::tuning::{Heard, Hearing};
+use super::endpoint::lock;
+use super::settings::MAX_NODE_IDS;
+use crate::tuning::{HeartbeatStats, HeartbeatTracker};
 
 /// So many links a file may give a node.
 const MAX_LINKS: u8 = 8;
 
-/// Why a request or an answer was refused. Refused ones change nothing but these counts.
+/// Why a request or response was rejected. Rejected messages are counted but not applied.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Rejection {
-    /// Not made with one of the cluster's keys.
+    /// The MAC matches none of the cluster keys.
     BadMac,
-    /// Its sequence number was used before.
+    /// The sequence number was already used.
     Replay,
-    /// From or to a node that is not in the list.
+    /// The sender or receiver is not a cluster member.
     Stranger,
-    /// For another cluster.
+    /// The message is for a different cluster.
     WrongCluster,
-    /// More than 64 KiB.
+    /// The body exceeds 64 KiB.
     Oversized,
-    /// Not HTTP, not a path of ours, or not the JSON that the path asks for.
+    /// The message is not HTTP, has an unknown path, or has invalid JSON for its path.
     Malformed,
-    /// Of a version too far from this one.
+    /// The protocol version is incompatible.
     Version,
-    /// Without TLS where it is required, or with a certificate that is not accepted.
+    /// TLS is required but was not used, or the certificate is not accepted.
     Tls,
 }
 
 impl Rejection {
-    /// Every reason.
+    /// All rejection reasons.
     pub const ALL: [Self; 8] = [
         Self::BadMac,
         Self::Replay,
@@ -50,7 +50,7 @@ impl Rejection {
         Self::Tls,
     ];
 
-    /// The name in the metrics.
+    /// The reason's label value in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -80,19 +80,19 @@ impl Rejection {
     }
 }
 
-/// Told of each measurement as it is made, on the heartbeat thread: must not block.
+/// Receives each measurement as it is made. Called on the heartbeat thread, so it must not block.
 pub trait Observer: Send + Sync {
-    /// A heartbeat was answered after so long.
+    /// Called when a heartbeat is answered, with its round-trip time.
     fn round_trip(&self, peer: NodeId, link: LinkId, took: Duration);
-    /// A heartbeat was not answered in time, or could not be sent.
+    /// Called when a heartbeat times out or cannot be sent.
     fn lost(&self, peer: NodeId, link: LinkId);
-    /// A request or an answer was refused.
+    /// Called when this node rejects a request or response.
     fn rejected(&self, reason: Rejection);
-    /// A peer refused a message of this node.
+    /// Called when a peer rejects a message from this node.
     fn refused(&self, peer: NodeId, reason: Rejection);
 }
 
-/// Counts since the start.
+/// Transport statistics since the process started.
 pub struct Stats {
     /// By peer and link.
     links: Vec<Vec<LinkStats>>,
@@ -103,7 +103,7 @@ pub struct Stats {
     /// By peer, how many of its connections are open without TLS.
     in_clear: Vec<AtomicU64>,
     /// By peer, how regularly its heartbeats come.
-    hearing: Vec<Mutex<Hearing>>,
+    hearing: Vec<Mutex<HeartbeatTracker>>,
     observer: Option<Arc<dyn Observer>>,
 }
 
@@ -122,8 +122,8 @@ impl fmt::Debug for Stats {
 }
 
 impl Stats {
-    /// Nothing counted yet. `links` has, by node, how many links lead there
-    /// ([`super::Settings::link_counts`]); there is room for those of nodes that come later.
+    /// Creates empty statistics. `links` is the number of links to each node ([`super::Settings::link_counts`]).
+    /// Space is also reserved for nodes that are added later.
     #[must_use]
     pub fn new(links: &[u8], observer: Option<Arc<dyn Observer>>) -> Self {
         let of_node = |count: u8| {
@@ -136,44 +136,50 @@ impl Stats {
         };
         let later = std::iter::repeat(MAX_LINKS);
         Self {
-            links: links.iter().copied().chain(later).take(PLACES).map(of_node).collect(),
+            links: links.iter().copied().chain(later).take(MAX_NODE_IDS).map(of_node).collect(),
             rejected: Default::default(),
             inputs_dropped: 0.into(),
             tls_faults: Mutex::default(),
-            in_clear: (0..PLACES).map(|_| 0.into()).collect(),
-            hearing: (0..PLACES).map(|_| Mutex::default()).collect(),
+            in_clear: (0..MAX_NODE_IDS).map(|_| 0.into()).collect(),
+            hearing: (0..MAX_NODE_IDS).map(|_| Mutex::default()).collect(),
             observer,
         }
     }
 
-    /// How regularly a peer was heard so far.
+    /// Delay and loss statistics for the heartbeats received from `peer`.
     #[must_use]
-    pub fn heard_so_far(&self, peer: NodeId) -> Heard {
+    pub fn heartbeat_stats(&self, peer: NodeId) -> HeartbeatStats {
         let hearing = self.hearing.get(peer.index());
-        hearing.map(|hearing| lock(hearing).so_far(clock::now())).unwrap_or_default()
+        hearing.map(|hearing| lock(hearing).snapshot(clock::now())).unwrap_or_default()
     }
 
-    /// The first copy of a heartbeat came.
-    pub(super) fn heard(&self, peer: NodeId, boot: BootId, send: SendNumber, interval: Duration) {
+    /// Records the arrival of the first copy of a heartbeat.
+    pub(super) fn record_heartbeat(
+        &self,
+        peer: NodeId,
+        boot: BootId,
+        send: SendNumber,
+        interval: Duration,
+    ) {
         if let Some(hearing) = self.hearing.get(peer.index()) {
-            lock(hearing).heard(clock::now(), interval, boot, send);
+            lock(hearing).record_heartbeat(clock::now(), interval, boot, send);
         }
     }
 
-    /// How long the last answered heartbeat took.
+    /// The round-trip time of the last answered heartbeat on a link.
     #[must_use]
     pub fn last_round_trip(&self, peer: NodeId, link: LinkId) -> Option<Duration> {
         let nanos = self.link(peer, link)?.round_trip.load(Ordering::Relaxed);
         (nanos != u64::MAX).then(|| Duration::from_nanos(nanos))
     }
 
-    /// How many heartbeats were not answered in time.
+    /// The number of heartbeats on a link that were not answered in time.
     #[must_use]
     pub fn lost_heartbeats(&self, peer: NodeId, link: LinkId) -> u64 {
         self.link(peer, link).map_or(0, |link| link.lost.load(Ordering::Relaxed))
     }
 
-    /// Of all links to a peer: how many heartbeats were answered in time, and how many were not.
+    /// The numbers of heartbeats (answered in time, lost) over all links to `peer`.
     #[must_use]
     pub fn heartbeats(&self, peer: NodeId) -> (u64, u64) {
         let links = self.links.get(peer.index()).map_or(&[][..], Vec::as_slice);
@@ -183,7 +189,7 @@ impl Stats {
         (sum(|link| &link.answered), sum(|link| &link.lost))
     }
 
-    /// How many requests and answers were refused for that reason.
+    /// The number of requests and responses rejected for `reason`.
     #[must_use]
     pub fn rejections(&self, reason: Rejection) -> u64 {
         Rejection::ALL
@@ -193,22 +199,22 @@ impl Stats {
             .map_or(0, |(_, count)| count.load(Ordering::Relaxed))
     }
 
-    /// How many inputs the core's queue had no room for.
+    /// The number of inputs dropped because the core's queue was full.
     #[must_use]
     pub fn inputs_dropped(&self) -> u64 {
         self.inputs_dropped.load(Ordering::Relaxed)
     }
 
-    /// By peer and link, why the last connection could not be encrypted: the rest of a sentence
-    /// that begins with the peer.
+    /// Why TLS failed on the latest connection, by peer and link. Each text is phrased to follow the peer's name in a
+    /// message.
     #[must_use]
     pub fn tls_faults(&self) -> BTreeMap<(NodeId, LinkId), Arc<str>> {
         lock(&self.tls_faults).clone()
     }
 
-    /// The peers that have a connection with this node without TLS.
+    /// The peers that have an open plaintext connection with this node.
     #[must_use]
-    pub fn in_clear(&self) -> Vec<NodeId> {
+    pub fn plaintext_peers(&self) -> Vec<NodeId> {
         let all = (0..=u8::MAX).map(NodeId).zip(&self.in_clear);
         all.filter(|(_, open)| open.load(Ordering::Relaxed) > 0).map(|(peer, _)| peer).collect()
     }

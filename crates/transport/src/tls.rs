@@ -1,10 +1,10 @@
-//! Mutual TLS between nodes: what a certificate must say, and who may speak by it.
+//! Mutual TLS between nodes: certificate requirements and peer verification.
 //!
-//! * TLS 1.3 only. Both ends show a certificate that chains to the authority, is valid now, and
-//!   has the node's name among its DNS names. The MAC inside stays as it is: a certificate alone
-//!   tells the core nothing, and neither does a failed handshake.
-//! * No session is resumed, so that every handshake looks at both certificates. Connections are
-//!   kept open; a new one is not on the way of a failover.
+//! * TLS 1.3 only. Both ends present a currently valid certificate that chains to the CA and has the node's name
+//!   among its DNS names. Messages still carry a MAC: neither a certificate alone nor a failed handshake is reported
+//!   to the core.
+//! * Session resumption is disabled, so every handshake verifies both certificates. Connections stay open, so a
+//!   failover does not wait for a handshake.
 
 use std::fmt;
 use std::io;
@@ -28,34 +28,33 @@ use tokio_util::either::Either;
 /// A connection, encrypted or not.
 pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// The first byte of every TLS connection: a record of the handshake (RFC 8446, section 5.1).
-/// HTTP begins with a letter.
-pub(super) const HANDSHAKE: u8 = 0x16;
+/// The first byte of every TLS connection: a handshake record (RFC 8446, section 5.1). HTTP starts with a letter.
+pub(super) const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 
-/// What may wait in a connection to be sent. Answers are shorter.
-const SEND_BUFFER: usize = 16 * 1024;
+/// Limit on the data buffered for sending on a connection.
+const MAX_SEND_BUFFER_BYTES: usize = 16 * 1024;
 
 /// Later than any certificate ends: the verifier then says when this one does.
 const FAR_FUTURE: Duration = Duration::from_secs(250_000_000_000);
 
-/// So many certificates of a chain are asked for their end.
-const LONGEST_CHAIN: usize = 8;
+/// Limit on the certificates of a chain whose validity periods are examined.
+const MAX_CHAIN_LENGTH: usize = 8;
 
-/// Whether the links are encrypted. It is told to them by a `watch` channel, so that certificates
-/// are renewed, and TLS is turned on, while they run.
+/// The TLS mode of the links. Delivered through a `watch` channel, so certificates can be renewed and TLS can be
+/// enabled at run time.
 #[derive(Clone, Debug, Default)]
 pub enum Tls {
-    /// Nobody speaks TLS.
+    /// TLS is disabled.
     #[default]
     Off,
-    /// With the peers that speak it; with the others as before. The step between the other two.
+    /// TLS is used with peers that support it, and plaintext with the rest. For migrating between the other modes.
     Preferred(Arc<Identity>),
-    /// With everybody; who speaks without it is refused.
+    /// TLS is used with all peers, and plaintext requests are rejected.
     Required(Arc<Identity>),
 }
 
 impl Tls {
-    /// This node's certificate, unless nobody speaks TLS.
+    /// This node's TLS identity, or `None` if TLS is disabled.
     #[must_use]
     pub fn identity(&self) -> Option<&Arc<Identity>> {
         match self {
@@ -64,25 +63,25 @@ impl Tls {
         }
     }
 
-    /// Whether who speaks without it is refused.
+    /// Whether plaintext requests are rejected.
     #[must_use]
     pub fn is_required(&self) -> bool {
         matches!(self, Self::Required(_))
     }
 }
 
-/// The contents of the files, in PEM form.
+/// The PEM contents of the certificate, key and CA files.
 #[derive(Clone, Copy)]
 pub struct Pem<'a> {
-    /// The node's certificate, then those between it and the authority.
+    /// The node's certificate, followed by any intermediate certificates.
     pub cert: &'a [u8],
-    /// Its private key.
+    /// The node's private key.
     pub key: &'a [u8],
-    /// The authorities whose certificates are accepted: one, or two while it is being replaced.
+    /// The trusted CA certificates: one, or two during CA rotation.
     pub ca: &'a [u8],
 }
 
-/// This node's certificate and key, and whose certificates it accepts.
+/// This node's certificate and private key, and the CAs that it trusts.
 pub struct Identity {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
@@ -96,27 +95,27 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Why the files cannot be used. Each is the rest of a sentence that begins with the file.
+/// Why a TLS file is unusable. Each text is phrased to follow the file's name in a message.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum IdentityError {
-    /// The certificate.
+    /// The certificate file is unusable.
     #[error("{0}")]
     Cert(String),
-    /// The key.
+    /// The private key file is unusable.
     #[error("{0}")]
     Key(String),
-    /// The authority.
+    /// The CA file is unusable.
     #[error("{0}")]
     Ca(String),
 }
 
 impl Identity {
-    /// Reads the files of a node of one of these names. One that has ended, or has not begun, is
-    /// taken: see [`Identity::left`].
+    /// Parses and verifies the TLS files of a node that has one of `names`. A certificate that has expired or is not
+    /// yet valid is accepted: see [`Identity::time_to_expiry`].
     ///
     /// # Errors
     ///
-    /// [`IdentityError`] if no peer would accept it, at any time.
+    /// [`IdentityError`] if no peer would accept the certificate at any time.
     pub fn parse(pem: Pem<'_>, names: &[&str]) -> Result<Self, IdentityError> {
         let cert = |what: String| IdentityError::Cert(what);
         let chain = certificates(pem.cert).map_err(IdentityError::Cert)?;
@@ -141,7 +140,8 @@ impl Identity {
             .map_err(|error| unusable(&error))?;
 
         let (own, between) = chain.split_first().ok_or_else(|| cert("is empty".into()))?;
-        let parsed = ParsedCertificate::try_from(own).map_err(|error| cert(told(&error)))?;
+        let parsed = ParsedCertificate::try_from(own)
+            .map_err(|error| cert(describe_certificate_error(&error)))?;
         let mut names = names.iter().filter_map(|name| server_name(name));
         let name = names.clone().find(|name| verify_server_name(&parsed, name).is_ok());
         // Where it is for none of them, the verifier says for whom it is.
@@ -151,8 +151,10 @@ impl Identity {
         let as_server = |at| servers.verify_server_cert(own, between, &name, &[], at).map(drop);
         let valid = validity(&as_server);
         let at = UnixTime::now().clamp(valid.0, valid.1.max(valid.0));
-        as_server(at).map_err(|error| cert(told(&error)))?;
-        clients.verify_client_cert(own, between, at).map_err(|error| cert(told(&error)))?;
+        as_server(at).map_err(|error| cert(describe_certificate_error(&error)))?;
+        clients
+            .verify_client_cert(own, between, at)
+            .map_err(|error| cert(describe_certificate_error(&error)))?;
 
         let not_its_key = |error: &rustls::Error| {
             let other = matches!(error, rustls::Error::InconsistentKeys(_));
@@ -180,37 +182,37 @@ impl Identity {
         Ok(Self { connector, acceptor, valid })
     }
 
-    /// For how long it is still accepted, by this machine's clock; zero if it has ended.
+    /// The time until the certificate expires by the local clock, or zero if it has expired.
     #[must_use]
-    pub fn left(&self) -> Duration {
+    pub fn time_to_expiry(&self) -> Duration {
         Duration::from_secs(self.valid.1.as_secs().saturating_sub(UnixTime::now().as_secs()))
     }
 
-    /// For how long it is accepted in all.
+    /// The total length of the certificate's validity period.
     #[must_use]
-    pub fn life(&self) -> Duration {
+    pub fn validity_period(&self) -> Duration {
         Duration::from_secs(self.valid.1.as_secs().saturating_sub(self.valid.0.as_secs()))
     }
 
-    /// When it begins, if that is still to come by this machine's clock.
+    /// The formatted start of the validity period, if that is in the future by the local clock.
     #[must_use]
-    pub fn begins(&self) -> Option<String> {
+    pub fn future_start_time(&self) -> Option<String> {
         (UnixTime::now() < self.valid.0).then(|| time(self.valid.0))
     }
 
-    /// When it ends, for people.
+    /// The formatted expiry time.
     #[must_use]
-    pub fn ends(&self) -> String {
+    pub fn expiry_time(&self) -> String {
         time(self.valid.1)
     }
 
     /// Encrypts a connection to the peer of that name.
-    pub(super) async fn connect(&self, peer: &str, stream: TcpStream) -> Result<Stream, TlsFault> {
-        let name = server_name(peer).ok_or(TlsFault::Name)?;
+    pub(super) async fn connect(&self, peer: &str, stream: TcpStream) -> Result<Stream, TlsError> {
+        let name = server_name(peer).ok_or(TlsError::Name)?;
         let connect = self.connector.connect_with(name, stream, |session| {
-            session.set_buffer_limit(Some(SEND_BUFFER));
+            session.set_buffer_limit(Some(MAX_SEND_BUFFER_BYTES));
         });
-        let stream = connect.await.map_err(|error| TlsFault::of(&error))?;
+        let stream = connect.await.map_err(|error| TlsError::of(&error))?;
         Ok(Either::Right(Box::new(stream.into())))
     }
 
@@ -219,11 +221,11 @@ impl Identity {
         &self,
         nodes: &[String],
         stream: TcpStream,
-    ) -> Result<(Stream, Vec<bool>), TlsFault> {
+    ) -> Result<(Stream, Vec<bool>), TlsError> {
         let accept = self.acceptor.accept_with(stream, |session| {
-            session.set_buffer_limit(Some(SEND_BUFFER));
+            session.set_buffer_limit(Some(MAX_SEND_BUFFER_BYTES));
         });
-        let stream = accept.await.map_err(|error| TlsFault::of(&error))?;
+        let stream = accept.await.map_err(|error| TlsError::of(&error))?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let shown = shown.and_then(|shown| ParsedCertificate::try_from(shown).ok());
         let is_of = |node: &String| {
@@ -235,10 +237,9 @@ impl Identity {
     }
 }
 
-/// Why a peer and this node do not speak TLS with each other: the rest of a sentence that begins
-/// with the peer.
+/// Why TLS with a peer failed. Each message is phrased to follow the peer's name.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum TlsFault {
+pub(super) enum TlsError {
     /// It answered in clear text, or did not understand.
     #[error("speaks no TLS; give it [security] tls, or take it from this node")]
     None,
@@ -263,13 +264,13 @@ pub(super) enum TlsFault {
     Broken(String),
 }
 
-impl TlsFault {
+impl TlsError {
     /// What an error on an encrypted connection means.
     pub(super) fn of(error: &io::Error) -> Self {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match inner {
             Some(rustls::Error::InvalidCertificate(_)) => {
-                Self::Theirs(inner.map_or_else(String::new, told))
+                Self::Theirs(inner.map_or_else(String::new, describe_certificate_error))
             }
             Some(rustls::Error::AlertReceived(alert)) => Self::Ours(refused_for(*alert)),
             Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => Self::None,
@@ -304,9 +305,9 @@ fn refused_for(alert: AlertDescription) -> &'static str {
     }
 }
 
-/// What is wrong with a certificate: the rest of a sentence that begins with it.
+/// Describes a certificate error, phrased to follow the certificate's name.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the list of errors is open")]
-fn told(error: &rustls::Error) -> String {
+fn describe_certificate_error(error: &rustls::Error) -> String {
     let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -344,7 +345,7 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 fn validity(verify: &dyn Fn(UnixTime) -> Result<(), rustls::Error>) -> (UnixTime, UnixTime) {
     let zero = UnixTime::since_unix_epoch(Duration::ZERO);
     let (mut from, mut until) = (zero, UnixTime::since_unix_epoch(FAR_FUTURE));
-    for _ in 0..LONGEST_CHAIN {
+    for _ in 0..MAX_CHAIN_LENGTH {
         match verify(until) {
             Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after,
@@ -353,7 +354,7 @@ fn validity(verify: &dyn Fn(UnixTime) -> Result<(), rustls::Error>) -> (UnixTime
             Ok(()) | Err(_) => break,
         }
     }
-    for _ in 0..LONGEST_CHAIN {
+    for _ in 0..MAX_CHAIN_LENGTH {
         match verify(from) {
             Err(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext {
                 not_before,

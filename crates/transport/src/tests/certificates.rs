@@ -1,4 +1,4 @@
-//! An authority, and what it signs.
+//! A test CA and the certificates that it issues.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -98,11 +98,14 @@ fn a_certificate_tells_its_time() {
     };
     let year = Duration::from_secs(365 * 24 * 60 * 60);
     let good = lasts(2001, 3001);
-    assert!(good.left() > year * 900 && good.life() > good.left());
-    assert_eq!((good.begins(), good.ends()), (None, "3001-01-01T00:00:00Z".into()));
+    assert!(good.time_to_expiry() > year * 900 && good.validity_period() > good.time_to_expiry());
+    assert_eq!(
+        (good.future_start_time(), good.expiry_time()),
+        (None, "3001-01-01T00:00:00Z".into())
+    );
     // One that has ended is read all the same: the daemon starts, and renews it when it can.
     let ended = lasts(2001, 2002);
-    assert_eq!((ended.left(), ended.life()), (Duration::ZERO, year));
-    assert_eq!(lasts(3001, 3002).begins().as_deref(), Some("3001-01-01T00:00:00Z"));
+    assert_eq!((ended.time_to_expiry(), ended.validity_period()), (Duration::ZERO, year));
+    assert_eq!(lasts(3001, 3002).future_start_time().as_deref(), Some("3001-01-01T00:00:00Z"));
     assert_eq!(format!("{good:?}").matches("key").count(), 0);
 }

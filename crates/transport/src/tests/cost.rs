@@ -1,4 +1,4 @@
-//! What the links cost. Measured, printed, and held to generous bounds.
+//! Measures and prints the transport's overhead, and checks generous bounds.
 
 use super::*;
 

@@ -1,8 +1,8 @@
-//! Strangers, forgers, recordings and garbage.
+//! Rejection of unknown senders, forged MACs, replays and malformed input.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::super::auth::Scope;
+use super::super::auth::SignedFields;
 use super::super::header::Envelope;
 use super::*;
 
@@ -14,7 +14,7 @@ fn forge(envelope: &Envelope, path: &str, body: &[u8]) -> Vec<u8> {
 /// The same with any method.
 pub(super) fn forge_as(method: &str, envelope: &Envelope, path: &str, body: &[u8]) -> Vec<u8> {
     let keys = Keys::parse(KEY).unwrap();
-    let mac = keys.sign(&Scope { method, path, envelope, body });
+    let mac = keys.sign(&SignedFields { method, path, envelope, body });
     let mut headers = hyper::HeaderMap::new();
     envelope.write(&mac, &mut headers).unwrap();
     let length = body.len();
@@ -268,7 +268,7 @@ async fn a_slow_stranger_is_hung_up() {
                 let _ = slow.write_all(b"x").await;
             }
         }
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < TEST_TIMEOUT);
     }
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
 }
@@ -332,10 +332,10 @@ async fn a_peers_connection_stays_while_it_speaks_and_is_closed_when_it_is_quiet
         tokio::time::sleep(pause).await;
         spoke = tokio::time::Instant::now();
         stream.write_all(&forge(&from_b(sequence), "/v1/heartbeat", &beat_body())).await.unwrap();
-        let read = timeout(PATIENCE, stream.read(&mut heard)).await.unwrap().unwrap();
+        let read = timeout(TEST_TIMEOUT, stream.read(&mut heard)).await.unwrap().unwrap();
         assert!(heard[..read].starts_with(b"HTTP/1.1 503"));
     }
-    let end = timeout(idle + PATIENCE, stream.read(&mut heard)).await.expect("it is closed");
+    let end = timeout(idle + TEST_TIMEOUT, stream.read(&mut heard)).await.expect("it is closed");
     assert_eq!(end.unwrap(), 0);
     assert!(spoke.elapsed() >= idle, "closed after {:?}", spoke.elapsed());
 }

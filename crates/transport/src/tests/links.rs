@@ -1,4 +1,4 @@
-//! Honest nodes.
+//! Message exchange between correctly behaving nodes.
 
 use super::*;
 
@@ -243,7 +243,7 @@ async fn a_late_answer_is_lost_and_still_told() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, lost).await.unwrap();
+    timeout(TEST_TIMEOUT, lost).await.unwrap();
     let Request::Heartbeat(beat) = heartbeat(1) else { panic!() };
     b.transport.answer(id, answer_to(&beat));
     a.wait_answer().await;
@@ -331,7 +331,7 @@ async fn check_tries_every_link_and_leaves_no_trace() {
 
     for report in check_links(&other_key).await {
         let error = report.result.unwrap_err();
-        assert!(!error.is_silence());
+        assert!(!error.is_unreachable());
         assert!(error.to_string().contains("bad-mac"), "{error}");
     }
     drop(b);
@@ -339,7 +339,7 @@ async fn check_tries_every_link_and_leaves_no_trace() {
     gone.nodes[1].links = vec![free_address()];
     for report in check_links(&gone).await {
         let error = report.result.unwrap_err();
-        assert!(error.is_silence() && error.to_string().contains("refused"), "{error}");
+        assert!(error.is_unreachable() && error.to_string().contains("refused"), "{error}");
     }
 }
 
@@ -438,7 +438,7 @@ async fn a_hole_in_the_path_is_left_soon_after_it_heals() {
             }
         }
     };
-    timeout(PATIENCE, answered).await.unwrap();
+    timeout(TEST_TIMEOUT, answered).await.unwrap();
     println!("healed: answered after {:?}", healed.elapsed());
     assert!(healed.elapsed() < Duration::from_millis(800));
 }

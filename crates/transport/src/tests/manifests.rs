@@ -1,4 +1,4 @@
-//! Manifests between honest nodes.
+//! Manifest transfers between correctly behaving nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use tokio::task::JoinHandle;
 use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
-use super::super::fetch::Limits;
+use super::super::fetch::FetchLimits;
 use super::super::header::Envelope;
 use super::hostile::{forge_as, from_b};
 use super::*;
@@ -22,7 +22,7 @@ pub(super) struct Store {
     pub(super) asked: usize,
 }
 
-pub(super) type Shelf = Arc<Mutex<Store>>;
+pub(super) type SharedStore = Arc<Mutex<Store>>;
 
 impl Store {
     fn put(&mut self, name: &EntryName, digest: u8, content: &[u8]) {
@@ -32,26 +32,27 @@ impl Store {
     }
 
     /// As the real one would: from what is there now.
-    fn answer(&mut self, request: ManifestRequest) {
+    fn answer(&mut self, request: IncomingQuery) {
         self.asked += 1;
-        match request.asked.clone() {
-            Asked::Page { .. } => {
+        match request.query.clone() {
+            PeerQuery::Page { .. } => {
                 let digest = *self.digest.get_or_insert_with(|| self.manifest.digest());
                 request.page(&self.manifest, digest);
             }
-            Asked::Chunk { name, digest, offset } => match self.manifest.entries.get(&name) {
-                None => request.refuse(ManifestRefusal::Gone),
-                Some(entry) if entry.digest_only => request.refuse(ManifestRefusal::DigestOnly),
-                Some(entry) if entry.digest != digest => request.refuse(ManifestRefusal::Changed),
+            PeerQuery::Chunk { name, digest, offset } => match self.manifest.entries.get(&name) {
+                None => request.refuse(QueryRefusal::Gone),
+                Some(entry) if entry.digest_only => request.refuse(QueryRefusal::DigestOnly),
+                Some(entry) if entry.digest != digest => request.refuse(QueryRefusal::Changed),
                 Some(_) => {
                     let content = &self.contents[&name];
                     let offset = usize::try_from(offset).unwrap();
                     request.chunk(content.len() as u64, content.get(offset..).unwrap_or(&[]));
                 }
             },
-            Asked::Journal { .. } | Asked::Signals | Asked::Heard | Asked::Seam { .. } => {
-                request.refuse(ManifestRefusal::Unserved)
-            }
+            PeerQuery::Journal { .. }
+            | PeerQuery::HostMetrics
+            | PeerQuery::HeartbeatStats
+            | PeerQuery::Drain { .. } => request.refuse(QueryRefusal::Unserved),
         }
     }
 }
@@ -79,8 +80,8 @@ pub(super) fn files(count: usize, length: usize) -> Manifest {
 
 /// Answers a node's peers until the task is dropped. `before` is called ahead of each answer.
 pub(super) fn serve(
-    mut requests: mpsc::Receiver<ManifestRequest>,
-    shelf: &Shelf,
+    mut requests: mpsc::Receiver<IncomingQuery>,
+    shelf: &SharedStore,
     mut before: impl FnMut(&mut Store) + Send + 'static,
 ) -> JoinHandle<()> {
     let shelf = Arc::clone(shelf);
@@ -94,23 +95,23 @@ pub(super) fn serve(
 }
 
 /// Two nodes; `b` serves what is on the shelf.
-async fn nodes(before: impl FnMut(&mut Store) + Send + 'static) -> (Node, Node, Shelf) {
+async fn nodes(before: impl FnMut(&mut Store) + Send + 'static) -> (Node, Node, SharedStore) {
     let settings = pair(1);
     let a = Node::start(settings.clone()).await;
     let b = Node::start(seen_from(&settings, B, 0xb)).await;
-    let shelf = Shelf::default();
-    drop(serve(b.transport.serve_manifests(), &shelf, before));
+    let shelf = SharedStore::default();
+    drop(serve(b.transport.serve_queries(), &shelf, before));
     (a, b, shelf)
 }
 
 /// Short enough for a test.
-pub(super) fn limits() -> Limits {
-    Limits {
+pub(super) fn limits() -> FetchLimits {
+    FetchLimits {
         dial: Duration::from_millis(300),
         request: Duration::from_millis(400),
-        total: PATIENCE,
+        total: TEST_TIMEOUT,
         pause: Duration::from_millis(2),
-        ..Limits::default()
+        ..FetchLimits::default()
     }
 }
 
@@ -143,7 +144,8 @@ async fn contents_of_any_length_come_over_one_connection() {
     let (a, mut b, shelf) = nodes(|_| {}).await;
     let mut session = a.transport.fetcher().session(B);
     let long = "/etc/nginx/".to_owned() + &"ä".repeat(2_000);
-    let lengths = [0, 1, MAX_CHUNK - 1, MAX_CHUNK, MAX_CHUNK + 1, 5 * MAX_CHUNK];
+    let lengths =
+        [0, 1, MAX_CHUNK_BYTES - 1, MAX_CHUNK_BYTES, MAX_CHUNK_BYTES + 1, 5 * MAX_CHUNK_BYTES];
     for (index, length) in lengths.into_iter().enumerate() {
         let name = if index == 0 { file(&long) } else { EntryName::Command(format!("c {index}")) };
         let content: Vec<u8> = (0..=u8::MAX).cycle().take(length).collect();
@@ -183,7 +185,7 @@ async fn a_manifest_that_changes_is_read_again_and_never_pieced_together() {
     shelf.lock().unwrap().manifest = files(3_000, 5);
     let fetcher = a.transport.fetcher().with_limits(limits());
     let error = fetcher.fetch_manifest(B).await.unwrap_err();
-    assert_eq!(error.problem, FetchProblem::Changed);
+    assert_eq!(error.problem, FetchErrorKind::Changed);
     assert!(error.to_string().starts_with("cannot fetch the manifest of b: it keeps changing"));
 }
 
@@ -198,16 +200,16 @@ async fn an_entry_that_changed_is_gone_or_secret_is_not_given() {
         }
     };
     let (a, _b, shelf) = nodes(before).await;
-    shelf.lock().unwrap().put(&changing, 1, &[0; 2 * MAX_CHUNK]);
+    shelf.lock().unwrap().put(&changing, 1, &[0; 2 * MAX_CHUNK_BYTES]);
     let mut secret = entry(1, 0);
     secret.digest_only = true;
     shelf.lock().unwrap().manifest.entries.insert(file("/etc/nginx/key"), secret);
     let fetcher = a.transport.fetcher().with_limits(limits());
     for (name, problem) in [
-        (changing, FetchProblem::Changed),
-        (file("/etc/nginx/gone"), FetchProblem::Gone),
-        (file("/etc/nginx/key"), FetchProblem::DigestOnly),
-        (file(&"ä".repeat(5_000)), FetchProblem::TooLarge("the length of a name")),
+        (changing, FetchErrorKind::Changed),
+        (file("/etc/nginx/gone"), FetchErrorKind::Gone),
+        (file("/etc/nginx/key"), FetchErrorKind::DigestOnly),
+        (file(&"ä".repeat(5_000)), FetchErrorKind::TooLarge("the length of a name")),
     ] {
         let error = fetcher.fetch_entry(B, &name, Hash([1; 32])).await.unwrap_err();
         assert_eq!(error.problem, problem, "{error}");
@@ -223,17 +225,17 @@ async fn who_does_not_know_its_manifest_says_so() {
     let fetcher = a.transport.fetcher().with_limits(limits());
     let problem = async || fetcher.fetch_manifest(B).await.unwrap_err().problem;
     // Nobody listens yet; somebody drops what is asked; nobody listens any more.
-    assert_eq!(problem().await, FetchProblem::Unserved);
-    let mut requests = b.transport.serve_manifests();
+    assert_eq!(problem().await, FetchErrorKind::Unserved);
+    let mut requests = b.transport.serve_queries();
     let dropped = async { drop(requests.recv().await.unwrap()) };
-    assert_eq!(tokio::join!(problem(), dropped).0, FetchProblem::Unserved);
+    assert_eq!(tokio::join!(problem(), dropped).0, FetchErrorKind::Unserved);
     drop(requests);
-    assert_eq!(problem().await, FetchProblem::Unserved);
+    assert_eq!(problem().await, FetchErrorKind::Unserved);
     // A witness of nothing, and a node that does not exist.
     let error = fetcher.fetch_manifest(NodeId(9)).await.unwrap_err();
-    assert!(matches!(error.problem, FetchProblem::Unreachable(_)), "{error}");
+    assert!(matches!(error.problem, FetchErrorKind::Unreachable(_)), "{error}");
     let error = fetcher.fetch_manifest(A).await.unwrap_err();
-    assert!(matches!(error.problem, FetchProblem::Unreachable(_)), "{error}");
+    assert!(matches!(error.problem, FetchErrorKind::Unreachable(_)), "{error}");
 }
 
 #[tokio::test]
@@ -241,7 +243,7 @@ async fn a_busy_peer_is_asked_again_and_a_greedy_one_waits() {
     let settings = pair(1);
     let to = settings.listen[0];
     let a = Node::start(settings.clone()).await;
-    let mut requests = a.transport.serve_manifests();
+    let mut requests = a.transport.serve_queries();
     let mut held = Vec::new();
     for sequence in 1..=4 {
         let raw = forge_as("GET", &from_b(sequence), "/v1/manifest", b"");
@@ -259,8 +261,8 @@ async fn a_busy_peer_is_asked_again_and_a_greedy_one_waits() {
     let (asking, request) = held.pop().unwrap();
     request.page(&files(1, 1), files(1, 1).digest());
     assert!(asking.await.unwrap().contains("200"));
-    let request = timeout(PATIENCE, requests.recv()).await.unwrap().unwrap();
-    assert_eq!((request.from, &request.asked), (B, &Asked::Page { of: None, start: 0 }));
+    let request = timeout(TEST_TIMEOUT, requests.recv()).await.unwrap().unwrap();
+    assert_eq!((request.from, &request.query), (B, &PeerQuery::Page { of: None, start: 0 }));
     request.page(&files(1, 1), files(1, 1).digest());
     assert_eq!(fetched.await.unwrap().unwrap().manifest, files(1, 1));
 }
@@ -270,7 +272,7 @@ async fn only_proved_new_requests_of_this_life_are_handed_on() {
     let settings = pair(1);
     let to = settings.listen[0];
     let mut a = Node::start(settings).await;
-    let mut requests = a.transport.serve_manifests();
+    let mut requests = a.transport.serve_queries();
     let page = "/v1/manifest";
     let hash = Hash([1; 32]);
     let chunk = format!("/v1/manifest/entry?kind=file&name=%2Fa&digest={hash}&offset=0");
@@ -315,7 +317,7 @@ async fn only_proved_new_requests_of_this_life_are_handed_on() {
     // The same sequence number is good once, for whatever it asks.
     let raw = get(&from_b(1), &chunk);
     let asking = tokio::spawn(async move { say(to, &raw).await });
-    let request = timeout(PATIENCE, requests.recv()).await.unwrap().unwrap();
+    let request = timeout(TEST_TIMEOUT, requests.recv()).await.unwrap().unwrap();
     request.chunk(3, b"abc");
     assert!(asking.await.unwrap().contains(r#""content":"YWJj""#));
     let beat = super::super::wire::encode_request(&heartbeat(1), &pair(1).names()).unwrap();
@@ -342,29 +344,29 @@ async fn a_fetch_goes_on_over_another_link_and_ends_with_its_node() {
     seen_by_a.nodes[1].links[0] = hole.local_addr().unwrap();
     let a = Node::start(seen_by_a).await;
     let b = Node::start(seen_from(&settings, B, 0xb)).await;
-    let shelf = Shelf::default();
+    let shelf = SharedStore::default();
     shelf.lock().unwrap().manifest = files(3_000, 5);
-    let serving = serve(b.transport.serve_manifests(), &shelf, |_| {});
+    let serving = serve(b.transport.serve_queries(), &shelf, |_| {});
     let fetcher = a.transport.fetcher().with_limits(limits());
     let fetched = fetcher.fetch_manifest(B).await.unwrap();
     assert_eq!(fetched.manifest, shelf.lock().unwrap().manifest);
 
     // Nobody answers any more: the fetch ends when the node does, not later.
     serving.abort();
-    let mut requests = b.transport.serve_manifests();
-    let slow = fetcher.clone().with_limits(Limits { request: PATIENCE, ..limits() });
+    let mut requests = b.transport.serve_queries();
+    let slow = fetcher.clone().with_limits(FetchLimits { request: TEST_TIMEOUT, ..limits() });
     let waiting = tokio::spawn(async move {
         let mut session = slow.session(B);
         session.entry(&file("/a"), Hash([1; 32])).await
     });
     // The hole is tried first, so it is given up only after the request's time-out.
     drop(hole);
-    let _held = timeout(PATIENCE, requests.recv()).await.unwrap().unwrap();
+    let _held = timeout(TEST_TIMEOUT, requests.recv()).await.unwrap().unwrap();
     a.transport.shutdown().await;
-    let error = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap_err();
-    assert_eq!(error.problem, FetchProblem::Stopping);
+    let error = timeout(TEST_TIMEOUT, waiting).await.unwrap().unwrap().unwrap_err();
+    assert_eq!(error.problem, FetchErrorKind::Stopping);
     let error = fetcher.fetch_manifest(B).await.unwrap_err();
-    assert_eq!(error.problem, FetchProblem::Stopping);
+    assert_eq!(error.problem, FetchErrorKind::Stopping);
 }
 
 /// The main runtime has several threads: what is fetched there may move between them.

@@ -1,10 +1,10 @@
-//! Transports on loopback: what they tell one another, and what they refuse.
+//! Tests of transports on loopback: which messages they deliver and which they reject.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test waits for one input of many")]
 
-mod burden;
 mod certificates;
 mod cost;
+mod fetch_latency;
 mod hostile;
 mod links;
 mod manifests;
@@ -23,8 +23,8 @@ use vipward_core::*;
 
 use super::*;
 
-/// How long a test waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a test waits for an expected event.
+const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The key of every test cluster, unless a test says otherwise.
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
@@ -95,7 +95,7 @@ impl Node {
                 }
             }
         };
-        timeout(PATIENCE, found).await.expect("the input comes in time")
+        timeout(TEST_TIMEOUT, found).await.expect("the input comes in time")
     }
 
     async fn wait_connections(&mut self, wanted: impl Fn(u16) -> bool) -> u16 {
@@ -126,7 +126,7 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(PATIENCE, come).await.expect("the refusal is counted in time");
+        timeout(TEST_TIMEOUT, come).await.expect("the refusal is counted in time");
     }
 
     /// Answers every heartbeat, as a core would, until the task is dropped.
@@ -235,7 +235,7 @@ async fn say(to: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(to).await.unwrap();
     let _ = stream.write_all(bytes).await;
     let mut heard = vec![0; 4096];
-    let read = timeout(PATIENCE, stream.read(&mut heard)).await.expect("an answer or an end");
+    let read = timeout(TEST_TIMEOUT, stream.read(&mut heard)).await.expect("an answer or an end");
     String::from_utf8_lossy(&heard[..read.unwrap_or(0)]).into_owned()
 }
 

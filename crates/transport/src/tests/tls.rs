@@ -1,4 +1,4 @@
-//! Links by TLS: real handshakes on loopback.
+//! TLS links, with real handshakes on loopback.
 
 use rcgen::{CertificateParams, date_time_ymd};
 use tokio::sync::watch;
@@ -24,7 +24,7 @@ fn encrypted(links: usize, authority: &Authority) -> [(Settings, watch::Sender<T
 
 /// From one heartbeat to the next: longer than an exchange takes on a busy machine, so that two
 /// connections are enough.
-const BEAT: Duration = Duration::from_millis(50);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A node that answers its peer and sends it heartbeats, until it is dropped.
 struct Beating {
@@ -36,12 +36,12 @@ struct Beating {
 impl Beating {
     async fn start(mut settings: Settings, to: NodeId) -> Self {
         // Lost is what gets no answer, not what a busy machine answers late.
-        settings.timeouts.heartbeat = PATIENCE;
+        settings.timeouts.heartbeat = TEST_TIMEOUT;
         let Node { transport, mut inputs, stats } = Node::start(settings).await;
         let sent: Arc<std::sync::atomic::AtomicU64> = Arc::default();
         let count = Arc::clone(&sent);
         let task = tokio::spawn(async move {
-            let mut tick = tokio::time::interval(BEAT);
+            let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
             tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
@@ -88,7 +88,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    timeout(PATIENCE, come).await.unwrap_or_else(|_| panic!("{what}: not in time"));
+    timeout(TEST_TIMEOUT, come).await.unwrap_or_else(|_| panic!("{what}: not in time"));
 }
 
 #[tokio::test]
@@ -106,7 +106,7 @@ async fn heartbeats_and_manifests_go_encrypted_and_only_so() {
     a.transport.send(B, &heartbeat(1));
     a.wait_answer().await;
     let error = fetcher.fetch_manifest(B).await.unwrap_err();
-    assert_eq!(error.problem, FetchProblem::Unserved);
+    assert_eq!(error.problem, FetchErrorKind::Unserved);
     a.told();
     let mut seen = Vec::new();
     while let Ok(more) = records.try_recv() {
@@ -115,7 +115,7 @@ async fn heartbeats_and_manifests_go_encrypted_and_only_so() {
     assert!(seen.len() > 1000, "{}", seen.len());
     let text = String::from_utf8_lossy(&seen);
     assert!(!text.contains("HTTP") && !text.contains("x-vipward"), "{text}");
-    assert_eq!((a.stats.in_clear(), stats.in_clear()), (vec![], vec![]));
+    assert_eq!((a.stats.plaintext_peers(), stats.plaintext_peers()), (vec![], vec![]));
     for reason in Rejection::ALL {
         assert_eq!(a.stats.rejections(reason) + stats.rejections(reason), 0, "{reason:?}");
     }
@@ -261,15 +261,19 @@ async fn tls_is_turned_on_and_off_in_a_running_cluster_without_a_lost_heartbeat(
     let ((of_a, tls_a), (of_b, tls_b)) = (with(settings, Tls::Off), with(of_b, Tls::Off));
     let (a, b) = (Beating::start(of_a, B).await, Beating::start(of_b, A).await);
     let [for_a, for_b] = ["a", "b"].map(|name| authority.identity(name));
-    until("both are heard", || !a.stats.in_clear().is_empty() && !b.stats.in_clear().is_empty())
-        .await;
+    until("both are heard", || {
+        !a.stats.plaintext_peers().is_empty() && !b.stats.plaintext_peers().is_empty()
+    })
+    .await;
     // The first step, node by node: no more is needed for all to be encrypted.
     tls_a.send_replace(Tls::Preferred(Arc::clone(&for_a)));
     a.beats().await;
-    assert_eq!(a.stats.in_clear(), [B]);
+    assert_eq!(a.stats.plaintext_peers(), [B]);
     tls_b.send_replace(Tls::Preferred(Arc::clone(&for_b)));
-    until("all is encrypted", || a.stats.in_clear().is_empty() && b.stats.in_clear().is_empty())
-        .await;
+    until("all is encrypted", || {
+        a.stats.plaintext_peers().is_empty() && b.stats.plaintext_peers().is_empty()
+    })
+    .await;
     // The second, and all the way back.
     tls_a.send_replace(Tls::Required(Arc::clone(&for_a)));
     a.beats().await;
@@ -281,7 +285,10 @@ async fn tls_is_turned_on_and_off_in_a_running_cluster_without_a_lost_heartbeat(
     tls_a.send_replace(Tls::Off);
     a.beats().await;
     tls_b.send_replace(Tls::Off);
-    until("nothing is encrypted", || a.stats.in_clear() == [B] && b.stats.in_clear() == [A]).await;
+    until("nothing is encrypted", || {
+        a.stats.plaintext_peers() == [B] && b.stats.plaintext_peers() == [A]
+    })
+    .await;
     assert_eq!((a.lost(B), b.lost(A)), (0, 0));
     // A node that has no TLS yet sees that somebody tried it.
     let refused = |node: &Beating| node.refused() - node.stats.rejections(Rejection::Malformed);
@@ -319,13 +326,13 @@ async fn check_speaks_tls_and_says_what_is_wrong_with_it() {
     let [(of_a, tls_a), (of_b, _b)] = encrypted(1, &authority);
     let mut b = Node::start(of_b).await;
     let report = &check_links(&of_a).await[0];
-    assert!(report.result.is_ok() && report.in_clear.is_none(), "{report:?}");
+    assert!(report.result.is_ok() && report.plaintext_reason.is_none(), "{report:?}");
     assert_eq!(b.told(), []);
     tls_a.send_replace(Tls::Off);
     let report = check_links(&of_a).await.remove(0);
     let error = report.result.unwrap_err();
-    assert!(!error.is_silence() && error.to_string().contains("\"tls\""), "{error}");
+    assert!(!error.is_unreachable() && error.to_string().contains("\"tls\""), "{error}");
     tls_a.send_replace(Tls::Required(Authority::new().identity("a")));
     let error = check_links(&of_a).await.remove(0).result.unwrap_err();
-    assert!(!error.is_silence() && error.to_string().contains("not signed by"), "{error}");
+    assert!(!error.is_unreachable() && error.to_string().contains("not signed by"), "{error}");
 }

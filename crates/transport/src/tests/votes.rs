@@ -1,4 +1,4 @@
-//! The votes of many groups: none waits for another, and none is dropped.
+//! Batched votes: no group's vote waits for another, and none is dropped.
 
 use std::cmp::Reverse;
 

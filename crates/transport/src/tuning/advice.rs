@@ -1,55 +1,58 @@
-//! From what was heard to an interval.
+//! Derives a recommended heartbeat interval and miss count from heartbeat statistics.
 
 use std::time::Duration;
 
 use vipward_core::{Priority, Timing};
 
-use super::Heard;
+use super::HeartbeatStats;
 
-/// What is advised, in milliseconds: nobody wants 37.
-const STEPS_MS: [u64; 13] = [20, 30, 50, 70, 100, 150, 200, 300, 500, 700, 1_000, 2_000, 5_000];
+/// The intervals that can be recommended: round numbers of milliseconds.
+const CANDIDATE_INTERVALS_MS: [u64; 13] =
+    [20, 30, 50, 70, 100, 150, 200, 300, 500, 700, 1_000, 2_000, 5_000];
 
-/// How many misses are advised: as many as VRRP has, and more where heartbeats are lost by chance.
-const MISSES: std::ops::RangeInclusive<u32> = 3..=Timing::MISSES.1;
+/// The miss counts that can be recommended: VRRP's three, or more if heartbeats are lost at random.
+const CANDIDATE_MISSES: std::ops::RangeInclusive<u32> = 3..=Timing::MISSES.1;
 
-/// A lateness of twice what was ever seen is still borne.
-const RESERVE: u32 = 2;
+/// A recommendation must tolerate this multiple of the longest observed delay.
+const DELAY_SAFETY_FACTOR: u32 = 2;
 
-/// A heartbeat and its answer take so many round trips less than the interval.
-const ROUND_TRIPS: u32 = 4;
+/// The interval must be at least this many round trips.
+const MIN_ROUND_TRIPS_PER_INTERVAL: u32 = 4;
 
-/// What is shorter than the interval in force was not seen, so no shorter one is advised than that part of it.
-const AT_ONCE: u32 = 4;
+/// Limit on the factor by which one recommendation shortens the interval. Events shorter than the current interval
+/// cannot be observed.
+const MAX_SPEEDUP: u32 = 4;
 
-/// Less than one wrong belief in so long counts as none.
-const SELDOM: Duration = Duration::from_secs(365 * 24 * 3_600);
+/// Less than one expected false positive in this period counts as none.
+const FALSE_POSITIVE_PERIOD: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// An interval and a count, and what follows from them.
+/// A heartbeat interval and miss count, with their predicted effects.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Choice {
-    /// The time from one heartbeat to the next.
+pub struct TimingOption {
+    /// The heartbeat interval.
     pub interval: Duration,
-    /// How many are missed until silence counts.
+    /// The number of missed heartbeats after which the master is considered down.
     pub misses: u32,
-    /// How long nobody serves at most, when a host falls silent: the cloud's call comes on top.
-    pub silent_death: Duration,
-    /// How often a node would have taken silence for a death while it listened, by what was measured and by chance.
-    pub wrong: f64,
+    /// The longest outage after the master's host stops responding, excluding the cloud API call.
+    pub max_outage: Duration,
+    /// How often a node would have wrongly considered a peer down during the observation period, from measured delays
+    /// and the probability of random loss.
+    pub false_positives: f64,
 }
 
-/// What to do about the interval in force.
+/// The recommended change to the heartbeat timing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Verdict {
-    /// It is right, or nearly.
+pub enum TuningAction {
+    /// The current timing is right, or nearly so.
     Keep,
-    /// The cluster bears a shorter one.
+    /// The cluster tolerates faster failure detection.
     Faster,
-    /// It does not bear this one.
+    /// The current timing is too aggressive for the cluster.
     Steadier,
 }
 
-impl Verdict {
-    /// The word for it.
+impl TuningAction {
+    /// The action's name in JSON output.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -60,84 +63,96 @@ impl Verdict {
     }
 }
 
-/// What a cluster bears.
+/// A timing recommendation for a cluster.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Advice {
-    /// What to do.
-    pub verdict: Verdict,
-    /// What is in force.
-    pub now: Choice,
-    /// What should be.
-    pub better: Choice,
+pub struct TimingAdvice {
+    /// The recommended change.
+    pub action: TuningAction,
+    /// The current timing.
+    pub now: TimingOption,
+    /// The recommended timing.
+    pub recommended: TimingOption,
 }
 
-impl Advice {
-    /// A sentence for people who did not ask, where the interval in force is several times too long or too short.
+impl TimingAdvice {
+    /// A warning for commands other than `vipward tune`, if the current interval is several times too long or too
+    /// short.
     #[must_use]
-    pub fn sentence(&self) -> Option<String> {
-        let Self { verdict, now, better } = self;
-        let (now, better) = (now.interval, better.interval);
-        match verdict {
-            Verdict::Faster if now >= better * 3 => Some(format!(
-                "heartbeat_interval is {now:?}, and this cluster bears {better:?}: `vipward tune` says what that saves"
+    pub fn warning(&self) -> Option<String> {
+        let Self { action, now, recommended } = self;
+        let (now, recommended) = (now.interval, recommended.interval);
+        match action {
+            TuningAction::Faster if now >= recommended * 3 => Some(format!(
+                "heartbeat_interval is {now:?}, and this cluster bears {recommended:?}: `vipward tune` says \
+                 what that saves"
             )),
-            Verdict::Steadier if better >= now * 2 => Some(format!(
-                "heartbeat_interval is {now:?}, and this cluster needs {better:?}: heartbeats come too late for it, \
-                 see `vipward tune`"
+            TuningAction::Steadier if recommended >= now * 2 => Some(format!(
+                "heartbeat_interval is {now:?}, and this cluster needs {recommended:?}: heartbeats come too late \
+                 for it, see `vipward tune`"
             )),
-            Verdict::Keep | Verdict::Faster | Verdict::Steadier => None,
+            TuningAction::Keep | TuningAction::Faster | TuningAction::Steadier => None,
         }
     }
 }
 
-/// What the cluster bears, by what each of its nodes heard of each other, and by its longest usual round trip.
-/// `standby` is the priority of the best one.
+/// Recommends a timing from each node's statistics for each peer (`heard`) and the longest typical round trip.
+/// `standby` is the priority of the standby that would take over.
 #[must_use]
 pub fn advise(
     timing: &Timing,
     standby: Priority,
-    heard: &[Heard],
+    heard: &[HeartbeatStats],
     round_trip: Option<Duration>,
-) -> Advice {
+) -> TimingAdvice {
     let now = timing.heartbeat_interval();
     let of = |interval: Duration, misses: u32| {
         let timing =
             Timing::new(interval, misses, timing.reconcile_interval, timing.crash_detection);
-        let silent_death =
-            timing.map_or(interval * misses, |it| it.master_down_interval(standby, 0));
-        let wrong = heard.iter().map(|heard| wrong(heard, interval, misses));
-        Choice { interval, misses, silent_death, wrong: wrong.fold(0.0, f64::max) }
+        let max_outage = timing.map_or(interval * misses, |it| it.master_down_interval(standby, 0));
+        let false_positives = heard.iter().map(|heard| false_positives(heard, interval, misses));
+        TimingOption {
+            interval,
+            misses,
+            max_outage,
+            false_positives: false_positives.fold(0.0, f64::max),
+        }
     };
-    let latest = heard.iter().map(Heard::latest).max().unwrap_or_default();
-    let shortest = (now / AT_ONCE).max(round_trip.unwrap_or_default() * ROUND_TRIPS);
-    let bears = |choice: &Choice| {
+    let max_delay = heard.iter().map(HeartbeatStats::max_delay).max().unwrap_or_default();
+    let shortest =
+        (now / MAX_SPEEDUP).max(round_trip.unwrap_or_default() * MIN_ROUND_TRIPS_PER_INTERVAL);
+    let bears = |choice: &TimingOption| {
         choice.interval >= shortest
-            && choice.interval * (choice.misses - 1) >= latest * RESERVE
-            && heard
-                .iter()
-                .all(|heard| by_chance(heard, choice.interval, choice.misses, SELDOM) < 1.0)
+            && choice.interval * (choice.misses - 1) >= max_delay * DELAY_SAFETY_FACTOR
+            && heard.iter().all(|heard| {
+                by_chance(heard, choice.interval, choice.misses, FALSE_POSITIVE_PERIOD) < 1.0
+            })
     };
-    let steps = || STEPS_MS.into_iter().map(Duration::from_millis);
+    let steps = || CANDIDATE_INTERVALS_MS.into_iter().map(Duration::from_millis);
     // The fastest, and of those with the fewest misses: more of them cost as much as a slower heartbeat.
-    let mut all: Vec<Choice> = steps()
-        .flat_map(|step| MISSES.map(move |misses| (step, misses)))
+    let mut all: Vec<TimingOption> = steps()
+        .flat_map(|step| CANDIDATE_MISSES.map(move |misses| (step, misses)))
         .map(|(s, m)| of(s, m))
         .collect();
-    all.sort_by_key(|choice| (choice.silent_death, choice.misses));
-    let better = all.into_iter().find(bears);
-    let better = better.unwrap_or_else(|| of(Timing::HEARTBEAT_INTERVAL.1, *MISSES.start()));
+    all.sort_by_key(|choice| (choice.max_outage, choice.misses));
+    let recommended = all.into_iter().find(bears);
+    let recommended =
+        recommended.unwrap_or_else(|| of(Timing::HEARTBEAT_INTERVAL.1, *CANDIDATE_MISSES.start()));
     let now = of(now, timing.misses());
-    let verdict = match bears(&now) {
-        false => Verdict::Steadier,
+    let action = match bears(&now) {
+        false => TuningAction::Steadier,
         // What saves less than a fifth is not worth a change.
-        true if better.silent_death * 5 <= now.silent_death * 4 => Verdict::Faster,
-        true => Verdict::Keep,
+        true if recommended.max_outage * 5 <= now.max_outage * 4 => TuningAction::Faster,
+        true => TuningAction::Keep,
     };
-    Advice { verdict, now, better: if verdict == Verdict::Keep { now } else { better } }
+    TimingAdvice {
+        action,
+        now,
+        recommended: if action == TuningAction::Keep { now } else { recommended },
+    }
 }
 
-/// How often silence would have been believed wrongly, at that interval.
-fn wrong(heard: &Heard, interval: Duration, misses: u32) -> f64 {
+/// Estimates the false positives that this timing would have caused.
+fn false_positives(heard: &HeartbeatStats, interval: Duration, misses: u32) -> f64 {
     #[allow(clippy::cast_precision_loss, reason = "a count of seldom things")]
     let late = heard.later_than(interval * (misses - 1)) as f64;
     late + by_chance(heard, interval, misses, Duration::from_secs(heard.seconds))
@@ -145,7 +160,7 @@ fn wrong(heard: &Heard, interval: Duration, misses: u32) -> f64 {
 
 /// How often so many heartbeats in a row are lost by chance in that time, if each is lost as often as was measured.
 #[allow(clippy::cast_precision_loss, reason = "a share of many")]
-fn by_chance(heard: &Heard, interval: Duration, misses: u32, within: Duration) -> f64 {
+fn by_chance(heard: &HeartbeatStats, interval: Duration, misses: u32, within: Duration) -> f64 {
     let all = (heard.heartbeats + heard.lost).max(1) as f64;
     let share = heard.lost as f64 / all;
     share.powi(i32::try_from(misses).unwrap_or(i32::MAX)) * within.as_secs_f64()

@@ -1,12 +1,12 @@
-//! Which heartbeat interval a cluster bears, from how regularly its nodes hear each other.
+//! Recommends a heartbeat interval based on measured delay and loss.
 //!
-//! `heard.rs` counts, on the heartbeat thread, how late heartbeats are and how many are lost; `advice.rs` makes an
-//! interval of that. Nothing here decides anything about elections: the interval is the operator's.
+//! `heartbeat_stats.rs` measures on the heartbeat thread, and `advice.rs` derives the recommendation. Nothing here
+//! affects elections: the operator chooses the interval.
 
 mod advice;
-mod heard;
+mod heartbeat_stats;
 #[cfg(test)]
 mod tests;
 
-pub use advice::{Advice, Choice, Verdict, advise};
-pub use heard::{Heard, Hearing};
+pub use advice::{TimingAdvice, TimingOption, TuningAction, advise};
+pub use heartbeat_stats::{HeartbeatStats, HeartbeatTracker};

@@ -11,23 +11,23 @@ fn ms(ms: u64) -> Duration {
 }
 
 /// Heartbeats that came so many milliseconds after the one before, with the numbers of as many sent since.
-fn heard(gaps: &[(u64, u64)]) -> Heard {
-    let mut hearing = Hearing::default();
+fn heard(gaps: &[(u64, u64)]) -> HeartbeatStats {
+    let mut hearing = HeartbeatTracker::default();
     let (mut now, mut send) = (Timestamp::from_millis(1_000), 1);
-    hearing.heard(now, INTERVAL, BootId(1), SendNumber(send));
+    hearing.record_heartbeat(now, INTERVAL, BootId(1), SendNumber(send));
     for (gap, sent) in gaps {
         now = now + ms(*gap);
         send += sent;
-        hearing.heard(now, INTERVAL, BootId(1), SendNumber(send));
+        hearing.record_heartbeat(now, INTERVAL, BootId(1), SendNumber(send));
     }
-    hearing.so_far(now)
+    hearing.snapshot(now)
 }
 
 #[test]
 fn one_that_is_lost_is_chance_and_several_are_a_silence() {
     let of = |gaps: &[(u64, u64)]| {
         let heard = heard(gaps);
-        (heard.lost, heard.latest(), heard.gone)
+        (heard.lost, heard.max_delay(), heard.gone)
     };
     assert_eq!(of(&[(200, 1), (201, 1), (180, 1)]), (0, ms(1), 0));
     assert_eq!(of(&[(212, 1)]), (0, ms(15), 0), "late, and counted up to the next step");
@@ -42,65 +42,65 @@ fn one_that_is_lost_is_chance_and_several_are_a_silence() {
 
 #[test]
 fn neither_a_restart_nor_an_overtaken_copy_is_a_silence() {
-    let mut hearing = Hearing::default();
+    let mut hearing = HeartbeatTracker::default();
     let at = |ms: u64| Timestamp::from_millis(1_000 + ms);
     for (time, boot, send) in [(0, 1, 7), (200, 1, 8), (300, 1, 7), (1_000, 2, 1), (1_200, 2, 2)] {
-        hearing.heard(at(time), INTERVAL, BootId(boot), SendNumber(send));
+        hearing.record_heartbeat(at(time), INTERVAL, BootId(boot), SendNumber(send));
     }
-    let heard = hearing.so_far(at(9_000));
-    assert_eq!((heard.heartbeats, heard.latest(), heard.seconds), (4, ms(1), 9));
+    let heard = hearing.snapshot(at(9_000));
+    assert_eq!((heard.heartbeats, heard.max_delay(), heard.seconds), (4, ms(1), 9));
     // Another interval: what was counted says nothing of it.
-    hearing.heard(at(9_000), ms(50), BootId(2), SendNumber(3));
-    assert_eq!(hearing.so_far(at(9_000)).heartbeats, 1);
+    hearing.record_heartbeat(at(9_000), ms(50), BootId(2), SendNumber(3));
+    assert_eq!(hearing.snapshot(at(9_000)).heartbeats, 1);
 }
 
 /// A day, in which the latest was late by so much, and so many were lost one at a time.
-fn day(latest_ms: u32, lost: u64) -> Heard {
+fn day(latest_ms: u32, lost: u64) -> HeartbeatStats {
     let late = [(1, 431_000), (latest_ms, 1)].into();
-    Heard { seconds: 86_400, heartbeats: 432_000, lost, late, gone: 0 }
+    HeartbeatStats { seconds: 86_400, heartbeats: 432_000, lost, late, gone: 0 }
 }
 
-fn advised(interval: Duration, heard: &[Heard], round_trip: Duration) -> (Verdict, Duration, u32) {
+fn advised(
+    interval: Duration,
+    heard: &[HeartbeatStats],
+    round_trip: Duration,
+) -> (TuningAction, Duration, u32) {
     let timing = Timing::new(interval, 3, Duration::from_secs(30), true).unwrap();
     let standby = Priority::try_from(100).unwrap();
     let advice = advise(&timing, standby, heard, Some(round_trip));
-    (advice.verdict, advice.better.interval, advice.better.misses)
+    (advice.action, advice.recommended.interval, advice.recommended.misses)
 }
 
 #[test]
 fn a_quiet_network_bears_a_quarter_at_once_and_no_less_than_20_ms() {
-    assert_eq!(advised(INTERVAL, &[day(10, 0)], ms(1)), (Verdict::Faster, ms(50), 3));
-    assert_eq!(advised(ms(50), &[day(10, 0)], ms(1)), (Verdict::Faster, ms(20), 3));
-    assert_eq!(advised(ms(20), &[day(10, 0)], ms(1)), (Verdict::Keep, ms(20), 3));
+    assert_eq!(advised(INTERVAL, &[day(10, 0)], ms(1)), (TuningAction::Faster, ms(50), 3));
+    assert_eq!(advised(ms(50), &[day(10, 0)], ms(1)), (TuningAction::Faster, ms(20), 3));
+    assert_eq!(advised(ms(20), &[day(10, 0)], ms(1)), (TuningAction::Keep, ms(20), 3));
 }
 
 #[test]
 fn what_comes_late_or_is_far_away_needs_longer() {
     // Twice the latest fits into what is waited for after the heartbeat that was due.
     let late = [day(10, 0), day(70, 0)];
-    assert_eq!(advised(INTERVAL, &late, ms(1)), (Verdict::Faster, ms(50), 4));
-    assert_eq!(advised(ms(50), &[day(300, 0)], ms(1)).0, Verdict::Steadier);
-    assert_eq!(advised(INTERVAL, &[day(10, 0)], ms(40)), (Verdict::Keep, INTERVAL, 3));
+    assert_eq!(advised(INTERVAL, &late, ms(1)), (TuningAction::Faster, ms(50), 4));
+    assert_eq!(advised(ms(50), &[day(300, 0)], ms(1)).0, TuningAction::Steadier);
+    assert_eq!(advised(INTERVAL, &[day(10, 0)], ms(40)), (TuningAction::Keep, INTERVAL, 3));
 }
 
 #[test]
 fn chance_is_met_by_more_misses() {
     // 5 % are lost on all links at once: three in a row would be once in minutes.
-    let (verdict, interval, misses) = advised(INTERVAL, &[day(10, 22_700)], ms(1));
-    assert_eq!((verdict, interval, misses), (Verdict::Steadier, ms(50), 7));
+    let (action, interval, misses) = advised(INTERVAL, &[day(10, 22_700)], ms(1));
+    assert_eq!((action, interval, misses), (TuningAction::Steadier, ms(50), 7));
 }
 
 #[test]
 fn people_hear_of_it_unasked_where_it_is_several_times_off() {
-    let sentence = |interval: u64, latest: u32| {
+    let warning = |interval: u64, max_delay: u32| {
         let timing = Timing::new(ms(interval), 3, Duration::from_secs(30), true).unwrap();
-        advise(&timing, Priority::LEAST, &[day(latest, 0)], None).sentence()
+        advise(&timing, Priority::LEAST, &[day(max_delay, 0)], None).warning()
     };
-    assert!(
-        sentence(200, 10).is_some_and(|it| it.contains("bears 50ms")),
-        "{:?}",
-        sentence(200, 10)
-    );
-    assert_eq!(sentence(50, 15), None);
-    assert!(sentence(50, 500).is_some_and(|it| it.contains("needs")), "{:?}", sentence(50, 500));
+    assert!(warning(200, 10).is_some_and(|it| it.contains("bears 50ms")), "{:?}", warning(200, 10));
+    assert_eq!(warning(50, 15), None);
+    assert!(warning(50, 500).is_some_and(|it| it.contains("needs")), "{:?}", warning(50, 500));
 }

@@ -1,5 +1,6 @@
-//! How much a number may be that a peer says: no more than a configuration allows or elections make.
-//! What is higher would be kept, on disk too, and told on, and no node could ever do better.
+//! Upper bounds on numbers received from peers: no more than a configuration allows or elections can produce.
+//!
+//! A higher value would be stored, persisted and propagated, and no node could ever supersede it.
 
 use std::time::Duration;
 
@@ -7,16 +8,16 @@ use vipward_core::{Permille, ReferenceVersion, Term, Timing};
 
 use super::WireError;
 
-/// Terms grow by a thousand with each restart, and references more slowly: this many were not made
-/// by elections. The arbiter's record has the same bound.
-const NUMBERS: u64 = Term::END.0;
-/// The longest lease that a configuration makes.
-const LEASE: Duration = Timing::HEARTBEAT_INTERVAL.1.saturating_mul(Timing::MISSES.1);
-/// The longest `restart_grace` of a configuration: for so long a place is kept.
-pub(super) const PLACE: Duration = Duration::from_secs(3600);
+/// Exclusive bound on terms and reference versions. Terms grow by a thousand per restart, and versions more slowly,
+/// so elections cannot reach it. The arbiter's record has the same bound.
+const MAX_COUNTER: u64 = Term::END.0;
+/// The longest lease that a configuration can produce.
+const MAX_LEASE_PERIOD: Duration = Timing::HEARTBEAT_INTERVAL.1.saturating_mul(Timing::MISSES.1);
+/// The longest configurable `restart_grace`, for which the master role is reserved.
+pub(super) const MAX_RESERVATION_PERIOD: Duration = Duration::from_secs(3600);
 
-/// The longest fault, and what is measured around it.
-const DRILL: Duration = Duration::from_secs(1800);
+/// The longest drill: the fault plus the measurements around it.
+const MAX_DRILL_PERIOD: Duration = Duration::from_secs(1800);
 
 /// A term.
 pub(super) fn term(value: u64) -> Result<Term, WireError> {
@@ -31,32 +32,32 @@ pub(super) fn version(term: u64, count: u64) -> Result<ReferenceVersion, WireErr
 
 /// A lease, or what is left of one.
 pub(super) fn lease(micros: u64) -> Result<Duration, WireError> {
-    duration("lease", micros, LEASE)
+    duration("lease", micros, MAX_LEASE_PERIOD)
 }
 
-/// For how long a place is kept.
-pub(super) fn place(micros: u64) -> Result<Duration, WireError> {
-    duration("place kept", micros, PLACE)
+/// Validates the time for which the master role is reserved.
+pub(super) fn reservation(micros: u64) -> Result<Duration, WireError> {
+    duration("place kept", micros, MAX_RESERVATION_PERIOD)
 }
 
 /// For how long a drill is open.
 pub(super) fn drill(micros: u64) -> Result<Duration, WireError> {
-    duration("drill", micros, DRILL)
+    duration("drill", micros, MAX_DRILL_PERIOD)
 }
 
 /// A share in thousandths.
 pub(super) fn share(permille: u16) -> Result<Permille, WireError> {
-    let absurd = || WireError::Absurd { what: "share", value: permille.to_string() };
+    let absurd = || WireError::OutOfRange { what: "share", value: permille.to_string() };
     (permille <= Permille::ALL.0).then_some(Permille(permille)).ok_or_else(absurd)
 }
 
 fn number(what: &'static str, value: u64) -> Result<u64, WireError> {
-    let absurd = || WireError::Absurd { what, value: value.to_string() };
-    (value < NUMBERS).then_some(value).ok_or_else(absurd)
+    let absurd = || WireError::OutOfRange { what, value: value.to_string() };
+    (value < MAX_COUNTER).then_some(value).ok_or_else(absurd)
 }
 
 fn duration(what: &'static str, micros: u64, most: Duration) -> Result<Duration, WireError> {
     let value = Duration::from_micros(micros);
-    let absurd = || WireError::Absurd { what, value: format!("{value:?}") };
+    let absurd = || WireError::OutOfRange { what, value: format!("{value:?}") };
     (value <= most).then_some(value).ok_or_else(absurd)
 }

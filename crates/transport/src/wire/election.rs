@@ -1,4 +1,4 @@
-//! Vote requests, votes, and what is taken back.
+//! Wire format of vote requests, votes, withdrawals and resignations.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use vipward_core::{
     Vote, VoteAnswer, VoteRequest,
 };
 
-use super::gate::{ExceptionWord, Mark};
+use super::consistency::{WireException, WireReference};
 use super::{
-    CauseWord, FromPeer, Names, StandingWord, WireError, boot, bounds, digest, micros, priority,
+    FromPeer, Names, WireCause, WireError, WireStanding, boot, bounds, digest, micros, priority,
     read,
 };
 
-/// A vote request. From version 1.1 of the protocol on, a body may be a list of them.
+/// A vote request. From protocol version 1.1 on, a body may contain a list of them.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Ballot {
+pub(super) struct WireVoteRequest {
     /// Where the sender listens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     at: Option<String>,
@@ -25,21 +25,21 @@ pub(super) struct Ballot {
     group: String,
     term: u64,
     lease_us: u64,
-    rank: Place,
+    rank: WireRank,
     digest: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    reference: Option<Mark>,
+    reference: Option<WireReference>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    exception: Option<ExceptionWord>,
-    cause: CauseWord,
-    evidence: Option<Dead>,
+    exception: Option<WireException>,
+    cause: WireCause,
+    evidence: Option<WireEvidence>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Place {
+struct WireRank {
     /// Whether its configuration is the reference's.
     reference: bool,
-    standing: StandingWord,
+    standing: WireStanding,
     preflight_ok: bool,
     holds: bool,
     priority: u8,
@@ -47,18 +47,18 @@ struct Place {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Dead {
+struct WireEvidence {
     node: String,
     boot: String,
 }
 
-impl FromPeer for Ballot {
+impl FromPeer for WireVoteRequest {
     fn at(&self) -> Option<&str> {
         self.at.as_deref()
     }
 }
 
-impl Ballot {
+impl WireVoteRequest {
     pub(super) fn encode(vote: &VoteRequest, names: &Names) -> Result<Self, WireError> {
         Ok(Self {
             at: names.own_at(),
@@ -66,7 +66,7 @@ impl Ballot {
             group: names.group(vote.group)?,
             term: vote.term.0,
             lease_us: micros(vote.lease),
-            rank: Place {
+            rank: WireRank {
                 reference: vote.rank.reference,
                 standing: vote.rank.standing.into(),
                 preflight_ok: vote.rank.preflight_ok,
@@ -75,13 +75,13 @@ impl Ballot {
                 name: names.name_at(vote.rank.name.0)?,
             },
             digest: vote.digest.to_string(),
-            reference: vote.reference.map(Mark::encode),
+            reference: vote.reference.map(WireReference::encode),
             exception: vote.exception.map(Into::into),
             cause: vote.cause.into(),
             evidence: vote
                 .evidence
                 .map(|dead| {
-                    Ok::<_, WireError>(Dead {
+                    Ok::<_, WireError>(WireEvidence {
                         node: names.node(dead.node)?,
                         boot: dead.boot.to_string(),
                     })
@@ -105,7 +105,7 @@ impl Ballot {
                 name: Reverse(names.place(&self.rank.name)),
             },
             digest: digest(&self.digest)?,
-            reference: self.reference.map(Mark::decode).transpose()?,
+            reference: self.reference.map(WireReference::decode).transpose()?,
             exception: self.exception.map(Into::into),
             cause: self.cause.into(),
             evidence: self
@@ -121,33 +121,33 @@ impl Ballot {
     }
 }
 
-/// The answer to a vote request.
+/// The response to a vote request.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct BallotAnswer {
+pub(super) struct WireVoteAnswer {
     send: u64,
     group: String,
     term: u64,
-    vote: VoteWord,
+    vote: WireVote,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum VoteWord {
+enum WireVote {
     Granted,
-    Denied { reason: Reason, seen: u64, left_us: u64 },
+    Denied { reason: WireDenialReason, seen: u64, left_us: u64 },
 }
 
-/// The journal's words, each with what it is about.
+/// Why a vote was denied, using the event log's names.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Reason {
+enum WireDenialReason {
     Muted,
     PromisedToMaster(String),
     PromisedToCandidate(String),
     ReservedForSuccessor(String),
     TermTooLow,
     BetterCandidate,
-    Standing(StandingWord),
+    Standing(WireStanding),
     Digest,
     ReferenceHeard(String),
     NotAMember,
@@ -155,7 +155,7 @@ enum Reason {
     Withdrawn,
 }
 
-impl Reason {
+impl WireDenialReason {
     fn encode(reason: DenialReason, names: &Names) -> Result<Self, WireError> {
         Ok(match reason {
             DenialReason::Muted => Self::Muted,
@@ -193,16 +193,16 @@ impl Reason {
     }
 }
 
-impl BallotAnswer {
+impl WireVoteAnswer {
     pub(super) fn encode(answer: &VoteAnswer, names: &Names) -> Result<Self, WireError> {
         Ok(Self {
             send: answer.send.0,
             group: names.group(answer.group)?,
             term: answer.term.0,
             vote: match answer.vote {
-                Vote::Granted => VoteWord::Granted,
-                Vote::Denied(denial) => VoteWord::Denied {
-                    reason: Reason::encode(denial.reason, names)?,
+                Vote::Granted => WireVote::Granted,
+                Vote::Denied(denial) => WireVote::Denied {
+                    reason: WireDenialReason::encode(denial.reason, names)?,
                     seen: denial.seen.0,
                     left_us: micros(denial.left),
                 },
@@ -216,8 +216,8 @@ impl BallotAnswer {
             group: names.group_id(&self.group)?,
             term: bounds::term(self.term)?,
             vote: match self.vote {
-                VoteWord::Granted => Vote::Granted,
-                VoteWord::Denied { reason, seen, left_us } => Vote::Denied(Denial {
+                WireVote::Granted => Vote::Granted,
+                WireVote::Denied { reason, seen, left_us } => Vote::Denied(Denial {
                     reason: reason.decode(names),
                     seen: bounds::term(seen)?,
                     left: Duration::from_micros(left_us),
@@ -227,13 +227,13 @@ impl BallotAnswer {
     }
 }
 
-/// Vote requests of one sender.
+/// A batch of vote requests from one sender.
 #[derive(Debug, Deserialize)]
-struct Ballots(Vec<Ballot>);
+struct WireVoteBatch(Vec<WireVoteRequest>);
 
-impl FromPeer for Ballots {
+impl FromPeer for WireVoteBatch {
     fn at(&self) -> Option<&str> {
-        self.0.first().and_then(Ballot::at)
+        self.0.first().and_then(WireVoteRequest::at)
     }
 }
 
@@ -261,7 +261,7 @@ pub(crate) fn decode_votes(
     list: &[u8],
     names: &Names,
 ) -> Result<Vec<VoteRequest>, WireError> {
-    let Ballots(list) = read(from, list, names)?;
+    let WireVoteBatch(list) = read(from, list, names)?;
     if list.is_empty() {
         let wanted = &"a list of one vote or more";
         return Err(<serde_json::Error as serde::de::Error>::invalid_length(0, wanted).into());
@@ -275,49 +275,49 @@ pub(crate) fn decode_vote_answers(
     list: &[u8],
     names: &Names,
 ) -> Result<Vec<VoteAnswer>, WireError> {
-    let list: Vec<BallotAnswer> = serde_json::from_slice(list)?;
+    let list: Vec<WireVoteAnswer> = serde_json::from_slice(list)?;
     list.into_iter().map(|answer| answer.decode(names)).collect()
 }
 
-/// Everything taken back.
+/// A request that lists all of the sender's withdrawals and resignations.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Returns {
+pub(super) struct WireWithdrawals {
     /// Where the sender listens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     at: Option<String>,
     send: u64,
-    list: Vec<Return>,
+    list: Vec<WireWithdrawal>,
 }
 
-/// The answer to it.
+/// The acknowledgement of withdrawals and resignations.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Returned {
+pub(super) struct WireWithdrawalAck {
     pub(super) send: u64,
 }
 
-/// One candidacy or mastership taken back.
+/// One withdrawn candidacy or resignation.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Return {
+pub(super) struct WireWithdrawal {
     group: String,
     term: u64,
-    kind: ReturnKind,
+    kind: WireWithdrawalKind,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum ReturnKind {
+enum WireWithdrawalKind {
     Release,
-    Resign { successor: Option<String>, cause: CauseWord },
+    Resign { successor: Option<String>, cause: WireCause },
 }
 
-impl Return {
+impl WireWithdrawal {
     pub(super) fn encode(taken: &TakeBack, names: &Names) -> Result<Self, WireError> {
         Ok(Self {
             group: names.group(taken.group)?,
             term: taken.term.0,
             kind: match taken.kind {
-                TakeBackKind::Release => ReturnKind::Release,
-                TakeBackKind::Resign { successor, cause } => ReturnKind::Resign {
+                TakeBackKind::Release => WireWithdrawalKind::Release,
+                TakeBackKind::Resign { successor, cause } => WireWithdrawalKind::Resign {
                     successor: successor.map(|node| names.node(node)).transpose()?,
                     cause: cause.into(),
                 },
@@ -338,8 +338,8 @@ impl Return {
             group: names.group_id(&self.group)?,
             term: bounds::term(self.term)?,
             kind: match self.kind {
-                ReturnKind::Release => TakeBackKind::Release,
-                ReturnKind::Resign { successor, cause } => TakeBackKind::Resign {
+                WireWithdrawalKind::Release => TakeBackKind::Release,
+                WireWithdrawalKind::Resign { successor, cause } => TakeBackKind::Resign {
                     successor: successor.map(|name| names.mentioned(&name)),
                     cause: cause.into(),
                 },
@@ -348,21 +348,21 @@ impl Return {
     }
 }
 
-impl FromPeer for Returns {
+impl FromPeer for WireWithdrawals {
     fn at(&self) -> Option<&str> {
         self.at.as_deref()
     }
 }
 
-impl Returns {
+impl WireWithdrawals {
     pub(super) fn encode(taken: &TakeBacks, names: &Names) -> Result<Self, WireError> {
-        let list = taken.list.iter().map(|one| Return::encode(one, names));
+        let list = taken.list.iter().map(|one| WireWithdrawal::encode(one, names));
         let list = list.collect::<Result<_, _>>()?;
         Ok(Self { at: names.own_at(), send: taken.send.0, list })
     }
 
     pub(super) fn decode(self, names: &Names) -> Result<TakeBacks, WireError> {
-        let list = Return::decode_known(self.list, names)?;
+        let list = WireWithdrawal::decode_known(self.list, names)?;
         Ok(TakeBacks { send: SendNumber(self.send), list })
     }
 }

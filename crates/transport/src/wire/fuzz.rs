@@ -1,14 +1,14 @@
-//! Whatever a peer sends is read or refused: `tests/fuzz`.
+//! Fuzz tests: any input from a peer is either decoded or rejected. Run by `tests/fuzz`.
 
 use serde_json::Value;
 use vipward_test_support::compat_fixtures::earlier;
 use vipward_test_support::fuzz::vary;
 
-use super::drawn::names;
+use super::arbitrary::names;
 use super::*;
 
-/// What version 1.0 says under that key, one body each.
-fn said(key: &str) -> Vec<String> {
+/// The version 1.0 message bodies stored under `key`.
+fn sample_bodies(key: &str) -> Vec<String> {
     let lines = earlier("wire.jsonl");
     let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let bodies = lines.filter_map(|line| {
@@ -24,11 +24,11 @@ fn said(key: &str) -> Vec<String> {
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_requests() {
     let names = names();
-    let mut samples = said("request");
+    let mut samples = sample_bodies("request");
     let list = String::from_utf8(join(&samples[samples.len() - 2..])).unwrap();
     samples.push(list);
     vary(&samples, |body| {
-        for kind in Kind::ALL {
+        for kind in RequestKind::ALL {
             let _ = decode_request(kind, NodeId(1), body, &names);
         }
         let _ = decode_votes(NodeId(1), body, &names);
@@ -39,8 +39,8 @@ fn fuzz_requests() {
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_answers() {
     let names = names();
-    vary(&said("answer"), |body| {
-        for kind in Kind::ALL {
+    vary(&sample_bodies("answer"), |body| {
+        for kind in RequestKind::ALL {
             let _ = decode_answer(kind, body, &names);
         }
         let _ = decode_vote_answers(body, &names);
@@ -50,19 +50,20 @@ fn fuzz_answers() {
 #[test]
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_manifests() {
-    let samples = ["page", "chunk", "refused"].map(said).concat();
+    let samples = ["page", "chunk", "refused"].map(sample_bodies).concat();
     vary(&samples, |body| {
-        let _ = (Page::decode(body), Chunk::decode(body), ManifestRefusal::read(409, body));
+        let _ = (Page::decode(body), Chunk::decode(body), QueryRefusal::read(409, body));
     });
 }
 
 #[test]
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_questions() {
-    let samples: Vec<String> = said("asked").iter().map(|it| it.trim_matches('"').into()).collect();
+    let samples: Vec<String> =
+        sample_bodies("asked").iter().map(|it| it.trim_matches('"').into()).collect();
     vary(&samples, |target| {
         let target = String::from_utf8_lossy(target);
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-        let _ = Asked::read(path, Some(query));
+        let _ = PeerQuery::read(path, Some(query));
     });
 }

@@ -1,4 +1,4 @@
-//! Heartbeats and their answers.
+//! Wire format of heartbeats and their responses.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,14 +10,16 @@ use vipward_core::{
     Membership, Promised, Renewal, SendNumber, Timestamp, Voters,
 };
 
-use super::election::Return;
-use super::gate::{Mark, Pass};
-use super::repeated::Json;
-use super::{FromPeer, Names, StandingWord, WireError, bounds, digest, micros, priority, said};
+use super::consistency::{WireAdmission, WireReference};
+use super::election::WireWithdrawal;
+use super::json_cache::Json;
+use super::{
+    FromPeer, Names, WireError, WireStanding, bounds, digest, micros, priority, sanitize_text,
+};
 
-/// A heartbeat.
+/// The body of a heartbeat request.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Beat<'a> {
+pub(super) struct WireHeartbeat<'a> {
     /// Where the sender listens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     at: Option<String>,
@@ -27,7 +29,7 @@ pub(super) struct Beat<'a> {
     /// How long its process has been running.
     #[serde(default)]
     up_for_us: u64,
-    standing: StandingWord,
+    standing: WireStanding,
     #[serde(borrow)]
     digest: Json<'a>,
     /// Of the part that witnesses have too; absent where it is the same.
@@ -36,7 +38,7 @@ pub(super) struct Beat<'a> {
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     reference: Option<Json<'a>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    admissions: Vec<Pass>,
+    admissions: Vec<WireAdmission>,
     preflight_ok: bool,
     /// Why not, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -44,11 +46,11 @@ pub(super) struct Beat<'a> {
     hears: Vec<String>,
     ceiling: u64,
     #[serde(borrow)]
-    groups: Vec<Group<'a>>,
-    take_backs: Vec<Return>,
+    groups: Vec<WireGroup<'a>>,
+    take_backs: Vec<WireWithdrawal>,
     /// Of a node with LVS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    director: Option<Director>,
+    director: Option<WireDirector>,
     /// Of a node whose machine goes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     leaves_in_us: Option<u64>,
@@ -57,15 +59,15 @@ pub(super) struct Beat<'a> {
     declining: Option<bool>,
 }
 
-/// What an LVS director says of itself.
+/// The state that an LVS director reports.
 #[derive(Debug, Deserialize, Serialize)]
-struct Director {
+struct WireDirector {
     connections: Option<u32>,
     complete: bool,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Group<'a> {
+struct WireGroup<'a> {
     #[serde(borrow)]
     group: Cow<'a, str>,
     priority: Option<u8>,
@@ -77,29 +79,29 @@ struct Group<'a> {
     /// Of a node that has no list yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     unserved: bool,
-    mastered: Option<Lease>,
+    mastered: Option<WireLease>,
     /// The highest term seen.
     #[serde(default)]
     seen: u64,
     #[serde(borrow)]
-    elected: Option<Winner<'a>>,
+    elected: Option<WireElected<'a>>,
     /// The highest term elected, also where nobody knows who.
     #[serde(default)]
     elected_term: u64,
     /// An older neighbour does not know it and keeps no place: then the master hands over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    hold: Option<Place>,
+    hold: Option<WireReservation>,
 }
 
-/// The place of a master that restarts.
+/// The reservation of the master role for a restarting master.
 #[derive(Debug, Deserialize, Serialize)]
-struct Place {
+struct WireReservation {
     node: String,
     term: u64,
     left_us: u64,
 }
 
-impl Place {
+impl WireReservation {
     fn encode(hold: Hold, names: &Names) -> Result<Self, WireError> {
         Ok(Self { node: names.node(hold.node)?, term: hold.term.0, left_us: micros(hold.left) })
     }
@@ -107,31 +109,31 @@ impl Place {
     /// The place of one whom we do not know concerns nobody here.
     fn decode(self, names: &Names) -> Result<Option<Hold>, WireError> {
         let Ok(node) = names.node_id(&self.node) else { return Ok(None) };
-        let (term, left) = (bounds::term(self.term)?, bounds::place(self.left_us)?);
+        let (term, left) = (bounds::term(self.term)?, bounds::reservation(self.left_us)?);
         Ok(Some(Hold { node, term, left }))
     }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Lease {
+struct WireLease {
     term: u64,
     lease_us: u64,
 }
 
-impl Lease {
+impl WireLease {
     fn decode(self) -> Result<Mastered, WireError> {
         Ok(Mastered { term: bounds::term(self.term)?, lease: bounds::lease(self.lease_us)? })
     }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Winner<'a> {
+struct WireElected<'a> {
     term: u64,
     #[serde(borrow)]
     node: Cow<'a, str>,
 }
 
-impl<'a> Winner<'a> {
+impl<'a> WireElected<'a> {
     fn encode(elected: Elected, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self { term: elected.term.0, node: names.node_name(elected.node)?.into() })
     }
@@ -141,13 +143,13 @@ impl<'a> Winner<'a> {
     }
 }
 
-impl FromPeer for Beat<'_> {
+impl FromPeer for WireHeartbeat<'_> {
     fn at(&self) -> Option<&str> {
         self.at.as_deref()
     }
 }
 
-impl<'a> Beat<'a> {
+impl<'a> WireHeartbeat<'a> {
     pub(super) fn encode(beat: &Heartbeat, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self {
             at: names.own_at(),
@@ -157,8 +159,8 @@ impl<'a> Beat<'a> {
             standing: beat.standing.into(),
             digest: names.repeated.digest.write(&beat.digest, ToString::to_string)?,
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
-            reference: Mark::write(beat.reference, names)?,
-            admissions: Pass::encode_all(&beat.admissions, names)?,
+            reference: WireReference::write(beat.reference, names)?,
+            admissions: WireAdmission::encode_all(&beat.admissions, names)?,
             preflight_ok: beat.preflight_ok,
             preflight_reason: beat.preflight_reason.as_deref().map(str::to_owned),
             hears: beat.hears.iter().map(|node| names.node(*node)).collect::<Result<_, _>>()?,
@@ -166,18 +168,19 @@ impl<'a> Beat<'a> {
             groups: beat
                 .groups
                 .iter()
-                .map(|group| Group::encode(group, names))
+                .map(|group| WireGroup::encode(group, names))
                 .collect::<Result<_, _>>()?,
             take_backs: beat
                 .take_backs
                 .iter()
-                .map(|taken| Return::encode(taken, names))
+                .map(|taken| WireWithdrawal::encode(taken, names))
                 .collect::<Result<_, _>>()?,
             leaves_in_us: beat.leaves_in.map(micros),
             declining: beat.declining,
-            director: beat
-                .director
-                .map(|DirectorBeat { connections, complete }| Director { connections, complete }),
+            director: beat.director.map(|DirectorBeat { connections, complete }| WireDirector {
+                connections,
+                complete,
+            }),
         })
     }
 
@@ -190,10 +193,10 @@ impl<'a> Beat<'a> {
             standing: self.standing.into(),
             digest: whole,
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
-            reference: Mark::read(self.reference, names)?,
-            admissions: Pass::decode_known(self.admissions, names)?,
+            reference: WireReference::read(self.reference, names)?,
+            admissions: WireAdmission::decode_known(self.admissions, names)?,
             preflight_ok: self.preflight_ok,
-            preflight_reason: self.preflight_reason.as_deref().map(said),
+            preflight_reason: self.preflight_reason.as_deref().map(sanitize_text),
             // Hearing somebody whom we do not know concerns nobody here.
             hears: self.hears.iter().filter_map(|name| names.node_id(name).ok()).collect(),
             ceiling: bounds::term(self.ceiling)?,
@@ -203,17 +206,18 @@ impl<'a> Beat<'a> {
                 .filter(|group| names.knows_group(&group.group))
                 .map(|group| group.decode(names))
                 .collect::<Result<_, _>>()?,
-            take_backs: Return::decode_known(self.take_backs, names)?,
+            take_backs: WireWithdrawal::decode_known(self.take_backs, names)?,
             leaves_in: self.leaves_in_us.map(Duration::from_micros),
             declining: self.declining,
-            director: self
-                .director
-                .map(|Director { connections, complete }| DirectorBeat { connections, complete }),
+            director: self.director.map(|WireDirector { connections, complete }| DirectorBeat {
+                connections,
+                complete,
+            }),
         })
     }
 }
 
-impl<'a> Group<'a> {
+impl<'a> WireGroup<'a> {
     fn encode(beat: &GroupBeat, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self {
             group: names.group_name(beat.group)?.into(),
@@ -224,11 +228,11 @@ impl<'a> Group<'a> {
             unserved: beat.unserved,
             mastered: beat
                 .mastered
-                .map(|held| Lease { term: held.term.0, lease_us: micros(held.lease) }),
+                .map(|held| WireLease { term: held.term.0, lease_us: micros(held.lease) }),
             seen: beat.seen.0,
-            elected: beat.elected.map(|elected| Winner::encode(elected, names)).transpose()?,
+            elected: beat.elected.map(|elected| WireElected::encode(elected, names)).transpose()?,
             elected_term: beat.elected_term.0,
-            hold: beat.hold.map(|hold| Place::encode(hold, names)).transpose()?,
+            hold: beat.hold.map(|hold| WireReservation::encode(hold, names)).transpose()?,
         })
     }
 
@@ -237,10 +241,10 @@ impl<'a> Group<'a> {
             group: names.group_id(&self.group)?,
             priority: self.priority.map(priority).transpose()?,
             healthy: self.healthy,
-            failing: self.failing.as_deref().map(said),
+            failing: self.failing.as_deref().map(sanitize_text),
             holds: self.holds,
             unserved: self.unserved,
-            mastered: self.mastered.map(Lease::decode).transpose()?,
+            mastered: self.mastered.map(WireLease::decode).transpose()?,
             seen: bounds::term(self.seen)?,
             elected: self.elected.map(|winner| winner.decode(names)).transpose()?,
             elected_term: bounds::term(self.elected_term)?,
@@ -249,9 +253,9 @@ impl<'a> Group<'a> {
     }
 }
 
-/// The answer to a heartbeat.
+/// The body of a heartbeat response.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct BeatAnswer<'a> {
+pub(super) struct WireHeartbeatAnswer<'a> {
     send: u64,
     sent_at_ns: u64,
     muted_us: u64,
@@ -259,7 +263,7 @@ pub(super) struct BeatAnswer<'a> {
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     reference: Option<Json<'a>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    admissions: Vec<Pass>,
+    admissions: Vec<WireAdmission>,
     /// How long it had not heard the sender before its present life.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     away_us: Option<u64>,
@@ -287,7 +291,7 @@ pub(super) struct BeatAnswer<'a> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     clock_ms: Option<u64>,
     #[serde(borrow)]
-    groups: Vec<GroupAnswer<'a>>,
+    groups: Vec<WireGroupAnswer<'a>>,
 }
 
 #[allow(clippy::disallowed_methods, reason = "the receiver compares it with its own, for an alarm")]
@@ -297,41 +301,41 @@ fn wall_ms() -> Option<u64> {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct GroupAnswer<'a> {
+struct WireGroupAnswer<'a> {
     #[serde(borrow)]
     group: Cow<'a, str>,
-    renewal: RenewalWord,
+    renewal: WireRenewal,
     #[serde(borrow)]
-    promised: Option<Promise<'a>>,
+    promised: Option<WirePromise<'a>>,
     #[serde(borrow)]
-    elected: Option<Winner<'a>>,
+    elected: Option<WireElected<'a>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    hold: Option<Place>,
+    hold: Option<WireReservation>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum RenewalWord {
+enum WireRenewal {
     None,
     Renewed { had_run_out: bool },
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct Promise<'a> {
+struct WirePromise<'a> {
     #[serde(borrow)]
     node: Cow<'a, str>,
     term: u64,
     left_us: u64,
 }
 
-impl Promise<'_> {
+impl WirePromise<'_> {
     fn decode(self, names: &Names) -> Result<Promised, WireError> {
         let (term, left) = (bounds::term(self.term)?, bounds::lease(self.left_us)?);
         Ok(Promised { node: names.mentioned(&self.node), term, left })
     }
 }
 
-impl<'a> BeatAnswer<'a> {
+impl<'a> WireHeartbeatAnswer<'a> {
     pub(super) fn encode(answer: &HeartbeatAnswer, names: &'a Names) -> Result<Self, WireError> {
         let voters = |it: &Membership| names.repeated.voters.write(&it.voters, Voters::to_map);
         let former = answer.membership.as_ref().map_or(&[][..], |it| &it.former);
@@ -340,8 +344,8 @@ impl<'a> BeatAnswer<'a> {
             sent_at_ns: answer.sent_at.as_nanos(),
             muted_us: micros(answer.muted),
             ceiling: answer.ceiling.0,
-            reference: Mark::write(answer.reference, names)?,
-            admissions: Pass::encode_all(&answer.admissions, names)?,
+            reference: WireReference::write(answer.reference, names)?,
+            admissions: WireAdmission::encode_all(&answer.admissions, names)?,
             away_us: answer.away.map(micros),
             voters: answer.membership.as_ref().map(voters).transpose()?,
             former_voters: former.split_last().map(|(first, _)| first.to_map()),
@@ -357,7 +361,7 @@ impl<'a> BeatAnswer<'a> {
             groups: answer
                 .groups
                 .iter()
-                .map(|group| GroupAnswer::encode(group, names))
+                .map(|group| WireGroupAnswer::encode(group, names))
                 .collect::<Result<_, _>>()?,
         })
     }
@@ -375,8 +379,8 @@ impl<'a> BeatAnswer<'a> {
             sent_at: Timestamp::from_nanos(self.sent_at_ns),
             muted: Duration::from_micros(self.muted_us),
             ceiling: bounds::term(self.ceiling)?,
-            reference: Mark::read(self.reference, names)?,
-            admissions: Pass::decode_known(self.admissions, names)?,
+            reference: WireReference::read(self.reference, names)?,
+            admissions: WireAdmission::decode_known(self.admissions, names)?,
             away: self.away_us.map(Duration::from_micros),
             membership: voters.transpose()?.map(|voters| Membership {
                 voters,
@@ -398,26 +402,29 @@ impl<'a> BeatAnswer<'a> {
     }
 }
 
-impl<'a> GroupAnswer<'a> {
+impl<'a> WireGroupAnswer<'a> {
     fn encode(answer: &GroupBeatAnswer, names: &'a Names) -> Result<Self, WireError> {
         Ok(Self {
             group: names.group_name(answer.group)?.into(),
             renewal: match answer.renewal {
-                Renewal::None => RenewalWord::None,
-                Renewal::Renewed { had_run_out } => RenewalWord::Renewed { had_run_out },
+                Renewal::None => WireRenewal::None,
+                Renewal::Renewed { had_run_out } => WireRenewal::Renewed { had_run_out },
             },
             promised: answer
                 .promised
                 .map(|promised| {
-                    Ok::<_, WireError>(Promise {
+                    Ok::<_, WireError>(WirePromise {
                         node: names.node_name(promised.node)?.into(),
                         term: promised.term.0,
                         left_us: micros(promised.left),
                     })
                 })
                 .transpose()?,
-            elected: answer.elected.map(|elected| Winner::encode(elected, names)).transpose()?,
-            hold: answer.hold.map(|hold| Place::encode(hold, names)).transpose()?,
+            elected: answer
+                .elected
+                .map(|elected| WireElected::encode(elected, names))
+                .transpose()?,
+            hold: answer.hold.map(|hold| WireReservation::encode(hold, names)).transpose()?,
         })
     }
 
@@ -425,8 +432,8 @@ impl<'a> GroupAnswer<'a> {
         Ok(GroupBeatAnswer {
             group: names.group_id(&self.group)?,
             renewal: match self.renewal {
-                RenewalWord::None => Renewal::None,
-                RenewalWord::Renewed { had_run_out } => Renewal::Renewed { had_run_out },
+                WireRenewal::None => Renewal::None,
+                WireRenewal::Renewed { had_run_out } => Renewal::Renewed { had_run_out },
             },
             promised: self.promised.map(|promise| promise.decode(names)).transpose()?,
             elected: self.elected.map(|winner| winner.decode(names)).transpose()?,

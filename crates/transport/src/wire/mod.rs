@@ -1,24 +1,23 @@
-//! The JSON of requests and answers between nodes.
+//! JSON encoding of the requests and responses between nodes.
 //!
-//! Names travel instead of ids, boots as 32 hex digits, durations as microseconds (rounded up,
-//! so that "not quite over" never reads as "over") in fields that end in `_us`. Unknown fields
-//! are ignored and groups that only the other side has are skipped, so that neighbours one minor
-//! version or one roll-out apart work together. A node that is not in the list here, since the lists
-//! are being changed, is [`NodeId::UNLISTED`]; where a command names one, that is an error.
+//! Messages carry names instead of IDs, boot IDs as 32 hex digits, and durations as microseconds in fields ending in
+//! `_us` (rounded up, so that a nearly expired period never reads as expired). Unknown fields and unknown groups are
+//! skipped, so nodes that are one minor version or one rollout apart interoperate. During a membership change, a node
+//! that is not listed locally decodes as [`NodeId::UNLISTED`]; a command that names one is an error.
 
+#[cfg(test)]
+pub(super) mod arbitrary;
 mod bounds;
 #[cfg(test)]
-pub(super) mod drawn;
-#[cfg(test)]
-mod earlier;
+mod compat_tests;
+mod consistency;
 mod election;
 #[cfg(test)]
 mod fuzz;
-mod gate;
 mod heartbeat;
-mod manifest;
+mod json_cache;
 mod operator;
-mod repeated;
+mod query;
 #[cfg(test)]
 mod tests;
 
@@ -26,9 +25,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub(super) use election::{decode_vote_answers, decode_votes, is_list, join};
-pub use manifest::{Asked, MAX_CHUNK, ManifestRefusal};
-pub(super) use manifest::{Chunk, Page};
-pub(super) use repeated::Repeated;
+pub(super) use json_cache::JsonCache;
+pub(super) use query::{Chunk, Page};
+pub use query::{MAX_CHUNK_BYTES, PeerQuery, QueryRefusal};
 use serde::{Deserialize, Serialize};
 use vipward_core::{
     Answer, BootId, Cause, Digest, DigestError, GroupId, NamePlace, NodeId, Priority,
@@ -62,18 +61,18 @@ pub(super) enum WireError {
     /// Not 32 hex digits.
     #[error("a boot id is 32 hex digits, not {0:?}")]
     Boot(String),
-    /// Another machine of that name: the one that it replaces, or is replaced by.
+    /// The sender is a different machine with a member's name: its predecessor or its replacement.
     #[error("the node of that name listens at {at}; the lists of nodes differ")]
-    Twin {
+    DuplicateNode {
         /// Where it says that it listens.
         at: String,
     },
-    /// More than any configuration or election makes.
+    /// A value exceeds anything that a configuration or election can produce.
     #[error(
         "no vipward has a {what} of {value}: the peer's state is damaged, or it is somebody else who \
          has the cluster's key"
     )]
-    Absurd {
+    OutOfRange {
         /// What it is said to be.
         what: &'static str,
         /// How much.
@@ -84,9 +83,9 @@ pub(super) enum WireError {
     Content,
 }
 
-/// The paths of requests.
+/// The kind of a request to the core, which determines its path.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum RequestKind {
     /// `POST /v1/heartbeat`.
     Heartbeat,
     /// `POST /v1/vote`.
@@ -97,7 +96,7 @@ pub(super) enum Kind {
     Operator,
 }
 
-impl Kind {
+impl RequestKind {
     /// Every kind.
     const ALL: [Self; 4] = [Self::Heartbeat, Self::Vote, Self::Resign, Self::Operator];
 
@@ -139,7 +138,7 @@ pub(super) struct Names {
     /// The index is the [`GroupId`].
     pub(super) groups: Vec<String>,
     /// Digest, reference and voters as this node last wrote them.
-    pub(super) repeated: Repeated,
+    pub(super) repeated: JsonCache,
 }
 
 impl Names {
@@ -150,7 +149,7 @@ impl Names {
 
     fn node_name(&self, id: NodeId) -> Result<&str, WireError> {
         if id == NodeId::UNLISTED {
-            return Ok(UNLISTED);
+            return Ok(UNLISTED_NAME);
         }
         self.nodes.get(id.index()).map(String::as_str).ok_or(WireError::UnknownId(id.0))
     }
@@ -186,9 +185,9 @@ impl Names {
 
     /// Where the sender of a request listens, if it says so and is not where the list here has that
     /// node.
-    fn elsewhere<'a>(&self, node: NodeId, said: Option<&'a str>) -> Option<&'a str> {
+    fn elsewhere<'a>(&self, node: NodeId, claimed: Option<&'a str>) -> Option<&'a str> {
         let known = self.at.get(node.index()).and_then(Option::as_deref);
-        said.filter(|said| known != Some(*said))
+        claimed.filter(|claimed| known != Some(*claimed))
     }
 
     fn group(&self, id: GroupId) -> Result<String, WireError> {
@@ -210,8 +209,8 @@ impl Names {
     }
 }
 
-/// What a node that is not in the list is called.
-const UNLISTED: &str = "?";
+/// The name written for a node that is not a cluster member.
+const UNLISTED_NAME: &str = "?";
 
 /// The body of a request.
 trait FromPeer {
@@ -223,12 +222,12 @@ fn position(names: &[String], name: &str) -> Option<u8> {
     names.iter().position(|known| known == name).and_then(|index| u8::try_from(index).ok())
 }
 
-/// Of a few groups, heartbeats are no longer.
-const BEAT: usize = 1024;
+/// Initial size of a heartbeat's buffer, enough for a few groups.
+const HEARTBEAT_BUFFER_CAPACITY: usize = 1024;
 
-/// What is written again and again, into memory that does not grow meanwhile.
-fn whole(body: &impl Serialize) -> Result<Vec<u8>, serde_json::Error> {
-    let mut written = Vec::with_capacity(BEAT);
+/// Serialises a frequent message into a preallocated buffer.
+fn to_vec_preallocated(body: &impl Serialize) -> Result<Vec<u8>, serde_json::Error> {
+    let mut written = Vec::with_capacity(HEARTBEAT_BUFFER_CAPACITY);
     serde_json::to_writer(&mut written, body)?;
     Ok(written)
 }
@@ -236,31 +235,39 @@ fn whole(body: &impl Serialize) -> Result<Vec<u8>, serde_json::Error> {
 /// The body of a request.
 pub(super) fn encode_request(request: &Request, names: &Names) -> Result<Vec<u8>, WireError> {
     Ok(match request {
-        Request::Heartbeat(beat) => whole(&heartbeat::Beat::encode(beat, names)?),
-        Request::Vote(vote) => serde_json::to_vec(&election::Ballot::encode(vote, names)?),
-        Request::TakeBack(list) => serde_json::to_vec(&election::Returns::encode(list, names)?),
-        Request::Operator(command) => serde_json::to_vec(&operator::Order::encode(command, names)?),
+        Request::Heartbeat(beat) => {
+            to_vec_preallocated(&heartbeat::WireHeartbeat::encode(beat, names)?)
+        }
+        Request::Vote(vote) => serde_json::to_vec(&election::WireVoteRequest::encode(vote, names)?),
+        Request::TakeBack(list) => {
+            serde_json::to_vec(&election::WireWithdrawals::encode(list, names)?)
+        }
+        Request::Operator(command) => {
+            serde_json::to_vec(&operator::WireOperatorRequest::encode(command, names)?)
+        }
     }?)
 }
 
 /// The request in a body that came in the name of `from`.
 pub(super) fn decode_request(
-    kind: Kind,
+    kind: RequestKind,
     from: NodeId,
     body: &[u8],
     names: &Names,
 ) -> Result<Request, WireError> {
     Ok(match kind {
-        Kind::Heartbeat => Request::Heartbeat(Arc::new(
-            read::<heartbeat::Beat<'_>>(from, body, names)?.decode(names)?,
+        RequestKind::Heartbeat => Request::Heartbeat(Arc::new(
+            read::<heartbeat::WireHeartbeat<'_>>(from, body, names)?.decode(names)?,
         )),
-        Kind::Vote => Request::Vote(read::<election::Ballot>(from, body, names)?.decode(names)?),
-        Kind::Resign => {
-            Request::TakeBack(read::<election::Returns>(from, body, names)?.decode(names)?)
+        RequestKind::Vote => {
+            Request::Vote(read::<election::WireVoteRequest>(from, body, names)?.decode(names)?)
         }
-        Kind::Operator => {
-            Request::Operator(read::<operator::Order>(from, body, names)?.decode(names)?)
+        RequestKind::Resign => {
+            Request::TakeBack(read::<election::WireWithdrawals>(from, body, names)?.decode(names)?)
         }
+        RequestKind::Operator => Request::Operator(
+            read::<operator::WireOperatorRequest>(from, body, names)?.decode(names)?,
+        ),
     })
 }
 
@@ -276,72 +283,78 @@ fn read<'a, T: FromPeer + Deserialize<'a>>(
 ) -> Result<T, WireError> {
     let request: T = parse(body)?;
     match names.elsewhere(from, request.at()) {
-        Some(at) => Err(WireError::Twin { at: shown(at) }),
+        Some(at) => Err(WireError::DuplicateNode { at: sanitize_name(at) }),
         None => Ok(request),
     }
 }
 
-/// The longest place that is shown: addresses and ports of eight links fit in.
-const SHOWN: usize = 400;
+/// Length limit of a displayed peer name or address list. The addresses and ports of eight links fit.
+const MAX_NAME_CHARS: usize = 400;
 
-/// Who a peer says that it is, or where it listens, for a sentence: neither has other characters.
-pub(super) fn shown(at: &str) -> String {
-    at.chars().filter(char::is_ascii_graphic).take(SHOWN).collect()
+/// Makes a peer's name or listen addresses safe to display. Valid ones contain only printable ASCII.
+pub(super) fn sanitize_name(at: &str) -> String {
+    at.chars().filter(char::is_ascii_graphic).take(MAX_NAME_CHARS).collect()
 }
 
-/// So much of a peer's words is taken in.
-const SAID: usize = 300;
+/// Length limit of free text accepted from a peer.
+const MAX_TEXT_CHARS: usize = 300;
 
-/// A peer's words, for a sentence.
-fn said(words: &str) -> Arc<str> {
-    words.chars().filter(|char| !char.is_control()).take(SAID).collect::<String>().into()
+/// Makes a peer's free text safe to display: removes control characters and truncates it.
+fn sanitize_text(words: &str) -> Arc<str> {
+    words.chars().filter(|char| !char.is_control()).take(MAX_TEXT_CHARS).collect::<String>().into()
 }
 
 /// The body of an answer.
 pub(super) fn encode_answer(answer: &Answer, names: &Names) -> Result<Vec<u8>, WireError> {
     Ok(match answer {
-        Answer::Heartbeat(answer) => whole(&heartbeat::BeatAnswer::encode(answer, names)?),
-        Answer::Vote(answer) => serde_json::to_vec(&election::BallotAnswer::encode(answer, names)?),
-        Answer::TakenBack { send } => serde_json::to_vec(&election::Returned { send: send.0 }),
+        Answer::Heartbeat(answer) => {
+            to_vec_preallocated(&heartbeat::WireHeartbeatAnswer::encode(answer, names)?)
+        }
+        Answer::Vote(answer) => {
+            serde_json::to_vec(&election::WireVoteAnswer::encode(answer, names)?)
+        }
+        Answer::TakenBack { send } => {
+            serde_json::to_vec(&election::WireWithdrawalAck { send: send.0 })
+        }
         Answer::Operator(answer) => {
-            serde_json::to_vec(&operator::OrderAnswer::encode(answer, names)?)
+            serde_json::to_vec(&operator::WireOperatorAnswer::encode(answer, names)?)
         }
     }?)
 }
 
 /// The answer in a body, to a request of that kind; and what its sender's clock showed, if it says so.
 pub(super) fn decode_answer(
-    kind: Kind,
+    kind: RequestKind,
     body: &[u8],
     names: &Names,
 ) -> Result<(Answer, Option<SystemTime>), WireError> {
     let answer = match kind {
-        Kind::Heartbeat => {
-            let answer: heartbeat::BeatAnswer<'_> = parse(body)?;
+        RequestKind::Heartbeat => {
+            let answer: heartbeat::WireHeartbeatAnswer<'_> = parse(body)?;
             let clock = answer.clock();
             return Ok((Answer::Heartbeat(answer.decode(names)?), clock));
         }
-        Kind::Vote => {
-            Answer::Vote(serde_json::from_slice::<election::BallotAnswer>(body)?.decode(names)?)
+        RequestKind::Vote => {
+            Answer::Vote(serde_json::from_slice::<election::WireVoteAnswer>(body)?.decode(names)?)
         }
-        Kind::Resign => {
-            let returned: election::Returned = serde_json::from_slice(body)?;
+        RequestKind::Resign => {
+            let returned: election::WireWithdrawalAck = serde_json::from_slice(body)?;
             Answer::TakenBack { send: vipward_core::SendNumber(returned.send) }
         }
-        Kind::Operator => {
-            Answer::Operator(serde_json::from_slice::<operator::OrderAnswer>(body)?.decode(names)?)
-        }
+        RequestKind::Operator => Answer::Operator(
+            serde_json::from_slice::<operator::WireOperatorAnswer>(body)?.decode(names)?,
+        ),
     };
     Ok((answer, None))
 }
 
-/// The body of the answer (409, or 200 to a check) that tells in which life its sender is.
+/// The body of a response that reports the responder's boot ID: status 409, or 200 for a link check.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Boot {
+pub(super) struct BootResponse {
     boot: String,
 }
 
-impl Boot {
+impl BootResponse {
     /// Tells `boot`.
     pub(super) fn encode(boot: BootId) -> Vec<u8> {
         format!("{{\"boot\":\"{boot}\"}}").into_bytes()
@@ -395,12 +408,12 @@ macro_rules! mirror {
 }
 
 mirror!(
-    /// A right to stand.
-    StandingWord = Standing { Joining, Quarantined, Maintenance, Probation, Ready }
+    /// A node's eligibility state.
+    WireStanding = Standing { Joining, Quarantined, Maintenance, Probation, Ready }
 );
 mirror!(
-    /// Why an election was held.
-    CauseWord = Cause {
+    /// The cause of an election.
+    WireCause = Cause {
         MasterSilent,
         MasterCrashed,
         Resigned,

@@ -1,4 +1,4 @@
-//! Commands passed from node to node, and their outcomes.
+//! Wire format of operator commands forwarded between nodes, and of their results.
 
 use std::time::Duration;
 
@@ -8,32 +8,32 @@ use vipward_core::{
     OperatorRequest, OperatorResult, PeerCommand, Refusal, SendNumber, Switchover,
 };
 
-use super::{FromPeer, Names, StandingWord, WireError, boot, bounds, digest, micros};
+use super::{FromPeer, Names, WireError, WireStanding, boot, bounds, digest, micros};
 
-/// A command.
+/// The body of an operator command request.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Order {
+pub(super) struct WireOperatorRequest {
     /// Where the sender listens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     at: Option<String>,
     send: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     life: Option<String>,
-    command: Command,
+    command: WireCommand,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Command {
+enum WireCommand {
     Switchover { group: String, to: Option<String>, force: bool },
     Offer { group: String, term: u64, force: bool },
     Maintenance { on: bool },
     Compare { group: String, signal: String, permille: u16 },
-    Drill { drill: DrillWord, step: StepWord },
+    Drill { drill: WireDrill, step: WireDrillStep },
 }
 
 #[derive(Debug, Deserialize, Serialize)]
-struct DrillWord {
+struct WireDrill {
     asked_at: u64,
     fault: String,
     node: String,
@@ -43,7 +43,7 @@ struct DrillWord {
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum StepWord {
+enum WireDrillStep {
     Ask,
     Open,
     Strike,
@@ -51,7 +51,7 @@ enum StepWord {
     Close { verdict: String, report: String, outage_us: Option<u64> },
 }
 
-impl DrillWord {
+impl WireDrill {
     fn encode(drill: &Drill, names: &Names) -> Result<Self, WireError> {
         Ok(Self {
             asked_at: drill.asked_at,
@@ -73,7 +73,7 @@ impl DrillWord {
     }
 }
 
-impl StepWord {
+impl WireDrillStep {
     fn encode(step: DrillStep) -> Self {
         match step {
             DrillStep::Ask => Self::Ask,
@@ -103,33 +103,35 @@ impl StepWord {
     }
 }
 
-impl FromPeer for Order {
+impl FromPeer for WireOperatorRequest {
     fn at(&self) -> Option<&str> {
         self.at.as_deref()
     }
 }
 
-impl Order {
+impl WireOperatorRequest {
     pub(super) fn encode(order: &OperatorRequest, names: &Names) -> Result<Self, WireError> {
         Ok(Self {
             at: names.own_at(),
             send: order.send.0,
             life: order.life.map(|life| life.to_string()),
             command: match order.command {
-                PeerCommand::Switchover(Switchover { group, to, force }) => Command::Switchover {
-                    group: names.group(group)?,
-                    to: to.map(|node| names.node(node)).transpose()?,
-                    force,
-                },
-                PeerCommand::Offer { group, term, force } => {
-                    Command::Offer { group: names.group(group)?, term: term.0, force }
+                PeerCommand::Switchover(Switchover { group, to, force }) => {
+                    WireCommand::Switchover {
+                        group: names.group(group)?,
+                        to: to.map(|node| names.node(node)).transpose()?,
+                        force,
+                    }
                 }
-                PeerCommand::Maintenance { on } => Command::Maintenance { on },
-                PeerCommand::Drill(DrillOrder { drill, step }) => Command::Drill {
-                    drill: DrillWord::encode(&drill, names)?,
-                    step: StepWord::encode(step),
+                PeerCommand::Offer { group, term, force } => {
+                    WireCommand::Offer { group: names.group(group)?, term: term.0, force }
+                }
+                PeerCommand::Maintenance { on } => WireCommand::Maintenance { on },
+                PeerCommand::Drill(DrillOrder { drill, step }) => WireCommand::Drill {
+                    drill: WireDrill::encode(&drill, names)?,
+                    step: WireDrillStep::encode(step),
                 },
-                PeerCommand::Compare { group, signal, value } => Command::Compare {
+                PeerCommand::Compare { group, signal, value } => WireCommand::Compare {
                     group: names.group(group)?,
                     signal: signal.as_str().to_owned(),
                     permille: value.0,
@@ -143,22 +145,24 @@ impl Order {
             send: SendNumber(self.send),
             life: self.life.as_deref().map(boot).transpose()?,
             command: match self.command {
-                Command::Switchover { group, to, force } => PeerCommand::Switchover(Switchover {
-                    group: names.group_id(&group)?,
-                    to: to.map(|name| names.node_id(&name)).transpose()?,
-                    force,
-                }),
-                Command::Offer { group, term, force } => PeerCommand::Offer {
+                WireCommand::Switchover { group, to, force } => {
+                    PeerCommand::Switchover(Switchover {
+                        group: names.group_id(&group)?,
+                        to: to.map(|name| names.node_id(&name)).transpose()?,
+                        force,
+                    })
+                }
+                WireCommand::Offer { group, term, force } => PeerCommand::Offer {
                     group: names.group_id(&group)?,
                     term: bounds::term(term)?,
                     force,
                 },
-                Command::Maintenance { on } => PeerCommand::Maintenance { on },
-                Command::Drill { drill, step } => PeerCommand::Drill(DrillOrder {
+                WireCommand::Maintenance { on } => PeerCommand::Maintenance { on },
+                WireCommand::Drill { drill, step } => PeerCommand::Drill(DrillOrder {
                     drill: drill.decode(names)?,
                     step: step.decode()?,
                 }),
-                Command::Compare { group, signal, permille } => PeerCommand::Compare {
+                WireCommand::Compare { group, signal, permille } => PeerCommand::Compare {
                     group: names.group_id(&group)?,
                     signal: Decline::named(&signal).ok_or(WireError::Unknown(signal))?,
                     value: bounds::share(permille)?,
@@ -168,23 +172,23 @@ impl Order {
     }
 }
 
-/// The outcome of a command.
+/// The body of the response to an operator command.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct OrderAnswer {
+pub(super) struct WireOperatorAnswer {
     send: u64,
-    result: Outcome,
+    result: WireOutcome,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Outcome {
-    Done(DoneWord),
-    Refused(RefusalWord),
+enum WireOutcome {
+    Done(WireDone),
+    Refused(WireRefusal),
 }
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum DoneWord {
+enum WireDone {
     Leads(String),
     AlreadyMaster(String),
     Accepted,
@@ -196,13 +200,13 @@ enum DoneWord {
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum RefusalWord {
+enum WireRefusal {
     NoMaster,
     NotMaster,
     NotAMember(String),
     NoSuccessor,
     Silent(String),
-    Standing { node: String, standing: StandingWord },
+    Standing { node: String, standing: WireStanding },
     Unhealthy(String),
     Drift(String),
     Preflight(String),
@@ -227,125 +231,125 @@ enum RefusalWord {
     Drill(String),
 }
 
-impl OrderAnswer {
+impl WireOperatorAnswer {
     pub(super) fn encode(answer: &OperatorAnswer, names: &Names) -> Result<Self, WireError> {
         let result = match answer.result.clone() {
-            Ok(done) => Outcome::Done(done_word(done, names)?),
-            Err(refusal) => Outcome::Refused(refusal_word(refusal, names)?),
+            Ok(done) => WireOutcome::Done(encode_done(done, names)?),
+            Err(refusal) => WireOutcome::Refused(encode_refusal(refusal, names)?),
         };
         Ok(Self { send: answer.send.0, result })
     }
 
     pub(super) fn decode(self, names: &Names) -> Result<OperatorAnswer, WireError> {
         let result: OperatorResult = match self.result {
-            Outcome::Done(word) => Ok(done(&word, names)?),
-            Outcome::Refused(word) => Err(refusal(word, names)?),
+            WireOutcome::Done(word) => Ok(done(&word, names)?),
+            WireOutcome::Refused(word) => Err(refusal(word, names)?),
         };
         Ok(OperatorAnswer { send: SendNumber(self.send), result })
     }
 }
 
-fn done_word(done: Done, names: &Names) -> Result<DoneWord, WireError> {
+fn encode_done(done: Done, names: &Names) -> Result<WireDone, WireError> {
     Ok(match done {
-        Done::Leads(node) => DoneWord::Leads(names.node(node)?),
-        Done::AlreadyMaster(node) => DoneWord::AlreadyMaster(names.node(node)?),
-        Done::Accepted => DoneWord::Accepted,
+        Done::Leads(node) => WireDone::Leads(names.node(node)?),
+        Done::AlreadyMaster(node) => WireDone::AlreadyMaster(names.node(node)?),
+        Done::Accepted => WireDone::Accepted,
         // Nobody asks another node to admit one.
         Done::Admitted(node) | Done::NothingToAdmit(node, _) => {
-            DoneWord::Admitted(names.node(node)?)
+            WireDone::Admitted(names.node(node)?)
         }
-        Done::Maintenance(node, on) => DoneWord::Maintenance { node: names.node(node)?, on },
-        Done::Bootstrapped => DoneWord::Bootstrapped,
+        Done::Maintenance(node, on) => WireDone::Maintenance { node: names.node(node)?, on },
+        Done::Bootstrapped => WireDone::Bootstrapped,
         Done::Better(node, value) => {
-            DoneWord::Better { node: names.node(node)?, permille: value.0 }
+            WireDone::Better { node: names.node(node)?, permille: value.0 }
         }
     })
 }
 
-fn done(word: &DoneWord, names: &Names) -> Result<Done, WireError> {
+fn done(word: &WireDone, names: &Names) -> Result<Done, WireError> {
     Ok(match word {
-        DoneWord::Leads(name) => Done::Leads(names.node_id(name)?),
-        DoneWord::AlreadyMaster(name) => Done::AlreadyMaster(names.node_id(name)?),
-        DoneWord::Accepted => Done::Accepted,
-        DoneWord::Admitted(name) => Done::Admitted(names.node_id(name)?),
-        DoneWord::Maintenance { node, on } => Done::Maintenance(names.node_id(node)?, *on),
-        DoneWord::Bootstrapped => Done::Bootstrapped,
-        DoneWord::Better { node, permille } => {
+        WireDone::Leads(name) => Done::Leads(names.node_id(name)?),
+        WireDone::AlreadyMaster(name) => Done::AlreadyMaster(names.node_id(name)?),
+        WireDone::Accepted => Done::Accepted,
+        WireDone::Admitted(name) => Done::Admitted(names.node_id(name)?),
+        WireDone::Maintenance { node, on } => Done::Maintenance(names.node_id(node)?, *on),
+        WireDone::Bootstrapped => Done::Bootstrapped,
+        WireDone::Better { node, permille } => {
             Done::Better(names.node_id(node)?, bounds::share(*permille)?)
         }
     })
 }
 
-fn refusal_word(refusal: Refusal, names: &Names) -> Result<RefusalWord, WireError> {
+fn encode_refusal(refusal: Refusal, names: &Names) -> Result<WireRefusal, WireError> {
     Ok(match refusal {
-        Refusal::NoMaster => RefusalWord::NoMaster,
-        Refusal::NotMaster => RefusalWord::NotMaster,
-        Refusal::NotAMember(node) => RefusalWord::NotAMember(names.node(node)?),
-        Refusal::NoSuccessor => RefusalWord::NoSuccessor,
-        Refusal::Silent(node) => RefusalWord::Silent(names.node(node)?),
+        Refusal::NoMaster => WireRefusal::NoMaster,
+        Refusal::NotMaster => WireRefusal::NotMaster,
+        Refusal::NotAMember(node) => WireRefusal::NotAMember(names.node(node)?),
+        Refusal::NoSuccessor => WireRefusal::NoSuccessor,
+        Refusal::Silent(node) => WireRefusal::Silent(names.node(node)?),
         Refusal::Standing(node, standing) => {
-            RefusalWord::Standing { node: names.node(node)?, standing: standing.into() }
+            WireRefusal::Standing { node: names.node(node)?, standing: standing.into() }
         }
-        Refusal::Unhealthy(node) => RefusalWord::Unhealthy(names.node(node)?),
-        Refusal::Drift(node) => RefusalWord::Drift(names.node(node)?),
-        Refusal::Preflight(node) => RefusalWord::Preflight(names.node(node)?),
-        Refusal::MovesExhausted => RefusalWord::MovesExhausted,
-        Refusal::Busy => RefusalWord::Busy,
-        Refusal::Stopping => RefusalWord::Stopping,
-        Refusal::CallsPending => RefusalWord::CallsPending,
-        Refusal::NotElected(node) => RefusalWord::NotElected(names.node(node)?),
-        Refusal::OtherElected(node) => RefusalWord::OtherElected(names.node(node)?),
-        Refusal::NotClaimed(node) => RefusalWord::NotClaimed(names.node(node)?),
-        Refusal::RolledBack(node) => RefusalWord::RolledBack(names.node(node)?),
-        Refusal::NoAnswer(node) => RefusalWord::NoAnswer(names.node(node)?),
-        Refusal::NotABalancer(node) => RefusalWord::NotABalancer(names.node(node)?),
-        Refusal::NotScanned(node) => RefusalWord::NotScanned(names.node(node)?),
-        Refusal::Held(node) => RefusalWord::Held(names.node(node)?),
-        Refusal::NoMajority => RefusalWord::NoMajority,
-        Refusal::Restarted(node) => RefusalWord::Restarted(names.node(node)?),
+        Refusal::Unhealthy(node) => WireRefusal::Unhealthy(names.node(node)?),
+        Refusal::Drift(node) => WireRefusal::Drift(names.node(node)?),
+        Refusal::Preflight(node) => WireRefusal::Preflight(names.node(node)?),
+        Refusal::MovesExhausted => WireRefusal::MovesExhausted,
+        Refusal::Busy => WireRefusal::Busy,
+        Refusal::Stopping => WireRefusal::Stopping,
+        Refusal::CallsPending => WireRefusal::CallsPending,
+        Refusal::NotElected(node) => WireRefusal::NotElected(names.node(node)?),
+        Refusal::OtherElected(node) => WireRefusal::OtherElected(names.node(node)?),
+        Refusal::NotClaimed(node) => WireRefusal::NotClaimed(names.node(node)?),
+        Refusal::RolledBack(node) => WireRefusal::RolledBack(names.node(node)?),
+        Refusal::NoAnswer(node) => WireRefusal::NoAnswer(names.node(node)?),
+        Refusal::NotABalancer(node) => WireRefusal::NotABalancer(names.node(node)?),
+        Refusal::NotScanned(node) => WireRefusal::NotScanned(names.node(node)?),
+        Refusal::Held(node) => WireRefusal::Held(names.node(node)?),
+        Refusal::NoMajority => WireRefusal::NoMajority,
+        Refusal::Restarted(node) => WireRefusal::Restarted(names.node(node)?),
         // Only said to who asks at the node itself.
-        Refusal::ClusterLives | Refusal::Refuses(..) => RefusalWord::ClusterLives,
-        Refusal::BelongsElsewhere(node) => RefusalWord::BelongsElsewhere(names.node(node)?),
-        Refusal::OtherSpeaks(machine) => RefusalWord::OtherSpeaks(machine.to_string()),
-        Refusal::Drill(obstacles) => RefusalWord::Drill(obstacles.to_string()),
+        Refusal::ClusterLives | Refusal::Refuses(..) => WireRefusal::ClusterLives,
+        Refusal::BelongsElsewhere(node) => WireRefusal::BelongsElsewhere(names.node(node)?),
+        Refusal::OtherSpeaks(machine) => WireRefusal::OtherSpeaks(machine.to_string()),
+        Refusal::Drill(obstacles) => WireRefusal::Drill(obstacles.to_string()),
         Refusal::NoBetter(node, value) => {
-            RefusalWord::NoBetter { node: names.node(node)?, permille: value.map(|value| value.0) }
+            WireRefusal::NoBetter { node: names.node(node)?, permille: value.map(|value| value.0) }
         }
     })
 }
 
-fn refusal(word: RefusalWord, names: &Names) -> Result<Refusal, WireError> {
+fn refusal(word: WireRefusal, names: &Names) -> Result<Refusal, WireError> {
     Ok(match word {
-        RefusalWord::NoMaster => Refusal::NoMaster,
-        RefusalWord::NotMaster => Refusal::NotMaster,
-        RefusalWord::NotAMember(name) => Refusal::NotAMember(names.node_id(&name)?),
-        RefusalWord::NoSuccessor => Refusal::NoSuccessor,
-        RefusalWord::Silent(name) => Refusal::Silent(names.node_id(&name)?),
-        RefusalWord::Standing { node, standing } => {
+        WireRefusal::NoMaster => Refusal::NoMaster,
+        WireRefusal::NotMaster => Refusal::NotMaster,
+        WireRefusal::NotAMember(name) => Refusal::NotAMember(names.node_id(&name)?),
+        WireRefusal::NoSuccessor => Refusal::NoSuccessor,
+        WireRefusal::Silent(name) => Refusal::Silent(names.node_id(&name)?),
+        WireRefusal::Standing { node, standing } => {
             Refusal::Standing(names.node_id(&node)?, standing.into())
         }
-        RefusalWord::Unhealthy(name) => Refusal::Unhealthy(names.node_id(&name)?),
-        RefusalWord::Drift(name) => Refusal::Drift(names.node_id(&name)?),
-        RefusalWord::Preflight(name) => Refusal::Preflight(names.node_id(&name)?),
-        RefusalWord::MovesExhausted => Refusal::MovesExhausted,
-        RefusalWord::Busy => Refusal::Busy,
-        RefusalWord::Stopping => Refusal::Stopping,
-        RefusalWord::CallsPending => Refusal::CallsPending,
-        RefusalWord::NotElected(name) => Refusal::NotElected(names.node_id(&name)?),
-        RefusalWord::OtherElected(name) => Refusal::OtherElected(names.node_id(&name)?),
-        RefusalWord::NotClaimed(name) => Refusal::NotClaimed(names.node_id(&name)?),
-        RefusalWord::RolledBack(name) => Refusal::RolledBack(names.node_id(&name)?),
-        RefusalWord::NoAnswer(name) => Refusal::NoAnswer(names.node_id(&name)?),
-        RefusalWord::NotABalancer(name) => Refusal::NotABalancer(names.node_id(&name)?),
-        RefusalWord::NotScanned(name) => Refusal::NotScanned(names.node_id(&name)?),
-        RefusalWord::Held(name) => Refusal::Held(names.node_id(&name)?),
-        RefusalWord::NoMajority => Refusal::NoMajority,
-        RefusalWord::Restarted(name) => Refusal::Restarted(names.node_id(&name)?),
-        RefusalWord::ClusterLives => Refusal::ClusterLives,
-        RefusalWord::BelongsElsewhere(name) => Refusal::BelongsElsewhere(names.node_id(&name)?),
-        RefusalWord::OtherSpeaks(machine) => Refusal::OtherSpeaks(machine.into()),
-        RefusalWord::Drill(obstacles) => Refusal::Drill(obstacles.into()),
-        RefusalWord::NoBetter { node, permille } => {
+        WireRefusal::Unhealthy(name) => Refusal::Unhealthy(names.node_id(&name)?),
+        WireRefusal::Drift(name) => Refusal::Drift(names.node_id(&name)?),
+        WireRefusal::Preflight(name) => Refusal::Preflight(names.node_id(&name)?),
+        WireRefusal::MovesExhausted => Refusal::MovesExhausted,
+        WireRefusal::Busy => Refusal::Busy,
+        WireRefusal::Stopping => Refusal::Stopping,
+        WireRefusal::CallsPending => Refusal::CallsPending,
+        WireRefusal::NotElected(name) => Refusal::NotElected(names.node_id(&name)?),
+        WireRefusal::OtherElected(name) => Refusal::OtherElected(names.node_id(&name)?),
+        WireRefusal::NotClaimed(name) => Refusal::NotClaimed(names.node_id(&name)?),
+        WireRefusal::RolledBack(name) => Refusal::RolledBack(names.node_id(&name)?),
+        WireRefusal::NoAnswer(name) => Refusal::NoAnswer(names.node_id(&name)?),
+        WireRefusal::NotABalancer(name) => Refusal::NotABalancer(names.node_id(&name)?),
+        WireRefusal::NotScanned(name) => Refusal::NotScanned(names.node_id(&name)?),
+        WireRefusal::Held(name) => Refusal::Held(names.node_id(&name)?),
+        WireRefusal::NoMajority => Refusal::NoMajority,
+        WireRefusal::Restarted(name) => Refusal::Restarted(names.node_id(&name)?),
+        WireRefusal::ClusterLives => Refusal::ClusterLives,
+        WireRefusal::BelongsElsewhere(name) => Refusal::BelongsElsewhere(names.node_id(&name)?),
+        WireRefusal::OtherSpeaks(machine) => Refusal::OtherSpeaks(machine.into()),
+        WireRefusal::Drill(obstacles) => Refusal::Drill(obstacles.into()),
+        WireRefusal::NoBetter { node, permille } => {
             Refusal::NoBetter(names.node_id(&node)?, permille.map(bounds::share).transpose()?)
         }
     })

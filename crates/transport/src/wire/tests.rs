@@ -1,18 +1,18 @@
-//! Every message survives the way over the wire; what only the other side knows does not hurt.
+//! Every message survives encoding and decoding, and unknown fields and groups are tolerated.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use vipward_core::*;
 
-use super::drawn::{answer, names, request, vote_request};
+use super::arbitrary::{answer, names, request, vote_request};
 use super::*;
 
-fn kind_of(answer: &Answer) -> Kind {
+fn kind_of(answer: &Answer) -> RequestKind {
     match answer {
-        Answer::Heartbeat(_) => Kind::Heartbeat,
-        Answer::Vote(_) => Kind::Vote,
-        Answer::TakenBack { .. } => Kind::Resign,
-        Answer::Operator(_) => Kind::Operator,
+        Answer::Heartbeat(_) => RequestKind::Heartbeat,
+        Answer::Vote(_) => RequestKind::Vote,
+        Answer::TakenBack { .. } => RequestKind::Resign,
+        Answer::Operator(_) => RequestKind::Operator,
     }
 }
 
@@ -20,7 +20,7 @@ proptest! {
     #[test]
     fn every_request_survives_the_wire(request in request()) {
         let body = encode_request(&request, &names()).unwrap();
-        let read = decode_request(Kind::of(&request), names().me, &body, &names()).unwrap();
+        let read = decode_request(RequestKind::of(&request), names().me, &body, &names()).unwrap();
         prop_assert_eq!(read, request);
     }
 
@@ -41,7 +41,7 @@ proptest! {
             let answered = encode_answer(&answer, &writer).unwrap();
             // One has just said the same, the other something else.
             for names in [&writer, &reader] {
-                let read = decode_request(Kind::of(&request), names.me, &asked, names).unwrap();
+                let read = decode_request(RequestKind::of(&request), names.me, &asked, names).unwrap();
                 prop_assert_eq!(&read, &request);
                 let (read, _) = decode_answer(kind_of(&answer), &answered, names).unwrap();
                 prop_assert_eq!(&read, &answer);
@@ -63,7 +63,7 @@ proptest! {
 
     #[test]
     fn no_body_makes_the_reader_panic(body in prop::collection::vec(any::<u8>(), 0..200)) {
-        for kind in Kind::ALL {
+        for kind in RequestKind::ALL {
             let _ = decode_request(kind, names().me, &body, &names());
             let _ = decode_answer(kind, &body, &names());
         }
@@ -80,7 +80,7 @@ proptest! {
         let mut body = encode_request(&request, &names()).unwrap();
         let at = at.index(body.len());
         body[at] = byte;
-        let _ = decode_request(Kind::of(&request), names().me, &body, &names());
+        let _ = decode_request(RequestKind::of(&request), names().me, &body, &names());
     }
 }
 
@@ -94,7 +94,8 @@ fn a_heartbeat_reads_as_documented() {
             {"group":"only theirs","priority":1,"healthy":true,"holds":false,
             "mastered":null,"elected":{"term":1,"node":"newcomer"}}],
         "take_backs":[{"group":"only theirs","term":1,"kind":"release"}]}"#;
-    let read = decode_request(Kind::Heartbeat, names().me, json.as_bytes(), &names()).unwrap();
+    let read =
+        decode_request(RequestKind::Heartbeat, names().me, json.as_bytes(), &names()).unwrap();
     let Request::Heartbeat(beat) = read else { panic!("{read:?}") };
     assert_eq!(beat.hears, [NodeId(1)]);
     assert_eq!(beat.groups.len(), 1);
@@ -115,23 +116,23 @@ fn a_node_that_is_not_in_the_list_is_spoken_of_all_the_same() {
     // and of one that never was in the list, what is said of it still counts.
     let json = br#"{"send":1,"sent_at_ns":1,"muted_us":0,"ceiling":1,"groups":[{"group":"web",
         "renewal":"none","promised":null,"elected":{"term":9,"node":"lb-x"}}]}"#;
-    let (read, _) = decode_answer(Kind::Heartbeat, json, &names).unwrap();
+    let (read, _) = decode_answer(RequestKind::Heartbeat, json, &names).unwrap();
     let Answer::Heartbeat(HeartbeatAnswer { groups, .. }) = &read else { panic!("{read:?}") };
     let elected = Elected { term: Term(9), node: NodeId::UNLISTED };
     assert_eq!(groups[0].elected, Some(elected));
     // It can be told on.
     let body = encode_answer(&read, &names).unwrap();
-    assert_eq!(decode_answer(Kind::Heartbeat, &body, &names).unwrap().0, read);
+    assert_eq!(decode_answer(RequestKind::Heartbeat, &body, &names).unwrap().0, read);
 }
 
 #[test]
 fn two_machines_of_one_name_are_told_apart_by_their_links() {
     let request = Request::TakeBack(TakeBacks { send: SendNumber(1), list: Vec::new() });
     let body = encode_request(&request, &names()).unwrap();
-    let read = |from, body: &[u8]| decode_request(Kind::Resign, from, body, &names());
+    let read = |from, body: &[u8]| decode_request(RequestKind::Resign, from, body, &names());
     assert_eq!(read(NodeId(0), &body).unwrap(), request);
     let twin = |body: &[u8]| match read(NodeId(1), body) {
-        Err(WireError::Twin { at }) => at,
+        Err(WireError::DuplicateNode { at }) => at,
         other => panic!("it is that of lb-a: {other:?}"),
     };
     assert_eq!(twin(&body), "10.0.0.1:7400");
@@ -162,10 +163,10 @@ fn of_a_list_of_votes_those_for_groups_that_only_the_other_side_has_are_skipped(
 #[test]
 fn what_must_be_known_is_refused_by_name() {
     let json = br#"{"send":1,"command":{"switchover":{"group":"web","to":"lb-c","force":false}}}"#;
-    let error = decode_request(Kind::Operator, names().me, json, &names()).unwrap_err();
+    let error = decode_request(RequestKind::Operator, names().me, json, &names()).unwrap_err();
     assert!(matches!(&error, WireError::UnknownNode(name) if name == "lb-c"), "{error}");
     let json = br#"{"send":1,"command":{"offer":{"group":"db","term":1,"force":false}}}"#;
-    let error = decode_request(Kind::Operator, names().me, json, &names()).unwrap_err();
+    let error = decode_request(RequestKind::Operator, names().me, json, &names()).unwrap_err();
     assert!(matches!(&error, WireError::UnknownGroup(name) if name == "db"), "{error}");
 }
 
@@ -207,7 +208,7 @@ fn try_bounds(body: &Value, read: impl Fn(&[u8]) -> Option<WireError>) -> usize 
         };
         assert!(with(most).is_none(), "{at} at its bound: {:?}", with(most));
         let error = with(most + 1);
-        assert!(matches!(error, Some(WireError::Absurd { .. })), "{at} above: {error:?}");
+        assert!(matches!(error, Some(WireError::OutOfRange { .. })), "{at} above: {error:?}");
     };
     bounded.map(try_one).count()
 }
@@ -226,7 +227,7 @@ fn no_peer_says_more_than_a_configuration_or_elections_make() {
     // Given every kind of request that has such numbers, and of answer,
     let requests = [
         (
-            Kind::Heartbeat,
+            RequestKind::Heartbeat,
             13,
             json!({"send": 1, "sent_at_ns": 1, "standing": "ready",
             "digest": digest, "reference": reference, "admissions": [admission],
@@ -236,14 +237,14 @@ fn no_peer_says_more_than_a_configuration_or_elections_make() {
                 "hold": hold}]}),
         ),
         (
-            Kind::Vote,
+            RequestKind::Vote,
             4,
             json!({"send": 1, "group": "web", "term": 1, "lease_us": 1, "rank": rank,
             "digest": digest, "reference": reference, "cause": "startup"}),
         ),
-        (Kind::Resign, 1, json!({"send": 1, "list": [taken]})),
+        (RequestKind::Resign, 1, json!({"send": 1, "list": [taken]})),
         (
-            Kind::Operator,
+            RequestKind::Operator,
             1,
             json!({"send": 1,
             "command": {"offer": {"group": "web", "term": 1, "force": false}}}),
@@ -251,7 +252,7 @@ fn no_peer_says_more_than_a_configuration_or_elections_make() {
     ];
     let answers = [
         (
-            Kind::Heartbeat,
+            RequestKind::Heartbeat,
             10,
             json!({"send": 1, "sent_at_ns": 1, "muted_us": 1, "ceiling": 1,
             "reference": reference, "admissions": [admission],
@@ -259,7 +260,7 @@ fn no_peer_says_more_than_a_configuration_or_elections_make() {
                 "promised": {"node": "lb-a", "term": 1, "left_us": 1}}]}),
         ),
         (
-            Kind::Vote,
+            RequestKind::Vote,
             2,
             json!({"send": 1, "group": "web", "term": 1,
             "vote": {"denied": {"reason": "muted", "seen": 1, "left_us": 1}}}),
@@ -281,7 +282,7 @@ fn a_place_may_be_kept_for_as_long_as_a_configuration_may_say() {
     let schema = vipward_config::schema();
     let longest = &schema["properties"]["timing"]["properties"]["restart_grace"]["x-maximum"];
     let longest = vipward_sys::duration::parse(longest.as_str().unwrap()).unwrap();
-    assert_eq!(bounds::PLACE, longest);
+    assert_eq!(bounds::MAX_RESERVATION_PERIOD, longest);
 }
 
 #[test]
@@ -293,7 +294,7 @@ fn a_rest_below_a_microsecond_is_not_over() {
 #[test]
 fn a_boot_id_is_32_hex_digits() {
     let id = BootId(0x0123_4567_89ab_cdef);
-    assert_eq!(Boot::decode(&Boot::encode(id)).unwrap(), id);
+    assert_eq!(BootResponse::decode(&BootResponse::encode(id)).unwrap(), id);
     assert!(boot("+0000000000000000123456789abcdef").is_err());
     assert!(boot("12").is_err());
 }

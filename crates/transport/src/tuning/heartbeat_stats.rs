@@ -1,4 +1,4 @@
-//! How regularly one peer is heard.
+//! Measures the delay and loss of the heartbeats received from one peer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,63 +6,69 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipward_core::{BootId, SendNumber, Timestamp};
 
-/// By how much heartbeats are late: counted up to each of these, in milliseconds.
-const LATE_MS: [u32; 22] = [
+/// Upper bounds of the delay histogram's buckets, in milliseconds.
+const DELAY_BUCKETS_MS: [u32; 22] = [
     1, 2, 3, 5, 7, 10, 15, 20, 30, 40, 50, 70, 100, 150, 200, 300, 400, 500, 700, 1_000, 2_000,
     3_000,
 ];
 
-/// Who was silent for longer was gone: no interval takes that for anything else.
-const GONE: Duration = Duration::from_secs(3);
+/// A longer gap counts as an outage of the peer, which it would be at any interval.
+const MAX_HEARTBEAT_GAP: Duration = Duration::from_secs(3);
 
-/// What was counted of one peer.
+/// Statistics for the heartbeats received from one peer.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Heard {
-    /// For how many seconds.
+pub struct HeartbeatStats {
+    /// The length of the observation period, in seconds.
     pub seconds: u64,
-    /// How many heartbeats came.
+    /// The number of heartbeats received.
     pub heartbeats: u64,
-    /// How many were lost one at a time, over all links.
+    /// The number of isolated heartbeats that were lost on all links.
     pub lost: u64,
-    /// How many were late by up to so many milliseconds, and by more than the key before.
+    /// Delay histogram. Each key is a bucket's upper bound in milliseconds; the previous bucket's is its lower bound.
     pub late: BTreeMap<u32, u64>,
-    /// How often the peer was gone for seconds.
+    /// The number of outages: gaps of more than three seconds.
     pub gone: u64,
 }
 
-impl Heard {
-    /// How many were late by more than that.
+impl HeartbeatStats {
+    /// The number of heartbeats in delay buckets above `limit`.
     #[must_use]
     pub fn later_than(&self, limit: Duration) -> u64 {
         let beyond = |ms: u32| Duration::from_millis(ms.into()) > limit;
         self.late.iter().filter(|(ms, _)| beyond(**ms)).map(|(_, count)| count).sum()
     }
 
-    /// The most by which one was late.
+    /// The upper bound of the longest delay observed.
     #[must_use]
-    pub fn latest(&self) -> Duration {
+    pub fn max_delay(&self) -> Duration {
         self.late
             .last_key_value()
             .map_or(Duration::ZERO, |(ms, _)| Duration::from_millis((*ms).into()))
     }
 }
 
-/// Listens to one peer.
+/// Collects [`HeartbeatStats`] for one peer.
 #[derive(Debug, Default)]
-pub struct Hearing {
+pub struct HeartbeatTracker {
     /// The interval in force: what was counted at another one says nothing of this one.
     interval: Duration,
     since: Option<Timestamp>,
     last: Option<(BootId, SendNumber, Timestamp)>,
     heartbeats: u64,
     lost: u64,
-    late: [u64; LATE_MS.len()],
+    late: [u64; DELAY_BUCKETS_MS.len()],
     gone: u64,
 }
 
-impl Hearing {
-    /// The first copy of a heartbeat has come.
-    pub fn heard(&mut self, now: Timestamp, interval: Duration, boot: BootId, send: SendNumber) {
+impl HeartbeatTracker {
+    /// Records the arrival of the first copy of a heartbeat. A change of `interval` resets the statistics.
+    pub fn record_heartbeat(
+        &mut self,
+        now: Timestamp,
+        interval: Duration,
+        boot: BootId,
+        send: SendNumber,
+    ) {
         if interval != self.interval {
             *self = Self { interval, ..Self::default() };
         }
@@ -84,7 +90,7 @@ impl Hearing {
 
     /// One came so long after the one before, whose numbers are so far apart.
     fn count(&mut self, gap: Duration, between: u64) {
-        if gap > GONE {
+        if gap > MAX_HEARTBEAT_GAP {
             self.gone += 1;
             return;
         }
@@ -97,17 +103,17 @@ impl Hearing {
         self.lost += u64::from(missing == 1);
         let late = gap.saturating_sub(expected);
         let fits = |ms: &u32| late <= Duration::from_millis((*ms).into());
-        let place = LATE_MS.iter().position(fits).unwrap_or(LATE_MS.len() - 1);
+        let place = DELAY_BUCKETS_MS.iter().position(fits).unwrap_or(DELAY_BUCKETS_MS.len() - 1);
         if let Some(count) = self.late.get_mut(place) {
             *count += 1;
         }
     }
 
-    /// What was counted so far.
+    /// The statistics collected up to `now`.
     #[must_use]
-    pub fn so_far(&self, now: Timestamp) -> Heard {
-        let counted = LATE_MS.iter().copied().zip(self.late);
-        Heard {
+    pub fn snapshot(&self, now: Timestamp) -> HeartbeatStats {
+        let counted = DELAY_BUCKETS_MS.iter().copied().zip(self.late);
+        HeartbeatStats {
             seconds: self.since.map_or(0, |since| now.since(since).as_secs()),
             heartbeats: self.heartbeats,
             lost: self.lost,

@@ -1,21 +1,21 @@
-//! What travels of the gate: the reference, what operators admitted, and by which exception a
-//! candidate stands.
+//! Wire format of the configuration consistency check: the reference configuration, manual overrides, and the
+//! exception under which a node is a candidate.
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{Admission, Exception, Reference};
 
-use super::repeated::Json;
+use super::json_cache::Json;
 use super::{Names, WireError, bounds, digest};
 
-/// The reference.
+/// The version and digest of the reference configuration.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Mark {
+pub(super) struct WireReference {
     term: u64,
     count: u64,
     digest: String,
 }
 
-impl Mark {
+impl WireReference {
     pub(super) fn encode(reference: Reference) -> Self {
         let Reference { version, digest } = reference;
         Self { term: version.term.0, count: version.count, digest: digest.to_string() }
@@ -43,9 +43,9 @@ impl Mark {
     }
 }
 
-/// What an operator admitted.
+/// An operator's manual override of the consistency check.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Pass {
+pub(super) struct WireAdmission {
     term: u64,
     count: u64,
     node: String,
@@ -53,7 +53,7 @@ pub(super) struct Pass {
     over: String,
 }
 
-impl Pass {
+impl WireAdmission {
     pub(super) fn encode_all(list: &[Admission], names: &Names) -> Result<Vec<Self>, WireError> {
         let encode = |admission: &Admission| {
             let Admission { version, node, digest, over } = admission;
@@ -84,17 +84,17 @@ impl Pass {
     }
 }
 
-/// By which exception a candidate stands.
+/// The exception to the consistency check under which a node is a candidate.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum ExceptionWord {
+pub(super) enum WireException {
     Drift,
     LastResort,
     Admitted,
     ColdStart,
 }
 
-impl From<Exception> for ExceptionWord {
+impl From<Exception> for WireException {
     fn from(exception: Exception) -> Self {
         match exception {
             Exception::Drift => Self::Drift,
@@ -105,13 +105,13 @@ impl From<Exception> for ExceptionWord {
     }
 }
 
-impl From<ExceptionWord> for Exception {
-    fn from(word: ExceptionWord) -> Self {
+impl From<WireException> for Exception {
+    fn from(word: WireException) -> Self {
         match word {
-            ExceptionWord::Drift => Self::Drift,
-            ExceptionWord::LastResort => Self::LastResort,
-            ExceptionWord::Admitted => Self::Admitted,
-            ExceptionWord::ColdStart => Self::ColdStart,
+            WireException::Drift => Self::Drift,
+            WireException::LastResort => Self::LastResort,
+            WireException::Admitted => Self::Admitted,
+            WireException::ColdStart => Self::ColdStart,
         }
     }
 }

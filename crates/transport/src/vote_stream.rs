@@ -1,8 +1,8 @@
-//! Lists of vote requests, as the voter answers them: each vote leaves when it is decided.
+//! Answers batched vote requests, streaming each vote as soon as it is decided.
 //!
-//! The core may hold a vote back for one heartbeat interval, and no other is to wait for it, nor is
-//! a connection. So the answer comes in parts, and when the same peer asks by a further list, what
-//! is still to come goes out with that one's answer, and the one before ends.
+//! The core may delay a vote by one heartbeat interval, which must block neither other votes nor a connection. The
+//! response is therefore streamed. When the same peer sends another batch, the outstanding votes move to the new
+//! response and the previous response ends.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -19,36 +19,36 @@ use tokio::time::{Instant, timeout};
 use vipward_core::{Answer, BootId, Input, LinkId, NodeId, Request, RequestId};
 
 use super::auth::Mac;
-use super::parts;
-use super::receive::{Authentic, Reply};
+use super::endpoint::lock;
+use super::receive::{AuthenticatedRequest, Reply};
 use super::server::Server;
-use super::shared::lock;
+use super::streaming;
 use super::wire;
 
-/// So many votes in one part at most: less than 64 KiB.
-const IN_ONE_PART: usize = 128;
+/// Limit on the votes in one part of a response, which keeps it below 64 KiB.
+const MAX_VOTES_PER_PART: usize = 128;
 
-/// Who asks, in which life, over which link.
-type Asker = (NodeId, BootId, LinkId);
+/// The requesting node, its boot ID and the link.
+type Requester = (NodeId, BootId, LinkId);
 
-/// Votes that peers wait for.
+/// The votes that peers are waiting for.
 #[derive(Debug, Default)]
-pub(super) struct Votes(Mutex<HashMap<RequestId, Awaited>>);
+pub(super) struct PendingVotes(Mutex<HashMap<RequestId, PendingVote>>);
 
 #[derive(Debug)]
-struct Awaited {
-    by: Asker,
+struct PendingVote {
+    by: Requester,
     /// Nobody counts the vote after that.
     until: Instant,
     /// Where the answer goes out. It ends when nothing is to come any more.
     to: mpsc::Sender<Answer>,
 }
 
-impl Votes {
+impl PendingVotes {
     /// Waits for those too. What `by` asked for before comes out here from now on.
     fn expect(
         &self,
-        by: Asker,
+        by: Requester,
         ids: impl ExactSizeIterator<Item = RequestId>,
         until: Instant,
     ) -> mpsc::Receiver<Answer> {
@@ -61,7 +61,7 @@ impl Votes {
         for awaited in all.values_mut().filter(|awaited| awaited.by == by) {
             awaited.to = to.clone();
         }
-        all.extend(ids.map(|id| (id, Awaited { by, until, to: to.clone() })));
+        all.extend(ids.map(|id| (id, PendingVote { by, until, to: to.clone() })));
         answers
     }
 
@@ -82,8 +82,8 @@ impl Votes {
 
 impl Server {
     /// Hands each request of a list to the core. The answer has begun, and ends with the last vote.
-    pub(super) fn ask_votes(self: &Arc<Self>, authentic: &Authentic) -> Reply {
-        let Authentic { from, envelope, mac, body, .. } = authentic;
+    pub(super) fn ask_votes(self: &Arc<Self>, authentic: &AuthenticatedRequest) -> Reply {
+        let AuthenticatedRequest { from, envelope, mac, body, .. } = authentic;
         let requests = match wire::decode_votes(*from, body, &self.shared.names()) {
             Ok(requests) => requests,
             Err(error) => return self.unreadable(authentic, &error),
@@ -115,13 +115,13 @@ impl Server {
     ) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
         stream::unfold((self, answers), move |(server, mut answers)| async move {
             let mut votes = Vec::new();
-            let some = answers.recv_many(&mut votes, IN_ONE_PART);
+            let some = answers.recv_many(&mut votes, MAX_VOTES_PER_PART);
             let count = timeout(server.shared.timeouts().vote, some).await.unwrap_or(0);
             if count == 0 {
                 return None;
             }
             let part = server.write_votes(&votes);
-            let part = parts::write(&server.shared.keys(), &part, &request);
+            let part = streaming::write(&server.shared.keys(), &part, &request);
             Some((Ok(Frame::data(part)), (server, answers)))
         })
     }

@@ -1,9 +1,8 @@
-//! What is asked of a node outside the election: its manifest, contents of that, and its journal; and the
-//! pages and chunks that answer.
+//! Wire format of queries outside the election protocol, such as for a node's manifest, entry contents and event log.
 //!
-//! A manifest is read by pages, an entry's content by chunks, each within one body of 64 KiB.
-//! Every page but the first names the digest of the whole that the first told, and every chunk
-//! the entry's, so that nobody pieces two states together. Contents are base64 in JSON.
+//! A manifest is read in pages and content in chunks, each within one 64 KiB body. Every page request after the first
+//! names the manifest's digest, and every chunk request names the entry's digest, so two versions are never mixed.
+//! Content is base64 in JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,74 +16,82 @@ use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
 use super::WireError;
 
-/// Where pages are asked for.
-const PAGES: &str = "/v1/manifest";
-/// Where contents are asked for.
-const CONTENTS: &str = "/v1/manifest/entry";
-/// Where the journal is asked for.
-const JOURNAL: &str = "/v1/journal";
-/// Where is asked what a machine senses of itself.
-const SIGNALS: &str = "/v1/signals";
-const HEARD: &str = "/v1/heard";
-const SEAM: &str = "/v1/seam";
+/// Path for manifest pages.
+const MANIFEST_PATH: &str = "/v1/manifest";
+/// Path for entry contents.
+const ENTRY_PATH: &str = "/v1/manifest/entry";
+/// Path for the event log.
+const JOURNAL_PATH: &str = "/v1/journal";
+/// Path for host metrics.
+const HOST_METRICS_PATH: &str = "/v1/signals";
+const HEARTBEAT_STATS_PATH: &str = "/v1/heard";
+const DRAIN_PATH: &str = "/v1/seam";
 
-/// No target is longer: it has to fit into a connection's buffer beside the other headers. The
-/// longest path of a file does, each of its bytes escaped.
-const MAX_TARGET: usize = 14 * 1024;
+/// Length limit of path and query, which must fit in a connection's buffer with the other headers. The longest file
+/// path fits even if every byte is escaped.
+const MAX_TARGET_BYTES: usize = 14 * 1024;
 
-/// So much of an entry's content fits into one answer.
-pub const MAX_CHUNK: usize = 48_000;
+/// The most content bytes that one response can carry.
+pub const MAX_CHUNK_BYTES: usize = 48_000;
 
-/// What a page has besides its entries: less than this.
-const FRAME: usize = 256;
+/// Upper bound on the size of a page excluding its entries.
+const MAX_PAGE_OVERHEAD: usize = 256;
 
-/// What a peer asks.
+/// A request from a peer outside the election protocol.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Asked {
-    /// Entries in order of their names.
+pub enum PeerQuery {
+    /// Requests a page of manifest entries, ordered by name.
     Page {
-        /// The digest of the whole that the first page told; absent from the first request.
+        /// The manifest digest from the first page. `None` in the first request.
         of: Option<Hash>,
-        /// How many entries were read before.
+        /// The number of entries already read.
         start: usize,
     },
-    /// A part of an entry's content, before normalisation.
+    /// Requests a chunk of an entry's content, before normalisation.
     Chunk {
-        /// Which entry.
+        /// The entry's name.
         name: EntryName,
-        /// Its digest in the manifest: another means that it changed.
+        /// The entry's digest in the manifest. A mismatch means that the entry has changed.
         digest: Hash,
-        /// Where the part begins.
+        /// The byte offset of the chunk.
         offset: u64,
     },
-    /// A part of the journal's lines.
+    /// Requests a chunk of the event log's lines.
     Journal {
-        /// From when on, in milliseconds since 1970.
+        /// The start time, in milliseconds since the Unix epoch.
         since_ms: u64,
-        /// Where the part begins.
+        /// The byte offset of the chunk.
         offset: u64,
-        /// Whether only what tells of moves is wanted.
-        of_moves: bool,
+        /// Whether to return only events about VIP moves.
+        moves_only: bool,
     },
-    /// What the machine senses of itself.
-    Signals,
-    /// How regularly the node hears the others.
-    Heard,
-    /// What keeps connections alive over a move.
-    Seam {
-        /// What is to be done.
+    /// Requests the node's host metrics.
+    HostMetrics,
+    /// Requests the node's statistics on the heartbeats that it receives.
+    HeartbeatStats,
+    /// A connection draining command, which keeps connections alive during a switchover.
+    Drain {
+        /// The step to perform.
         order: SeamOrder,
-        /// Where the asker's end of the tunnel is.
+        /// The address of the sender's tunnel endpoint.
         tunnel: Ipv4Addr,
-        /// Its private address that the elastic IP belongs to.
+        /// The sender's private address for the Elastic IP.
         service: Ipv4Addr,
     },
 }
 
-impl Asked {
+impl PeerQuery {
     /// Whether requests for `path` ask for one of these.
     pub(crate) fn is_path(path: &str) -> bool {
-        [PAGES, CONTENTS, JOURNAL, SIGNALS, HEARD, SEAM].contains(&path)
+        [
+            MANIFEST_PATH,
+            ENTRY_PATH,
+            JOURNAL_PATH,
+            HOST_METRICS_PATH,
+            HEARTBEAT_STATS_PATH,
+            DRAIN_PATH,
+        ]
+        .contains(&path)
     }
 
     /// Path and query. `None` if the name is too long to be sent.
@@ -96,7 +103,7 @@ impl Asked {
                     query.append_pair("of", &of.to_string());
                     query.append_pair("start", &start.to_string());
                 }
-                PAGES
+                MANIFEST_PATH
             }
             Self::Chunk { name, digest, offset } => {
                 let (kind, name) = match name {
@@ -109,50 +116,50 @@ impl Asked {
                 query.append_pair("name", name);
                 query.append_pair("digest", &digest.to_string());
                 query.append_pair("offset", &offset.to_string());
-                CONTENTS
+                ENTRY_PATH
             }
-            Self::Journal { since_ms, offset, of_moves } => {
+            Self::Journal { since_ms, offset, moves_only } => {
                 query.append_pair("since_ms", &since_ms.to_string());
                 query.append_pair("offset", &offset.to_string());
-                if *of_moves {
+                if *moves_only {
                     query.append_pair("of", "moves");
                 }
-                JOURNAL
+                JOURNAL_PATH
             }
-            Self::Signals => SIGNALS,
-            Self::Heard => HEARD,
-            Self::Seam { order, tunnel, service } => {
+            Self::HostMetrics => HOST_METRICS_PATH,
+            Self::HeartbeatStats => HEARTBEAT_STATS_PATH,
+            Self::Drain { order, tunnel, service } => {
                 query.append_pair("order", order.as_str());
                 query.append_pair("tunnel", &tunnel.to_string());
                 query.append_pair("service", &service.to_string());
-                SEAM
+                DRAIN_PATH
             }
         };
         let query = query.finish();
         let target = if query.is_empty() { path.to_owned() } else { [path, "?", &query].concat() };
-        (target.len() <= MAX_TARGET).then_some(target)
+        (target.len() <= MAX_TARGET_BYTES).then_some(target)
     }
 
     /// Reads path and query. `None` if something is missing, said twice, or not what it should
     /// be; what is not known is passed over.
     pub(crate) fn read(path: &str, query: Option<&str>) -> Option<Self> {
-        let mut said = BTreeMap::new();
+        let mut parameters = BTreeMap::new();
         for (key, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()) {
-            if said.insert(key, value).is_some() {
+            if parameters.insert(key, value).is_some() {
                 return None;
             }
         }
-        let get = |key: &str| said.get(key).map(AsRef::as_ref);
+        let get = |key: &str| parameters.get(key).map(AsRef::as_ref);
         let hash = |text: &str| Hash::try_from(text.to_owned()).ok();
         match path {
-            PAGES => match (get("of"), get("start")) {
+            MANIFEST_PATH => match (get("of"), get("start")) {
                 (None, None) => Some(Self::Page { of: None, start: 0 }),
                 (Some(of), Some(start)) => {
                     Some(Self::Page { of: Some(hash(of)?), start: start.parse().ok()? })
                 }
                 (Some(_), None) | (None, Some(_)) => None,
             },
-            CONTENTS => {
+            ENTRY_PATH => {
                 let name = get("name")?.to_owned();
                 let name = match get("kind")? {
                     "shared" if name.is_empty() => EntryName::Shared,
@@ -164,14 +171,14 @@ impl Asked {
                 let digest = hash(get("digest")?)?;
                 Some(Self::Chunk { name, digest, offset: get("offset")?.parse().ok()? })
             }
-            JOURNAL => Some(Self::Journal {
+            JOURNAL_PATH => Some(Self::Journal {
                 since_ms: get("since_ms")?.parse().ok()?,
                 offset: get("offset")?.parse().ok()?,
-                of_moves: get("of") == Some("moves"),
+                moves_only: get("of") == Some("moves"),
             }),
-            SIGNALS => Some(Self::Signals),
-            HEARD => Some(Self::Heard),
-            SEAM => Some(Self::Seam {
+            HOST_METRICS_PATH => Some(Self::HostMetrics),
+            HEARTBEAT_STATS_PATH => Some(Self::HeartbeatStats),
+            DRAIN_PATH => Some(Self::Drain {
                 order: SeamOrder::ALL.into_iter().find(|it| Some(it.as_str()) == get("order"))?,
                 tunnel: get("tunnel")?.parse().ok()?,
                 service: get("service")?.parse().ok()?,
@@ -209,7 +216,7 @@ impl Page {
         let mut written = 0;
         for entry in manifest.entries.iter().skip(start) {
             let text = serde_json::to_vec(&entry)?;
-            if body.len() + text.len() + FRAME > room {
+            if body.len() + text.len() + MAX_PAGE_OVERHEAD > room {
                 more = true;
                 break;
             }
@@ -263,24 +270,24 @@ impl Chunk {
     }
 }
 
-/// Why a page or a chunk is not given.
+/// Why a node refuses a [`PeerQuery`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum ManifestRefusal {
-    /// There is no such entry, or none any more.
+pub enum QueryRefusal {
+    /// The entry does not exist, or no longer exists.
     Gone,
-    /// The manifest or the entry is not what the request names any more.
+    /// The manifest or entry no longer matches the digest in the query.
     Changed,
-    /// The entry's content never leaves this node.
+    /// The entry is `digest_only`, so its content is never transmitted.
     DigestOnly,
-    /// An entry's name and facts fit into no page, or a content is beyond the bound.
+    /// An entry's name and metadata do not fit in a page, or its content exceeds the size limit.
     TooLarge,
-    /// Too much is asked at once; later there is room.
+    /// Too many queries are pending; the peer should retry later.
     Busy,
-    /// Nobody here knows the manifest: it is not read yet, or this node stops.
+    /// The data is unavailable: it has not been read yet, or the node is shutting down.
     Unserved,
 }
 
-impl ManifestRefusal {
+impl QueryRefusal {
     const ALL: [Self; 6] =
         [Self::Gone, Self::Changed, Self::DigestOnly, Self::TooLarge, Self::Busy, Self::Unserved];
 
@@ -340,11 +347,11 @@ mod tests {
         let long = "/\u{10ffff}".repeat(819);
         let names = ["", "/etc/a b&c=d?e#f%2F+g", "ä\u{0}\n\"", "nginx -T", &long];
         let mut all = vec![
-            Asked::Page { of: None, start: 0 },
-            Asked::Page { of: Some(hash), start: 17 },
-            Asked::Chunk { name: EntryName::Shared, digest: hash, offset: 0 },
-            Asked::Journal { since_ms: 1_700_000_000_000, offset: 48_000, of_moves: false },
-            Asked::Journal { since_ms: 0, offset: 0, of_moves: true },
+            PeerQuery::Page { of: None, start: 0 },
+            PeerQuery::Page { of: Some(hash), start: 17 },
+            PeerQuery::Chunk { name: EntryName::Shared, digest: hash, offset: 0 },
+            PeerQuery::Journal { since_ms: 1_700_000_000_000, offset: 48_000, moves_only: false },
+            PeerQuery::Journal { since_ms: 0, offset: 0, moves_only: true },
         ];
         for name in names.map(str::to_owned) {
             for name in [
@@ -352,17 +359,17 @@ mod tests {
                 EntryName::Command(name.clone()),
                 EntryName::Package(name),
             ] {
-                all.push(Asked::Chunk { name, digest: hash, offset: u64::MAX });
+                all.push(PeerQuery::Chunk { name, digest: hash, offset: u64::MAX });
             }
         }
         for asked in all {
             let target = asked.target().unwrap();
             let uri: hyper::Uri = target.parse().unwrap();
-            assert!(Asked::is_path(uri.path()));
-            assert_eq!(Asked::read(uri.path(), uri.query()), Some(asked));
+            assert!(PeerQuery::is_path(uri.path()));
+            assert_eq!(PeerQuery::read(uri.path(), uri.query()), Some(asked));
         }
         let name = EntryName::Command("ä".repeat(4_000));
-        assert_eq!(Asked::Chunk { name, digest: hash, offset: 0 }.target(), None);
+        assert_eq!(PeerQuery::Chunk { name, digest: hash, offset: 0 }.target(), None);
     }
 
     #[test]
@@ -385,10 +392,10 @@ mod tests {
             ("/v1/journal", "since_ms=1h&offset=0".to_owned()),
         ];
         for (path, query) in wrong {
-            assert_eq!(Asked::read(path, Some(&query)), None, "{path}?{query}");
+            assert_eq!(PeerQuery::read(path, Some(&query)), None, "{path}?{query}");
         }
-        let newer = Asked::read("/v1/manifest", Some("colour=blue"));
-        assert_eq!(newer, Some(Asked::Page { of: None, start: 0 }));
+        let newer = PeerQuery::read("/v1/manifest", Some("colour=blue"));
+        assert_eq!(newer, Some(PeerQuery::Page { of: None, start: 0 }));
     }
 
     #[test]
@@ -426,9 +433,9 @@ mod tests {
 
     #[test]
     fn a_chunk_of_any_bytes_fits_a_body() {
-        let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(MAX_CHUNK).collect();
+        let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(MAX_CHUNK_BYTES).collect();
         let body = Chunk::encode(u64::MAX, u64::MAX, &bytes).unwrap();
-        assert!(body.len() <= crate::exchange::MAX_BODY);
+        assert!(body.len() <= crate::exchange::MAX_BODY_BYTES);
         let read = Chunk::decode(&body).unwrap();
         assert_eq!((read.offset, read.total, read.bytes), (u64::MAX, u64::MAX, bytes));
         assert!(Chunk::decode(br#"{"offset":0,"total":1,"content":"no base64"}"#).is_err());
@@ -436,10 +443,10 @@ mod tests {
 
     #[test]
     fn every_refusal_is_known_again() {
-        for refusal in ManifestRefusal::ALL {
-            assert_eq!(ManifestRefusal::read(refusal.status(), &refusal.body()), Some(refusal));
-            assert_eq!(ManifestRefusal::read(200, &refusal.body()), None);
+        for refusal in QueryRefusal::ALL {
+            assert_eq!(QueryRefusal::read(refusal.status(), &refusal.body()), Some(refusal));
+            assert_eq!(QueryRefusal::read(200, &refusal.body()), None);
         }
-        assert_eq!(ManifestRefusal::read(404, b"{}"), None);
+        assert_eq!(QueryRefusal::read(404, b"{}"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Every kind of message, drawn at random for the tests.
+//! Proptest strategies that generate every kind of message.
 
 use std::cmp::Reverse;
 
@@ -15,7 +15,7 @@ const GROUPS: [&str; 2] = ["api", "web"];
 /// Three nodes, two groups.
 pub(crate) fn names() -> Names {
     Names {
-        repeated: super::Repeated::default(),
+        repeated: super::JsonCache::default(),
         nodes: NODES.iter().map(ToString::to_string).collect(),
         at: (1..=3).map(|host| Some(format!("10.0.0.{host}:7400"))).collect(),
         me: NodeId(0),

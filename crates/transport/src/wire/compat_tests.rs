@@ -1,20 +1,20 @@
-//! What version 1.0 of the protocol sends is understood, and what it understood is still sent.
+//! Checks that messages of protocol version 1.0 are still decoded, and encoded again without loss.
 
 use serde_json::Value;
 use vipward_manifest::Manifest;
 use vipward_test_support::compat_fixtures::{earlier, lost};
 
-use super::drawn::names;
+use super::arbitrary::names;
 use super::*;
 
 /// Reads a line of the file, and says the same again.
 fn again(line: &Value) -> (&Value, Vec<u8>) {
     let names = names();
-    let kind = |path: &Value| Kind::of_path(path.as_str().unwrap()).unwrap();
-    let (said, body) = line.as_object().unwrap().iter().find(|(key, _)| *key != "body").unwrap();
+    let kind = |path: &Value| RequestKind::of_path(path.as_str().unwrap()).unwrap();
+    let (label, body) = line.as_object().unwrap().iter().find(|(key, _)| *key != "body").unwrap();
     let sent = line.get("body").unwrap_or(body);
     let text = sent.to_string().into_bytes();
-    let written = match said.as_str() {
+    let written = match label.as_str() {
         "request" => {
             let request = decode_request(kind(body), names.me, &text, &names).unwrap();
             encode_request(&request, &names)
@@ -25,14 +25,14 @@ fn again(line: &Value) -> (&Value, Vec<u8>) {
                 Some((path, query)) => (path, Some(query)),
                 None => (body.as_str().unwrap(), None),
             };
-            let target = Asked::read(path, query).unwrap().target().unwrap();
+            let target = PeerQuery::read(path, query).unwrap().target().unwrap();
             Ok(Value::from(target).to_string().into_bytes())
         }
         "page" => {
             let Page { digest, start, entries, more } = Page::decode(&text).unwrap();
             assert!(start == 0 && !more && entries.len() == 5);
             let manifest = Manifest { entries: entries.into_iter().collect() };
-            Page::encode(&manifest, digest, start, MAX_CHUNK).map(Option::unwrap)
+            Page::encode(&manifest, digest, start, MAX_CHUNK_BYTES).map(Option::unwrap)
         }
         "chunk" => {
             let Chunk { offset, total, bytes } = Chunk::decode(&text).unwrap();
@@ -40,7 +40,7 @@ fn again(line: &Value) -> (&Value, Vec<u8>) {
         }
         "refused" => {
             let status = body.as_u64().unwrap().try_into().unwrap();
-            let refusal = ManifestRefusal::read(status, &text).unwrap();
+            let refusal = QueryRefusal::read(status, &text).unwrap();
             assert_eq!(refusal.status(), status);
             Ok(refusal.body())
         }

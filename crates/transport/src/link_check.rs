@@ -1,6 +1,6 @@
-//! Tries every link once, for `vipward check --cloud` beside no daemon.
+//! Tests every link once, for `vipward check --cloud` when no daemon is running.
 //!
-//! It speaks as `NAME#check`: a peer answers that and changes nothing.
+//! Requests are sent as `NAME#check`, which a peer answers without changing its state.
 
 use std::time::Duration;
 
@@ -12,56 +12,59 @@ use vipward_core::{LinkId, NodeId};
 use super::auth::Keys;
 use super::exchange::{self, DialError, ExchangeError, Target};
 use super::header::{Envelope, checking_name};
-use super::settings::{Path, Settings};
-use super::tls::{Identity, Tls, TlsFault};
-use super::wire::Kind;
+use super::settings::{LinkPath, Settings};
+use super::tls::{Identity, Tls, TlsError};
+use super::wire::RequestKind;
 
-/// A connection and two exchanges take no longer, however far the peer is.
-const LIMIT: Duration = Duration::from_secs(3);
+/// Time allowed for connecting and two exchanges, however distant the peer is.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What one link showed.
+/// The result of testing one link.
 #[derive(Debug)]
 pub struct LinkReport {
-    /// To whom.
+    /// The peer at the other end.
     pub peer: NodeId,
-    /// Which.
+    /// The link that was tested.
     pub link: LinkId,
-    /// The round trip on an open connection, or what is wrong.
+    /// The round-trip time on an established connection, or why the link failed.
     pub result: Result<Duration, LinkError>,
-    /// Why it was tried without TLS, where that is preferred: the rest of a sentence that begins
-    /// with the peer.
-    pub in_clear: Option<String>,
+    /// Why the test fell back to plaintext although TLS is preferred. Phrased to follow the peer's name in a message.
+    pub plaintext_reason: Option<String>,
 }
 
-/// Why a link does not work, in a sentence.
+/// Why a link test failed.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub struct LinkError(#[from] Failure);
+pub struct LinkError(#[from] LinkErrorKind);
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum LinkErrorKind {
     #[error(transparent)]
     Dial(#[from] DialError),
     #[error(transparent)]
     Exchange(#[from] ExchangeError),
-    #[error("no answer within {LIMIT:?}: the peer is down, or a security group drops the packets")]
+    #[error(
+        "no answer within {CHECK_TIMEOUT:?}: the peer is down, or a security group drops the packets"
+    )]
     Silent,
     #[error("the peer answered with status {0}")]
     Status(u16),
 }
 
 impl LinkError {
-    /// Whether nothing answered at all, which a peer that is not started explains.
+    /// Whether there was no response at all, as expected from a peer that is not running.
     #[must_use]
-    pub fn is_silence(&self) -> bool {
+    pub fn is_unreachable(&self) -> bool {
         match &self.0 {
-            Failure::Dial(DialError::Tls(_)) | Failure::Exchange(_) | Failure::Status(_) => false,
-            Failure::Silent | Failure::Dial(_) => true,
+            LinkErrorKind::Dial(DialError::Tls(_))
+            | LinkErrorKind::Exchange(_)
+            | LinkErrorKind::Status(_) => false,
+            LinkErrorKind::Silent | LinkErrorKind::Dial(_) => true,
         }
     }
 }
 
-/// Tries every link to every peer, all at once, as `NAME#check`. Sorted by peer and link.
+/// Tests all links to all peers concurrently, as `NAME#check`. Reports are sorted by peer and link.
 pub async fn check_links(settings: &Settings) -> Vec<LinkReport> {
     let mut tries = JoinSet::new();
     for peer in settings.peers() {
@@ -71,14 +74,19 @@ pub async fn check_links(settings: &Settings) -> Vec<LinkReport> {
             tries.spawn(async move {
                 let identity = tls.identity().map(|identity| &**identity);
                 let mut result = in_time(try_link(path, &keys, envelope.clone(), identity)).await;
-                let mut in_clear = None;
+                let mut plaintext_reason = None;
                 if let (Tls::Preferred(_), Err(failure)) = (&tls, &result)
                     && let Some(fault) = failure.tls_fault()
                 {
-                    in_clear = Some(fault.to_string());
+                    plaintext_reason = Some(fault.to_string());
                     result = in_time(try_link(path, &keys, envelope, None)).await;
                 }
-                LinkReport { peer, link: path.link, result: result.map_err(LinkError), in_clear }
+                LinkReport {
+                    peer,
+                    link: path.link,
+                    result: result.map_err(LinkError),
+                    plaintext_reason,
+                }
             });
         }
     }
@@ -91,13 +99,13 @@ pub async fn check_links(settings: &Settings) -> Vec<LinkReport> {
 }
 
 async fn in_time(
-    tried: impl Future<Output = Result<Duration, Failure>>,
-) -> Result<Duration, Failure> {
-    timeout(LIMIT, tried).await.unwrap_or(Err(Failure::Silent))
+    tried: impl Future<Output = Result<Duration, LinkErrorKind>>,
+) -> Result<Duration, LinkErrorKind> {
+    timeout(CHECK_TIMEOUT, tried).await.unwrap_or(Err(LinkErrorKind::Silent))
 }
 
-impl Failure {
-    fn tls_fault(&self) -> Option<TlsFault> {
+impl LinkErrorKind {
+    fn tls_fault(&self) -> Option<TlsError> {
         match self {
             Self::Dial(DialError::Tls(fault)) => Some(fault.clone()),
             Self::Exchange(error) => error.tls_fault(),
@@ -120,11 +128,11 @@ fn envelope(settings: &Settings, peer: NodeId, link: LinkId) -> Option<Envelope>
 }
 
 async fn try_link(
-    path: Path,
+    path: LinkPath,
     keys: &Keys,
     mut envelope: Envelope,
     identity: Option<&Identity>,
-) -> Result<Duration, Failure> {
+) -> Result<Duration, LinkErrorKind> {
     let stream = exchange::open(&path, &envelope.to, identity).await?;
     let (mut sender, connection) = exchange::handshake(stream).await?;
     let exchanges = async {
@@ -132,11 +140,11 @@ async fn try_link(
         // The first warms up; the second is measured.
         for sequence in 1..=2 {
             envelope.sequence = sequence;
-            let target = Target::post(Kind::Heartbeat.path());
+            let target = Target::post(RequestKind::Heartbeat.path());
             let reply =
                 exchange::exchange(&mut sender, keys, &envelope, &target, Bytes::new()).await?;
             if reply.status != 200 {
-                return Err(Failure::Status(reply.status));
+                return Err(LinkErrorKind::Status(reply.status));
             }
             took = reply.took;
         }

@@ -1,4 +1,4 @@
-//! What every node says in every heartbeat, and hardly ever changes: written once, and recognised by its text.
+//! Caches the JSON of heartbeat fields that rarely change, so they are encoded once and decoded by comparing text.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,27 +8,27 @@ use serde_json::value::{RawValue, to_raw_value};
 use vipward_core::{Digest, Reference, Voters};
 
 use super::WireError;
-use crate::shared::lock;
+use crate::endpoint::lock;
 
-/// What this node said last.
+/// The field values that this node encoded last.
 #[derive(Debug, Default)]
-pub(crate) struct Repeated {
-    pub(super) digest: Last<Digest>,
-    pub(super) reference: Last<Reference>,
-    pub(super) voters: Last<Voters>,
+pub(crate) struct JsonCache {
+    pub(super) digest: CachedValue<Digest>,
+    pub(super) reference: CachedValue<Reference>,
+    pub(super) voters: CachedValue<Voters>,
 }
 
-/// A value, and its JSON. Only what this node writes is kept: nothing that a peer says is passed on by it.
+/// A value and its JSON. Only values that this node encodes are cached, so a peer's text is never forwarded.
 #[derive(Debug)]
-pub(super) struct Last<T>(Mutex<Option<(T, Arc<RawValue>)>>);
+pub(super) struct CachedValue<T>(Mutex<Option<(T, Arc<RawValue>)>>);
 
-impl<T> Default for Last<T> {
+impl<T> Default for CachedValue<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T: Clone + PartialEq> Last<T> {
+impl<T: Clone + PartialEq> CachedValue<T> {
     /// The JSON of what `encode` makes of the value.
     pub(super) fn write<W: Serialize>(
         &self,
@@ -52,13 +52,13 @@ impl<T: Clone + PartialEq> Last<T> {
         json: &Json<'_>,
         decode: impl FnOnce(W) -> Result<T, WireError>,
     ) -> Result<T, WireError> {
-        let said = json.raw().get();
+        let received = json.raw().get();
         if let Some((known, text)) = &*lock(&self.0)
-            && text.get() == said
+            && text.get() == received
         {
             return Ok(known.clone());
         }
-        decode(serde_json::from_slice(said.as_bytes())?)
+        decode(serde_json::from_slice(received.as_bytes())?)
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_value_is_written_anew_when_it_changes_and_only_then() {
-        let (last, mut encoded) = (Last::default(), Vec::new());
+        let (last, mut encoded) = (CachedValue::default(), Vec::new());
         for value in [1, 1, 2, 2, 1] {
             let encode = |value: &u8| {
                 encoded.push(*value);
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn only_the_own_text_is_taken_for_the_own_value() {
-        let last = Last::default();
+        let last = CachedValue::default();
         last.write(&[1_u8], |own| *own).unwrap();
         assert_eq!(last.read(&found("[1]"), |_: [u8; 1]| panic!("it is read")).unwrap(), [1]);
         assert_eq!(last.read(&found("[2]"), Ok).unwrap(), [2]);

@@ -1,51 +1,51 @@
-//! What pages and chunks of a peer may be, and what they make together. No input, no output.
+//! Validates the pages and chunks received from a peer and reassembles them. Performs no I/O.
 
 use std::collections::BTreeMap;
 
 use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
-use super::fetch::FetchProblem;
-use super::wire::{Asked, Chunk, Page};
+use super::fetch::FetchErrorKind;
+use super::wire::{Chunk, Page, PeerQuery};
 
 /// A manifest has no more entries: the files that a scan takes, and a few things else.
 const MAX_ENTRIES: usize = 20_100;
-/// A manifest is no longer, as it travels.
-const MAX_MANIFEST: usize = 8 << 20;
-/// The content of an entry is no longer.
-const MAX_CONTENT: u64 = 16 << 20;
+/// Size limit of an encoded manifest.
+const MAX_MANIFEST_BYTES: usize = 8 << 20;
+/// Size limit of an entry's content.
+const MAX_CONTENT_BYTES: u64 = 16 << 20;
 
-/// A whole manifest of a peer.
+/// A peer's complete manifest.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Fetched {
-    /// Its digest: the peer tells it, and the entries have it. Worth comparing with what the
-    /// peer's heartbeats say.
+pub struct FetchedManifest {
+    /// The digest reported by the peer, verified against the entries. Callers can compare it with the digest in the
+    /// peer's heartbeats.
     pub digest: Hash,
-    /// The manifest.
+    /// The manifest's entries.
     pub manifest: Manifest,
 }
 
-/// Whether something is whole.
+/// The state of reassembly after a page or chunk was added.
 #[derive(Debug)]
-pub(super) enum Rest<SoFar, Whole> {
-    /// There is more to ask for.
+pub(super) enum Progress<SoFar, Whole> {
+    /// More must be requested.
     More(SoFar),
-    /// It is.
+    /// Reassembly is complete.
     Done(Whole),
 }
 
-/// A manifest that is being read.
+/// Reassembles a manifest from pages.
 #[derive(Debug, Default)]
-pub(super) struct Pages {
+pub(super) struct ManifestAssembler {
     /// As the first page told.
     digest: Option<Hash>,
     entries: BTreeMap<EntryName, Entry>,
     bytes: usize,
 }
 
-impl Pages {
+impl ManifestAssembler {
     /// What is to be asked next.
-    pub(super) fn next(&self) -> Asked {
-        Asked::Page { of: self.digest, start: self.entries.len() }
+    pub(super) fn next(&self) -> PeerQuery {
+        PeerQuery::Page { of: self.digest, start: self.entries.len() }
     }
 
     /// Adds a page, which came in so many bytes.
@@ -53,7 +53,7 @@ impl Pages {
         mut self,
         page: Page,
         bytes: usize,
-    ) -> Result<Rest<Self, Fetched>, FetchProblem> {
+    ) -> Result<Progress<Self, FetchedManifest>, FetchErrorKind> {
         let Page { digest, start, entries, more } = page;
         if *self.digest.get_or_insert(digest) != digest {
             return wrong("a page is of another manifest than the one before");
@@ -66,10 +66,10 @@ impl Pages {
         }
         self.bytes = self.bytes.saturating_add(bytes);
         if self.entries.len().saturating_add(entries.len()) > MAX_ENTRIES {
-            return Err(FetchProblem::TooLarge("20,100 entries"));
+            return Err(FetchErrorKind::TooLarge("20,100 entries"));
         }
-        if self.bytes > MAX_MANIFEST {
-            return Err(FetchProblem::TooLarge("8 MiB"));
+        if self.bytes > MAX_MANIFEST_BYTES {
+            return Err(FetchErrorKind::TooLarge("8 MiB"));
         }
         for (name, entry) in entries {
             if self.entries.last_key_value().is_some_and(|(last, _)| *last >= name) {
@@ -78,32 +78,32 @@ impl Pages {
             self.entries.insert(name, entry);
         }
         if more {
-            return Ok(Rest::More(self));
+            return Ok(Progress::More(self));
         }
         let manifest = Manifest { entries: self.entries };
         if manifest.digest() != digest {
             return wrong("its digest is not that of its entries");
         }
-        Ok(Rest::Done(Fetched { digest, manifest }))
+        Ok(Progress::Done(FetchedManifest { digest, manifest }))
     }
 }
 
-/// A content that is being read.
+/// Reassembles content from chunks.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
+pub(super) struct ContentAssembler {
     /// How long the whole is, as the first chunk told.
     total: Option<u64>,
     bytes: Vec<u8>,
 }
 
-impl Contents {
+impl ContentAssembler {
     /// Where the next chunk begins.
     pub(super) fn offset(&self) -> u64 {
         self.bytes.len() as u64
     }
 
     /// Adds a chunk.
-    pub(super) fn add(mut self, chunk: Chunk) -> Result<Rest<Self, Vec<u8>>, FetchProblem> {
+    pub(super) fn add(mut self, chunk: Chunk) -> Result<Progress<Self, Vec<u8>>, FetchErrorKind> {
         let Chunk { offset, total, bytes } = chunk;
         if offset != self.offset() {
             return wrong("a part begins where none was asked for");
@@ -111,8 +111,8 @@ impl Contents {
         if *self.total.get_or_insert(total) != total {
             return wrong("its length is another than a part before told");
         }
-        if total > MAX_CONTENT {
-            return Err(FetchProblem::TooLarge("16 MiB"));
+        if total > MAX_CONTENT_BYTES {
+            return Err(FetchErrorKind::TooLarge("16 MiB"));
         }
         self.bytes.extend_from_slice(&bytes);
         let read = self.offset();
@@ -122,12 +122,12 @@ impl Contents {
         if bytes.is_empty() && read < total {
             return wrong("a part is empty and yet not the last");
         }
-        Ok(if read == total { Rest::Done(self.bytes) } else { Rest::More(self) })
+        Ok(if read == total { Progress::Done(self.bytes) } else { Progress::More(self) })
     }
 }
 
-fn wrong<T>(what: &str) -> Result<T, FetchProblem> {
-    Err(FetchProblem::Wrong(what.into()))
+fn wrong<T>(what: &str) -> Result<T, FetchErrorKind> {
+    Err(FetchErrorKind::InvalidResponse(what.into()))
 }
 
 #[cfg(test)]
@@ -156,13 +156,16 @@ mod tests {
         Page { digest: manifest(&["/b", "/c", "/d"]).digest(), start, entries, more }
     }
 
-    fn add(pages: Pages, page: Page) -> Result<Rest<Pages, Fetched>, FetchProblem> {
+    fn add(
+        pages: ManifestAssembler,
+        page: Page,
+    ) -> Result<Progress<ManifestAssembler, FetchedManifest>, FetchErrorKind> {
         pages.add(page, 100)
     }
 
-    fn begun() -> Pages {
-        match add(Pages::default(), page(0, &["/b", "/c"], true)) {
-            Ok(Rest::More(pages)) => pages,
+    fn begun() -> ManifestAssembler {
+        match add(ManifestAssembler::default(), page(0, &["/b", "/c"], true)) {
+            Ok(Progress::More(pages)) => pages,
             other => panic!("{other:?}"),
         }
     }
@@ -170,12 +173,12 @@ mod tests {
     #[test]
     fn pages_make_a_manifest() {
         let (pages, whole) = (begun(), manifest(&["/b", "/c", "/d"]));
-        assert_eq!(pages.next(), Asked::Page { of: Some(whole.digest()), start: 2 });
-        let Ok(Rest::Done(fetched)) = add(pages, page(2, &["/d"], false)) else { panic!() };
-        assert_eq!(fetched, Fetched { digest: whole.digest(), manifest: whole });
+        assert_eq!(pages.next(), PeerQuery::Page { of: Some(whole.digest()), start: 2 });
+        let Ok(Progress::Done(fetched)) = add(pages, page(2, &["/d"], false)) else { panic!() };
+        assert_eq!(fetched, FetchedManifest { digest: whole.digest(), manifest: whole });
         let nothing = Page { digest: manifest(&[]).digest(), ..page(0, &[], false) };
-        let nothing = add(Pages::default(), nothing);
-        assert!(matches!(nothing, Ok(Rest::Done(_))));
+        let nothing = add(ManifestAssembler::default(), nothing);
+        assert!(matches!(nothing, Ok(Progress::Done(_))));
     }
 
     #[test]
@@ -196,7 +199,10 @@ mod tests {
         for page in cases {
             let shown = format!("{page:?}");
             let outcome = add(begun(), page);
-            assert!(matches!(outcome, Err(FetchProblem::Wrong(_))), "{shown}: {outcome:?}");
+            assert!(
+                matches!(outcome, Err(FetchErrorKind::InvalidResponse(_))),
+                "{shown}: {outcome:?}"
+            );
         }
     }
 
@@ -204,27 +210,29 @@ mod tests {
     fn a_manifest_has_bounds() {
         let names: Vec<String> = (0..MAX_ENTRIES).map(|index| format!("/c{index:05}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let full = add(Pages::default(), page(0, &names, true));
-        let Ok(Rest::More(full)) = full else { panic!() };
+        let full = add(ManifestAssembler::default(), page(0, &names, true));
+        let Ok(Progress::More(full)) = full else { panic!() };
         let beyond = add(full, page(MAX_ENTRIES, &["/d"], false));
-        assert!(matches!(beyond, Err(FetchProblem::TooLarge("20,100 entries"))));
-        let last = begun().add(page(2, &["/d"], false), MAX_MANIFEST - 100);
-        assert!(matches!(last, Ok(Rest::Done(_))));
-        let long = begun().add(page(2, &["/d"], false), MAX_MANIFEST - 99);
-        assert!(matches!(long, Err(FetchProblem::TooLarge("8 MiB"))));
+        assert!(matches!(beyond, Err(FetchErrorKind::TooLarge("20,100 entries"))));
+        let last = begun().add(page(2, &["/d"], false), MAX_MANIFEST_BYTES - 100);
+        assert!(matches!(last, Ok(Progress::Done(_))));
+        let long = begun().add(page(2, &["/d"], false), MAX_MANIFEST_BYTES - 99);
+        assert!(matches!(long, Err(FetchErrorKind::TooLarge("8 MiB"))));
     }
 
     #[test]
     fn chunks_make_a_content_and_wrong_ones_none() {
         let chunk = |offset, total, bytes: &[u8]| Chunk { offset, total, bytes: bytes.into() };
-        let begun = || match Contents::default().add(chunk(0, 5, b"abc")) {
-            Ok(Rest::More(contents)) => contents,
+        let begun = || match ContentAssembler::default().add(chunk(0, 5, b"abc")) {
+            Ok(Progress::More(contents)) => contents,
             other => panic!("{other:?}"),
         };
         assert_eq!(begun().offset(), 3);
-        let Ok(Rest::Done(bytes)) = begun().add(chunk(3, 5, b"de")) else { panic!() };
+        let Ok(Progress::Done(bytes)) = begun().add(chunk(3, 5, b"de")) else { panic!() };
         assert_eq!(bytes, b"abcde");
-        let Ok(Rest::Done(bytes)) = Contents::default().add(chunk(0, 0, b"")) else { panic!() };
+        let Ok(Progress::Done(bytes)) = ContentAssembler::default().add(chunk(0, 0, b"")) else {
+            panic!()
+        };
         assert_eq!(bytes, b"");
         for wrong in [
             chunk(2, 5, b"de"),
@@ -234,9 +242,12 @@ mod tests {
             chunk(3, 5, b""),
         ] {
             let shown = format!("{wrong:?}");
-            assert!(matches!(begun().add(wrong), Err(FetchProblem::Wrong(_))), "{shown}");
+            assert!(
+                matches!(begun().add(wrong), Err(FetchErrorKind::InvalidResponse(_))),
+                "{shown}"
+            );
         }
-        let huge = Contents::default().add(chunk(0, MAX_CONTENT + 1, b"abc"));
-        assert!(matches!(huge, Err(FetchProblem::TooLarge("16 MiB"))));
+        let huge = ContentAssembler::default().add(chunk(0, MAX_CONTENT_BYTES + 1, b"abc"));
+        assert!(matches!(huge, Err(FetchErrorKind::TooLarge("16 MiB"))));
     }
 }

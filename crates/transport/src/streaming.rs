@@ -1,11 +1,11 @@
-//! An answer that comes in parts, each as soon as it is known: a line with the part's own MAC.
+//! Streamed responses. Each part is sent as soon as it is ready, as one line with its own MAC.
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::auth::{Keys, Mac};
-use super::exchange::{ExchangeError, MAX_BODY};
+use super::exchange::{ExchangeError, MAX_BODY_BYTES};
 
 /// The status of such an answer, and of each part where it is signed.
 pub(super) const STATUS: u16 = 200;
@@ -26,7 +26,7 @@ pub(super) async fn read(
     let mut unread = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
-        if unread.len() + data.len() > MAX_BODY {
+        if unread.len() + data.len() > MAX_BODY_BYTES {
             return Err(ExchangeError::Oversized);
         }
         unread.extend_from_slice(&data);

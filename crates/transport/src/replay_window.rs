@@ -1,39 +1,36 @@
-//! Each sequence number is accepted once, also when requests overtake one another.
+//! Replay protection: accepts each sequence number once, even if requests arrive out of order.
 //!
-//! Two connections per link are used in turn, so numbers arrive slightly out of order. A sliding
-//! window, as in IPsec (RFC 4303 section 3.4.3), accepts each number once and nothing older than
-//! its left edge. Windows live as long as this process: what was recorded before is stopped by
-//! this node's boot id.
+//! Each link uses two connections in rotation, so numbers arrive slightly out of order. A sliding window, as in IPsec
+//! (RFC 4303 section 3.4.3), accepts each number once and nothing older than its left edge. Windows last as long as
+//! this process; this node's boot ID prevents replay of older requests.
 
 use std::collections::{HashSet, VecDeque};
 
 use vipward_core::{BootId, LinkId};
 
-/// How many numbers the window spans: far more than can be under way on one link. A fetched
-/// manifest takes a number each millisecond at most (`fetch.rs`), so a heartbeat that TCP sends
-/// again and again may be eight seconds late.
-const SPAN: u64 = 8192;
-const WORDS: usize = (SPAN / 64) as usize;
+/// The window's size, far above the number of requests in flight on one link. A fetch uses at most one number per
+/// millisecond (`fetch.rs`), so a retransmitted heartbeat may be eight seconds late.
+const WINDOW_SIZE: u64 = 8192;
+const BITMAP_WORDS: usize = (WINDOW_SIZE / 64) as usize;
 
-/// The lives of one sender whose numbers are still accepted. Two would do (an old process and
-/// its successor); more are kept so that two processes under one name are both heard, and the
-/// core can raise its alarm.
-const LIVES: usize = 4;
+/// Limit on the boot IDs accepted from one sender at a time. Two would cover a process and its successor. More are
+/// kept so that two processes with the same name both get through and the core can raise its alarm.
+const MAX_ACTIVE_BOOTS: usize = 4;
 
-/// The lives remembered as over: a sender that restarts every second fills them in a day.
-const PAST_LIVES: usize = 65_536;
+/// Limit on remembered retired boot IDs. A sender that restarts every second reaches it within a day.
+const MAX_RETIRED_BOOTS: usize = 65_536;
 
 /// The numbers accepted on one link in one life.
 #[derive(Clone, Debug)]
 struct Window {
     highest: u64,
-    /// Bit `n % SPAN` is set if `n` was accepted; numbers within the span only.
-    seen: [u64; WORDS],
+    /// Bit `n % WINDOW_SIZE` is set if `n` was accepted; numbers within the span only.
+    seen: [u64; BITMAP_WORDS],
 }
 
 impl Default for Window {
     fn default() -> Self {
-        Self { highest: 0, seen: [0; WORDS] }
+        Self { highest: 0, seen: [0; BITMAP_WORDS] }
     }
 }
 
@@ -42,11 +39,11 @@ impl Window {
     fn accept(&mut self, number: u64) -> bool {
         if number > self.highest {
             // Forget the numbers that leave the window on the left.
-            for passed in 1..=(number - self.highest).min(SPAN) {
+            for passed in 1..=(number - self.highest).min(WINDOW_SIZE) {
                 self.set(self.highest.wrapping_add(passed), false);
             }
             self.highest = number;
-        } else if self.highest - number >= SPAN || self.is_set(number) || number == 0 {
+        } else if self.highest - number >= WINDOW_SIZE || self.is_set(number) || number == 0 {
             return false;
         }
         self.set(number, true);
@@ -54,12 +51,12 @@ impl Window {
     }
 
     fn is_set(&self, number: u64) -> bool {
-        let bit = number % SPAN;
+        let bit = number % WINDOW_SIZE;
         self.seen.get(Self::word(bit)).is_some_and(|word| word >> (bit % 64) & 1 == 1)
     }
 
     fn set(&mut self, number: u64, on: bool) {
-        let bit = number % SPAN;
+        let bit = number % WINDOW_SIZE;
         if let Some(word) = self.seen.get_mut(Self::word(bit)) {
             let mask = 1 << (bit % 64);
             *word = if on { *word | mask } else { *word & !mask };
@@ -71,9 +68,9 @@ impl Window {
     }
 }
 
-/// The numbers accepted from one sender.
+/// The replay windows for one sender, by boot ID and link.
 #[derive(Debug, Default)]
-pub(super) struct Windows {
+pub(super) struct ReplayWindows {
     /// Newest last.
     lives: VecDeque<(BootId, Vec<Window>)>,
     /// Lives that are over; nothing from them is accepted again.
@@ -82,7 +79,7 @@ pub(super) struct Windows {
     past_order: VecDeque<BootId>,
 }
 
-impl Windows {
+impl ReplayWindows {
     /// Whether this number of that life and link is accepted, which happens once.
     ///
     /// Only numbers of authenticated requests to this node's current life may be asked about.
@@ -104,13 +101,13 @@ impl Windows {
 
     fn begin(&mut self, boot: BootId) {
         self.lives.push_back((boot, Vec::new()));
-        if self.lives.len() > LIVES
+        if self.lives.len() > MAX_ACTIVE_BOOTS
             && let Some((over, _)) = self.lives.pop_front()
         {
             self.past.insert(over);
             self.past_order.push_back(over);
         }
-        if self.past_order.len() > PAST_LIVES
+        if self.past_order.len() > MAX_RETIRED_BOOTS
             && let Some(oldest) = self.past_order.pop_front()
         {
             self.past.remove(&oldest);
@@ -128,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_number_is_accepted_once_and_out_of_order() {
-        let mut windows = Windows::default();
+        let mut windows = ReplayWindows::default();
         for number in [2, 1, 4, 3, 5] {
             assert!(windows.accept(BootId(1), LINK, number), "{number}");
         }
@@ -142,17 +139,17 @@ mod tests {
 
     #[test]
     fn what_is_older_than_the_window_is_refused() {
-        let mut windows = Windows::default();
+        let mut windows = ReplayWindows::default();
         assert!(windows.accept(BootId(1), LINK, 1_000_000));
-        assert!(!windows.accept(BootId(1), LINK, 1_000_000 - SPAN));
-        assert!(windows.accept(BootId(1), LINK, 1_000_000 - SPAN + 1));
+        assert!(!windows.accept(BootId(1), LINK, 1_000_000 - WINDOW_SIZE));
+        assert!(windows.accept(BootId(1), LINK, 1_000_000 - WINDOW_SIZE + 1));
         assert!(windows.accept(BootId(1), LINK, u64::MAX));
         assert!(!windows.accept(BootId(1), LINK, u64::MAX));
     }
 
     #[test]
     fn a_life_that_is_over_never_returns() {
-        let mut windows = Windows::default();
+        let mut windows = ReplayWindows::default();
         for boot in 1..=10 {
             assert!(windows.accept(BootId(boot), LINK, 1));
         }
@@ -165,9 +162,9 @@ mod tests {
     proptest! {
         #[test]
         fn no_number_is_ever_accepted_twice(
-            numbers in prop::collection::vec(1u64..3 * SPAN, 0..2_000),
+            numbers in prop::collection::vec(1u64..3 * WINDOW_SIZE, 0..2_000),
         ) {
-            let mut windows = Windows::default();
+            let mut windows = ReplayWindows::default();
             let mut accepted = HashSet::new();
             for number in numbers {
                 if windows.accept(BootId(1), LINK, number) {

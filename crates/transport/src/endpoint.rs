@@ -1,4 +1,4 @@
-//! What both directions share: the way to the core, what is known of the peers, the keys.
+//! State shared by outgoing and incoming connections: the core's input queue, peer state and keys.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,16 +14,16 @@ use vipward_core::{BootId, Input, LinkId, NodeId, Skew};
 use super::auth::Keys;
 use super::exchange::ExchangeError;
 use super::header::Envelope;
-use super::settings::{PLACES, Settings, Timeouts};
+use super::settings::{MAX_NODE_IDS, Settings, Timeouts};
 use super::stats::{Rejection, Stats};
-use super::tls::{Identity, Tls, TlsFault};
+use super::tls::{Identity, Tls, TlsError};
 use super::wire::{Names, WireError};
 
-/// Where TLS is only preferred: how long a peer with which it failed is spoken to without.
-const WITHOUT_TLS: Duration = Duration::from_secs(60);
+/// How long plaintext is used with a peer after TLS failed, if TLS is only preferred.
+const PLAINTEXT_FALLBACK_PERIOD: Duration = Duration::from_secs(60);
 
-/// From this version of the protocol on, vote requests may come in a list.
-const LISTS: (u16, u16) = (1, 1);
+/// The first protocol version that supports batched vote requests.
+const MIN_VOTE_BATCH_VERSION: (u16, u16) = (1, 1);
 
 /// Shared by the links, the server and the handle.
 #[derive(Debug)]
@@ -73,8 +73,8 @@ struct Peer {
     skew: Option<Skew>,
 }
 
-/// From this difference on a clock is told of; and below that one it is no more.
-const SKEWED: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(1));
+/// The clock skew at which a report is raised, and the skew below which it is cleared.
+const SKEW_THRESHOLDS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(1));
 
 /// Nothing is left half-changed where a lock is held, so a poisoned one is as good.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -101,7 +101,7 @@ impl Endpoint {
             keys: Mutex::new(Arc::new(settings.keys.clone())),
             timeouts: Mutex::new(settings.timeouts),
             inputs,
-            peers: (0..PLACES).map(|_| Mutex::default()).collect(),
+            peers: (0..MAX_NODE_IDS).map(|_| Mutex::default()).collect(),
             untold: Notify::new(),
         }
     }
@@ -171,7 +171,7 @@ impl Endpoint {
     /// Whether both sides know lists of vote requests.
     pub(super) fn takes_lists(&self, peer: NodeId) -> bool {
         let version = self.peers.get(peer.index()).and_then(|known| lock(known).version);
-        version.is_some_and(|version| version.min(self.version) >= LISTS)
+        version.is_some_and(|version| version.min(self.version) >= MIN_VOTE_BATCH_VERSION)
     }
 
     /// What encrypts a new connection to `peer`, if anything does.
@@ -187,13 +187,13 @@ impl Endpoint {
     }
 
     /// TLS failed with a peer. Where it is only preferred, the next connections do without.
-    pub(super) fn tls_failed(&self, peer: NodeId, link: LinkId, fault: &TlsFault) {
+    pub(super) fn tls_failed(&self, peer: NodeId, link: LinkId, fault: &TlsError) {
         let preferred = matches!(&*self.tls.borrow(), Tls::Preferred(_));
         if preferred && let Some(known) = self.peers.get(peer.index()) {
-            lock(known).without_tls = Some(Instant::now() + WITHOUT_TLS);
+            lock(known).without_tls = Some(Instant::now() + PLAINTEXT_FALLBACK_PERIOD);
         }
         // That a peer has none yet is what the preference is for.
-        if fault.is_certain() && !(preferred && *fault == TlsFault::None) {
+        if fault.is_certain() && !(preferred && *fault == TlsError::None) {
             self.stats.tls(peer, link, Some(fault.to_string()));
         }
     }
@@ -215,13 +215,15 @@ impl Endpoint {
             Err(behind) => Skew::Behind(behind.duration()),
         };
         let mut known = lock(known);
-        let told = known.skew;
-        let (from, until) = SKEWED;
-        let skew = Some(skew).filter(|skew| skew.by() >= told.map_or(from, |_| until));
-        let same = match (told, skew) {
+        let reported = known.skew;
+        let (from, until) = SKEW_THRESHOLDS;
+        let skew = Some(skew).filter(|skew| skew.by() >= reported.map_or(from, |_| until));
+        let same = match (reported, skew) {
             (None, None) => true,
-            (Some(Skew::Ahead(told)), Some(Skew::Ahead(now)))
-            | (Some(Skew::Behind(told)), Some(Skew::Behind(now))) => told.abs_diff(now) < until,
+            (Some(Skew::Ahead(reported)), Some(Skew::Ahead(now)))
+            | (Some(Skew::Behind(reported)), Some(Skew::Behind(now))) => {
+                reported.abs_diff(now) < until
+            }
             (Some(_) | None, Some(_)) | (Some(_), None) => false,
         };
         if !same && self.tell(Input::Clock { peer, skew }) {
@@ -231,7 +233,7 @@ impl Endpoint {
 
     /// Tells the core of a message that was refused for a number in it.
     pub(super) fn tell_absurd(&self, peer: NodeId, error: &WireError) {
-        if let WireError::Absurd { what, value } = error {
+        if let WireError::OutOfRange { what, value } = error {
             let article = if what.starts_with(['a', 'e', 'i', 'o', 'u']) { "an" } else { "a" };
             self.tell(Input::Implausible {
                 peer,
@@ -313,15 +315,15 @@ impl Endpoint {
     }
 }
 
-/// One authenticated connection with a peer, counted while this lives.
+/// Counts one authenticated connection with a peer as open until dropped.
 #[derive(Debug)]
-pub(super) struct Counted {
+pub(super) struct ConnectionGuard {
     shared: Arc<Endpoint>,
     peer: NodeId,
     encrypted: bool,
 }
 
-impl Counted {
+impl ConnectionGuard {
     pub(super) fn new(shared: &Arc<Endpoint>, peer: NodeId, encrypted: bool) -> Self {
         shared.count(peer, |open| open.saturating_add(1));
         if !encrypted {
@@ -335,7 +337,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.shared.count(self.peer, |open| open.saturating_sub(1));
         if !self.encrypted {

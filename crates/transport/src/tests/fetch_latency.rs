@@ -1,16 +1,16 @@
-//! What a manifest on its way costs the heartbeats: measured, printed, and held to a generous bound.
+//! Measures and prints how a manifest fetch affects heartbeat latency, and checks a generous bound.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::manifests::{Shelf, files, serve};
+use super::manifests::{SharedStore, files, serve};
 use super::*;
 
 /// Round trips of heartbeats, in order.
 #[derive(Default)]
-struct Timed(Mutex<Vec<Duration>>, AtomicU64);
+struct RoundTripRecorder(Mutex<Vec<Duration>>, AtomicU64);
 
-impl Observer for Timed {
+impl Observer for RoundTripRecorder {
     fn round_trip(&self, _: NodeId, _: LinkId, took: Duration) {
         self.0.lock().unwrap().push(took);
     }
@@ -23,19 +23,19 @@ impl Observer for Timed {
     fn refused(&self, _: NodeId, _: Rejection) {}
 }
 
-/// What a heartbeat thread hands to the main runtime.
-type Hands = (Fetcher, mpsc::Receiver<ManifestRequest>);
+/// The handles that a heartbeat thread passes to the main runtime.
+type QueryHandles = (Fetcher, mpsc::Receiver<IncomingQuery>);
 
-/// From one heartbeat to the next.
-const BEAT: Duration = Duration::from_millis(10);
+/// The heartbeat interval in these tests.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A node on a thread of its own, as in the daemon, which answers heartbeats and, if told to,
 /// sends one each 10 ms. The returned function ends it and tells what CPU time it took.
 fn heartbeat_thread(
     settings: Settings,
     beat_to: Option<NodeId>,
-    timed: Arc<Timed>,
-) -> (Hands, impl FnOnce() -> Duration) {
+    timed: Arc<RoundTripRecorder>,
+) -> (QueryHandles, impl FnOnce() -> Duration) {
     let (end, mut ended) = tokio::sync::oneshot::channel::<()>();
     let (ready, up) = std::sync::mpsc::channel();
     let thread = std::thread::spawn(move || {
@@ -44,8 +44,8 @@ fn heartbeat_thread(
             let (sender, mut inputs) = mpsc::channel(256);
             let stats = Arc::new(Stats::new(&settings.link_counts(), Some(timed)));
             let transport = bind(settings, sender, stats).await.unwrap();
-            ready.send((transport.fetcher(), transport.serve_manifests())).unwrap();
-            let mut tick = tokio::time::interval(BEAT);
+            ready.send((transport.fetcher(), transport.serve_queries())).unwrap();
+            let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
             // Not several at once after a pause: beyond four under way, the next is lost.
             tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             let mut send = 0;
@@ -77,13 +77,13 @@ fn heartbeat_thread(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eight_mebibytes_delay_no_heartbeat() {
     let mut settings = pair(1);
-    settings.timeouts.heartbeat = PATIENCE;
-    let timed = Arc::new(Timed::default());
+    settings.timeouts.heartbeat = TEST_TIMEOUT;
+    let timed = Arc::new(RoundTripRecorder::default());
     // The one that is asked listens before the other's first heartbeat, which else were refused.
     let of_b = seen_from(&settings, B, 0xb);
     let ((_, requests), end_b) = heartbeat_thread(of_b, None, Arc::default());
     let ((fetcher, _), end_a) = heartbeat_thread(settings, Some(B), Arc::clone(&timed));
-    let shelf = Shelf::default();
+    let shelf = SharedStore::default();
     let manifest = files(20_000, 255);
     let travels: usize =
         manifest.entries.iter().map(|it| serde_json::to_vec(&it).unwrap().len() + 1).sum();
@@ -99,7 +99,7 @@ async fn eight_mebibytes_delay_no_heartbeat() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(PATIENCE, hundred).await.unwrap();
+    timeout(TEST_TIMEOUT, hundred).await.unwrap();
     let lost = || timed.1.swap(0, Ordering::Relaxed);
     let rest = (percentiles(&mut take()), lost());
     println!("at rest: ((beats, median, p99, longest), lost) {rest:?}");
@@ -119,7 +119,7 @@ async fn eight_mebibytes_delay_no_heartbeat() {
     println!("CPU of the heartbeat threads: {cpu_a:?} asking, {cpu_b:?} serving");
     assert!(travels > 15 << 19 && travels < 8 << 20, "{travels}");
     // Most are answered before the next is sent: the machine may be busy, the links are not.
-    let prompt = during.iter().filter(|took| **took < BEAT).count();
+    let prompt = during.iter().filter(|took| **took < HEARTBEAT_INTERVAL).count();
     let sent = during.len() + usize::try_from(lost).unwrap();
     assert!(prompt * 2 > sent, "{prompt} of {sent}");
 }

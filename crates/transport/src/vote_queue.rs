@@ -1,4 +1,4 @@
-//! Vote requests on their way to one peer: those of all groups go out together.
+//! Queue of outgoing vote requests to one peer, which batches the requests of all groups.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,14 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use vipward_core::GroupId;
 
-use super::exchange::MAX_BODY;
+use super::exchange::MAX_BODY_BYTES;
 use super::wire;
 
-/// Those that wait for a connection: one of each group at most, so none is ever dropped for want
-/// of room.
+/// Vote requests waiting for a connection. Holds at most one per group, so it never overflows.
 #[derive(Debug, Default)]
-pub(super) struct Ballots(BTreeMap<GroupId, (Instant, Bytes)>);
+pub(super) struct VoteQueue(BTreeMap<GroupId, (Instant, Bytes)>);
 
-impl Ballots {
+impl VoteQueue {
     /// A group's next candidacy takes the place of the one before, which is over. Whether it is
     /// the only one that waits.
     pub(super) fn add(&mut self, group: GroupId, now: Instant, ballot: Bytes) -> bool {
@@ -36,7 +35,7 @@ impl Ballots {
     /// that does not know lists.
     pub(super) fn take(&mut self, lists: bool) -> Bytes {
         let mut taken = Vec::new();
-        let mut room = MAX_BODY - 2; // The list's brackets.
+        let mut room = MAX_BODY_BYTES - 2; // The list's brackets.
         while let Some(first) = self.0.first_entry() {
             let length = first.get().1.len() + 1; // And a comma.
             if !taken.is_empty() && (!lists || length > room) {
@@ -61,8 +60,8 @@ mod tests {
     #[tokio::test]
     async fn all_groups_go_out_together_and_one_by_one_to_an_older_peer() {
         let now = Instant::now();
-        let mut ballots = Ballots::default();
-        let fill = |ballots: &mut Ballots| {
+        let mut ballots = VoteQueue::default();
+        let fill = |ballots: &mut VoteQueue| {
             for group in 0..3 {
                 let only = ballots.add(GroupId(group), now, Bytes::from(group.to_string()));
                 assert_eq!(only, group == 0);
@@ -82,7 +81,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_groups_last_candidacy_waits_and_not_for_ever() {
         let now = Instant::now();
-        let mut ballots = Ballots::default();
+        let mut ballots = VoteQueue::default();
         ballots.add(GroupId(1), now, "1".into());
         let later = now + Duration::from_secs(1);
         ballots.add(GroupId(2), later, "2".into());
@@ -94,14 +93,14 @@ mod tests {
     #[tokio::test]
     async fn what_does_not_fit_into_one_request_goes_out_in_the_next() {
         let now = Instant::now();
-        let mut ballots = Ballots::default();
+        let mut ballots = VoteQueue::default();
         for group in 0..64 {
             ballots.add(GroupId(group), now, "x".repeat(2_000).into());
         }
         let mut sent = 0;
         while !ballots.is_empty() {
             let body = ballots.take(true);
-            assert!(body.len() <= MAX_BODY);
+            assert!(body.len() <= MAX_BODY_BYTES);
             sent += body.iter().filter(|byte| **byte == b',').count() + 1;
         }
         assert_eq!(sent, 64);

@@ -1,0 +1,188 @@
+//! Passes peers' queries, such as for the manifest or event log, from the heartbeat thread to the main runtime.
+//!
+//! The heartbeat thread must never read a disk, hash a tree or encode a page of JSON. Queries therefore go through a
+//! bounded queue to the main runtime, which builds the whole response, including its MAC. The remaining work costs
+//! about as much as a heartbeat.
+//!
+//! A manifest reveals file paths, owners and sizes, so only authenticated cluster members receive it. The content of
+//! `digest_only` entries never leaves this node. The code that reads the files enforces that, by refusing the
+//! [`IncomingQuery`] with [`QueryRefusal::DigestOnly`].
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use vipward_core::NodeId;
+use vipward_manifest::{Hash, Manifest};
+
+use super::auth::Mac;
+use super::endpoint::{Endpoint, lock};
+use super::exchange::MAX_BODY_BYTES;
+use super::wire::{Chunk, MAX_CHUNK_BYTES, Page, PeerQuery, QueryRefusal};
+
+/// Time allowed for producing a page or chunk. Files may be on a slow disk.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Limit on pending queries per peer: 256 KiB at 64 KiB each.
+const MAX_PENDING_PER_PEER: usize = 4;
+
+/// Capacity of the queue to the main runtime, shared by all peers.
+const QUEUE_CAPACITY: usize = 32;
+
+/// A peer's query, to be answered outside the heartbeat thread. Dropping it unanswered refuses it with
+/// [`QueryRefusal::Unserved`].
+#[derive(Debug)]
+pub struct IncomingQuery {
+    /// The authenticated sender.
+    pub from: NodeId,
+    /// The data or action requested.
+    pub query: PeerQuery,
+    shared: Arc<Endpoint>,
+    mac: Mac,
+    reply: oneshot::Sender<SignedResponse>,
+}
+
+/// A response with its MAC.
+#[derive(Debug)]
+pub(super) struct SignedResponse {
+    pub(super) status: u16,
+    pub(super) body: Bytes,
+    pub(super) mac: Mac,
+}
+
+impl IncomingQuery {
+    /// Answers a [`PeerQuery::Page`] from `manifest`, whose digest is `digest`. If the peer started reading a
+    /// different manifest, the query is refused so that the peer starts again. Other kinds of query are refused.
+    pub fn page(self, manifest: &Manifest, digest: Hash) {
+        let PeerQuery::Page { of, start } = self.query else {
+            return self.refuse(QueryRefusal::Gone);
+        };
+        if of.is_some_and(|of| of != digest) {
+            return self.refuse(QueryRefusal::Changed);
+        }
+        match Page::encode(manifest, digest, start, MAX_BODY_BYTES) {
+            Ok(Some(body)) => self.reply(200, body),
+            Ok(None) => self.refuse(QueryRefusal::TooLarge),
+            Err(error) => {
+                tracing::error!(%error, "a page of the manifest could not be written");
+                self.refuse(QueryRefusal::Unserved);
+            }
+        }
+    }
+
+    /// Answers with one chunk of data that is `total` bytes long. `from_offset` is the data from the requested offset
+    /// on, of which at most [`MAX_CHUNK_BYTES`] are sent. A [`PeerQuery::Page`] is refused.
+    pub fn chunk(self, total: u64, from_offset: &[u8]) {
+        let offset = match self.query {
+            PeerQuery::Chunk { offset, .. } | PeerQuery::Journal { offset, .. } => offset,
+            PeerQuery::HostMetrics | PeerQuery::HeartbeatStats | PeerQuery::Drain { .. } => 0,
+            PeerQuery::Page { .. } => return self.refuse(QueryRefusal::Gone),
+        };
+        let part = from_offset.get(..MAX_CHUNK_BYTES).unwrap_or(from_offset);
+        match Chunk::encode(offset, total, part) {
+            Ok(body) => self.reply(200, body),
+            Err(error) => {
+                tracing::error!(%error, "a part of an entry could not be written");
+                self.refuse(QueryRefusal::Unserved);
+            }
+        }
+    }
+
+    /// Refuses the query for the given reason.
+    pub fn refuse(self, refusal: QueryRefusal) {
+        self.reply(refusal.status(), refusal.body());
+    }
+
+    fn reply(self, status: u16, body: Vec<u8>) {
+        let signed = SignedResponse::new(&self.shared, status, body, &self.mac);
+        if self.reply.send(signed).is_err() {
+            tracing::debug!("a part of the manifest came after the peer stopped waiting");
+        }
+    }
+}
+
+impl SignedResponse {
+    fn new(shared: &Endpoint, status: u16, body: Vec<u8>, request: &Mac) -> Self {
+        let mac = shared.keys().sign_answer(status, &body, request);
+        Self { status, body: Bytes::from(body), mac }
+    }
+}
+
+/// The queue of queries to the main runtime.
+#[derive(Debug)]
+pub(super) struct QueryQueue {
+    queue: Mutex<Option<mpsc::Sender<IncomingQuery>>>,
+    /// By node, how many requests wait.
+    waiting: Vec<AtomicUsize>,
+}
+
+/// Counts a query as pending until dropped.
+struct PendingGuard<'a>(&'a AtomicUsize);
+
+impl Drop for PendingGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl QueryQueue {
+    /// Nobody knows it yet.
+    pub(super) fn new(nodes: usize) -> Self {
+        Self { queue: Mutex::default(), waiting: (0..nodes).map(|_| 0.into()).collect() }
+    }
+
+    /// From now on requests come out of this queue.
+    pub(super) fn serve(&self) -> mpsc::Receiver<IncomingQuery> {
+        let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
+        *lock(&self.queue) = Some(sender);
+        requests
+    }
+
+    /// The answer to a request of `from` that `mac` authenticated.
+    pub(super) async fn ask(
+        &self,
+        shared: &Arc<Endpoint>,
+        from: NodeId,
+        mac: &Mac,
+        query: PeerQuery,
+    ) -> SignedResponse {
+        let refusal = match self.try_ask(shared, from, mac, query).await {
+            Ok(signed) => return signed,
+            Err(refusal) => refusal,
+        };
+        SignedResponse::new(shared, refusal.status(), refusal.body(), mac)
+    }
+
+    async fn try_ask(
+        &self,
+        shared: &Arc<Endpoint>,
+        from: NodeId,
+        mac: &Mac,
+        query: PeerQuery,
+    ) -> Result<SignedResponse, QueryRefusal> {
+        let waiting = self.waiting.get(from.index()).ok_or(QueryRefusal::Unserved)?;
+        let before = waiting.fetch_add(1, Ordering::Relaxed);
+        let _turn = PendingGuard(waiting);
+        if before >= MAX_PENDING_PER_PEER {
+            return Err(QueryRefusal::Busy);
+        }
+        let queue = lock(&self.queue).clone().ok_or(QueryRefusal::Unserved)?;
+        let (reply, answer) = oneshot::channel();
+        let request = IncomingQuery { from, query, shared: Arc::clone(shared), mac: *mac, reply };
+        queue.try_send(request).map_err(|error| match error {
+            mpsc::error::TrySendError::Full(_) => QueryRefusal::Busy,
+            mpsc::error::TrySendError::Closed(_) => QueryRefusal::Unserved,
+        })?;
+        tokio::select! {
+            answered = timeout(QUERY_TIMEOUT, answer) => match answered {
+                Ok(Ok(signed)) => Ok(signed),
+                Ok(Err(_)) => Err(QueryRefusal::Unserved),
+                Err(_) => Err(QueryRefusal::Busy),
+            },
+            () = shared.closing.cancelled() => Err(QueryRefusal::Unserved),
+        }
+    }
+}
