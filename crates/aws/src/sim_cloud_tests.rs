@@ -1,4 +1,4 @@
-//! The client of the real service against the simulated cloud, over a socket.
+//! Tests the simulated cloud with the real AWS SDK client, over a socket.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! One call of the core, carried out by a cloud's [`Mover`]: its time, its fence, and who hears of
-//! its end. The same for every cloud.
+//! Executes one cloud call through an [`AddressProvider`], adding the timeout, fence, tracing span and metrics that all
+//! providers share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,67 +9,67 @@ use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 use vipward_core::{AddressId, CallOutcome, CallReply, CloudCall, Fencing, Operation};
 
-use super::mover::{Answer, Mover};
-use super::order::Order;
+use super::pending::QueuedCall;
+use super::provider::{AddressProvider, ProviderResponse};
 use crate::fence::{Clock, Fence};
 
-/// Hears of every call that was carried out for the core: for metrics.
-pub trait Observer: Send + Sync {
-    /// A call ended. `operation` is the cloud API's name, `outcome` the journal's.
+/// Receives the result of every executed cloud call, for metrics.
+pub trait CallObserver: Send + Sync {
+    /// Records a finished call. `operation` is the cloud API's name for it, and `outcome` the name used in the event
+    /// log.
     fn call(&self, operation: &'static str, outcome: &'static str, took: Duration);
 }
 
-/// Hears nothing.
-impl Observer for () {
+/// Discards all results.
+impl CallObserver for () {
     fn call(&self, _: &'static str, _: &'static str, _: Duration) {}
 }
 
-/// How a call ended: the fields of `Input::CallFinished`.
+/// The result of a cloud call, with the fields that `Input::CallFinished` needs.
 #[derive(Clone, Debug)]
-pub struct Finished {
-    /// How.
+pub struct CallResult {
+    /// Whether the call succeeded, failed, or has an unknown effect.
     pub outcome: CallOutcome,
-    /// The cloud's name for the request.
+    /// The request ID that the cloud assigned, if any.
     pub request_id: Option<Arc<str>>,
-    /// How long it took.
+    /// The duration of the call.
     pub took: Duration,
 }
 
-/// Carries out the core's calls. Cheap to clone.
+/// Executes the core's cloud calls through an [`AddressProvider`]. Cheap to clone.
 #[derive(Clone)]
-pub struct Caller<M> {
-    mover: M,
-    /// Something speaks against what the last preflight found.
-    doubt: Arc<Notify>,
-    observer: Arc<dyn Observer>,
+pub struct CallExecutor<M> {
+    provider: M,
+    /// Notified when the last preflight result may be outdated.
+    preflight_request: Arc<Notify>,
+    observer: Arc<dyn CallObserver>,
 }
 
-impl<M: Mover> Caller<M> {
-    /// One that calls by `mover` and tells `observer`.
-    pub fn new(mover: M, observer: Arc<dyn Observer>) -> Self {
-        Self { mover, doubt: Arc::default(), observer }
+impl<M: AddressProvider> CallExecutor<M> {
+    /// Creates an executor that calls `provider` and reports each result to `observer`.
+    pub fn new(provider: M, observer: Arc<dyn CallObserver>) -> Self {
+        Self { provider, preflight_request: Arc::default(), observer }
     }
 
-    /// How the addresses are moved; what only that cloud has is asked there.
-    pub fn mover(&self) -> &M {
-        &self.mover
+    /// The underlying provider, for provider-specific operations.
+    pub fn provider(&self) -> &M {
+        &self.provider
     }
 
-    /// The last preflight may be wrong: the next one runs soon ([`super::run_preflight`]).
-    pub fn doubt_preflight(&self) {
-        self.doubt.notify_one();
+    /// Makes [`super::run_preflight`] run the next preflight soon, because the last result may be outdated.
+    pub fn request_preflight(&self) {
+        self.preflight_request.notify_one();
     }
 
-    /// Waits until somebody doubts the last preflight.
-    pub(super) async fn doubted(&self) {
-        self.doubt.notified().await;
+    /// Waits until [`Self::request_preflight`] is called.
+    pub(super) async fn preflight_requested(&self) {
+        self.preflight_request.notified().await;
     }
 
-    /// Carries out one call: at most one request, never repeated, its outcome within
-    /// `call.timeout`.
-    pub async fn execute(&self, order: impl Into<Order>, clock: &Clock) -> Finished {
-        let order = order.into();
-        let call = &order.call;
+    /// Executes one call and returns within `call.timeout`. Sends at most one request and never retries.
+    pub async fn execute(&self, queued: impl Into<QueuedCall>, clock: &Clock) -> CallResult {
+        let queued = queued.into();
+        let call = &queued.call;
         let span = tracing::info_span!(
             "cloud.call",
             otel.kind = "client",
@@ -80,48 +80,48 @@ impl<M: Mover> Caller<M> {
             outcome = tracing::field::Empty,
             request_id = tracing::field::Empty,
         );
-        self.carry_out(&order, clock).instrument(span).await
+        self.carry_out(&queued, clock).instrument(span).await
     }
 
-    async fn carry_out(&self, order: &Order, clock: &Clock) -> Finished {
-        let call = &order.call;
+    async fn carry_out(&self, queued: &QueuedCall, clock: &Clock) -> CallResult {
+        let call = &queued.call;
         let started = Instant::now();
         self.name_in_span(call);
-        let ended = timeout(call.timeout, self.send(order, clock)).await;
+        let ended = timeout(call.timeout, self.send(queued, clock)).await;
         let (outcome, request_id) = ended.unwrap_or((CallOutcome::Timeout, None));
         let took = started.elapsed();
-        if speaks_against_preflight(&call.operation, &outcome) {
-            self.doubt_preflight();
+        if invalidates_preflight(&call.operation, &outcome) {
+            self.request_preflight();
         }
         self.observer.call(call.operation.as_str(), outcome.as_str(), took);
-        tell(&outcome, request_id.as_deref());
-        Finished { outcome, request_id, took }
+        log_outcome(&outcome, request_id.as_deref());
+        CallResult { outcome, request_id, took }
     }
 
-    async fn send(&self, order: &Order, clock: &Clock) -> (CallOutcome, Option<Arc<str>>) {
-        let Order { call, departure } = order;
+    async fn send(&self, queued: &QueuedCall, clock: &Clock) -> (CallOutcome, Option<Arc<str>>) {
+        let QueuedCall { call, send_state } = queued;
         let fence = Fence::new(call.not_after, Arc::clone(clock)).under(call.term);
-        let fence = fence.with(departure.clone());
-        let (mover, group) = (&self.mover, call.group);
+        let fence = fence.with_send_state(send_state.clone());
+        let (provider, group) = (&self.provider, call.group);
         let ended = match &call.operation {
             Operation::Observe { kind, addresses } => {
                 // A read is never too late: it leaves now.
-                if !fence.begins() {
+                if !fence.try_begin() {
                     return (CallOutcome::NotStarted, None);
                 }
-                outcome(mover.observe(group, *kind, addresses).await, CallReply::Described)
+                outcome(provider.observe(group, *kind, addresses).await, CallReply::Described)
             }
             Operation::Claim { kind: _, address, only } => {
-                let answer = mover.claim(group, *address, only.clone(), fence.clone()).await;
+                let answer = provider.claim(group, *address, only.clone(), fence.clone()).await;
                 outcome(answer, CallReply::Associated)
             }
             Operation::Release { kind: _, address, held } => {
-                let answer = mover.release(group, *address, held, fence.clone()).await;
+                let answer = provider.release(group, *address, held, fence.clone()).await;
                 outcome(answer, |()| CallReply::Disassociated)
             }
         };
         // Whatever the mover made of it: what did not leave has no effect.
-        if fence.refused() { (CallOutcome::NotStarted, None) } else { ended }
+        if fence.was_refused() { (CallOutcome::NotStarted, None) } else { ended }
     }
 
     fn name_in_span(&self, call: &CloudCall) {
@@ -132,24 +132,25 @@ impl<M: Mover> Caller<M> {
                 std::slice::from_ref(address)
             }
         };
-        let name = |address: &AddressId| self.mover.address_name(call.group, *address);
+        let name = |address: &AddressId| self.provider.address_name(call.group, *address);
         let named: Vec<_> = addresses.iter().filter_map(name).collect();
-        span.record("group", self.mover.group_name(call.group));
+        span.record("group", self.provider.group_name(call.group));
         span.record("address", named.join(","));
     }
 }
 
-/// A mover's answer in the core's words.
+/// Converts a provider's response to the core's outcome and the request ID.
 fn outcome<T>(
-    answer: Answer<T>,
+    answer: ProviderResponse<T>,
     reply: impl FnOnce(T) -> CallReply,
 ) -> (CallOutcome, Option<Arc<str>>) {
     let outcome = answer.result.map_or_else(|ended| ended, |it| CallOutcome::Ok(reply(it)));
     (outcome, answer.request_id)
 }
 
-/// Whether this node alone fails decides who should lead: not a minute later.
-fn speaks_against_preflight(operation: &Operation, outcome: &CallOutcome) -> bool {
+/// Whether an outcome calls for an early preflight. A failure that affects only this node decides which node should be
+/// master, so it cannot wait a minute for the next regular one.
+fn invalidates_preflight(operation: &Operation, outcome: &CallOutcome) -> bool {
     let failed = matches!(outcome, CallOutcome::Denied { .. }) || outcome.is_unknown();
     // Where a claim has no condition, as that of a route, no race can be lost: the address is gone,
     // which the preflight explains.
@@ -158,7 +159,7 @@ fn speaks_against_preflight(operation: &Operation, outcome: &CallOutcome) -> boo
     failed || gone
 }
 
-fn tell(outcome: &CallOutcome, request_id: Option<&str>) {
+fn log_outcome(outcome: &CallOutcome, request_id: Option<&str>) {
     let span = tracing::Span::current();
     span.record("outcome", outcome.as_str());
     if let Some(id) = request_id {

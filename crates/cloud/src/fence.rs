@@ -1,11 +1,10 @@
-//! The last look at the clock before a request leaves.
+//! The final deadline and revocation check before a request is sent.
 //!
-//! A call that was permitted until `not_after` can be held up on its way out: a TLS handshake
-//! that takes seconds, a busy machine. So the clock is read not only when the call is begun but
-//! when its first byte is about to be written. Until that moment a request can be revoked, and from
-//! then on it cannot.
+//! A call that is permitted until `not_after` can be delayed by a slow TLS handshake or a busy machine. The clock is
+//! therefore read when the call starts, and again just before its first byte is written. The request can be revoked
+//! until that moment, and not afterwards.
 //!
-//! Whoever writes the request asks: `aws::body` for those of the AWS SDK.
+//! The code that writes the request performs the check. For the AWS SDK, that is `sdk::body` in `vipward-aws`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,26 +12,26 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use vipward_core::{Term, Timestamp};
 
-/// The node's boot-time clock, handed in.
+/// A function that reads the node's boot-time clock.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
-/// Whether a request has left, or never will. It is decided once, and without a lock.
+/// Whether a request is pending, sent or revoked. Clones share the state, which changes only once and without a lock.
 #[derive(Clone, Debug, Default)]
-pub struct Departure(Arc<AtomicU8>);
+pub struct SendState(Arc<AtomicU8>);
 
-const WAITS: u8 = 0;
-const LEFT: u8 = 1;
+const PENDING: u8 = 0;
+const SENT: u8 = 1;
 const REVOKED: u8 = 2;
 
-impl Departure {
-    /// Keeps the request from leaving. False if it has left.
+impl SendState {
+    /// Prevents the request from being sent. Returns false if it was already sent.
     pub fn revoke(&self) -> bool {
         self.decide(REVOKED)
     }
 
-    /// Lets the request leave. False if it was revoked.
-    fn leave(&self) -> bool {
-        self.decide(LEFT)
+    /// Marks the request as sent. Returns false if it was revoked.
+    fn mark_sent(&self) -> bool {
+        self.decide(SENT)
     }
 
     fn is_revoked(&self) -> bool {
@@ -40,59 +39,66 @@ impl Departure {
     }
 
     fn decide(&self, how: u8) -> bool {
-        let decided = self.0.compare_exchange(WAITS, how, Ordering::AcqRel, Ordering::Acquire);
+        let decided = self.0.compare_exchange(PENDING, how, Ordering::AcqRel, Ordering::Acquire);
         decided.is_ok() || decided == Err(how)
     }
 }
 
-/// Refuses to send a request once `not_after` has passed, or when it was revoked.
+/// Blocks a request once `not_after` has passed or the request has been revoked.
 #[derive(Clone)]
 pub struct Fence {
-    /// None: a request that is never too late.
+    /// The deadline for sending, if there is one.
     not_after: Option<Timestamp>,
     clock: Clock,
     term: Term,
-    departure: Departure,
+    send_state: SendState,
     refused: Arc<AtomicBool>,
 }
 
 impl Fence {
-    /// A fence that closes at `not_after`, or never.
+    /// Creates a fence with the deadline `not_after`. `None` means no deadline.
     pub fn new(not_after: Option<Timestamp>, clock: Clock) -> Self {
-        let (departure, refused) = (Departure::default(), Arc::default());
-        Self { not_after, clock, term: Term::default(), departure, refused }
+        let (send_state, refused) = (SendState::default(), Arc::default());
+        Self { not_after, clock, term: Term::default(), send_state, refused }
     }
 
-    /// The same for a request that can be revoked.
-    pub fn with(self, departure: Departure) -> Self {
-        Self { departure, ..self }
+    /// Makes the request revocable through `send_state`.
+    pub fn with_send_state(self, send_state: SendState) -> Self {
+        Self { send_state, ..self }
     }
 
-    /// The same for a request of that mastership.
+    /// Sets the term of the master that makes the request.
     pub(crate) fn under(self, term: Term) -> Self {
         Self { term, ..self }
     }
 
-    /// The mastership that makes the request: whoever keeps the highest can refuse those of earlier ones.
+    /// The term of the master that makes the request. A receiver that stores the highest term can reject earlier
+    /// masters.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
 
-    /// Whether it is worth while to begin the request. One that is never too late counts as sent
-    /// from now on. A no is remembered.
-    pub fn begins(&self) -> bool {
-        if self.not_after.is_some() { self.permits() } else { self.note(self.departure.leave()) }
+    /// Checks whether to start the request. A request without a deadline counts as sent from now on. A refusal is
+    /// recorded for [`Self::was_refused`].
+    pub fn try_begin(&self) -> bool {
+        if self.not_after.is_some() {
+            self.may_send()
+        } else {
+            self.note(self.send_state.mark_sent())
+        }
     }
 
-    /// Whether the request may leave as things are. A no is remembered.
-    pub fn permits(&self) -> bool {
+    /// Checks whether the request could be sent now, leaving it revocable. A refusal is recorded for
+    /// [`Self::was_refused`].
+    pub fn may_send(&self) -> bool {
         let in_time = || self.not_after.is_none_or(|limit| (self.clock)() <= limit);
-        self.note(!self.departure.is_revoked() && in_time())
+        self.note(!self.send_state.is_revoked() && in_time())
     }
 
-    /// Whether it leaves: then it cannot be revoked any more. A no is remembered.
-    pub fn opens(&self) -> bool {
-        self.permits() && self.note(self.departure.leave())
+    /// Marks the request as sent, and so irrevocable, if it is still permitted. Otherwise returns false and records the
+    /// refusal for [`Self::was_refused`].
+    pub fn try_send(&self) -> bool {
+        self.may_send() && self.note(self.send_state.mark_sent())
     }
 
     fn note(&self, permitted: bool) -> bool {
@@ -102,8 +108,8 @@ impl Fence {
         permitted
     }
 
-    /// Whether the request was kept from being sent: then it has no effect, for certain.
-    pub fn refused(&self) -> bool {
+    /// Whether the fence blocked the request, which then certainly had no effect.
+    pub fn was_refused(&self) -> bool {
         self.refused.load(Ordering::Acquire)
     }
 }

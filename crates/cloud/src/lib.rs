@@ -1,28 +1,30 @@
-//! The cloud: carries out the core's [`vipward_core::CloudCall`]s through its API, and decides nothing.
+//! Executes the core's [`vipward_core::CloudCall`]s through an [`AddressProvider`]. This crate makes no failover
+//! decisions.
 //!
 //! ```text
-//!   CloudCall ──> run ──> Caller::execute ──> Mover (way) ──> ec2, or command: any cloud, by programs
-//!                             │                  │
-//!   Input::CallFinished <─────┘                  └─ Fence: refused by the clock (not_after), or
-//!   Input::Preflight    <── run_preflight           revoked (Ordered), when the request would leave
+//!   CloudCall ──> run ──> CallExecutor::execute ──> AddressProvider
+//!                           │                         │
+//!   Input::CallFinished <───┘                         └─ Fence: blocks a request that is past `not_after`
+//!   Input::Preflight    <── run_preflight                or was revoked through PendingCalls
 //! ```
 //!
-//! `mover` is the seam: all that a cloud has to be able to do. What is here is the same for every
-//! cloud; each has a folder of its own, which knows `mover` and nothing else of this one. `way`
-//! passes each call to the one whose address it is, so that a group may mix them.
+//! [`AddressProvider`] is the interface that each cloud implements. This crate has one implementation,
+//! [`command::CommandProvider`], which runs an external program; the rest of the crate is provider-independent. The EC2
+//! implementation is in `vipward-aws`. The daemon's `ProviderSet` (`src/daemon/providers.rs`) routes each call to the
+//! provider that manages the address, so a group can mix providers.
 
 mod call;
 pub mod command;
 pub mod fence;
-mod mover;
-mod order;
+mod pending;
+mod provider;
 mod run;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Caller, Finished, Observer};
-pub use mover::{Answer, Mover};
-pub use order::{Order, Ordered};
+pub use call::{CallExecutor, CallObserver, CallResult};
+pub use pending::{PendingCalls, QueuedCall};
+pub use provider::{AddressProvider, ProviderResponse};
 pub use run::{run, run_preflight};
 
 pub use crate::fence::{Clock, Fence};

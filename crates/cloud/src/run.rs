@@ -1,4 +1,4 @@
-//! The loops between the core's queue and the cloud.
+//! The background loops that execute queued cloud calls and run preflight checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,34 +7,34 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use vipward_core::{Input, Random};
 
-use super::call::Caller;
-use super::mover::Mover;
-use super::order::Order;
+use super::call::CallExecutor;
+use super::pending::QueuedCall;
+use super::provider::AddressProvider;
 use crate::fence::Clock;
 
-/// Calls under way at once. The core has one per address, and reads; a cluster of hundreds of
-/// addresses would wait here rather than open hundreds of connections.
-const MOST: usize = 64;
-/// The preflight of a standby that could take over.
-const PREFLIGHT: Duration = Duration::from_secs(60);
-/// Of one that could not.
-const PREFLIGHT_FAILING: Duration = Duration::from_secs(5);
-/// The least between two, whatever happens meanwhile.
-const PREFLIGHT_DOUBTED: Duration = Duration::from_secs(1);
-/// What the first preflight waits for: it would only report that nothing is set up yet.
-const SETTLE: Duration = Duration::from_secs(3);
+/// Limit on concurrent calls. The core issues one per address, plus reads, so with hundreds of addresses calls wait
+/// here instead of opening hundreds of connections.
+const MAX_CONCURRENT_CALLS: usize = 64;
+/// Time between preflights while this node is able to take over.
+const PREFLIGHT_INTERVAL: Duration = Duration::from_secs(60);
+/// Time between preflights while the last one found problems.
+const PREFLIGHT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum time between two preflights, even if one is requested early.
+const MIN_PREFLIGHT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the first preflight waits for the provider. Before that, it would only report incomplete setup.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Carries out every call of `calls`, all at once, and tells the core how each ended. Ends with
-/// the queue, when the last call has ended.
-pub async fn run<M: Mover>(
-    cloud: Caller<M>,
-    mut calls: mpsc::Receiver<Order>,
+/// Executes the calls from `calls` concurrently and sends each outcome to the core. Returns once the queue is closed
+/// and the last call has finished.
+pub async fn run<M: AddressProvider>(
+    cloud: CallExecutor<M>,
+    mut calls: mpsc::Receiver<QueuedCall>,
     inputs: mpsc::Sender<Input>,
     clock: Clock,
 ) {
     let mut under_way = JoinSet::new();
     while let Some(call) = calls.recv().await {
-        while under_way.len() >= MOST {
+        while under_way.len() >= MAX_CONCURRENT_CALLS {
             under_way.join_next().await;
         }
         while under_way.try_join_next().is_some() {}
@@ -43,14 +43,14 @@ pub async fn run<M: Mover>(
     while under_way.join_next().await.is_some() {}
 }
 
-async fn carry_out<M: Mover>(
-    cloud: Caller<M>,
-    order: Order,
+async fn carry_out<M: AddressProvider>(
+    cloud: CallExecutor<M>,
+    queued: QueuedCall,
     inputs: mpsc::Sender<Input>,
     clock: Clock,
 ) {
-    let id = order.call.id;
-    let ended = cloud.execute(order, &clock).await;
+    let id = queued.call.id;
+    let ended = cloud.execute(queued, &clock).await;
     let input = Input::CallFinished {
         call: id,
         outcome: ended.outcome,
@@ -63,27 +63,30 @@ async fn carry_out<M: Mover>(
     }
 }
 
-/// Proves every minute that this node could take over, every 5 s while it could not,
-/// and soon after something spoke against the last proof. Ends when nobody listens.
-pub async fn run_preflight<M: Mover>(cloud: Caller<M>, inputs: mpsc::Sender<Input>) {
+/// Runs the provider's preflight and sends the result to the core: every minute, every 5 s while it fails, and soon
+/// after [`CallExecutor::request_preflight`]. Returns when `inputs` is closed.
+pub async fn run_preflight<M: AddressProvider>(
+    cloud: CallExecutor<M>,
+    inputs: mpsc::Sender<Input>,
+) {
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
-    cloud.mover().settled(SETTLE).await;
+    cloud.provider().wait_ready(READY_TIMEOUT).await;
     loop {
-        let problems = cloud.mover().preflight().await;
-        let pause = if problems.is_empty() { PREFLIGHT } else { PREFLIGHT_FAILING };
+        let problems = cloud.provider().preflight().await;
+        let pause = if problems.is_empty() { PREFLIGHT_INTERVAL } else { PREFLIGHT_RETRY_INTERVAL };
         let problems = problems.into_iter().map(Arc::from).collect();
         if inputs.send(Input::Preflight { problems }).await.is_err() {
             return;
         }
-        let doubted = async {
+        let preflight_requested = async {
             // A call that is denied is tried again soon; not so the preflight.
-            tokio::time::sleep(PREFLIGHT_DOUBTED).await;
-            cloud.doubted().await;
+            tokio::time::sleep(MIN_PREFLIGHT_INTERVAL).await;
+            cloud.preflight_requested().await;
         };
         tokio::select! {
             // So that a cluster's nodes do not call at the same moment.
             () = tokio::time::sleep(pause - random.up_to(pause / 5)) => {}
-            () = doubted => {}
+            () = preflight_requested => {}
         }
     }
 }

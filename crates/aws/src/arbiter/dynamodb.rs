@@ -1,4 +1,4 @@
-//! Records as items of a table in `DynamoDB`.
+//! Stores records as items in a `DynamoDB` table.
 
 use std::sync::Arc;
 
@@ -11,8 +11,11 @@ use aws_sdk_dynamodb::config::{BehaviorVersion, IdentityCache, StalledStreamProt
 use aws_sdk_dynamodb::types::AttributeValue;
 use vipward_cloud::fence::Fence;
 
-use super::store::{Answer, Draft, Fault, Kept, LONGEST, Store, Words, fault, too_long};
-use super::{CONNECT, verifies};
+use super::store::{
+    EncodedRecord, MAX_RECORD_BYTES, Store, StoreError, StoreFuture, StoreLabels, StoredRecord,
+    fault, too_long,
+};
+use super::{CONNECT_TIMEOUT, uses_tls};
 use crate::sdk::http_client;
 
 /// The table's partition key, a string.
@@ -26,7 +29,7 @@ const VERSION: &str = "version";
 pub(super) struct DynamoDb {
     client: Client,
     table: String,
-    words: Words,
+    labels: StoreLabels,
 }
 
 impl DynamoDb {
@@ -35,19 +38,19 @@ impl DynamoDb {
         let mut config = Builder::from(sdk)
             .behavior_version(BehaviorVersion::latest())
             .retry_config(RetryConfig::disabled())
-            .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).build())
+            .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).build())
             .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
             .identity_cache(IdentityCache::no_cache())
-            .http_client(http_client(verifies(endpoint_url)));
+            .http_client(http_client(uses_tls(endpoint_url)));
         if let Some(url) = endpoint_url {
             config = config.endpoint_url(url);
         }
-        let words = Words {
-            place: format!("the table {table}"),
+        let labels = StoreLabels {
+            location: format!("the table {table}"),
             operations: ["GetItem", "PutItem"],
             permissions: ["dynamodb:GetItem on it", "dynamodb:PutItem on it"],
         };
-        Self { client: Client::from_conf(config.build()), table: table.to_owned(), words }
+        Self { client: Client::from_conf(config.build()), table: table.to_owned(), labels }
     }
 
     /// To set a stand-in up.
@@ -62,29 +65,29 @@ fn text(text: impl Into<String>) -> AttributeValue {
 }
 
 impl Store for DynamoDb {
-    fn get<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Kept>> {
+    fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<StoredRecord>> {
         Box::pin(async move {
             let get = self.client.get_item().table_name(&self.table).key(KEY, text(key));
             let output = get.consistent_read(true).send().await.map_err(|error| fault(&error))?;
             let Some(item) = output.item else { return Ok(None) };
             let read = |name: &str| item.get(name).and_then(|value| value.as_s().ok());
             let (Some(record), Some(version)) = (read(RECORD), read(VERSION)) else {
-                return Err(Fault::Refused { code: "NoRecord".into() });
+                return Err(StoreError::Refused { code: "NoRecord".into() });
             };
-            if record.len() > LONGEST || version.len() > LONGEST {
+            if record.len() > MAX_RECORD_BYTES || version.len() > MAX_RECORD_BYTES {
                 return Err(too_long());
             }
-            Ok(Some(Kept { text: record.clone(), version: Arc::from(version.as_str()) }))
+            Ok(Some(StoredRecord { text: record.clone(), version: Arc::from(version.as_str()) }))
         })
     }
 
     fn put<'a>(
         &'a self,
         key: &'a str,
-        draft: &'a Draft,
+        draft: &'a EncodedRecord,
         over: Option<&'a str>,
         fence: Option<Fence>,
-    ) -> Answer<'a, Arc<str>> {
+    ) -> StoreFuture<'a, Arc<str>> {
         Box::pin(async move {
             let put = self
                 .client
@@ -111,7 +114,7 @@ impl Store for DynamoDb {
         })
     }
 
-    fn words(&self) -> &Words {
-        &self.words
+    fn labels(&self) -> &StoreLabels {
+        &self.labels
     }
 }

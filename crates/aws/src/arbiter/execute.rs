@@ -1,4 +1,4 @@
-//! One request of the core, and what is known after it.
+//! Executes one arbiter call and converts the store's response to the core's outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,28 +8,27 @@ use tracing::Instrument;
 use vipward_cloud::fence::Fence;
 use vipward_core::{ArbiterCall, ArbiterOperation, ArbiterOutcome, ArbiterRecord, RecordVersion};
 
-use super::proof::{Doing, trouble};
-use super::store::{Fault, Kept, Store};
+use super::self_test::{RequestKind, describe_error};
+use super::store::{Store, StoreError, StoredRecord};
 use super::{Arbiter, Clock, record};
 use crate::sdk::one_line;
 
-/// How a request ended: the fields of `Input::ArbiterFinished`.
+/// The result of an arbiter call, with the fields that `Input::ArbiterFinished` needs.
 #[derive(Clone, Debug)]
-pub struct Finished {
-    /// How.
+pub struct ArbiterCallResult {
+    /// Whether the call succeeded, failed, or has an unknown effect.
     pub outcome: ArbiterOutcome,
-    /// How long it took.
+    /// The duration of the call.
     pub took: Duration,
 }
 
-/// Why there is no client yet.
-const NO_CLIENT: &str =
+/// The error message for a call made before the client exists.
+const NO_REGION_MESSAGE: &str =
     "no region is known yet; set cloud.region or make instance metadata reachable";
 
 impl Arbiter {
-    /// Carries out one call: at most one request, never repeated, its outcome within
-    /// `call.timeout`.
-    pub async fn execute(&self, call: ArbiterCall, clock: &Clock) -> Finished {
+    /// Executes one call and returns within `call.timeout`. Sends at most one request and never retries.
+    pub async fn execute(&self, call: ArbiterCall, clock: &Clock) -> ArbiterCallResult {
         let span = tracing::info_span!(
             "arbiter.call",
             otel.kind = "client",
@@ -39,7 +38,7 @@ impl Arbiter {
         );
         let started = Instant::now();
         let outcome = self.carry_out(call, clock).instrument(span).await;
-        Finished { outcome, took: started.elapsed() }
+        ArbiterCallResult { outcome, took: started.elapsed() }
     }
 
     async fn carry_out(&self, call: ArbiterCall, clock: &Clock) -> ArbiterOutcome {
@@ -48,7 +47,7 @@ impl Arbiter {
         let Some(group) = names.groups.get(call.group.index()) else {
             return refused("the configuration has no such group");
         };
-        let Some(stores) = shared.stores() else { return refused(NO_CLIENT) };
+        let Some(stores) = shared.stores() else { return refused(NO_REGION_MESSAGE) };
         if let Some(unfit) = shared.unfit.borrow().clone() {
             return ArbiterOutcome::Refused { what: unfit };
         }
@@ -56,34 +55,37 @@ impl Arbiter {
         let pool = stores.pool();
         let store = &*pool.client;
         let key = shared.key(&names, group);
-        let (doing, sent) = match call.operation {
+        let (kind, sent) = match call.operation {
             ArbiterOperation::Read => {
                 let read = timeout(call.timeout, store.get(&key)).await;
-                let read = read.unwrap_or(Err(Fault::Timeout));
-                (Doing::Read, read.map(|kept| understood(store, &key, kept, &names.cluster, group)))
+                let read = read.unwrap_or(Err(StoreError::Timeout));
+                (
+                    RequestKind::Read,
+                    read.map(|stored| understood(store, &key, stored, &names.cluster, group)),
+                )
             }
             ArbiterOperation::Put { record, over } => {
                 let over = over.map(|version| version.0);
                 let put = Put { key: &key, cluster: &names.cluster, group, over: over.as_deref() };
                 let fence = call.not_after.map(|limit| Fence::new(Some(limit), Arc::clone(clock)));
-                (Doing::Write, put.send(store, &record, fence, call.timeout).await)
+                (RequestKind::Write, put.send(store, &record, fence, call.timeout).await)
             }
         };
-        if matches!(sent, Err(Fault::Timeout)) {
+        if matches!(sent, Err(StoreError::Timeout)) {
             // Its connections may be dead: the next request must not wait for them.
             stores.replace(&pool);
         }
-        let operation = store.words().operation(doing);
-        let word = sent.as_ref().map_or_else(Fault::as_str, |_| "ok");
+        let operation = store.labels().operation(kind);
+        let word = sent.as_ref().map_or_else(StoreError::as_str, |_| "ok");
         shared.observer.call(operation, word, started.elapsed());
-        tell(operation, group, word, sent.as_ref().err());
+        log_outcome(operation, group, word, sent.as_ref().err());
         sent.unwrap_or_else(|fault| match fault {
-            Fault::Changed => ArbiterOutcome::Changed,
-            Fault::NotStarted => ArbiterOutcome::NotStarted,
-            Fault::Denied { .. } | Fault::Refused { .. } => ArbiterOutcome::Refused {
-                what: one_line(trouble(store.words(), doing, &fault, call.timeout)),
+            StoreError::Changed => ArbiterOutcome::Changed,
+            StoreError::NotStarted => ArbiterOutcome::NotStarted,
+            StoreError::Denied { .. } | StoreError::Refused { .. } => ArbiterOutcome::Refused {
+                what: one_line(describe_error(store.labels(), kind, &fault, call.timeout)),
             },
-            Fault::Timeout | Fault::Failed { .. } => {
+            StoreError::Timeout | StoreError::Failed { .. } => {
                 ArbiterOutcome::Unknown { what: one_line(fault.to_string()) }
             }
         })
@@ -105,15 +107,15 @@ impl Put<'_> {
         record: &ArbiterRecord,
         fence: Option<Fence>,
         within: Duration,
-    ) -> Result<ArbiterOutcome, Fault> {
-        if fence.as_ref().is_some_and(|fence| !fence.permits()) {
-            return Err(Fault::NotStarted);
+    ) -> Result<ArbiterOutcome, StoreError> {
+        if fence.as_ref().is_some_and(|fence| !fence.may_send()) {
+            return Err(StoreError::NotStarted);
         }
         let draft = record::write(record, self.cluster, self.group);
         let put = timeout(within, store.put(self.key, &draft, self.over, fence.clone())).await;
-        match put.unwrap_or(Err(Fault::Timeout)) {
+        match put.unwrap_or(Err(StoreError::Timeout)) {
             Ok(version) => Ok(ArbiterOutcome::Written(RecordVersion(version))),
-            Err(_) if fence.is_some_and(|fence| fence.refused()) => Err(Fault::NotStarted),
+            Err(_) if fence.is_some_and(|fence| fence.was_refused()) => Err(StoreError::NotStarted),
             Err(fault) => Err(fault),
         }
     }
@@ -123,16 +125,16 @@ impl Put<'_> {
 fn understood(
     store: &dyn Store,
     key: &str,
-    kept: Option<Kept>,
+    stored: Option<StoredRecord>,
     cluster: &str,
     group: &str,
 ) -> ArbiterOutcome {
-    let Some(kept) = kept else { return ArbiterOutcome::Read(None) };
-    match record::read(&kept.text, cluster, group) {
-        Ok(record) => ArbiterOutcome::Read(Some((record, RecordVersion(kept.version)))),
+    let Some(stored) = stored else { return ArbiterOutcome::Read(None) };
+    match record::read(&stored.text, cluster, group) {
+        Ok(record) => ArbiterOutcome::Read(Some((record, RecordVersion(stored.version)))),
         Err(fault) => refused(format!(
             "the record {key} in {} {fault}; stop both daemons, delete it, and start them",
-            store.words().place
+            store.labels().location
         )),
     }
 }
@@ -141,11 +143,11 @@ fn refused(what: impl Into<String>) -> ArbiterOutcome {
     ArbiterOutcome::Refused { what: one_line(what) }
 }
 
-fn tell(operation: &str, group: &str, word: &str, fault: Option<&Fault>) {
+fn log_outcome(operation: &str, group: &str, word: &str, fault: Option<&StoreError>) {
     let span = tracing::Span::current();
     span.record("operation", operation).record("group", group).record("outcome", word);
     match fault {
-        None | Some(Fault::Changed | Fault::NotStarted) => {
+        None | Some(StoreError::Changed | StoreError::NotStarted) => {
             tracing::debug!("a request to the arbiter ended");
         }
         Some(fault) => tracing::warn!(error = %fault, "a request to the arbiter failed"),

@@ -1,23 +1,23 @@
-//! The storage arbiter's edge: carries out the core's [`vipward_core::ArbiterCall`]s on records in
-//! S3 or `DynamoDB`, and decides nothing.
+//! The storage arbiter: executes the core's [`vipward_core::ArbiterCall`]s on records in S3 or `DynamoDB`. It makes no
+//! election decisions.
 //!
 //! ```text
 //!   ArbiterCall ──> run ──> Arbiter::execute ──> record (JSON) ──> Store: s3 | dynamodb
 //!                             │                                     │ conditional writes only
 //!   Input::ArbiterFinished <──┘                                     └─ Fence: not_after
-//!   Input::ArbiterChecked  <── run_checks ──> proof: on a record of this node's own
+//!   Input::ArbiterChecked  <── run_checks ──> self_test: on this node's own test record
 //! ```
 //!
-//! While both balancers are well the core orders nothing, and no request reaches a group's record.
-//! So that the first one that counts needs no handshake, connections are kept open by reads of a
-//! record of this node's own (`proof`), which also shows whether the store could be relied on.
+//! While both load balancers are healthy, the core issues no calls and no group's record is accessed. Periodic reads of
+//! this node's test record keep connections open, so that the first real request needs no handshake. `self_test` uses
+//! the same record to verify that the store is reliable.
 
 mod dynamodb;
 mod execute;
-mod proof;
 mod record;
 mod run;
 mod s3;
+mod self_test;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -34,74 +34,75 @@ pub use vipward_cloud::fence::Clock;
 
 use crate::sdk::Pools;
 
-/// How long opening a connection may take.
-const CONNECT: Duration = Duration::from_secs(3);
+/// The timeout for opening a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How often connections are used that nothing else uses: as for the cloud's.
-pub const KEEP_WARM: Duration = Duration::from_secs(15);
+/// How often idle connections to the store are used to keep them open. The same interval as for EC2.
+pub const KEEP_WARM_INTERVAL: Duration = Duration::from_secs(15);
 
-/// What is said of a store that stood every trial.
-pub const FIT: &str = "the arbiter's records can be read and written, and its conditions hold";
-/// What stands before the reason where it did not.
-pub const UNFIT: &str = "the arbiter cannot be used";
-/// Why it could not be tried.
-pub const NO_CLIENT: &str = "this machine's region was not found in time; set cloud.region";
+/// The message for a store that passed the self-test.
+pub const USABLE_MESSAGE: &str =
+    "the arbiter's records can be read and written, and its conditions hold";
+/// The text that precedes the reason when a store failed the self-test.
+pub const UNUSABLE_PREFIX: &str = "the arbiter cannot be used";
+/// The reason to report when the self-test could not run because no region was found.
+pub const NO_REGION_MESSAGE: &str = "this machine's region was not found in time; set cloud.region";
 
-/// What this edge needs of the configuration.
+/// The part of the configuration that the arbiter needs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Which store.
-    pub place: Place,
-    /// Where its API is; without it the SDK's own rules.
+    /// The bucket or table that holds the records.
+    pub location: StoreLocation,
+    /// The store's API endpoint. `None` uses the SDK's endpoint resolution.
     pub endpoint_url: Option<String>,
-    /// What the keys of all records begin with.
+    /// The prefix of every record key.
     pub prefix: String,
-    /// How long a request of this edge's own may take.
-    pub patience: Duration,
-    /// How often idle connections are used ([`KEEP_WARM`]).
-    pub keep_warm: Duration,
-    /// Whose records they are.
-    pub names: Names,
+    /// The timeout for self-test and keep-warm requests. Calls from the core have their own.
+    pub request_timeout: Duration,
+    /// How often idle connections are used to keep them open, normally [`KEEP_WARM_INTERVAL`].
+    pub keep_warm_interval: Duration,
+    /// The names from which record keys are built.
+    pub names: RecordNames,
 }
 
-/// Where records are kept.
+/// The bucket or table that holds the arbiter's records.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Place {
-    /// A bucket in S3.
+pub enum StoreLocation {
+    /// An S3 bucket.
     S3 {
-        /// Its name.
+        /// The bucket's name.
         bucket: String,
     },
-    /// A table in `DynamoDB`, whose partition key is the string `id`.
+    /// A `DynamoDB` table whose partition key is the string `id`.
     DynamoDb {
-        /// Its name.
+        /// The table's name.
         table: String,
     },
 }
 
-/// The names that records go by.
+/// The names from which record keys are built.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Names {
-    /// The cluster's.
+pub struct RecordNames {
+    /// The cluster's name.
     pub cluster: String,
-    /// This node's.
+    /// This node's name.
     pub node: String,
-    /// By [`vipward_core::GroupId`].
+    /// The group names, indexed by [`vipward_core::GroupId`].
     pub groups: Vec<String>,
 }
 
-/// Hears of every request that was carried out for the core: for metrics.
-pub trait Observer: Send + Sync {
-    /// A request ended. `operation` is the service's name of it.
+/// Receives the result of every store request made for the core, for metrics.
+pub trait ArbiterObserver: Send + Sync {
+    /// Records a finished request. `operation` is the AWS name of the operation, such as `PutObject`.
     fn call(&self, operation: &'static str, outcome: &'static str, took: Duration);
 }
 
-/// Hears nothing.
-impl Observer for () {
+/// Discards all results.
+impl ArbiterObserver for () {
     fn call(&self, _: &'static str, _: &'static str, _: Duration) {}
 }
 
-/// The way to the records. Cheap to clone.
+/// A client for the arbiter's records. Cheap to clone.
 #[derive(Clone)]
 pub struct Arbiter {
     shared: Arc<Backend>,
@@ -113,22 +114,22 @@ type Stores = Pools<Arc<dyn Store>>;
 
 struct Backend {
     settings: Settings,
-    names: watch::Sender<Arc<Names>>,
+    names: watch::Sender<Arc<RecordNames>>,
     /// `None` until region and credentials are known.
     stores: watch::Sender<Option<Arc<Stores>>>,
     /// The store was seen to write against its condition: no vote of its counts.
     unfit: watch::Sender<Option<Arc<str>>>,
-    observer: Arc<dyn Observer>,
+    observer: Arc<dyn ArbiterObserver>,
 }
 
 impl Arbiter {
-    /// Starts the way to the records, and waits for nothing. `sdk` tells region, endpoint rules and
-    /// credentials once they are known; until then requests are not made.
+    /// Starts setting up the client in the background and returns immediately. No request is sent until `sdk` provides
+    /// the region, endpoint rules and credentials.
     #[must_use]
     pub fn connect(
         settings: Settings,
         sdk: watch::Receiver<Option<SdkConfig>>,
-        observer: Arc<dyn Observer>,
+        observer: Arc<dyn ArbiterObserver>,
     ) -> Self {
         let shared = Arc::new(Backend {
             names: watch::Sender::new(Arc::new(settings.names.clone())),
@@ -141,19 +142,19 @@ impl Arbiter {
         Self { shared, _connect: Arc::new(AbortOnDropHandle::new(connect)) }
     }
 
-    /// Waits until region and credentials are known, at most for `at_most`; true if so.
-    pub async fn settled(&self, at_most: Duration) -> bool {
+    /// Waits up to `at_most` for the region and credentials. Returns false on timeout.
+    pub async fn wait_ready(&self, at_most: Duration) -> bool {
         tokio::time::timeout(at_most, self.stores()).await.is_ok()
     }
 
-    /// Takes over what a reload of the configuration changed.
-    pub fn reload(&self, names: Names) {
+    /// Applies the names from a reloaded configuration.
+    pub fn reload(&self, names: RecordNames) {
         self.shared.names.send_replace(Arc::new(names));
     }
 
-    /// This machine's packets may take another way from now on, and open connections may be dead: an
-    /// elastic IP has come to it.
-    pub fn way_out_changed(&self) {
+    /// Replaces the open connections. Call this after an Elastic IP was associated with this machine, which can change
+    /// its outbound path and silently break them.
+    pub fn reset_connections(&self) {
         if let Some(stores) = self.shared.stores() {
             stores.replace(&stores.pool());
         }
@@ -165,17 +166,17 @@ impl Backend {
         self.stores.borrow().clone()
     }
 
-    fn names(&self) -> Arc<Names> {
+    fn names(&self) -> Arc<RecordNames> {
         Arc::clone(&self.names.borrow())
     }
 
     /// Where a group's record is.
-    fn key(&self, names: &Names, group: &str) -> String {
+    fn key(&self, names: &RecordNames, group: &str) -> String {
         format!("{}{}/{group}.json", self.settings.prefix, names.cluster)
     }
 
     /// Where this node tries the store.
-    fn own_key(&self, names: &Names, suffix: &str) -> String {
+    fn own_key(&self, names: &RecordNames, suffix: &str) -> String {
         format!("{}{}/{}.{suffix}", self.settings.prefix, names.cluster, names.node)
     }
 }
@@ -188,9 +189,9 @@ async fn connect(shared: Arc<Backend>, mut sdk: watch::Receiver<Option<SdkConfig
     let stores = tokio::task::spawn_blocking(move || {
         Pools::new(move || -> Arc<dyn Store> {
             let endpoint = settings.endpoint_url.as_deref();
-            match &settings.place {
-                Place::S3 { bucket } => Arc::new(s3::S3::new(&sdk, endpoint, bucket)),
-                Place::DynamoDb { table } => {
+            match &settings.location {
+                StoreLocation::S3 { bucket } => Arc::new(s3::S3::new(&sdk, endpoint, bucket)),
+                StoreLocation::DynamoDb { table } => {
                     Arc::new(dynamodb::DynamoDb::new(&sdk, endpoint, table))
                 }
             }
@@ -204,7 +205,7 @@ async fn connect(shared: Arc<Backend>, mut sdk: watch::Receiver<Option<SdkConfig
     }
 }
 
-/// Whether a server's certificate is to be verified there.
-fn verifies(endpoint_url: Option<&str>) -> bool {
+/// Whether the endpoint uses TLS, so that the server's certificate must be verified.
+fn uses_tls(endpoint_url: Option<&str>) -> bool {
     endpoint_url.is_none_or(|url| !url.starts_with("http:"))
 }

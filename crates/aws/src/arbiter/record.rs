@@ -1,5 +1,5 @@
-//! A group's record as text. It comes from a place that others may write to, so it is believed
-//! only as far as it is one of ours.
+//! The JSON encoding of a group's record. Others may have write access to the store, so every record is validated when
+//! it is read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,18 +8,18 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipward_core::{ArbiterRecord, ArbiterVote, BootId, Reference, ReferenceVersion, Term, Voters};
 
-use super::store::Draft;
+use super::store::EncodedRecord;
 
 /// Changes with the meaning of a field; fields that are added change nothing.
 const FORMAT: u32 = 1;
-/// No configuration has a longer lease.
-const LEASE_MOST: Duration = Duration::from_secs(600);
-/// Terms grow by a thousand with each restart: a higher one was not made by elections.
-const TERM_MOST: u64 = Term::END.0;
-/// The longest name of a node.
-const NAME_MOST: usize = 63;
+/// The longest lease that any configuration can have.
+const MAX_LEASE: Duration = Duration::from_secs(600);
+/// The exclusive upper bound for terms. They grow by a thousand per restart, so elections cannot reach it.
+const TERM_LIMIT: u64 = Term::END.0;
+/// The maximum length of a node name.
+const MAX_NAME_LEN: usize = 63;
 
-/// The record, as JSON.
+/// The JSON representation of a record.
 #[derive(Deserialize, Serialize)]
 struct Form {
     format: u32,
@@ -49,9 +49,9 @@ struct ReferenceForm {
     digest: String,
 }
 
-/// What a record is that cannot be used; the end of a sentence.
+/// Why a record is unusable. The message completes a sentence whose subject is the record.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum NoRecord {
+pub(super) enum RecordError {
     #[error("is not written by vipward ({0})")]
     Malformed(String),
     #[error("has the format {0} of another version of vipward")]
@@ -59,11 +59,11 @@ pub(super) enum NoRecord {
     #[error("belongs to the group {group:?} of the cluster {cluster:?}")]
     Foreign { cluster: String, group: String },
     #[error("has a {0} that no vipward writes")]
-    Absurd(&'static str),
+    OutOfRange(&'static str),
 }
 
 /// The text of a record.
-pub(super) fn write(record: &ArbiterRecord, cluster: &str, group: &str) -> Draft {
+pub(super) fn write(record: &ArbiterRecord, cluster: &str, group: &str) -> EncodedRecord {
     let nonce = format!("{:016x}", record.nonce);
     let form = Form {
         format: FORMAT,
@@ -86,29 +86,31 @@ pub(super) fn write(record: &ArbiterRecord, cluster: &str, group: &str) -> Draft
         nonce: nonce.clone(),
     };
     // Text and numbers always serialise; an empty text would be refused by every reader.
-    Draft { text: serde_json::to_string(&form).unwrap_or_default(), nonce }
+    EncodedRecord { text: serde_json::to_string(&form).unwrap_or_default(), nonce }
 }
 
 /// What a text says.
-pub(super) fn read(text: &str, cluster: &str, group: &str) -> Result<ArbiterRecord, NoRecord> {
-    let malformed = |error: &dyn std::fmt::Display| NoRecord::Malformed(error.to_string());
+pub(super) fn read(text: &str, cluster: &str, group: &str) -> Result<ArbiterRecord, RecordError> {
+    let malformed = |error: &dyn std::fmt::Display| RecordError::Malformed(error.to_string());
     let form: Form = serde_json::from_str(text).map_err(|error| malformed(&error))?;
     if form.format != FORMAT {
-        return Err(NoRecord::Format(form.format));
+        return Err(RecordError::Format(form.format));
     }
     if form.cluster != cluster || form.group != group {
-        return Err(NoRecord::Foreign { cluster: form.cluster, group: form.group });
+        return Err(RecordError::Foreign { cluster: form.cluster, group: form.group });
     }
     let lease = Duration::from_millis(form.lease_ms);
-    if lease > LEASE_MOST {
-        return Err(NoRecord::Absurd("lease"));
+    if lease > MAX_LEASE {
+        return Err(RecordError::OutOfRange("lease"));
     }
-    let term = |term: u64| (term < TERM_MOST).then_some(Term(term)).ok_or(NoRecord::Absurd("term"));
+    let term = |term: u64| {
+        (term < TERM_LIMIT).then_some(Term(term)).ok_or(RecordError::OutOfRange("term"))
+    };
     let hex = |text: &str| u128::from_str_radix(text, 16).map_err(|error| malformed(&error));
     let vote = match form.holder {
         None => ArbiterVote::Free,
-        Some(holder) if holder.node.is_empty() || holder.node.len() > NAME_MOST => {
-            return Err(NoRecord::Absurd("name"));
+        Some(holder) if holder.node.is_empty() || holder.node.len() > MAX_NAME_LEN => {
+            return Err(RecordError::OutOfRange("name"));
         }
         Some(holder) => {
             ArbiterVote::Held { boot: BootId(hex(&holder.boot)?), node: Arc::from(holder.node) }
@@ -133,7 +135,7 @@ pub(super) fn read(text: &str, cluster: &str, group: &str) -> Result<ArbiterReco
 mod tests {
     use vipward_core::Digest;
 
-    use super::super::store::LONGEST;
+    use super::super::store::MAX_RECORD_BYTES;
     use super::*;
 
     fn held() -> ArbiterRecord {
@@ -163,7 +165,7 @@ mod tests {
         for record in [held(), free] {
             let draft = write(&record, "web-prod", "web");
             assert_eq!(read(&draft.text, "web-prod", "web"), Ok(record), "{}", draft.text);
-            assert!(draft.text.contains(&draft.nonce) && draft.text.len() < LONGEST / 4);
+            assert!(draft.text.contains(&draft.nonce) && draft.text.len() < MAX_RECORD_BYTES / 4);
         }
     }
 

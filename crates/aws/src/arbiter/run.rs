@@ -1,4 +1,4 @@
-//! The loops between the core's queue and the store.
+//! The background loops that execute queued arbiter calls and monitor the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use vipward_core::{ArbiterCall, Input, Random};
 
 use super::{Arbiter, Clock};
 
-/// How often it is proven anew that the store keeps its promises.
-const PROOF: Duration = Duration::from_secs(3600);
-/// The first pause while the store cannot be used.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// Time between self-tests while the store is healthy.
+const SELF_TEST_INTERVAL: Duration = Duration::from_secs(3600);
+/// The initial backoff while the store is unusable.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Carries out every call of `calls`, all at once (the core has one for each group), and tells the
-/// core how each ended. Ends with the queue, when the last call has ended.
+/// Executes the calls from `calls` concurrently (the core issues one per group) and sends each outcome to the core.
+/// Returns once the queue is closed and the last call has finished.
 pub async fn run(
     arbiter: Arbiter,
     mut calls: mpsc::Receiver<ArbiterCall>,
@@ -43,21 +43,21 @@ pub async fn run(
     while under_way.join_next().await.is_some() {}
 }
 
-/// Keeps connections open, by reads of a record of this node's own, and proves at the start, every
-/// hour and after each trouble that the store keeps its promises; tells the core what is wrong, and
-/// when that is over. Ends when nobody listens.
+/// Keeps connections open by reading this node's test record, and runs the self-test at startup, every hour and after
+/// each failure. Reports problems and recoveries to the core. Returns when `inputs` is closed.
 ///
-/// One failed read is no trouble yet: stores answer one of many requests with an error.
+/// After the first report, a single failed check is not reported, because stores return occasional errors.
 pub async fn run_checks(arbiter: Arbiter, inputs: mpsc::Sender<Input>) {
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
-    let usual = arbiter.shared.settings.keep_warm.max(Duration::from_millis(10));
+    let usual = arbiter.shared.settings.keep_warm_interval.max(Duration::from_millis(10));
     let mut proven: Option<Instant> = None;
-    let mut told: Option<Option<Arc<str>>> = None;
+    let mut reported: Option<Option<Arc<str>>> = None;
     let mut failures = 0;
     let stores = arbiter.stores().await;
     loop {
-        let due = proven.is_none_or(|at| at.elapsed() >= PROOF);
-        let problem = if due { arbiter.prove().await } else { arbiter.touch().await };
+        let due = proven.is_none_or(|at| at.elapsed() >= SELF_TEST_INTERVAL);
+        let problem =
+            if due { arbiter.self_test().await } else { arbiter.warm_connections().await };
         if problem.is_some() {
             failures += 1;
             proven = None; // What only a proof can show ends with one.
@@ -67,11 +67,11 @@ pub async fn run_checks(arbiter: Arbiter, inputs: mpsc::Sender<Input>) {
         }
         let pause = match failures {
             0 => usual,
-            _ => (FIRST_RETRY * 2_u32.saturating_pow(failures - 1)).min(usual),
+            _ => (INITIAL_RETRY_DELAY * 2_u32.saturating_pow(failures - 1)).min(usual),
         };
-        let once = failures == 1 && told.is_some();
-        if !once && told.as_ref() != Some(&problem) {
-            told = Some(problem.clone());
+        let once = failures == 1 && reported.is_some();
+        if !once && reported.as_ref() != Some(&problem) {
+            reported = Some(problem.clone());
             if inputs.send(Input::ArbiterChecked { problem }).await.is_err() {
                 return;
             }

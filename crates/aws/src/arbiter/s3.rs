@@ -1,4 +1,4 @@
-//! Records as objects in S3, or in a store that speaks its API.
+//! Stores records as objects in S3 or an S3-compatible service.
 
 use std::sync::Arc;
 
@@ -16,15 +16,18 @@ use aws_sdk_s3::operation::get_object::GetObjectOutput;
 use aws_sdk_s3::primitives::ByteStream;
 use vipward_cloud::fence::Fence;
 
-use super::store::{Answer, Draft, Fault, Kept, LONGEST, Store, Words, fault, too_long};
-use super::{CONNECT, verifies};
+use super::store::{
+    EncodedRecord, MAX_RECORD_BYTES, Store, StoreError, StoreFuture, StoreLabels, StoredRecord,
+    fault, too_long,
+};
+use super::{CONNECT_TIMEOUT, uses_tls};
 use crate::sdk::{http_client, one_line};
 
 /// A bucket.
 pub(super) struct S3 {
     client: Client,
     bucket: String,
-    words: Words,
+    labels: StoreLabels,
 }
 
 impl S3 {
@@ -39,17 +42,17 @@ impl S3 {
         let mut config = Builder::from(sdk)
             .behavior_version(BehaviorVersion::latest())
             .retry_config(RetryConfig::disabled())
-            .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).build())
+            .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).build())
             .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
             .identity_cache(IdentityCache::no_cache())
             .request_checksum_calculation(checksums)
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
-            .http_client(http_client(verifies(endpoint_url)));
+            .http_client(http_client(uses_tls(endpoint_url)));
         if let Some(url) = endpoint_url {
             config = config.endpoint_url(url).force_path_style(true);
         }
-        let words = Words {
-            place: format!("the bucket {bucket}"),
+        let labels = StoreLabels {
+            location: format!("the bucket {bucket}"),
             operations: ["GetObject", "PutObject"],
             permissions: [
                 "s3:GetObject on its objects and s3:ListBucket on the bucket itself (without it \
@@ -58,7 +61,7 @@ impl S3 {
                  kms:GenerateDataKey on that)",
             ],
         };
-        Self { client: Client::from_conf(config.build()), bucket: bucket.to_owned(), words }
+        Self { client: Client::from_conf(config.build()), bucket: bucket.to_owned(), labels }
     }
 
     /// To set a stand-in up.
@@ -69,7 +72,7 @@ impl S3 {
 }
 
 impl Store for S3 {
-    fn get<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Kept>> {
+    fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<StoredRecord>> {
         Box::pin(async move {
             match self.client.get_object().bucket(&self.bucket).key(key).send().await {
                 Ok(output) => read(output).await.map(Some),
@@ -82,10 +85,10 @@ impl Store for S3 {
     fn put<'a>(
         &'a self,
         key: &'a str,
-        draft: &'a Draft,
+        draft: &'a EncodedRecord,
         over: Option<&'a str>,
         fence: Option<Fence>,
-    ) -> Answer<'a, Arc<str>> {
+    ) -> StoreFuture<'a, Arc<str>> {
         Box::pin(async move {
             let put = self.client.put_object().bucket(&self.bucket).key(key);
             let put = match over {
@@ -104,28 +107,28 @@ impl Store for S3 {
         })
     }
 
-    fn words(&self) -> &Words {
-        &self.words
+    fn labels(&self) -> &StoreLabels {
+        &self.labels
     }
 }
 
-async fn read(output: GetObjectOutput) -> Result<Kept, Fault> {
+async fn read(output: GetObjectOutput) -> Result<StoredRecord, StoreError> {
     let version = output.e_tag.ok_or_else(|| no_version("GetObject"))?;
     let mut body = output.body;
     let mut text = Vec::new();
     loop {
-        let failed = |what: String| Fault::Failed { what: one_line(what) };
+        let failed = |what: String| StoreError::Failed { what: one_line(what) };
         let part = body.try_next().await.map_err(|error| failed(error.to_string()))?;
         let Some(part) = part else { break };
-        if text.len() + part.len() > LONGEST {
+        if text.len() + part.len() > MAX_RECORD_BYTES {
             return Err(too_long());
         }
         text.extend_from_slice(&part);
     }
     // What is no text is no record either: its reader says so.
-    Ok(Kept { text: String::from_utf8_lossy(&text).into_owned(), version: version.into() })
+    Ok(StoredRecord { text: String::from_utf8_lossy(&text).into_owned(), version: version.into() })
 }
 
-fn no_version(operation: &str) -> Fault {
-    Fault::Failed { what: one_line(format!("the answer to {operation} has no ETag")) }
+fn no_version(operation: &str) -> StoreError {
+    StoreError::Failed { what: one_line(format!("the answer to {operation} has no ETag")) }
 }

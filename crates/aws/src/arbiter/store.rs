@@ -1,4 +1,4 @@
-//! What a store of records does, and what is known when it did not.
+//! The interface that S3 and `DynamoDB` implement, and the classification of their errors.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -10,11 +10,12 @@ use vipward_cloud::fence::Fence;
 
 use crate::sdk::{chain, is_denied, one_line};
 
-/// The longest text that is read as a record; one of vipward's has some 400 bytes.
-pub(super) const LONGEST: usize = 4096;
+/// Limit on the size of a record that is read. A vipward record has about 400 bytes.
+pub(super) const MAX_RECORD_BYTES: usize = 4096;
 
-/// What comes of one request, which is never repeated and has no deadline of its own.
-pub(super) type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + Send + 'a>>;
+/// The future of one request, which is never retried and has no timeout of its own.
+pub(super) type StoreFuture<'a, T> =
+    Pin<Box<dyn Future<Output = Result<T, StoreError>> + Send + 'a>>;
 
 /// A store whose records are changed by conditional writes only.
 ///
@@ -22,52 +23,52 @@ pub(super) type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Fault>> + 
 /// shows every write that was acknowledged before it began.
 pub(super) trait Store: Send + Sync {
     /// Reads a record; `None` if there is none.
-    fn get<'a>(&'a self, key: &'a str) -> Answer<'a, Option<Kept>>;
+    fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<StoredRecord>>;
 
     /// Writes a record over the version named, or where there is none; tells its new version.
     /// It does not leave once `fence` forbids it.
     fn put<'a>(
         &'a self,
         key: &'a str,
-        draft: &'a Draft,
+        draft: &'a EncodedRecord,
         over: Option<&'a str>,
         fence: Option<Fence>,
-    ) -> Answer<'a, Arc<str>>;
+    ) -> StoreFuture<'a, Arc<str>>;
 
-    /// Words for people.
-    fn words(&self) -> &Words;
+    /// The store's names for messages, metrics and traces.
+    fn labels(&self) -> &StoreLabels;
 }
 
-/// How people know a store.
+/// The names that describe a store in messages, metrics and traces.
 #[derive(Clone, Debug)]
-pub(super) struct Words {
+pub(super) struct StoreLabels {
     /// Where the records are, such as `the bucket web-prod-vipward`.
-    pub(super) place: String,
+    pub(super) location: String,
     /// What reading and writing are called, for metrics and traces.
     pub(super) operations: [&'static str; 2],
     /// What a role needs to read, and to write.
     pub(super) permissions: [&'static str; 2],
 }
 
-/// A record as the store has it.
+/// A record as read from the store.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Kept {
+pub(super) struct StoredRecord {
     pub(super) text: String,
-    /// Names this very writing of it: no other has the same.
+    /// Uniquely identifies the write that produced this record.
     pub(super) version: Arc<str>,
 }
 
-/// A record to be written.
+/// An encoded record, ready to be written.
 #[derive(Clone, Debug)]
-pub(super) struct Draft {
+pub(super) struct EncodedRecord {
     pub(super) text: String,
     /// Stands in the text as well, and in no other: S3 names versions by a hash of the text.
     pub(super) nonce: String,
 }
 
-/// Why there is no answer to rely on. Sorted by what is known afterwards.
+/// Why a request failed, classified by whether it may have taken effect.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum StoreError {
     /// The record is not what the write was to replace, or somebody else is writing it just now.
     /// Known to have no effect.
     #[error("the record has changed")]
@@ -98,7 +99,7 @@ pub(super) enum Fault {
     },
 }
 
-impl Fault {
+impl StoreError {
     /// The word in journal and metrics, as for the calls of EC2.
     pub(super) fn as_str(&self) -> &'static str {
         match self {
@@ -133,13 +134,13 @@ const CHANGED: [&str; 6] = [
 ];
 
 /// What is known after a request that did not succeed.
-pub(super) fn fault<E>(error: &SdkError<E, HttpResponse>) -> Fault
+pub(super) fn fault<E>(error: &SdkError<E, HttpResponse>) -> StoreError
 where
     E: Error + ProvideErrorMetadata + 'static,
 {
     match error {
-        SdkError::TimeoutError(_) => Fault::Timeout,
-        SdkError::DispatchFailure(failure) if failure.is_timeout() => Fault::Timeout,
+        SdkError::TimeoutError(_) => StoreError::Timeout,
+        SdkError::DispatchFailure(failure) if failure.is_timeout() => StoreError::Timeout,
         SdkError::ServiceError(answer) => {
             let status = answer.raw().status().as_u16();
             of_code(status, answer.err().code()).unwrap_or_else(|| failed(error))
@@ -152,24 +153,26 @@ where
 }
 
 /// What an error answer means; `None` if it says nothing that could be relied on.
-fn of_code(status: u16, code: Option<&str>) -> Option<Fault> {
+fn of_code(status: u16, code: Option<&str>) -> Option<StoreError> {
     match (status, code) {
-        (409 | 412, _) => Some(Fault::Changed),
-        (400..=499, Some(code)) if CHANGED.contains(&code) => Some(Fault::Changed),
-        (400..=499, Some(code)) if is_denied(code) => Some(Fault::Denied { code: code.into() }),
-        (300..=499, Some(code)) => Some(Fault::Refused { code: code.into() }),
-        (_, Some(code)) => Some(Fault::Failed { what: one_line(format!("{status} {code}")) }),
+        (409 | 412, _) => Some(StoreError::Changed),
+        (400..=499, Some(code)) if CHANGED.contains(&code) => Some(StoreError::Changed),
+        (400..=499, Some(code)) if is_denied(code) => {
+            Some(StoreError::Denied { code: code.into() })
+        }
+        (300..=499, Some(code)) => Some(StoreError::Refused { code: code.into() }),
+        (_, Some(code)) => Some(StoreError::Failed { what: one_line(format!("{status} {code}")) }),
         (_, None) => None,
     }
 }
 
-fn failed(error: &(dyn Error + 'static)) -> Fault {
-    Fault::Failed { what: one_line(chain(error)) }
+fn failed(error: &(dyn Error + 'static)) -> StoreError {
+    StoreError::Failed { what: one_line(chain(error)) }
 }
 
 /// A record that no daemon of vipward wrote.
-pub(super) fn too_long() -> Fault {
-    Fault::Refused { code: "RecordTooLong".into() }
+pub(super) fn too_long() -> StoreError {
+    StoreError::Refused { code: "RecordTooLong".into() }
 }
 
 #[cfg(test)]
@@ -178,16 +181,16 @@ mod tests {
 
     #[test]
     fn what_is_known_after_an_error() {
-        let denied = |code: &str| Some(Fault::Denied { code: code.into() });
-        let refused = |code: &str| Some(Fault::Refused { code: code.into() });
+        let denied = |code: &str| Some(StoreError::Denied { code: code.into() });
+        let refused = |code: &str| Some(StoreError::Refused { code: code.into() });
         for (status, code, expected) in [
-            (412, Some("PreconditionFailed"), Some(Fault::Changed)),
-            (412, None, Some(Fault::Changed)),
-            (409, Some("ConditionalRequestConflict"), Some(Fault::Changed)),
-            (404, Some("NoSuchKey"), Some(Fault::Changed)),
+            (412, Some("PreconditionFailed"), Some(StoreError::Changed)),
+            (412, None, Some(StoreError::Changed)),
+            (409, Some("ConditionalRequestConflict"), Some(StoreError::Changed)),
+            (404, Some("NoSuchKey"), Some(StoreError::Changed)),
             (404, Some("NoSuchBucket"), refused("NoSuchBucket")),
             (301, Some("PermanentRedirect"), refused("PermanentRedirect")),
-            (400, Some("ConditionalCheckFailedException"), Some(Fault::Changed)),
+            (400, Some("ConditionalCheckFailedException"), Some(StoreError::Changed)),
             (400, Some("ThrottlingException"), refused("ThrottlingException")),
             (403, Some("AccessDenied"), denied("AccessDenied")),
             (403, Some("RequestTimeTooSkewed"), denied("RequestTimeTooSkewed")),
@@ -198,7 +201,7 @@ mod tests {
         // A server's error promises nothing, whatever it is called.
         for code in ["InternalError", "SlowDown", "ConditionalCheckFailedException"] {
             let fault = of_code(503, Some(code));
-            assert!(matches!(fault, Some(Fault::Failed { .. })), "{code}: {fault:?}");
+            assert!(matches!(fault, Some(StoreError::Failed { .. })), "{code}: {fault:?}");
         }
     }
 }

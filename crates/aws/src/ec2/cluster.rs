@@ -1,4 +1,4 @@
-//! The cluster by EC2's ids: its nodes, and the addresses of its groups.
+//! The cluster's nodes and addresses, described by their EC2 IDs.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,62 +9,62 @@ use vipward_core::{AddressId, AddressKind, GroupId, NodeId};
 /// Why a call for an address that is not there ends.
 pub(super) const NO_ADDRESS: &str = "the configuration has no such address";
 
-/// The part of the configuration that a reload may change.
+/// The nodes and groups: the part of the EC2 settings that a reload can change.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// This node.
+    /// The local node.
     pub me: Option<NodeId>,
-    /// Every node, by [`NodeId`].
+    /// All nodes, indexed by [`NodeId`].
     pub nodes: Vec<NodeIds>,
-    /// Every group, by [`GroupId`].
+    /// All groups, indexed by [`GroupId`].
     pub groups: Vec<GroupAddresses>,
 }
 
-/// A node's ids in the cloud, as far as the file gives them.
+/// A node's EC2 IDs, as far as the configuration specifies them.
 #[derive(Clone, Debug, Default)]
 pub struct NodeIds {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Whether it may hold addresses; a witness may not.
+    /// Whether the node may hold addresses. False for a witness.
     pub may_hold: bool,
-    /// Its instance.
+    /// The node's EC2 instance ID.
     pub instance_id: Option<String>,
-    /// The interface that its addresses are associated with.
+    /// The ID of the network interface (ENI) that receives the node's addresses.
     pub network_interface_id: Option<String>,
-    /// The addresses of its links.
+    /// The IP addresses of the node's cluster links.
     pub links: Vec<IpAddr>,
 }
 
-/// A group's addresses.
+/// A group and its addresses.
 #[derive(Clone, Debug, Default)]
 pub struct GroupAddresses {
-    /// Its name.
+    /// The group's name.
     pub name: String,
-    /// Whether this node has a priority in it: only then does the preflight try it.
-    pub mine: bool,
-    /// What moves, by [`AddressId`].
+    /// Whether this node has a priority in the group. The preflight checks only such groups.
+    pub eligible: bool,
+    /// The group's addresses, indexed by [`AddressId`].
     pub addresses: Vec<AddressIds>,
 }
 
-/// An address's ids in the cloud.
+/// The EC2 identifiers of an address.
 #[derive(Clone, Debug)]
 pub enum AddressIds {
-    /// An elastic IP.
+    /// An Elastic IP.
     ElasticIp {
-        /// Its allocation.
+        /// The Elastic IP's allocation ID.
         allocation_id: String,
-        /// This node's private address that it is bound to; the primary one if absent.
+        /// The private IP address of this node to associate it with. `None` means the primary one.
         private_ip: Option<String>,
     },
-    /// A secondary private address.
+    /// A secondary private IP address.
     SecondaryIp {
-        /// The address.
+        /// The private IP address that moves between interfaces.
         ip: Ipv4Addr,
     },
-    /// A destination in a route table.
+    /// A route in a VPC route table.
     Route(RouteIds),
-    /// One that EC2 has no part in, by its name.
-    Elsewhere(String),
+    /// The name of an address that EC2 does not manage.
+    Unmanaged(String),
 }
 
 impl AddressIds {
@@ -74,7 +74,7 @@ impl AddressIds {
             Self::ElasticIp { allocation_id, .. } => allocation_id.clone(),
             Self::SecondaryIp { ip } => ip.to_string(),
             Self::Route(route) => route.to_string(),
-            Self::Elsewhere(name) => name.clone(),
+            Self::Unmanaged(name) => name.clone(),
         }
     }
 
@@ -82,7 +82,7 @@ impl AddressIds {
     pub(super) fn allocation(&self) -> Option<&str> {
         match self {
             Self::ElasticIp { allocation_id, .. } => Some(allocation_id),
-            Self::SecondaryIp { .. } | Self::Route(_) | Self::Elsewhere(_) => None,
+            Self::SecondaryIp { .. } | Self::Route(_) | Self::Unmanaged(_) => None,
         }
     }
 
@@ -92,7 +92,7 @@ impl AddressIds {
             Self::ElasticIp { .. } => Some(AddressKind::ElasticIp),
             Self::SecondaryIp { .. } => Some(AddressKind::SecondaryIp),
             Self::Route(_) => Some(AddressKind::Route { in_kernel: false }),
-            Self::Elsewhere(_) => None,
+            Self::Unmanaged(_) => None,
         }
     }
 }
@@ -103,15 +103,15 @@ impl Cluster {
         Some(self.address(group, address)?.name())
     }
 
-    /// The addresses of EC2 that this node may hold.
-    pub(super) fn mine(&self) -> impl Iterator<Item = &AddressIds> {
-        let mine = self.groups.iter().filter(|group| group.mine);
+    /// The EC2 addresses that this node may hold.
+    pub(super) fn eligible_addresses(&self) -> impl Iterator<Item = &AddressIds> {
+        let mine = self.groups.iter().filter(|group| group.eligible);
         mine.flat_map(|group| &group.addresses).filter(|address| address.kind().is_some())
     }
 
     /// Whether this node may hold an address of that kind.
     pub(super) fn has(&self, kind: AddressKind) -> bool {
-        self.mine().any(|address| address.kind() == Some(kind))
+        self.eligible_addresses().any(|address| address.kind() == Some(kind))
     }
 
     /// A group's addresses of one kind.
@@ -125,13 +125,13 @@ impl Cluster {
     pub(super) fn binds_private(&self) -> bool {
         let bound =
             |it: &AddressIds| matches!(it, AddressIds::ElasticIp { private_ip: Some(_), .. });
-        self.mine().any(bound)
+        self.eligible_addresses().any(bound)
     }
 
     pub(super) fn secondary(&self, group: GroupId, address: AddressId) -> Option<Ipv4Addr> {
         match self.address(group, address)? {
             AddressIds::SecondaryIp { ip } => Some(*ip),
-            AddressIds::ElasticIp { .. } | AddressIds::Route(_) | AddressIds::Elsewhere(_) => None,
+            AddressIds::ElasticIp { .. } | AddressIds::Route(_) | AddressIds::Unmanaged(_) => None,
         }
     }
 
@@ -140,7 +140,7 @@ impl Cluster {
             AddressIds::Route(route) => Some(route),
             AddressIds::ElasticIp { .. }
             | AddressIds::SecondaryIp { .. }
-            | AddressIds::Elsewhere(_) => None,
+            | AddressIds::Unmanaged(_) => None,
         }
     }
 
@@ -149,21 +149,21 @@ impl Cluster {
     }
 }
 
-/// A route's ids in the cloud.
+/// Identifies a route in a VPC route table.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RouteIds {
-    /// The table.
+    /// The route table's ID.
     pub route_table: String,
-    /// Its destination there.
+    /// The route's destination.
     pub destination: Destination,
 }
 
-/// Where a route leads to.
+/// The destination of a route.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Destination {
-    /// The addresses of a prefix.
+    /// An IPv4 CIDR block.
     Prefix(Ipv4Net),
-    /// Those of a managed prefix list.
+    /// The ID of a managed prefix list.
     PrefixList(String),
 }
 

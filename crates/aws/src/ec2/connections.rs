@@ -1,24 +1,23 @@
-//! Connections to the API that are open before they are needed.
+//! Keeps connections to the EC2 API open, so that a failover needs no handshake.
 //!
-//! Measured and read (hyper-util 0.1.21 under aws-smithy-http-client 1.5.2): a connection is
-//! kept for **90 s** after its last use, then closed at the next look; any number per host
-//! (`pool_idle_timeout`, `pool_max_idle_per_host` of `hyper_util::client::legacy::Builder`, which
-//! the SDK leaves as they are). Against a stub: after 80 s idle the same connection served, after
-//! 95 s a new one (`tests::warm::measure_the_pool`). TCP keep-alive is off. How long an EC2 endpoint keeps an idle connection is not
-//! documented and could not be measured here; load balancers in front of such endpoints usually
-//! keep one for 60 s. So each is used every [`super::settings::KEEP_WARM`] (15 s), four times as often.
+//! With hyper-util 0.1.21 under aws-smithy-http-client 1.5.2, the pool keeps any number of connections per host for
+//! **90 s** after their last use, and closes them at its next check. These are the defaults of `pool_idle_timeout` and
+//! `pool_max_idle_per_host` in `hyper_util::client::legacy::Builder`, which the SDK does not change. Against a stub, a
+//! connection was reused after 80 s idle and replaced after 95 s (`tests::warm::measure_the_pool`). TCP keep-alive is
+//! off. The idle timeout of EC2 endpoints is undocumented and has not been measured; load balancers in front of such
+//! endpoints usually allow 60 s. Each connection is therefore used four times as often, every
+//! [`super::settings::KEEP_WARM_INTERVAL`] (15 s).
 //!
-//! A call over a warm connection costs 0.5 ms on loopback (median of 200, two cores shared by
-//! seven busy processes; p99 5 ms), serialising, signing and parsing included.
+//! A call over a warm connection takes 0.5 ms on loopback, including serialization, signing and parsing (median of 200,
+//! two cores shared by seven busy processes; p99 5 ms).
 //!
-//! HTTP/1.1 serves one call a connection, so as many are kept as addresses may have to be claimed
-//! at once: that many reads are sent at the same time. (A server that speaks HTTP/2 gets one.)
+//! HTTP/1.1 carries one call at a time per connection, so one connection is kept for each address that may have to be
+//! claimed concurrently, by sending that many reads at once. An HTTP/2 server gets one connection.
 //!
-//! **An elastic IP changes the way out.** Where the API is reached through an internet gateway,
-//! the connections of this machine carry its public address: the association of another one
-//! breaks all of them, silently. So after each claim, and after each time-out, the pool is thrown
-//! away: later calls open new connections, and never wait for an answer on a dead one. Calls in
-//! flight keep the pool they began with.
+//! **Associating an Elastic IP changes the outbound address.** If the API is reached through an internet gateway,
+//! connections use this machine's public address, and associating a different one silently breaks them all. The pool is
+//! therefore discarded after each Elastic IP claim and after each timeout, so that later calls never wait on a dead
+//! connection. Calls in flight keep the pool that they started with.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,28 +28,28 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use vipward_core::Random;
 
-use super::access::{Access, Connections, Pool};
 use super::cluster::AddressIds;
+use super::context::{Connections, Context, Pool};
 use super::route;
 use super::secondary::with_address;
 
-/// More than this are not kept open: a call beyond them pays for its own.
-const MOST: usize = 8;
-/// The first pause while the API cannot be reached.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// Limit on the connections kept open. Further calls open their own.
+const MAX_WARM_CONNECTIONS: usize = 8;
+/// The initial backoff while the API is unreachable.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The connections that a call uses. They are thrown away with it, unless its end shows that they
-/// still lead to the API: that of a call whose time is over shows nothing.
-pub(super) struct InUse {
+/// The connection pool that a call uses. Dropping the guard discards the pool, unless the outcome showed that the
+/// connections still work. A call that times out shows nothing.
+pub(super) struct PoolGuard {
     connections: Arc<Connections>,
     pool: Pool,
     kept: bool,
 }
 
-impl InUse {
+impl PoolGuard {
     /// The newest ones, once there are any.
-    pub(super) fn now(access: &Access) -> Option<Self> {
-        let connections = access.connections()?;
+    pub(super) fn now(context: &Context) -> Option<Self> {
+        let connections = context.connections()?;
         Some(Self { pool: connections.pool(), connections, kept: false })
     }
 
@@ -64,7 +63,7 @@ impl InUse {
     }
 }
 
-impl Drop for InUse {
+impl Drop for PoolGuard {
     fn drop(&mut self) {
         if !self.kept {
             self.connections.replace(&self.pool);
@@ -92,7 +91,7 @@ async fn warm(client: &Client, count: usize, address: &AddressIds, within: Durat
                 let read = async move { came_back(read.send().await) };
                 reads.spawn(timeout(within, read));
             }
-            AddressIds::Elsewhere(_) => {}
+            AddressIds::Unmanaged(_) => {}
         }
     }
     let mut all = true;
@@ -117,14 +116,14 @@ fn came_back<T, E, R>(read: Result<T, SdkError<E, R>>) -> bool {
 }
 
 /// Keeps as many connections open as claims may need at once, for ever.
-pub(super) async fn keep_warm(access: &Access) {
+pub(super) async fn keep_warm(context: &Context) {
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
-    let usual = access.settings.keep_warm.max(Duration::from_millis(10));
-    let mut retry = FIRST_RETRY;
+    let usual = context.settings.keep_warm_interval.max(Duration::from_millis(10));
+    let mut retry = INITIAL_RETRY_DELAY;
     loop {
-        let Some(connections) = access.connections() else { return };
-        let pause = if warm_once(access, &connections).await {
-            retry = FIRST_RETRY;
+        let Some(connections) = context.connections() else { return };
+        let pause = if warm_once(context, &connections).await {
+            retry = INITIAL_RETRY_DELAY;
             usual
         } else {
             retry = (retry * 2).min(usual);
@@ -139,17 +138,17 @@ pub(super) async fn keep_warm(access: &Access) {
 }
 
 /// One round; false if the API could not be reached.
-async fn warm_once(access: &Access, connections: &Connections) -> bool {
-    let within = access.settings.call_timeout;
-    let cluster = access.cluster();
-    let Some(address) = cluster.mine().next() else { return true };
+async fn warm_once(context: &Context, connections: &Connections) -> bool {
+    let within = context.settings.call_timeout;
+    let cluster = context.cluster();
+    let Some(address) = cluster.eligible_addresses().next() else { return true };
     // Without credentials the SDK sends nothing.
-    if !access.credentials.loaded(within).await {
+    if !context.credentials.loaded(within).await {
         return false;
     }
     let pool = connections.pool();
     // Each may have to be claimed at the same time.
-    let count = cluster.mine().count().min(MOST);
+    let count = cluster.eligible_addresses().count().min(MAX_WARM_CONNECTIONS);
     let works = warm(&pool.client, count, address, within).await;
     if !works {
         connections.swap(&pool);

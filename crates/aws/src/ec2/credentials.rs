@@ -1,9 +1,9 @@
-//! Credentials, fetched ahead of their need.
+//! Fetches AWS credentials before they are needed.
 //!
-//! The SDK's own cache fetches new ones when a call finds the old ones within 10 s of their end:
-//! on the way of a takeover, for as long as metadata or STS please. Here a background task fetches
-//! them at half of their remaining life, and a call takes what is there, at once. Credentials that
-//! could not be renewed are used to their end and beyond it: the cloud decides what they are worth.
+//! The SDK's cache refreshes credentials when a call finds them within 10 s of expiry, which would make a failover wait
+//! for IMDS or STS. Here, a background task refreshes them at half of their remaining lifetime, and calls use the
+//! cached ones without waiting. Credentials that cannot be refreshed stay in use even after they expire; AWS decides
+//! whether to accept them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,25 +14,25 @@ use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvid
 use tokio::sync::{Notify, watch};
 use vipward_core::Random;
 
-use super::trouble::Trouble;
+use super::credential_error::CredentialError;
 
-/// The longest pause between two fetches: a role that was replaced is seen by then.
-const LONGEST_PAUSE: Duration = Duration::from_secs(15 * 60);
-/// The shortest pause between two successful fetches.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
-/// The first pause after a failure, and the least that a refusal by the cloud can shorten it to.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// The longest pause after failures.
-const LONGEST_RETRY: Duration = Duration::from_secs(30);
-/// How long one fetch may take: a chain may try metadata, then STS.
-const FETCH: Duration = Duration::from_secs(20);
+/// The maximum time between fetches, which bounds how long a replaced role goes unnoticed.
+const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(15 * 60);
+/// The minimum time between two successful fetches.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The initial backoff after a failure, and the minimum delay when a denied call triggers a refresh.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The maximum backoff after failures.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// The timeout for one fetch. The chain may try IMDS and then STS.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The newest credentials, kept fresh.
+/// The latest credentials, refreshed in the background.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ahead(Arc<Kept>);
+pub(super) struct CredentialCache(Arc<Shared>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Shared {
     state: watch::Sender<State>,
     refresh: Notify,
 }
@@ -40,13 +40,13 @@ struct Kept {
 #[derive(Clone, Debug, Default)]
 struct State {
     credentials: Option<Credentials>,
-    trouble: Option<Trouble>,
+    error: Option<CredentialError>,
 }
 
-impl Ahead {
+impl CredentialCache {
     /// Why the last fetch failed, if it did.
-    pub(super) fn trouble(&self) -> Option<Trouble> {
-        self.0.state.borrow().trouble.clone()
+    pub(super) fn error(&self) -> Option<CredentialError> {
+        self.0.state.borrow().error.clone()
     }
 
     /// Whether there are any.
@@ -69,7 +69,7 @@ impl Ahead {
 
     /// Uses these for ever.
     pub(super) fn set(&self, credentials: Credentials) {
-        self.0.state.send_replace(State { credentials: Some(credentials), trouble: None });
+        self.0.state.send_replace(State { credentials: Some(credentials), error: None });
     }
 
     /// Asks for new ones now: the cloud did not accept these.
@@ -81,44 +81,44 @@ impl Ahead {
     pub(super) async fn keep(&self, source: Option<SharedCredentialsProvider>) {
         let Some(source) = source else { return };
         let mut random = Random::new(getrandom::u64().unwrap_or(0));
-        let mut retry = FIRST_RETRY;
+        let mut retry = INITIAL_RETRY_DELAY;
         loop {
             let pause = match self.fetch(&source).await {
                 Ok(()) => {
-                    retry = FIRST_RETRY;
+                    retry = INITIAL_RETRY_DELAY;
                     pause_after(self.left())
                 }
-                Err(trouble) => {
-                    tracing::warn!(error = %trouble.text, "credentials could not be fetched");
-                    self.0.state.send_modify(|state| state.trouble = Some(trouble));
+                Err(error) => {
+                    tracing::warn!(error = %error.text, "credentials could not be fetched");
+                    self.0.state.send_modify(|state| state.error = Some(error));
                     let pause = retry / 2 + random.up_to(retry / 2);
-                    retry = (retry * 2).min(LONGEST_RETRY);
+                    retry = (retry * 2).min(MAX_RETRY_DELAY);
                     pause
                 }
             };
-            tokio::time::sleep(FIRST_RETRY.min(pause)).await;
+            tokio::time::sleep(INITIAL_RETRY_DELAY.min(pause)).await;
             tokio::select! {
-                () = tokio::time::sleep(pause.saturating_sub(FIRST_RETRY)) => {}
+                () = tokio::time::sleep(pause.saturating_sub(INITIAL_RETRY_DELAY)) => {}
                 () = self.0.refresh.notified() => {}
             }
         }
     }
 
-    async fn fetch(&self, source: &SharedCredentialsProvider) -> Result<(), Trouble> {
-        let fetched = tokio::time::timeout(FETCH, source.provide_credentials()).await;
-        let late = |_| Trouble::new(&format!("no answer within {FETCH:?}"));
-        self.set(fetched.map_err(late)?.map_err(|error| Trouble::of(&error))?);
+    async fn fetch(&self, source: &SharedCredentialsProvider) -> Result<(), CredentialError> {
+        let fetched = tokio::time::timeout(FETCH_TIMEOUT, source.provide_credentials()).await;
+        let late = |_| CredentialError::new(&format!("no answer within {FETCH_TIMEOUT:?}"));
+        self.set(fetched.map_err(late)?.map_err(|error| CredentialError::of(&error))?);
         Ok(())
     }
 }
 
 /// The pause before credentials with so much life left are fetched anew.
 fn pause_after(left: Option<Duration>) -> Duration {
-    let half = left.map_or(LONGEST_PAUSE, |left| left / 2);
-    half.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+    let half = left.map_or(MAX_REFRESH_INTERVAL, |left| left / 2);
+    half.clamp(MIN_REFRESH_INTERVAL, MAX_REFRESH_INTERVAL)
 }
 
-impl ProvideCredentials for Ahead {
+impl ProvideCredentials for CredentialCache {
     fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
     where
         Self: 'a,
@@ -164,8 +164,8 @@ mod tests {
         }
     }
 
-    async fn key(ahead: &Ahead) -> Option<String> {
-        let credentials = ahead.provide_credentials().await.ok()?;
+    async fn key(cache: &CredentialCache) -> Option<String> {
+        let credentials = cache.provide_credentials().await.ok()?;
         Some(credentials.access_key_id().to_owned())
     }
 
@@ -173,30 +173,30 @@ mod tests {
     fn they_are_fetched_at_half_of_their_life() {
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
         assert_eq!(pause_after(Some(minutes(20))), minutes(10));
-        assert_eq!(pause_after(Some(minutes(360))), LONGEST_PAUSE);
-        assert_eq!(pause_after(Some(Duration::ZERO)), SHORTEST_PAUSE);
-        assert_eq!(pause_after(None), LONGEST_PAUSE);
+        assert_eq!(pause_after(Some(minutes(360))), MAX_REFRESH_INTERVAL);
+        assert_eq!(pause_after(Some(Duration::ZERO)), MIN_REFRESH_INTERVAL);
+        assert_eq!(pause_after(None), MAX_REFRESH_INTERVAL);
     }
 
     #[tokio::test]
     async fn a_failing_source_is_asked_again_and_a_call_never_waits_for_it() {
         // Given a source that fails once,
-        let ahead = Ahead::default();
+        let cache = CredentialCache::default();
         let source = Source { asked: AtomicUsize::new(0), fails: 1 };
         let source = SharedCredentialsProvider::new(source);
-        let keeper = ahead.clone();
+        let keeper = cache.clone();
         let keeping = tokio::spawn(async move { keeper.keep(Some(source)).await });
         // when a call asks, then it hears no at once,
-        assert_eq!(key(&ahead).await, None);
+        assert_eq!(key(&cache).await, None);
         // and gets some once the source has recovered.
-        assert!(ahead.loaded(Duration::from_secs(10)).await);
-        assert_eq!(key(&ahead).await.as_deref(), Some("key-1"));
-        assert!(ahead.trouble().is_none());
-        assert!(ahead.left().is_some_and(|left| left > Duration::from_secs(800)));
+        assert!(cache.loaded(Duration::from_secs(10)).await);
+        assert_eq!(key(&cache).await.as_deref(), Some("key-1"));
+        assert!(cache.error().is_none());
+        assert!(cache.left().is_some_and(|left| left > Duration::from_secs(800)));
         // When the cloud does not accept them, then others are fetched.
-        ahead.refresh();
+        cache.refresh();
         let wait = async {
-            while key(&ahead).await.as_deref() != Some("key-2") {
+            while key(&cache).await.as_deref() != Some("key-2") {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -206,14 +206,14 @@ mod tests {
 
     #[tokio::test]
     async fn what_cannot_be_renewed_is_used_on() {
-        let ahead = Ahead::default();
+        let cache = CredentialCache::default();
         let past = wall_clock() - Duration::from_secs(60);
-        ahead.set(Credentials::new("old", "secret", None, Some(past), "test"));
+        cache.set(Credentials::new("old", "secret", None, Some(past), "test"));
         let source = Source { asked: AtomicUsize::new(0), fails: usize::MAX };
         let source = SharedCredentialsProvider::new(source);
-        let failed = ahead.fetch(&source).await;
+        let failed = cache.fetch(&source).await;
         assert!(failed.unwrap_err().text.contains("metadata is down"));
-        assert_eq!(key(&ahead).await.as_deref(), Some("old"));
-        assert_eq!(ahead.left(), Some(Duration::ZERO));
+        assert_eq!(key(&cache).await.as_deref(), Some("old"));
+        assert_eq!(cache.left(), Some(Duration::ZERO));
     }
 }

@@ -1,5 +1,5 @@
-//! What `vipward check --cloud` finds out for the configuration file: this machine's ids and
-//! addresses, and who holds what moves.
+//! The findings of `vipward check --cloud` that help with writing the configuration: this machine's IDs and addresses,
+//! and the holder of each virtual IP.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use aws_sdk_ec2::Client;
 use tokio::time::timeout;
 use vipward_core::{AddressKind, GroupId, Holder, Observation};
 
-use super::access::Access;
-use super::caller;
+use super::caller_identity;
 use super::cluster::Cluster;
-use super::identity::Own;
+use super::context::Context;
+use super::identity::LocalIdentity;
 use super::interface::with_subnet;
 use super::observe::observe;
 
-/// So many addresses of a group are named, and the others counted.
-const NAMED: usize = 20;
+/// Limit on the addresses listed per group. The rest are only counted.
+const MAX_LISTED_ADDRESSES: usize = 20;
 
 /// A line for each thing found; `key = "value"` in them can be copied into the file. What
 /// cannot be read is left out: the preflight says why.
-pub(super) async fn discover(access: &Access) -> Vec<String> {
-    let own = access.own();
-    let client = access.connections().map(|connections| connections.pool().client);
+pub(super) async fn discover(context: &Context) -> Vec<String> {
+    let own = context.own();
+    let client = context.connections().map(|connections| connections.pool().client);
     let region = client.as_ref().and_then(|client| client.config().region());
     let keys = [
         ("instance_id", own.instance_id.as_deref()),
@@ -30,15 +30,15 @@ pub(super) async fn discover(access: &Access) -> Vec<String> {
     ];
     let keys = keys.into_iter().filter_map(|(key, id)| Some(format!("{key} = \"{}\"", id?)));
     let mut lines = vec![format!("this machine is {}", keys.collect::<Vec<_>>().join(", "))];
-    lines.extend(caller::caller(access).await);
-    lines.extend(access.clock.fault());
+    lines.extend(caller_identity::describe(context).await);
+    lines.extend(context.clock.fault());
     let (Some(client), Some(interface)) = (client, own.interface_id.clone()) else {
         return lines;
     };
-    let within = access.settings.call_timeout;
+    let within = context.settings.call_timeout;
     lines.extend(own_interface(&client, &interface, within).await);
-    let cluster = access.cluster();
-    let look = with_subnet(access, &client, &interface);
+    let cluster = context.cluster();
+    let look = with_subnet(context, &client, &interface);
     let own = match timeout(within, look).await {
         Ok(Ok(own)) => own,
         Ok(Err(_)) | Err(_) => own,
@@ -46,8 +46,9 @@ pub(super) async fn discover(access: &Access) -> Vec<String> {
     for group in (0..).map(GroupId).take(cluster.groups.len()) {
         let read = timeout(within, holders(&client, &cluster, &own, group));
         let seen = read.await.unwrap_or_default();
-        lines.extend(seen.iter().take(NAMED).map(|seen| line(&cluster, group, seen)));
-        if let more @ 1.. = seen.len().saturating_sub(NAMED) {
+        lines
+            .extend(seen.iter().take(MAX_LISTED_ADDRESSES).map(|seen| line(&cluster, group, seen)));
+        if let more @ 1.. = seen.len().saturating_sub(MAX_LISTED_ADDRESSES) {
             lines.push(format!("and {more} addresses more"));
         }
     }
@@ -70,7 +71,7 @@ async fn own_interface(client: &Client, id: &str, within: Duration) -> Option<St
 async fn holders(
     client: &Client,
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     group: GroupId,
 ) -> Vec<Observation> {
     let mut all = Vec::new();

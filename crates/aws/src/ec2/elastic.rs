@@ -1,4 +1,4 @@
-//! Elastic IPs: associated with one interface at a time, each association with an id of its own.
+//! Elastic IP calls. An Elastic IP is associated with one interface at a time, and each association has a unique ID.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use aws_sdk_ec2::Client;
 use aws_sdk_ec2::operation::describe_addresses::DescribeAddressesOutput;
 use aws_sdk_ec2::types::Address;
 use tokio::time::timeout;
-use vipward_cloud::Answer;
+use vipward_cloud::ProviderResponse;
 use vipward_cloud::fence::Fence;
 use vipward_core::{
     AddressId, Association, AssociationId, CallOutcome, GroupId, Holder, Observation,
@@ -14,9 +14,9 @@ use vipward_core::{
 
 use super::cluster::{AddressIds, Cluster, NO_ADDRESS};
 use super::holder::node_of;
-use super::identity::Own;
+use super::identity::LocalIdentity;
 use super::outcome::{answer, failed, tried};
-use super::sentence::problem;
+use super::preflight::messages::problem;
 
 /// An elastic IP as this node would have it.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub(super) async fn associate(
     interface: &str,
     reassociate: bool,
     fence: Fence,
-) -> Answer<AssociationId> {
+) -> ProviderResponse<AssociationId> {
     let call = client
         .associate_address()
         .allocation_id(ip.allocation)
@@ -53,7 +53,7 @@ pub(super) async fn disassociate(
     client: &Client,
     association: &AssociationId,
     fence: Fence,
-) -> Answer<()> {
+) -> ProviderResponse<()> {
     let call = client.disassociate_address().association_id(&*association.0);
     answer(call.customize().interceptor(crate::sdk::Fenced(fence)).send().await, |_| Ok(()))
 }
@@ -62,10 +62,10 @@ pub(super) async fn disassociate(
 pub(super) async fn describe(
     client: &Client,
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     group: GroupId,
     addresses: &[AddressId],
-) -> Answer<Vec<Observation>> {
+) -> ProviderResponse<Vec<Observation>> {
     let mut call = client.describe_addresses();
     for address in addresses {
         let ids = cluster.address(group, *address);
@@ -80,7 +80,7 @@ pub(super) async fn describe(
 /// What the answer shows of each of these addresses.
 pub(super) fn observations(
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     group: GroupId,
     addresses: &[AddressId],
     output: &DescribeAddressesOutput,
@@ -100,7 +100,7 @@ pub(super) fn observations(
 /// What one entry of the answer shows.
 fn observation(
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     address: AddressId,
     shown: &Address,
 ) -> Result<Observation, String> {

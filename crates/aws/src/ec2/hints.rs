@@ -1,41 +1,41 @@
-//! Hints from instance metadata that an address moved.
+//! Polls instance metadata (IMDS) for signs that an address has moved.
 
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use vipward_core::{AddressKind, GroupId, Input};
 
-use super::access::Access;
 use super::cluster::GroupAddresses;
+use super::context::Context;
 use super::metadata::Metadata;
 
-/// How often the addresses of this machine are read.
-const HINT: Duration = Duration::from_secs(1);
-/// How often it is tried again while metadata does not answer.
-const RETRY: Duration = Duration::from_secs(15);
+/// How often this machine's addresses are read.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between attempts while IMDS is not responding.
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Watches the addresses of this node's interface in its metadata, each second: the public ones
 /// for elastic IPs, the private ones for secondary addresses. When they change, hints to read the
 /// ownership of every group that has such addresses. Only a hint: metadata may be
 /// late. Ends when nobody listens, or when there is no metadata to ask.
-pub(super) async fn watch(access: &Access, inputs: mpsc::Sender<Input>) {
-    let Some(metadata) = &access.metadata else { return };
+pub(super) async fn watch(context: &Context, inputs: mpsc::Sender<Input>) {
+    let Some(metadata) = &context.metadata else { return };
     let mac = loop {
-        if let Some(mac) = watched_mac(access, metadata).await {
+        if let Some(mac) = watched_mac(context, metadata).await {
             break mac;
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         if inputs.is_closed() {
             return;
         }
     };
     let mut seen = AddressKind::ALL.map(|kind| (kind, None));
-    let mut tick = tokio::time::interval(HINT);
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !inputs.is_closed() {
         tick.tick().await;
         for (kind, seen) in &mut seen {
-            if !access.cluster().has(*kind) {
+            if !context.cluster().has(*kind) {
                 continue;
             }
             // A failure is no change; the next second asks again.
@@ -43,7 +43,7 @@ pub(super) async fn watch(access: &Access, inputs: mpsc::Sender<Input>) {
             let changed = seen.as_ref().is_some_and(|before| *before != now);
             // A full queue drops the hint: what was seen stays as it was, and the next second
             // hints.
-            if !changed || hint(access, &inputs, *kind) {
+            if !changed || hint(context, &inputs, *kind) {
                 *seen = Some(now);
             }
         }
@@ -52,8 +52,8 @@ pub(super) async fn watch(access: &Access, inputs: mpsc::Sender<Input>) {
 
 /// The MAC of the interface that addresses move to; the primary one where metadata does not know
 /// that interface.
-async fn watched_mac(access: &Access, metadata: &Metadata) -> Option<String> {
-    let interface = access.own().interface_id;
+async fn watched_mac(context: &Context, metadata: &Metadata) -> Option<String> {
+    let interface = context.own().interface_id;
     let own = match &interface {
         Some(interface) => metadata.mac_of(interface).await.ok()?,
         None => None,
@@ -64,8 +64,8 @@ async fn watched_mac(access: &Access, metadata: &Metadata) -> Option<String> {
     }
 }
 
-fn hint(access: &Access, inputs: &mpsc::Sender<Input>, kind: AddressKind) -> bool {
-    let cluster = access.cluster();
+fn hint(context: &Context, inputs: &mpsc::Sender<Input>, kind: AddressKind) -> bool {
+    let cluster = context.cluster();
     let of_kind = |(_, group): &(GroupId, &GroupAddresses)| {
         group.addresses.iter().any(|address| address.kind() == Some(kind))
     };

@@ -1,11 +1,11 @@
-//! Which node has what an answer shows.
+//! Maps the interface or instance in an EC2 response to a cluster node.
 
 use std::net::IpAddr;
 
 use vipward_core::{Holder, NodeId};
 
 use super::cluster::{Cluster, NodeIds};
-use super::identity::Own;
+use super::identity::LocalIdentity;
 
 /// The node that an interface, or else an instance, belongs to. Another interface of this machine
 /// is not this node: claims go to its own.
@@ -14,7 +14,7 @@ use super::identity::Own;
 /// that of one of its links.
 pub(super) fn node_of(
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     interface: Option<&str>,
     instance: Option<&str>,
     private: Option<&str>,

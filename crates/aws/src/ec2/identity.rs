@@ -1,4 +1,4 @@
-//! Who this machine is in the cloud: from the file, or else from instance metadata.
+//! Resolves this machine's instance and interface IDs from the configuration, or else from instance metadata (IMDS).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +13,12 @@ use super::metadata::Metadata;
 /// The MAC address of a network interface.
 pub type Mac = [u8; 6];
 
-/// The longest pause between two tries.
-const LONGEST_RETRY: Duration = Duration::from_secs(15);
+/// The maximum backoff between IMDS queries.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 
-/// This machine's ids, kept once known.
+/// This machine's EC2 IDs, cached once they are known.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Own {
+pub(super) struct LocalIdentity {
     pub(super) instance_id: Option<Arc<str>>,
     pub(super) interface_id: Option<Arc<str>>,
     /// The interface's subnet, once seen: where its secondary addresses are looked for.
@@ -27,11 +27,11 @@ pub(super) struct Own {
     pub(super) primary: Option<std::net::Ipv4Addr>,
     /// The subnet's addresses, once metadata told them.
     pub(super) range: Option<Ipv4Net>,
-    /// Why they are not known.
-    trouble: Option<Arc<str>>,
+    /// Why the IDs are not known.
+    error: Option<Arc<str>>,
 }
 
-impl Own {
+impl LocalIdentity {
     /// What the file says.
     pub(super) fn of_file(cluster: &Cluster) -> Self {
         let mut own = Self::default();
@@ -53,15 +53,15 @@ impl Own {
 
     /// The sentence for a call or a preflight that needs the interface.
     pub(super) fn missing(&self) -> String {
-        let why = self.trouble.as_deref().unwrap_or("instance metadata has not answered yet");
+        let why = self.error.as_deref().unwrap_or("instance metadata has not answered yet");
         format!("this node's network interface is not known ({why}): set its network_interface_id")
     }
 }
 
 /// Asks instance metadata until both ids are known.
-pub(super) async fn resolve(own: &watch::Sender<Own>, metadata: Option<&Metadata>) {
+pub(super) async fn resolve(own: &watch::Sender<LocalIdentity>, metadata: Option<&Metadata>) {
     let Some(metadata) = metadata else {
-        own.send_modify(|own| own.trouble = Some("there is no metadata to ask".into()));
+        own.send_modify(|own| own.error = Some("there is no metadata to ask".into()));
         return;
     };
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
@@ -84,11 +84,11 @@ pub(super) async fn resolve(own: &watch::Sender<Own>, metadata: Option<&Metadata
             Ok((found, primary)) => {
                 own.instance_id = own.instance_id.take().or(found.map(Arc::from));
                 own.interface_id = own.interface_id.take().or(primary.map(Arc::from));
-                own.trouble = Some("instance metadata does not name it".into());
+                own.error = Some("instance metadata does not name it".into());
             }
-            Err(error) => own.trouble = Some(error.into()),
+            Err(error) => own.error = Some(error.into()),
         });
         tokio::time::sleep(retry / 2 + random.up_to(retry / 2)).await;
-        retry = (retry * 2).min(LONGEST_RETRY);
+        retry = (retry * 2).min(MAX_RETRY_DELAY);
     }
 }

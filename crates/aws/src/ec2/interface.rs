@@ -1,5 +1,5 @@
-//! What this node's network interface is: its MAC for the kernel, its subnet for reads, its primary
-//! address for the preflight.
+//! Looks up this node's network interface (ENI): its MAC address for configuring the kernel, its subnet for reads, and
+//! its primary address for the preflight.
 
 use std::time::Duration;
 
@@ -7,93 +7,97 @@ use aws_sdk_ec2::Client;
 use tokio::time::timeout;
 use vipward_core::{AddressKind, CallOutcome};
 
-use super::access::Access;
 use super::cluster::AddressIds;
-use super::identity::{Mac, Own};
+use super::context::Context;
+use super::identity::{LocalIdentity, Mac};
 use super::outcome::{failed, of_error};
 use super::subnet;
 
-/// Pause between two tries to learn what this node's interface is: doubled up to [`RETRY_MOST`].
-const RETRY: Duration = Duration::from_millis(50);
-const RETRY_MOST: Duration = Duration::from_secs(5);
-/// A reload may bring the first secondary address.
-const LOOK: Duration = Duration::from_secs(30);
+/// The initial backoff between lookups of the interface. It doubles up to [`MAX_RETRY_DELAY`].
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How often to check whether a reload has added the first secondary address.
+const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Learns what this node's interface is: its MAC for the kernel, its subnet for reads, its primary
 /// address for the preflight. Only where there is a secondary address, or one may come.
-pub(super) async fn learn_own(access: &Access) {
-    let mut pause = RETRY;
-    let mut ids = access.own.subscribe();
+pub(super) async fn learn_own(context: &Context) {
+    let mut pause = INITIAL_RETRY_DELAY;
+    let mut ids = context.own.subscribe();
     if ids.wait_for(|own| own.interface_id.is_some()).await.is_err() {
         return;
     }
     loop {
-        let cluster = access.cluster();
+        let cluster = context.cluster();
         if !cluster.has(AddressKind::SecondaryIp) && !cluster.binds_private() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(CONFIG_POLL_INTERVAL).await;
             continue;
         }
-        if learn_once(access).await {
+        if learn_once(context).await {
             return;
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MOST);
+        pause = (pause * 2).min(MAX_RETRY_DELAY);
     }
 }
 
-async fn learn_once(access: &Access) -> bool {
-    let within = access.settings.call_timeout;
-    let interface = access.own.borrow().interface_id.clone();
-    let (Some(interface), Some(connections)) = (interface, access.connections()) else {
+async fn learn_once(context: &Context) -> bool {
+    let within = context.settings.call_timeout;
+    let interface = context.own.borrow().interface_id.clone();
+    let (Some(interface), Some(connections)) = (interface, context.connections()) else {
         return false;
     };
     // Metadata is nearer, and there when the API is not.
-    if let Some(metadata) = &access.metadata
+    if let Some(metadata) = &context.metadata
         && let Ok(Some(mac)) = metadata.mac_of(&interface).await
         && let Some(mac) = parse_mac(&mac)
     {
-        access.mac.send_replace(Some(mac));
+        context.mac.send_replace(Some(mac));
     }
-    if !access.credentials.loaded(within).await {
+    if !context.credentials.loaded(within).await {
         return false;
     }
     let client = connections.pool().client;
-    matches!(timeout(within, look(access, &client, &interface)).await, Ok(Ok(_)))
+    matches!(timeout(within, look(context, &client, &interface)).await, Ok(Ok(_)))
 }
 
 /// Which secondary addresses no call can bring to this node, for its subnet's sake. Only metadata
 /// tells the range: the API would take a further permission.
-pub(super) async fn misplaced(access: &Access, interface: &str) -> Vec<String> {
-    let known = access.own.borrow().range;
-    let range = match (known, &access.metadata) {
+pub(super) async fn misplaced(context: &Context, interface: &str) -> Vec<String> {
+    let known = context.own.borrow().range;
+    let range = match (known, &context.metadata) {
         (Some(range), _) => range,
         (None, None) => return Vec::new(),
         (None, Some(metadata)) => {
             let Ok(Some(range)) = metadata.subnet_range(interface).await else { return Vec::new() };
-            access.own.send_modify(|own| own.range = Some(range));
+            context.own.send_modify(|own| own.range = Some(range));
             range
         }
     };
-    let cluster = access.cluster();
+    let cluster = context.cluster();
     let fault = |address: &AddressIds| match address {
         AddressIds::SecondaryIp { ip } => subnet::fault(range, *ip),
-        AddressIds::ElasticIp { .. } | AddressIds::Route(_) | AddressIds::Elsewhere(_) => None,
+        AddressIds::ElasticIp { .. } | AddressIds::Route(_) | AddressIds::Unmanaged(_) => None,
     };
-    cluster.mine().filter_map(fault).collect()
+    cluster.eligible_addresses().filter_map(fault).collect()
 }
 
 /// What this node knows of itself, its subnet included: read now if nothing has told it yet.
 pub(super) async fn with_subnet(
-    access: &Access,
+    context: &Context,
     client: &Client,
     interface: &str,
-) -> Result<Own, CallOutcome> {
-    let own = access.own();
-    if own.subnet.is_some() { Ok(own) } else { look(access, client, interface).await }
+) -> Result<LocalIdentity, CallOutcome> {
+    let own = context.own();
+    if own.subnet.is_some() { Ok(own) } else { look(context, client, interface).await }
 }
 
 /// Reads this node's interface once, and keeps what it shows.
-async fn look(access: &Access, client: &Client, interface: &str) -> Result<Own, CallOutcome> {
+async fn look(
+    context: &Context,
+    client: &Client,
+    interface: &str,
+) -> Result<LocalIdentity, CallOutcome> {
     let read = client.describe_network_interfaces().network_interface_ids(interface).send().await;
     let read = read.map_err(|error| of_error(&error))?;
     let unknown = |what: &str| {
@@ -101,15 +105,15 @@ async fn look(access: &Access, client: &Client, interface: &str) -> Result<Own, 
     };
     let [shown] = read.network_interfaces() else { return Err(unknown(interface)) };
     if let Some(mac) = shown.mac_address().and_then(parse_mac) {
-        access.mac.send_replace(Some(mac));
+        context.mac.send_replace(Some(mac));
     }
     let subnet = shown.subnet_id().filter(|id| !id.is_empty());
     let subnet = subnet.ok_or_else(|| unknown(&format!("the subnet of {interface}")))?;
-    access.own.send_modify(|own| {
+    context.own.send_modify(|own| {
         own.subnet = Some(subnet.into());
         own.primary = shown.private_ip_address().and_then(|ip| ip.parse().ok());
     });
-    Ok(access.own())
+    Ok(context.own())
 }
 
 fn parse_mac(text: &str) -> Option<Mac> {

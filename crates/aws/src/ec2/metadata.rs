@@ -1,6 +1,5 @@
-//! Instance metadata (IMDSv2), by the SDK's client: who this machine is, and which addresses it
-//! has. `AWS_EC2_METADATA_SERVICE_ENDPOINT` and `AWS_EC2_METADATA_DISABLED` mean what they mean to
-//! the SDK.
+//! Reads this machine's IDs and addresses from instance metadata (IMDSv2) with the SDK's client.
+//! `AWS_EC2_METADATA_SERVICE_ENDPOINT` and `AWS_EC2_METADATA_DISABLED` work as they do in the SDK.
 
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ use vipward_core::AddressKind;
 
 use crate::sdk::{chain, http_client};
 
-/// How long one request may take: metadata is on the same host.
-const WITHIN: Duration = Duration::from_secs(1);
+/// The timeout for one request. It is short because IMDS is on the same host.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 const ROOT: &str = "/latest/meta-data";
 const IPV4: &str = "http://169.254.169.254";
@@ -26,7 +25,7 @@ const IPV6: &str = "http://[fd00:ec2::254]";
 const HOP_LIMIT: &str = "instance metadata answers, and the token for it never arrives: its hop limit is 1, which keeps \
      containers out; raise it: `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2 --instance-id ID`";
 
-/// The way to instance metadata.
+/// A client for instance metadata.
 pub(super) struct Metadata {
     client: imds::Client,
     /// Where it is.
@@ -129,7 +128,8 @@ impl Metadata {
     pub(super) async fn get(&self, path: &str) -> Result<Option<String>, String> {
         // A token and the value.
         let asked =
-            tokio::time::timeout(2 * WITHIN, self.client.get(format!("{ROOT}/{path}"))).await;
+            tokio::time::timeout(2 * REQUEST_TIMEOUT, self.client.get(format!("{ROOT}/{path}")))
+                .await;
         match asked {
             Err(_) => Err("instance metadata does not answer".to_owned()),
             Ok(Ok(value)) => Ok(Some(value.as_ref().trim().to_owned()).filter(|v| !v.is_empty())),
@@ -158,15 +158,15 @@ impl Metadata {
             stream.read_exact(&mut answer).await.ok()?;
             Some(&answer == b"HTTP/")
         };
-        tokio::time::timeout(WITHIN, asked).await.ok().flatten().unwrap_or(false)
+        tokio::time::timeout(REQUEST_TIMEOUT, asked).await.ok().flatten().unwrap_or(false)
     }
 }
 
-const LONGEST_MAC: usize = "00:00:00:00:00:00".len();
+const MAX_MAC_LEN: usize = "00:00:00:00:00:00".len();
 
 /// Whether a text can be part of a path, as MACs are.
 fn is_mac(text: &str) -> bool {
-    (1..=LONGEST_MAC).contains(&text.len())
+    (1..=MAX_MAC_LEN).contains(&text.len())
         && text.chars().all(|c| c.is_ascii_hexdigit() || c == ':')
 }
 
@@ -175,11 +175,12 @@ fn builder() -> imds::client::Builder {
     imds::Client::builder()
         .configure(&config)
         .max_attempts(1)
-        .connect_timeout(WITHIN)
-        .read_timeout(WITHIN)
+        .connect_timeout(REQUEST_TIMEOUT)
+        .read_timeout(REQUEST_TIMEOUT)
 }
 
-/// This machine's instance id, if instance metadata tells it in time: for `node = "auto"`.
+/// Reads this machine's instance ID from IMDS, for `node = "auto"`. `None` if IMDS is disabled or does not provide the
+/// ID before `within` has elapsed.
 pub async fn instance_id(within: Duration) -> Option<String> {
     let metadata = Metadata::unless_disabled()?;
     tokio::time::timeout(within, metadata.instance_id()).await.ok()?.ok().flatten()

@@ -1,21 +1,22 @@
-//! EC2: elastic IPs, secondary private addresses and routes, moved through the AWS SDK.
+//! The EC2 address provider: moves Elastic IPs, secondary private IP addresses and routes through the AWS SDK.
 //!
 //! ```text
-//!   Ec2 (a Mover) ──> elastic | secondary | route ──> aws-sdk-ec2 ──> EC2, or the simulated cloud
-//!    │                                                    └─ the fence, when the request would leave
-//!    ├─ preflight (turns, reach, sentence), discover, hints
-//!    └─ upkeep: client, identity, credentials, connections, interface ──> access
+//!   Ec2 (an AddressProvider) ──> elastic | secondary | route ──> aws-sdk-ec2 ──> EC2, or the simulated cloud
+//!    │                                                               └─ Fence: checked just before sending
+//!    ├─ preflight (batch, api_route, messages), discover, hints, notices
+//!    └─ background tasks: client, identity, credentials, connections, interface ──> context
 //! ```
 //!
-//! What lies on the way of a takeover is prepared ahead: the ids of this machine
-//! (`identity`), credentials (`credentials`), and connections with their TLS handshake done
-//! (`connections`). All that is known so far is in `access`.
+//! Background tasks prepare everything that a failover needs: this machine's IDs (`identity`), credentials
+//! (`credentials`), and connections that have completed their TLS handshake (`connections`). They store their results
+//! in `context`.
 
-mod access;
-mod caller;
+mod caller_identity;
 mod client;
 mod cluster;
 mod connections;
+mod context;
+mod credential_error;
 mod credentials;
 mod discover;
 mod elastic;
@@ -28,55 +29,50 @@ mod notices;
 mod observe;
 mod outcome;
 mod preflight;
-mod reach;
 mod route;
 mod secondary;
-mod sentence;
 mod settings;
 mod subnet;
 #[cfg(test)]
 mod tests;
-mod trouble;
-mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use access::{Access, NO_CLIENT};
 use aws_config::SdkConfig;
 use aws_sdk_ec2::Client;
 use cluster::NO_ADDRESS;
 pub use cluster::{AddressIds, Cluster, Destination, GroupAddresses, NodeIds, RouteIds};
-use connections::InUse;
+use connections::PoolGuard;
+use context::{Context, NO_CLIENT};
 use elastic::ElasticIp;
 pub use identity::Mac;
 use metadata::Metadata;
 pub use metadata::instance_id;
 use outcome::failed;
-pub use settings::{CloudStartError, KEEP_WARM, Provider, Settings, check};
+pub use settings::{CloudStartError, KEEP_WARM_INTERVAL, Provider, Settings, check};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_cloud::fence::Fence;
-use vipward_cloud::{Answer, Mover};
+use vipward_cloud::{AddressProvider, ProviderResponse};
 use vipward_core::{
     AddressId, AddressKind, AssociationId, CallOutcome, Condition, GroupId, Input, Observation,
 };
 
-/// The way to EC2. Cheap to clone; its background tasks end with the last clone.
+/// The [`AddressProvider`] for EC2. Cheap to clone; its background tasks stop when the last clone is dropped.
 #[derive(Clone)]
 pub struct Ec2 {
-    access: Arc<Access>,
+    context: Arc<Context>,
     _upkeep: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Ec2 {
-    /// Starts the way to EC2. Never waits for its API, for instance metadata or for credentials:
-    /// they are resolved in the background, with retries, and kept once known. Until then calls
-    /// end with an error, and the preflight says what is missing.
+    /// Creates the provider without waiting for the API, instance metadata or credentials. Those are resolved in the
+    /// background, with retries, and cached. Until then, calls fail and the preflight reports what is missing.
     ///
     /// # Errors
     ///
-    /// [`CloudStartError`] where the settings cannot work whatever the cloud does.
+    /// [`CloudStartError`] if the settings are invalid.
     pub async fn connect(settings: Settings) -> Result<Self, CloudStartError> {
         settings::check(&settings)?;
         let metadata = match settings.provider {
@@ -87,89 +83,88 @@ impl Ec2 {
     }
 
     fn start(settings: Settings, metadata: Option<Metadata>) -> Self {
-        let access = Arc::new(Access::new(settings, metadata));
-        let upkeep = tokio::spawn(upkeep(Arc::clone(&access)));
-        Self { access, _upkeep: Arc::new(AbortOnDropHandle::new(upkeep)) }
+        let context = Arc::new(Context::new(settings, metadata));
+        let upkeep = tokio::spawn(upkeep(Arc::clone(&context)));
+        Self { context, _upkeep: Arc::new(AbortOnDropHandle::new(upkeep)) }
     }
 
-    /// Whether no address of a real cloud moves.
+    /// Whether the provider uses the simulated cloud, so that no real address moves.
     #[must_use]
     pub fn is_simulated(&self) -> bool {
-        self.access.settings.provider == Provider::Simulated
+        self.context.settings.provider == Provider::Simulated
     }
 
-    /// Takes over what a reload of the configuration changed.
+    /// Applies the nodes and groups of a reloaded configuration.
     pub fn reload(&self, cluster: Cluster) {
-        self.access.reload(cluster);
+        self.context.reload(cluster);
     }
 
-    /// What stands in the way of a takeover, each address tried: for a node that is asked once.
-    /// With many of them it takes some time.
-    pub async fn whole_preflight(&self) -> Vec<String> {
-        preflight::whole_preflight(&self.access).await
+    /// Runs the preflight for every address instead of one batch, for one-off checks, and returns the problems. This is
+    /// slow with many addresses.
+    pub async fn full_preflight(&self) -> Vec<String> {
+        preflight::full_preflight(&self.context).await
     }
 
-    /// A line for each thing found; `key = "value"` in them can be copied into the file. What
-    /// cannot be read is left out: the preflight says why.
+    /// Describes this machine's IDs and the holders of the addresses, one finding per line. Any `key = "value"` in them
+    /// can be copied into the configuration. Unreadable items are omitted; the preflight reports why.
     pub async fn discover(&self) -> Vec<String> {
-        discover::discover(&self.access).await
+        discover::discover(&self.context).await
     }
 
-    /// Watches this machine's addresses in its instance metadata, and hints to read who holds the
-    /// addresses of a group where they change. Ends when nobody listens, or when there is no
-    /// metadata to ask.
+    /// Polls this machine's addresses in instance metadata (IMDS). When they change, prompts the core to re-read the
+    /// ownership of the affected groups. Returns when `inputs` is closed, or immediately if IMDS is disabled.
     pub async fn watch_metadata(self, inputs: mpsc::Sender<Input>) {
-        hints::watch(&self.access, inputs).await;
+        hints::watch(&self.context, inputs).await;
     }
 
-    /// Tells what EC2 announces for this instance. Ends when nobody listens, or when there is no metadata
-    /// to ask.
+    /// Sends this instance's spot interruption notices, rebalance recommendations and scheduled events to the core.
+    /// Returns when `inputs` is closed, or immediately if IMDS is disabled.
     pub async fn watch_notices(self, inputs: mpsc::Sender<Input>) {
-        if let Some(metadata) = &self.access.metadata {
+        if let Some(metadata) = &self.context.metadata {
             notices::watch(metadata, inputs).await;
         }
     }
 
-    /// How long the credentials are still good: `None` without any, or when they never expire.
+    /// The time until the credentials expire. `None` if there are none, or if they never expire.
     #[must_use]
     pub fn credentials_expiry(&self) -> Option<Duration> {
-        self.access.credentials.left()
+        self.context.credentials.left()
     }
 
-    /// What other services of AWS are reached with: region, endpoint rules, and the credentials
-    /// that are kept fresh here. `None` until the region is known.
+    /// The SDK configuration for other AWS services: the region, the endpoint rules, and the credentials that this
+    /// provider refreshes. `None` until the region is known.
     #[must_use]
-    pub fn sdk(&self) -> watch::Receiver<Option<SdkConfig>> {
-        self.access.sdk.subscribe()
+    pub fn sdk_config(&self) -> watch::Receiver<Option<SdkConfig>> {
+        self.context.sdk.subscribe()
     }
 
-    /// The MAC address of this node's network interface: `None` until it is known.
+    /// The MAC address of this node's network interface (ENI). `None` until it is known.
     #[must_use]
     pub fn own_mac(&self) -> watch::Receiver<Option<Mac>> {
-        self.access.mac.subscribe()
+        self.context.mac.subscribe()
     }
 }
 
-impl Mover for Ec2 {
-    async fn settled(&self, at_most: Duration) -> bool {
-        let access = &self.access;
+impl AddressProvider for Ec2 {
+    async fn wait_ready(&self, at_most: Duration) -> bool {
+        let context = &self.context;
         let settle = async {
             let (mut connections, mut own) =
-                (access.connections.subscribe(), access.own.subscribe());
+                (context.connections.subscribe(), context.own.subscribe());
             let known = connections.wait_for(Option::is_some).await.is_ok_and(|c| c.is_some())
                 && own.wait_for(|own| own.interface_id.is_some()).await.is_ok();
-            known && access.credentials.loaded(at_most).await
+            known && context.credentials.loaded(at_most).await
         };
         tokio::time::timeout(at_most, settle).await.unwrap_or(false)
     }
 
     fn group_name(&self, group: GroupId) -> String {
-        let cluster = self.access.cluster();
+        let cluster = self.context.cluster();
         cluster.groups.get(group.index()).map_or_else(String::new, |group| group.name.clone())
     }
 
     fn address_name(&self, group: GroupId, address: AddressId) -> Option<String> {
-        self.access.cluster().name(group, address)
+        self.context.cluster().name(group, address)
     }
 
     async fn observe(
@@ -177,8 +172,8 @@ impl Mover for Ec2 {
         group: GroupId,
         kind: AddressKind,
         addresses: &[AddressId],
-    ) -> Answer<Vec<Observation>> {
-        let Some(used) = InUse::now(&self.access) else { return failed(NO_CLIENT).into() };
+    ) -> ProviderResponse<Vec<Observation>> {
+        let Some(used) = PoolGuard::now(&self.context) else { return failed(NO_CLIENT).into() };
         let answer = self.read(used.client(), group, kind, addresses).await;
         self.learn(used, &answer, false);
         answer
@@ -190,12 +185,12 @@ impl Mover for Ec2 {
         address: AddressId,
         only: Condition,
         fence: Fence,
-    ) -> Answer<AssociationId> {
-        let Some(used) = InUse::now(&self.access) else { return failed(NO_CLIENT).into() };
-        let cluster = self.access.cluster();
+    ) -> ProviderResponse<AssociationId> {
+        let Some(used) = PoolGuard::now(&self.context) else { return failed(NO_CLIENT).into() };
+        let cluster = self.context.cluster();
         let ids = cluster.address(group, address);
         let answer = self.move_here(used.client(), ids, only, fence.clone()).await;
-        let way_out = matches!(ids, Some(AddressIds::ElasticIp { .. })) && !fence.refused();
+        let way_out = matches!(ids, Some(AddressIds::ElasticIp { .. })) && !fence.was_refused();
         self.learn(used, &answer, way_out);
         answer
     }
@@ -206,16 +201,16 @@ impl Mover for Ec2 {
         address: AddressId,
         held: &AssociationId,
         fence: Fence,
-    ) -> Answer<()> {
-        let Some(used) = InUse::now(&self.access) else { return failed(NO_CLIENT).into() };
-        let cluster = self.access.cluster();
+    ) -> ProviderResponse<()> {
+        let Some(used) = PoolGuard::now(&self.context) else { return failed(NO_CLIENT).into() };
+        let cluster = self.context.cluster();
         let answer = self.end(used.client(), cluster.address(group, address), held, fence).await;
         self.learn(used, &answer, false);
         answer
     }
 
     async fn preflight(&self) -> Vec<String> {
-        preflight::preflight(&self.access).await
+        preflight::preflight(&self.context).await
     }
 }
 
@@ -226,8 +221,8 @@ impl Ec2 {
         group: GroupId,
         kind: AddressKind,
         addresses: &[AddressId],
-    ) -> Answer<Vec<Observation>> {
-        let (cluster, own) = (self.access.cluster(), self.access.own());
+    ) -> ProviderResponse<Vec<Observation>> {
+        let (cluster, own) = (self.context.cluster(), self.context.own());
         let Some(interface) = &own.interface_id else { return failed(own.missing()).into() };
         let own = match kind {
             AddressKind::ElasticIp | AddressKind::Route { .. } => own,
@@ -235,7 +230,7 @@ impl Ec2 {
                 return failed(NO_ADDRESS).into();
             }
             AddressKind::SecondaryIp => {
-                match interface::with_subnet(&self.access, client, interface).await {
+                match interface::with_subnet(&self.context, client, interface).await {
                     Ok(own) => own,
                     Err(outcome) => return outcome.into(),
                 }
@@ -250,10 +245,10 @@ impl Ec2 {
         ids: Option<&AddressIds>,
         only: Condition,
         fence: Fence,
-    ) -> Answer<AssociationId> {
-        let own = self.access.own();
+    ) -> ProviderResponse<AssociationId> {
+        let own = self.context.own();
         let Some(interface) = &own.interface_id else { return failed(own.missing()).into() };
-        if !fence.begins() {
+        if !fence.try_begin() {
             return CallOutcome::NotStarted.into();
         }
         let over = only == Condition::Always;
@@ -269,7 +264,7 @@ impl Ec2 {
                 route::replace(client, route, interface, fence).await
             }
             Some(AddressIds::Route(_)) => failed("ReplaceRoute has no condition").into(),
-            Some(AddressIds::Elsewhere(_)) | None => failed(NO_ADDRESS).into(),
+            Some(AddressIds::Unmanaged(_)) | None => failed(NO_ADDRESS).into(),
         }
     }
 
@@ -279,12 +274,12 @@ impl Ec2 {
         ids: Option<&AddressIds>,
         held: &AssociationId,
         fence: Fence,
-    ) -> Answer<()> {
-        let own = self.access.own();
+    ) -> ProviderResponse<()> {
+        let own = self.context.own();
         if own.interface_id.is_none() {
             return failed(own.missing()).into();
         }
-        if !fence.begins() {
+        if !fence.try_begin() {
             return CallOutcome::NotStarted.into();
         }
         match ids {
@@ -293,17 +288,17 @@ impl Ec2 {
                 secondary::unassign(client, *ip, &held.0, Some(fence)).await
             }
             Some(AddressIds::Route(_)) => failed("a route is only ever replaced").into(),
-            Some(AddressIds::Elsewhere(_)) | None => failed(NO_ADDRESS).into(),
+            Some(AddressIds::Unmanaged(_)) | None => failed(NO_ADDRESS).into(),
         }
     }
 
     /// What an answer says of credentials and connections. `way_out`: whether the call may have
     /// changed the address that requests leave by.
-    fn learn<T>(&self, used: InUse, answer: &Answer<T>, way_out: bool) {
+    fn learn<T>(&self, used: PoolGuard, answer: &ProviderResponse<T>, way_out: bool) {
         let dead = match &answer.result {
             Ok(_) => way_out,
             Err(outcome) => {
-                self.access.refresh_credentials_after(outcome);
+                self.context.refresh_credentials_after(outcome);
                 *outcome == CallOutcome::Timeout || way_out && outcome.is_unknown()
             }
         };
@@ -314,14 +309,14 @@ impl Ec2 {
 }
 
 /// Everything that is done ahead of a takeover, for as long as the daemon runs.
-async fn upkeep(access: Arc<Access>) {
+async fn upkeep(context: Arc<Context>) {
     let ready = async {
-        let source = client::start(&access).await;
+        let source = client::start(&context).await;
         tokio::join!(
-            access.credentials.keep(source),
-            connections::keep_warm(&access),
-            interface::learn_own(&access),
+            context.credentials.keep(source),
+            connections::keep_warm(&context),
+            interface::learn_own(&context),
         );
     };
-    tokio::join!(identity::resolve(&access.own, access.metadata.as_ref()), ready);
+    tokio::join!(identity::resolve(&context.own, context.metadata.as_ref()), ready);
 }

@@ -1,4 +1,4 @@
-//! What EC2 announces for this instance, by its metadata: the end of a spot instance, scheduled events.
+//! Polls instance metadata (IMDS) for spot interruptions, rebalance recommendations and scheduled events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use vipward_sys::clock;
 
 use super::metadata::Metadata;
 
-/// AWS advises to ask so often whether a spot instance ends, of which it tells two minutes ahead.
-const SPOT: Duration = Duration::from_secs(5);
-/// Scheduled events are told days ahead: they are asked for with every so many rounds.
-const ROUNDS: u32 = 12;
+/// The polling interval that AWS recommends for spot interruptions, which it announces two minutes ahead.
+const SPOT_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Scheduled events are announced days ahead, so they are read only once in this many polls.
+const POLLS_PER_EVENT_CHECK: u32 = 12;
 
-/// An announcement, as far as it has a date on everybody's clock.
+/// A notice from EC2, with its wall-clock time if it has one.
 #[derive(Clone, Debug, Eq, PartialEq)]
-struct Announced {
+struct Ec2Notice {
     kind: NoticeKind,
     at: Option<jiff::Timestamp>,
     /// How EC2 calls it.
@@ -51,25 +51,25 @@ struct Event {
     description: String,
 }
 
-/// What was last told at each place; a place that does not answer has told nothing new.
+/// The latest value of each metadata path. A failed read keeps the previous value.
 #[derive(Default)]
-struct Told {
+struct LatestNotices {
     is_spot: Option<bool>,
-    spot: Option<Announced>,
-    rebalance: Option<Announced>,
-    events: Vec<Announced>,
+    spot: Option<Ec2Notice>,
+    rebalance: Option<Ec2Notice>,
+    events: Vec<Ec2Notice>,
 }
 
 /// Tells the core what is announced, after each change, for as long as it listens.
 pub(super) async fn watch(metadata: &Metadata, inputs: mpsc::Sender<Input>) {
-    let (mut told, mut known) = (Told::default(), Vec::new());
-    let mut tick = tokio::time::interval(SPOT);
+    let (mut latest, mut known) = (LatestNotices::default(), Vec::new());
+    let mut tick = tokio::time::interval(SPOT_POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     for round in 0_u32.. {
         tick.tick().await;
-        told.ask(metadata, round % ROUNDS == 0).await;
-        let now: Vec<Announced> =
-            told.spot.iter().chain(&told.rebalance).chain(&told.events).cloned().collect();
+        latest.poll(metadata, round % POLLS_PER_EVENT_CHECK == 0).await;
+        let now: Vec<Ec2Notice> =
+            latest.spot.iter().chain(&latest.rebalance).chain(&latest.events).cloned().collect();
         if now != known {
             known.clone_from(&now);
             let notices = known.iter().map(|it| it.notice(jiff::Timestamp::now(), clock::now()));
@@ -83,51 +83,51 @@ pub(super) async fn watch(metadata: &Metadata, inputs: mpsc::Sender<Input>) {
     }
 }
 
-impl Told {
-    async fn ask(&mut self, metadata: &Metadata, all: bool) {
+impl LatestNotices {
+    async fn poll(&mut self, metadata: &Metadata, all: bool) {
         if all && self.is_spot.is_none() {
             let cycle = metadata.get("instance-life-cycle").await.ok();
             self.is_spot = cycle.map(|cycle| cycle.as_deref() == Some("spot"));
         }
         if self.is_spot == Some(true)
-            && let Ok(told) = metadata.get("spot/instance-action").await
+            && let Ok(latest) = metadata.get("spot/instance-action").await
         {
-            self.spot = told.as_deref().and_then(spot);
+            self.spot = latest.as_deref().and_then(spot);
         }
         if !all {
             return;
         }
-        if let Ok(told) = metadata.get("events/recommendations/rebalance").await {
-            self.rebalance = told.as_deref().and_then(rebalance);
+        if let Ok(latest) = metadata.get("events/recommendations/rebalance").await {
+            self.rebalance = latest.as_deref().and_then(rebalance);
         }
-        if let Ok(told) = metadata.get("events/maintenance/scheduled").await {
-            self.events = told.as_deref().map(scheduled).unwrap_or_default();
+        if let Ok(latest) = metadata.get("events/maintenance/scheduled").await {
+            self.events = latest.as_deref().map(scheduled).unwrap_or_default();
         }
     }
 }
 
 /// What cannot be read says nothing.
-fn spot(text: &str) -> Option<Announced> {
+fn spot(text: &str) -> Option<Ec2Notice> {
     let SpotAction { action, time } = serde_json::from_str(text).ok()?;
     let at = Some(time.parse().ok()?);
-    Some(Announced { kind: NoticeKind::Ends, at, code: format!("spot {action}") })
+    Some(Ec2Notice { kind: NoticeKind::Ends, at, code: format!("spot {action}") })
 }
 
-fn rebalance(text: &str) -> Option<Announced> {
+fn rebalance(text: &str) -> Option<Ec2Notice> {
     let Rebalance { notice_time } = serde_json::from_str(text).ok()?;
     let at: jiff::Timestamp = notice_time.parse().ok()?;
     let code = format!("rebalance recommendation of {at}");
-    Some(Announced { kind: NoticeKind::Doubtful, at: None, code })
+    Some(Ec2Notice { kind: NoticeKind::Doubtful, at: None, code })
 }
 
 /// The events that are still to come; one that cannot be read is left out.
-fn scheduled(text: &str) -> Vec<Announced> {
+fn scheduled(text: &str) -> Vec<Ec2Notice> {
     let events: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
     let events = events.into_iter().filter_map(|event| serde_json::from_value(event).ok());
     events.filter_map(event).collect()
 }
 
-fn event(event: Event) -> Option<Announced> {
+fn event(event: Event) -> Option<Ec2Notice> {
     let Event { code, not_before, state, description } = event;
     let over = ["[Completed]", "[Canceled]"].iter().any(|word| description.starts_with(word));
     if over || !(state.is_empty() || state == "active") {
@@ -139,10 +139,10 @@ fn event(event: Event) -> Option<Announced> {
         _ => return None,
     };
     let at = rfc2822::parse(&not_before).ok()?.timestamp();
-    Some(Announced { kind, at: Some(at), code })
+    Some(Ec2Notice { kind, at: Some(at), code })
 }
 
-impl Announced {
+impl Ec2Notice {
     fn notice(&self, wall: jiff::Timestamp, now: Timestamp) -> Notice {
         let within = self.at.and_then(|at| Duration::try_from(at.duration_since(wall)).ok());
         let code = &self.code;
@@ -186,15 +186,15 @@ mod tests {
 
     #[test]
     fn events_that_are_to_come_are_told_with_what_follows() {
-        let told = scheduled(EVENTS);
-        let kinds: Vec<_> = told.iter().map(|it| (it.kind, it.at)).collect();
+        let latest = scheduled(EVENTS);
+        let kinds: Vec<_> = latest.iter().map(|it| (it.kind, it.at)).collect();
         let expected = [
             (NoticeKind::Restarts, at("2029-01-21T09:00:43Z")),
             (NoticeKind::Ends, at("2029-02-01T09:00:00Z")),
         ];
         assert_eq!(kinds, expected);
         let wall = "2029-01-21T08:59:43Z".parse().unwrap();
-        let notice = told[0].notice(wall, Timestamp::from_millis(5_000));
+        let notice = latest[0].notice(wall, Timestamp::from_millis(5_000));
         assert_eq!(notice.at, Timestamp::from_millis(65_000));
         assert!(
             notice.what.starts_with(
@@ -204,15 +204,15 @@ mod tests {
         // One that was to be an hour ago is to be now.
         let wall = "2029-01-21T10:00:43Z".parse().unwrap();
         let now = Timestamp::from_millis(5_000);
-        assert_eq!(told[0].notice(wall, now).at, now);
+        assert_eq!(latest[0].notice(wall, now).at, now);
     }
 
     #[test]
     fn a_spot_instance_ends_and_a_recommendation_ends_nothing() {
-        let told = spot(r#"{"action":"terminate","time":"2017-09-18T08:22:00Z"}"#).unwrap();
-        assert_eq!((told.kind, told.at), (NoticeKind::Ends, at("2017-09-18T08:22:00Z")));
-        let told = rebalance(r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#).unwrap();
-        assert_eq!((told.kind, told.at), (NoticeKind::Doubtful, None));
+        let latest = spot(r#"{"action":"terminate","time":"2017-09-18T08:22:00Z"}"#).unwrap();
+        assert_eq!((latest.kind, latest.at), (NoticeKind::Ends, at("2017-09-18T08:22:00Z")));
+        let latest = rebalance(r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#).unwrap();
+        assert_eq!((latest.kind, latest.at), (NoticeKind::Doubtful, None));
         for nothing in ["", "[]", "{}", "<html>", r#"{"action":"terminate"}"#] {
             assert_eq!(
                 (spot(nothing), rebalance(nothing), scheduled(nothing).len()),
@@ -227,8 +227,8 @@ mod tests {
         let spot_action = r#"{"action":"stop","time":"2017-09-18T08:22:00Z"}"#;
         vary(&[EVENTS, spot_action, r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#], |text| {
             let text = String::from_utf8_lossy(text);
-            let told = scheduled(&text).into_iter().chain(spot(&text)).chain(rebalance(&text));
-            told.for_each(|it| drop(it.notice(jiff::Timestamp::now(), Timestamp::default())));
+            let latest = scheduled(&text).into_iter().chain(spot(&text)).chain(rebalance(&text));
+            latest.for_each(|it| drop(it.notice(jiff::Timestamp::now(), Timestamp::default())));
         });
     }
 }

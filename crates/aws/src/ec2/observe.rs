@@ -1,11 +1,11 @@
-//! Who holds addresses of one kind, whichever it is.
+//! Dispatches an ownership read to the module for the kind of address.
 
 use aws_sdk_ec2::Client;
-use vipward_cloud::Answer;
+use vipward_cloud::ProviderResponse;
 use vipward_core::{AddressId, AddressKind, GroupId, Observation};
 
 use super::cluster::{Cluster, NO_ADDRESS};
-use super::identity::Own;
+use super::identity::LocalIdentity;
 use super::outcome::failed;
 use super::{elastic, route, secondary};
 
@@ -13,10 +13,10 @@ use super::{elastic, route, secondary};
 pub(super) async fn observe(
     client: &Client,
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     group: GroupId,
     (kind, addresses): (AddressKind, &[AddressId]),
-) -> Answer<Vec<Observation>> {
+) -> ProviderResponse<Vec<Observation>> {
     match kind {
         AddressKind::ElasticIp => elastic::describe(client, cluster, own, group, addresses).await,
         AddressKind::SecondaryIp => {

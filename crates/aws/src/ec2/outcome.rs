@@ -1,11 +1,11 @@
-//! From the SDK's results to answers: by status and error code, never by the text of a message.
+//! Converts SDK results to provider responses by status and error code, never by message text.
 
 use std::error::Error;
 
 use aws_sdk_ec2::config::http::HttpResponse;
 use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_ec2::operation::RequestId;
-use vipward_cloud::Answer;
+use vipward_cloud::ProviderResponse;
 use vipward_core::CallOutcome;
 
 use crate::sdk::{chain, is_denied, is_throttled, one_line};
@@ -17,19 +17,20 @@ pub(super) const NOT_PERMITTED: &str = "UnauthorizedOperation";
 pub(super) fn answer<T, R, E>(
     sent: Result<R, SdkError<E, HttpResponse>>,
     read: impl FnOnce(&R) -> Result<T, String>,
-) -> Answer<T>
+) -> ProviderResponse<T>
 where
     R: RequestId,
     E: Error + ProvideErrorMetadata + 'static,
 {
     match sent {
-        Ok(output) => Answer {
+        Ok(output) => ProviderResponse {
             result: read(&output).map_err(failed),
             request_id: output.request_id().map(Into::into),
         },
-        Err(error) => {
-            Answer { result: Err(of_error(&error)), request_id: error.request_id().map(Into::into) }
-        }
+        Err(error) => ProviderResponse {
+            result: Err(of_error(&error)),
+            request_id: error.request_id().map(Into::into),
+        },
     }
 }
 

@@ -1,8 +1,8 @@
-//! Routes: a destination in a route table leads to one interface at a time.
+//! Route calls. A destination in a route table targets one interface at a time.
 //!
-//! `ReplaceRoute` has no condition and no id for what it changes
-//! (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_ReplaceRoute.html>); the core gets the
-//! interface's id, as for a secondary private address.
+//! `ReplaceRoute` is unconditional and returns no ID for the change
+//! (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_ReplaceRoute.html>). The interface ID serves as the
+//! association ID, as for a secondary private address.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::operation::replace_route::builders::ReplaceRouteFluentBuilder;
 use aws_sdk_ec2::types::{Filter, NetworkInterface, Route, RouteTable};
 use tokio::time::timeout;
-use vipward_cloud::Answer;
+use vipward_cloud::ProviderResponse;
 use vipward_cloud::fence::Fence;
 use vipward_core::{
     AddressId, AddressKind, Association, AssociationId, CallOutcome, GroupId, Holder, Observation,
@@ -20,9 +20,9 @@ use vipward_core::{
 
 use super::cluster::{AddressIds, Cluster, Destination, NO_ADDRESS, RouteIds};
 use super::holder::node_of;
-use super::identity::Own;
+use super::identity::LocalIdentity;
 use super::outcome::{answer, failed, of_error, tried};
-use super::sentence::{problem, sentence};
+use super::preflight::messages::{problem, sentence};
 
 impl RouteIds {
     fn is_shown_by(&self, shown: &Route) -> bool {
@@ -65,7 +65,7 @@ pub(super) async fn replace(
     route: &RouteIds,
     interface: &str,
     fence: Fence,
-) -> Answer<AssociationId> {
+) -> ProviderResponse<AssociationId> {
     let sent = route
         .replace(client, interface)
         .customize()
@@ -95,7 +95,7 @@ pub(super) fn table_read(
 }
 
 /// The tables of these routes, by as many calls as the answer has pages.
-async fn read_tables(client: &Client, routes: &[&RouteIds]) -> Answer<Vec<RouteTable>> {
+async fn read_tables(client: &Client, routes: &[&RouteIds]) -> ProviderResponse<Vec<RouteTable>> {
     let ids: BTreeSet<&str> = routes.iter().map(|route| &*route.route_table).collect();
     let call = client.describe_route_tables().filters(of_tables(ids));
     let (mut tables, mut next) = (Vec::new(), None);
@@ -104,13 +104,13 @@ async fn read_tables(client: &Client, routes: &[&RouteIds]) -> Answer<Vec<RouteT
             Ok(page) => page,
             Err(error) => {
                 let request_id = error.request_id().map(Into::into);
-                return Answer { result: Err(of_error(&error)), request_id };
+                return ProviderResponse { result: Err(of_error(&error)), request_id };
             }
         };
         tables.extend_from_slice(page.route_tables());
         next = page.next_token().filter(|token| !token.is_empty()).map(str::to_owned);
         if next.is_none() {
-            return Answer { result: Ok(tables), request_id: None };
+            return ProviderResponse { result: Ok(tables), request_id: None };
         }
     }
 }
@@ -129,10 +129,10 @@ fn of_group<'a>(
 pub(super) async fn describe(
     client: &Client,
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     group: GroupId,
     addresses: &[AddressId],
-) -> Answer<Vec<Observation>> {
+) -> ProviderResponse<Vec<Observation>> {
     let Some(routes) = of_group(cluster, group, addresses) else {
         return failed(NO_ADDRESS).into();
     };
@@ -161,7 +161,7 @@ fn shown<'a>(tables: &'a [RouteTable], route: &RouteIds) -> Result<Option<&'a Ro
 }
 
 /// Where a route leads; nowhere if what it led to is gone and has left no name.
-fn association(cluster: &Cluster, own: &Own, shown: &Route) -> Option<Association> {
+fn association(cluster: &Cluster, own: &LocalIdentity, shown: &Route) -> Option<Association> {
     let present = |id: Option<&str>| id.filter(|id| !id.is_empty()).map(str::to_owned);
     let interface = present(shown.network_interface_id());
     let instance = present(shown.instance_id());
@@ -189,19 +189,20 @@ pub(super) async fn missing<'a>(
     within: Duration,
 ) -> Vec<(&'a RouteIds, String)> {
     let routes: Vec<&'a RouteIds> = cluster
-        .mine()
+        .eligible_addresses()
         .filter_map(|address| match address {
             AddressIds::Route(route) => Some(route),
             AddressIds::ElasticIp { .. }
             | AddressIds::SecondaryIp { .. }
-            | AddressIds::Elsewhere(_) => None,
+            | AddressIds::Unmanaged(_) => None,
         })
         .collect();
     if routes.is_empty() {
         return Vec::new();
     }
     // A read that fails was told already, when the holders were read.
-    let Ok(Answer { result: Ok(tables), .. }) = timeout(within, read_tables(client, &routes)).await
+    let Ok(ProviderResponse { result: Ok(tables), .. }) =
+        timeout(within, read_tables(client, &routes)).await
     else {
         return Vec::new();
     };

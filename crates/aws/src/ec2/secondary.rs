@@ -1,8 +1,8 @@
-//! Secondary private addresses: assigned to one interface at a time, within a subnet.
+//! Secondary private IP calls. An address is assigned to one interface at a time, within a subnet.
 //!
-//! EC2 carries an assignment out asynchronously
-//! (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_AssignPrivateIpAddresses.html>):
-//! acknowledged is not yet remapped. An assignment has no id; the core gets the interface's.
+//! EC2 performs assignments asynchronously
+//! (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_AssignPrivateIpAddresses.html>), so an acknowledged
+//! address may not be remapped yet. Assignments have no ID; the interface ID serves as the association ID.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use aws_sdk_ec2::Client;
 use aws_sdk_ec2::operation::assign_private_ip_addresses::AssignPrivateIpAddressesOutput;
 use aws_sdk_ec2::types::{Filter, NetworkInterface};
 use tokio::time::timeout;
-use vipward_cloud::Answer;
+use vipward_cloud::ProviderResponse;
 use vipward_cloud::fence::Fence;
 use vipward_core::{
     AddressId, Association, AssociationId, CallOutcome, GroupId, Holder, Observation,
@@ -19,7 +19,7 @@ use vipward_core::{
 
 use super::cluster::{Cluster, NO_ADDRESS};
 use super::holder::node_of;
-use super::identity::Own;
+use super::identity::LocalIdentity;
 use super::outcome::{answer, failed};
 
 /// Moves an address to `interface`; the flag is always said.
@@ -29,7 +29,7 @@ pub(super) async fn assign(
     interface: &str,
     reassign: bool,
     fence: Option<Fence>,
-) -> Answer<AssociationId> {
+) -> ProviderResponse<AssociationId> {
     let call = client
         .assign_private_ip_addresses()
         .network_interface_id(interface)
@@ -72,7 +72,7 @@ pub(super) async fn unassign(
     ip: Ipv4Addr,
     interface: &str,
     fence: Option<Fence>,
-) -> Answer<()> {
+) -> ProviderResponse<()> {
     let call = client
         .unassign_private_ip_addresses()
         .network_interface_id(interface)
@@ -94,10 +94,10 @@ pub(super) fn with_address(ip: Ipv4Addr) -> Filter {
 pub(super) async fn describe(
     client: &Client,
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     group: GroupId,
     addresses: &[AddressId],
-) -> Answer<Vec<Observation>> {
+) -> ProviderResponse<Vec<Observation>> {
     let Some(subnet) = &own.subnet else {
         return failed("the subnet of this node's network interface is not known yet").into();
     };
@@ -126,7 +126,7 @@ pub(super) async fn describe(
 /// Who has `ip` among the interfaces shown.
 fn observation(
     cluster: &Cluster,
-    own: &Own,
+    own: &LocalIdentity,
     address: AddressId,
     ip: Ipv4Addr,
     shown: &[NetworkInterface],
@@ -160,7 +160,7 @@ fn observation(
 }
 
 /// An address that no interface ever has: link-local, that of instance metadata.
-const NOWHERE: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
+const UNASSIGNABLE_IP: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
 
 /// What the two calls of a claim meet. They have no `DryRun`, so calls are made that cannot
 /// succeed: this node's own primary address is assigned to its own interface, and an address that
@@ -173,7 +173,7 @@ pub(super) async fn try_calls(
     within: Duration,
 ) -> [(&'static str, Result<(), CallOutcome>); 2] {
     let assign = timeout(within, assign(client, primary, interface, false, None));
-    let unassign = timeout(within, unassign(client, NOWHERE, interface, None));
+    let unassign = timeout(within, unassign(client, UNASSIGNABLE_IP, interface, None));
     let (assigned, unassigned) = tokio::join!(assign, unassign);
     let assigned = assigned.map_or(Err(CallOutcome::Timeout), |answer| answer.result.map(drop));
     let unassigned = unassigned.map_or(Err(CallOutcome::Timeout), |answer| answer.result);

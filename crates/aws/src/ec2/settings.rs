@@ -1,4 +1,4 @@
-//! What EC2's side needs of the configuration, and which of it cannot work.
+//! The settings of the EC2 provider, and their validation.
 
 use std::time::Duration;
 
@@ -6,67 +6,67 @@ use hyper::Uri;
 
 use super::cluster::Cluster;
 
-/// How often the connections are used when nothing else uses them. Far below what the SDK's pool
-/// (90 s, see `connections`) and a load balancer in front of an endpoint (usually 60 s) keep.
-pub const KEEP_WARM: Duration = Duration::from_secs(15);
+/// How often idle connections to EC2 are used to keep them open. Well below the idle timeouts of the SDK's pool (90 s,
+/// see `connections`) and of a load balancer in front of an endpoint (usually 60 s).
+pub const KEEP_WARM_INTERVAL: Duration = Duration::from_secs(15);
 
-/// What the edge needs of the configuration.
+/// The part of the configuration that the EC2 provider needs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Whose API.
+    /// Whether to use AWS or the simulated cloud.
     pub provider: Provider,
-    /// The region; without it the SDK's own chain, which ends at instance metadata.
+    /// The AWS region. `None` uses the SDK's region chain, which ends with instance metadata.
     pub region: Option<String>,
-    /// Where the API is; without it the SDK's own rules.
+    /// The EC2 API endpoint. `None` uses the SDK's endpoint resolution.
     pub endpoint_url: Option<String>,
-    /// How long one call of the preflight may take.
+    /// The timeout for one preflight call.
     pub call_timeout: Duration,
-    /// How often idle connections are used ([`KEEP_WARM`]).
-    pub keep_warm: Duration,
-    /// Who and what is in the cluster.
+    /// How often idle connections are used to keep them open, normally [`KEEP_WARM_INTERVAL`].
+    pub keep_warm_interval: Duration,
+    /// The cluster's nodes and groups.
     pub cluster: Cluster,
 }
 
-/// Whose API, and so where region, credentials and ids come from.
+/// The implementation of the EC2 API, which determines where the region, credentials and IDs come from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Provider {
-    /// EC2, or something that speaks its API: the SDK's default credential chain.
+    /// EC2 or a compatible service, with the SDK's default credential chain.
     Aws,
-    /// The simulated cloud: nothing outside the configuration file is asked.
+    /// The simulated cloud, which uses only values from the configuration file.
     Simulated,
 }
 
-/// Settings that cannot work whatever the cloud does.
+/// Invalid EC2 settings, detected without contacting the cloud.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CloudStartError {
-    /// The endpoint is no URL of a server.
+    /// The endpoint is not an HTTP or HTTPS URL with a host.
     #[error(
         "cloud.endpoint_url = \"{url}\" is not the URL of a server: \
          write it as http://HOST:PORT or https://HOST"
     )]
     EndpointUrl {
-        /// What was given.
+        /// The configured URL.
         url: String,
     },
-    /// The simulated cloud has no default address.
+    /// The simulated cloud is selected without an endpoint, and has no default.
     #[error(
         "cloud.provider = \"simulated\" needs cloud.endpoint_url: \
          the address that `vipward simulated-cloud --listen` was given"
     )]
     NoEndpoint,
-    /// The region cannot be part of a host name.
+    /// The region is not valid as part of a host name.
     #[error("cloud.region = \"{region}\" is not a region: write it as eu-west-1")]
     Region {
-        /// What was given.
+        /// The configured region.
         region: String,
     },
 }
 
-/// Finds settings that cannot work, whatever the cloud does.
+/// Validates the settings without contacting the cloud.
 ///
 /// # Errors
 ///
-/// The first that is found.
+/// The first problem found.
 pub fn check(settings: &Settings) -> Result<(), CloudStartError> {
     if let Some(url) = &settings.endpoint_url {
         let server = url.parse::<Uri>().ok().filter(|uri| {

@@ -1,4 +1,4 @@
-//! The range of a subnet, and which of its addresses an interface can get.
+//! Checks whether EC2 can assign an address to an interface in a given subnet.
 
 use std::net::Ipv4Addr;
 

@@ -1,7 +1,7 @@
-//! Asks the fence when the connection asks for a request's body.
+//! Checks the fence at the moment when the connection reads a request's body.
 //!
-//! The EC2 query protocol and DynamoDB's put all of the request into the body, and S3 the object;
-//! without it the server has nothing to carry out.
+//! EC2's query protocol and `DynamoDB` put the whole request in the body, and S3 puts the object there. Without the
+//! body, the server has nothing to execute.
 
 use std::mem;
 use std::pin::Pin;
@@ -55,7 +55,7 @@ impl Body for FencedBody {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let Some(bytes) = self.bytes.take() else { return Poll::Ready(None) };
-        if self.fence.opens() {
+        if self.fence.try_send() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
         Poll::Ready(Some(Err("its time had passed, or it was revoked, before it was sent".into())))
@@ -75,14 +75,14 @@ mod tests {
     use std::future::poll_fn;
     use std::sync::Arc;
 
-    use vipward_cloud::fence::{Clock, Departure};
+    use vipward_cloud::fence::{Clock, SendState};
     use vipward_core::Timestamp;
 
     use super::*;
 
-    fn fence(departure: &Departure) -> Fence {
+    fn fence(send_state: &SendState) -> Fence {
         let now: Clock = Arc::new(|| Timestamp::from_millis(1_000));
-        Fence::new(Some(Timestamp::from_millis(1_000)), now).with(departure.clone())
+        Fence::new(Some(Timestamp::from_millis(1_000)), now).with_send_state(send_state.clone())
     }
 
     /// What the connection gets when it asks for the body.
@@ -94,25 +94,25 @@ mod tests {
     #[tokio::test]
     async fn a_request_leaves_or_is_revoked_and_never_both() {
         // Given a request that was begun,
-        let departure = Departure::default();
-        let fence = fence(&departure);
-        assert!(fence.permits());
+        let send_state = SendState::default();
+        let fence = fence(&send_state);
+        assert!(fence.may_send());
         let mut body = FencedBody { fence: fence.clone(), bytes: Some(Bytes::from("all of it")) };
         // when it is revoked before the connection asks for its body,
-        assert!(departure.revoke());
+        assert!(send_state.revoke());
         // then the connection does not get it, and it is known to have no effect.
         assert!(ask(&mut body).await.unwrap().is_err());
-        assert!(fence.refused() && !fence.permits());
-        assert!(departure.revoke(), "once more changes nothing");
+        assert!(fence.was_refused() && !fence.may_send());
+        assert!(send_state.revoke(), "once more changes nothing");
     }
 
     #[tokio::test]
     async fn a_request_that_has_left_cannot_be_revoked() {
-        let departure = Departure::default();
-        let fence = fence(&departure);
+        let send_state = SendState::default();
+        let fence = fence(&send_state);
         let mut body = FencedBody { fence: fence.clone(), bytes: Some(Bytes::from("all of it")) };
         assert_eq!(ask(&mut body).await.unwrap().unwrap(), "all of it");
-        assert!(!departure.revoke());
-        assert!(!fence.refused());
+        assert!(!send_state.revoke());
+        assert!(!fence.was_refused());
     }
 }

@@ -1,5 +1,5 @@
-//! The clock that requests are signed by: this machine's, put right by what AWS answers. It refuses signatures that are
-//! five minutes off, and a machine whose clock is wrong must be able to take over all the same.
+//! The time source for request signatures: the local clock, corrected by the `Date` header of AWS responses. AWS
+//! rejects signatures that are five minutes off, and a node with a wrong clock must still be able to take over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -12,8 +12,8 @@ use aws_smithy_async::time::TimeSource;
 use aws_smithy_types::DateTime;
 use aws_smithy_types::date_time::Format;
 
-/// Less is no fault of the clock: an answer takes its time, and the header counts in seconds.
-const LEAST: i64 = 30;
+/// Smaller offsets are ignored, because responses take time and the header has a resolution of one second.
+const MIN_SKEW_SECS: i64 = 30;
 
 /// How far this machine's clock is behind AWS's, in seconds; less than zero if it is ahead.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +34,7 @@ impl SigningClock {
 
     fn learn(&self, theirs: DateTime, ours: SystemTime) {
         let behind = theirs.secs().saturating_sub(DateTime::from(ours).secs());
-        let behind = if behind.abs() < LEAST { 0 } else { behind };
+        let behind = if behind.abs() < MIN_SKEW_SECS { 0 } else { behind };
         if self.0.swap(behind, Ordering::Relaxed) == 0
             && let Some(fault) = self.fault()
         {

@@ -1,4 +1,4 @@
-//! What the errors of AWS's services mean, by status and code, never by the text of a message.
+//! Classifies AWS errors by status and error code, never by message text, and formats them as one line.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -70,13 +70,13 @@ pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
     line
 }
 
-/// The longest text of an error: it goes into journal and status.
-const LONGEST: usize = 300;
+/// Limit on the length of an error message, which appears in the event log and in status output.
+const MAX_MESSAGE_CHARS: usize = 300;
 
 /// A text as one short line.
 pub(crate) fn one_line(text: impl Into<String>) -> Arc<str> {
     let mut text: String = text.into();
-    if let Some((end, _)) = text.char_indices().nth(LONGEST) {
+    if let Some((end, _)) = text.char_indices().nth(MAX_MESSAGE_CHARS) {
         text.truncate(end);
         text.push('…');
     }
@@ -90,6 +90,6 @@ mod tests {
     #[test]
     fn a_text_becomes_one_short_line() {
         let line = one_line(format!("a\nb{}", "é".repeat(1000)));
-        assert!(line.starts_with("a b") && line.chars().count() <= LONGEST + 1);
+        assert!(line.starts_with("a b") && line.chars().count() <= MAX_MESSAGE_CHARS + 1);
     }
 }

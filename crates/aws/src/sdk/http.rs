@@ -1,4 +1,4 @@
-//! The SDK's HTTP client, set up by us.
+//! Builds the HTTP client for the AWS SDK, with TLS and proxy settings.
 
 use std::env;
 

@@ -1,10 +1,10 @@
-//! What every way to AWS needs, whichever service it leads to.
+//! Client code shared by all AWS services.
 //!
-//! * `http`: an HTTP client with connections of its own. `pools`: such clients, thrown away and
-//!   replaced when the connections of one may be dead.
-//! * `body`: a request's body, which leaves only if its fence opens.
-//! * `clock`: the time in signatures.
-//! * `errors`: which codes mean what, and an error in one line.
+//! * `http`: an HTTP client with its own connection pool.
+//! * `pools`: replaces a client whose connections may be dead.
+//! * `body`: a request body that is sent only if its fence permits it.
+//! * `clock`: the time source for signatures.
+//! * `errors`: error code classification and one-line error messages.
 
 mod body;
 mod clock;

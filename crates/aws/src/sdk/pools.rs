@@ -1,4 +1,4 @@
-//! Clients whose connections share their fate: the one in use, and the next one, built ahead.
+//! An active client and a prebuilt spare, so that all connections can be replaced at once when they may be dead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

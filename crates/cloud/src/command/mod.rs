@@ -1,61 +1,61 @@
-//! Addresses that a program of the operator moves: `PROGRAM observe|claim|release|prove ID`.
+//! The provider for addresses that an external program moves: `PROGRAM observe|claim|release|prove ID`.
 //!
 //! ```text
-//!   Programs (a Mover) ──> turn (one at a time, for each address) ──> run ──> program
-//!                                                                      └─ said: what it means
+//!   CommandProvider ──> lock (one program at a time per address) ──> run ──> program
+//!                                                                     └─ output: parses what it prints
 //! ```
 //!
-//! The contract is in `docs/command.md`. Whatever is not clearly a refusal is unknown.
+//! The contract is in `docs/command.md`. Any failure that is not clearly a refusal has an unknown outcome.
 
+mod contract_test;
+mod lock;
+mod output;
 mod run;
-mod said;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod trial;
-mod turn;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+pub use contract_test::{ContractCheck, TryMoveError, try_move};
 use futures_util::future::join_all;
-use run::{Call, Heeded, Verb};
-use said::Held;
+use lock::AddressLock;
+use output::Assignment;
+use run::{Invocation, ProgramResult, Subcommand};
 pub use settings::{Address, Group, NodeIds, Settings};
 use tokio::sync::watch;
-pub use trial::{Line, try_move};
-use turn::Turn;
 use vipward_core::{
     AddressId, AddressKind, Association, AssociationId, CallOutcome, Condition, GroupId, Holder,
     Observation,
 };
 
-use super::mover::{Answer, Mover};
+use super::provider::{AddressProvider, ProviderResponse};
 use crate::fence::Fence;
 
-/// Why a call for an address that is not there ends.
+/// The error message for a call on an address that has no program.
 const NO_PROGRAM: &str = "the configuration has no program for such an address";
-/// Programs that the preflight runs at once.
-const TOGETHER: usize = 8;
+/// Limit on the programs that a preflight runs concurrently.
+const MAX_CONCURRENT_CHECKS: usize = 8;
 
-type Turns = BTreeMap<(GroupId, AddressId), Arc<Turn>>;
+type AddressLocks = BTreeMap<(GroupId, AddressId), Arc<AddressLock>>;
 
-/// The way to clouds by programs. Cheap to clone.
+/// An [`AddressProvider`] that runs the operator's external programs. Cheap to clone.
 #[derive(Clone)]
-pub struct Programs {
+pub struct CommandProvider {
     settings: Arc<watch::Sender<Arc<Settings>>>,
-    turns: Arc<Mutex<Turns>>,
+    locks: Arc<Mutex<AddressLocks>>,
 }
 
-impl Programs {
-    /// One that runs what `settings` name. It starts nothing yet.
+impl CommandProvider {
+    /// Creates a provider for the programs in `settings`, without running any.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        Self { settings: Arc::new(watch::Sender::new(Arc::new(settings))), turns: Arc::default() }
+        Self { settings: Arc::new(watch::Sender::new(Arc::new(settings))), locks: Arc::default() }
     }
 
-    /// Takes over what a reload of the configuration changed.
+    /// Applies reloaded settings.
     pub fn reload(&self, settings: Settings) {
         self.settings.send_replace(Arc::new(settings));
     }
@@ -64,22 +64,23 @@ impl Programs {
         Arc::clone(&self.settings.borrow())
     }
 
-    /// Whether a program moves that address.
+    /// Whether an external program manages this address.
     #[must_use]
-    pub fn has(&self, group: GroupId, address: AddressId) -> bool {
+    pub fn manages(&self, group: GroupId, address: AddressId) -> bool {
         self.settings().address(group, address).is_some()
     }
 
-    fn turn(&self, group: GroupId, address: AddressId) -> Arc<Turn> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(turns.entry((group, address)).or_default())
+    fn address_lock(&self, group: GroupId, address: AddressId) -> Arc<AddressLock> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(locks.entry((group, address)).or_default())
     }
 
-    /// A line for each address that this node may hold, and whose holder is known.
+    /// Returns a line naming the holder of each address that this node may hold. Addresses that cannot be read are
+    /// omitted.
     pub async fn discover(&self) -> Vec<String> {
         let settings = self.settings();
         let mut lines = Vec::new();
-        for (group, address, of) in settings.mine() {
+        for (group, address, of) in settings.eligible_addresses() {
             let Ok(held) = self.look(&settings, group, address).await.result else { continue };
             let holder = match held.map(|held| settings.holder(&held.by)) {
                 None => "nobody".to_owned(),
@@ -99,14 +100,17 @@ impl Programs {
         settings: &Settings,
         group: GroupId,
         address: AddressId,
-    ) -> Answer<Option<Held>> {
-        let Some(call) = Call::of(settings, group, address, Verb::Observe) else {
-            return said::error(NO_PROGRAM).into();
+    ) -> ProviderResponse<Option<Assignment>> {
+        let Some(call) = Invocation::of(settings, group, address, Subcommand::Observe) else {
+            return output::error(NO_PROGRAM).into();
         };
-        let turn = self.turn(group, address);
-        let (said, request_id) = turn.read(|| call.run()).await;
+        let address_lock = self.address_lock(group, address);
+        let (result, request_id) = address_lock.read(|| call.run()).await;
         let marked = settings.address(group, address).is_some_and(|address| address.marked);
-        Answer { result: said.and_then(|lines| said::held(&lines, marked)), request_id }
+        ProviderResponse {
+            result: result.and_then(|lines| output::held(&lines, marked)),
+            request_id,
+        }
     }
 
     /// Runs what changes an address: alone, and only while the fence lets it.
@@ -115,15 +119,15 @@ impl Programs {
         settings: &Settings,
         group: GroupId,
         address: AddressId,
-        verb: Verb<'_>,
+        verb: Subcommand<'_>,
         fence: Fence,
-    ) -> Heeded {
-        let Some(call) = Call::of(settings, group, address, verb) else {
-            return (Err(said::error(NO_PROGRAM)), None);
+    ) -> ProgramResult {
+        let Some(call) = Invocation::of(settings, group, address, verb) else {
+            return (Err(output::error(NO_PROGRAM)), None);
         };
-        let turn = self.turn(group, address);
-        let _turn = turn.change().await;
-        if !fence.begins() || !fence.opens() {
+        let address_lock = self.address_lock(group, address);
+        let _guard = address_lock.change().await;
+        if !fence.try_begin() || !fence.try_send() {
             return (Err(CallOutcome::NotStarted), None);
         }
         call.under(fence.term()).run().await
@@ -137,15 +141,17 @@ impl Programs {
         address: AddressId,
         of: &Address,
     ) -> Vec<String> {
-        let Some(call) = Call::of(settings, group, address, Verb::Prove) else { return Vec::new() };
-        let turn = self.turn(group, address);
-        let (said, _) = turn.read(|| call.run()).await;
+        let Some(call) = Invocation::of(settings, group, address, Subcommand::Prove) else {
+            return Vec::new();
+        };
+        let address_lock = self.address_lock(group, address);
+        let (result, _) = address_lock.read(|| call.run()).await;
         let program = of.program.first().map_or("", String::as_str);
         let failed = |verb: &str, outcome: &CallOutcome| {
-            let how = run::sentence(outcome);
+            let how = run::describe_outcome(outcome);
             vec![format!("{}: `{program} {verb}` {how}", of.id)]
         };
-        match said {
+        match result {
             Err(outcome) => failed("prove", &outcome),
             Ok(lines) if !lines.is_empty() => {
                 lines.into_iter().map(|line| format!("{}: {line}", of.id)).collect()
@@ -158,8 +164,8 @@ impl Programs {
     }
 }
 
-impl Mover for Programs {
-    async fn settled(&self, _: Duration) -> bool {
+impl AddressProvider for CommandProvider {
+    async fn wait_ready(&self, _: Duration) -> bool {
         true
     }
 
@@ -177,10 +183,10 @@ impl Mover for Programs {
         group: GroupId,
         _: AddressKind,
         addresses: &[AddressId],
-    ) -> Answer<Vec<Observation>> {
+    ) -> ProviderResponse<Vec<Observation>> {
         let settings = self.settings();
         let looks = addresses.iter().map(|address| self.look(&settings, group, *address));
-        let mut all = Answer { result: Ok(Vec::new()), request_id: None };
+        let mut all = ProviderResponse { result: Ok(Vec::new()), request_id: None };
         for (address, seen) in addresses.iter().zip(join_all(looks).await) {
             all.request_id = seen.request_id.or(all.request_id);
             all.result = all.result.and_then(|mut seen_so_far: Vec<Observation>| {
@@ -201,15 +207,15 @@ impl Mover for Programs {
         address: AddressId,
         only: Condition,
         fence: Fence,
-    ) -> Answer<AssociationId> {
+    ) -> ProviderResponse<AssociationId> {
         let settings = self.settings();
-        let verb = Verb::Claim(&only);
-        let (said, request_id) = self.change(&settings, group, address, verb, fence).await;
+        let verb = Subcommand::Claim(&only);
+        let (result, request_id) = self.change(&settings, group, address, verb, fence).await;
         let marked = settings.address(group, address).is_some_and(|address| address.marked);
-        let mark = said.and_then(|lines| said::mark(&lines, marked));
+        let mark = result.and_then(|lines| output::mark(&lines, marked));
         let own = || settings.own_id().to_owned();
         let result = mark.map(|mark| AssociationId(mark.unwrap_or_else(own).into()));
-        Answer { result, request_id }
+        ProviderResponse { result, request_id }
     }
 
     async fn release(
@@ -218,18 +224,18 @@ impl Mover for Programs {
         address: AddressId,
         held: &AssociationId,
         fence: Fence,
-    ) -> Answer<()> {
+    ) -> ProviderResponse<()> {
         let settings = self.settings();
-        let verb = Verb::Release(&held.0);
-        let (said, request_id) = self.change(&settings, group, address, verb, fence).await;
-        Answer { result: said.and_then(|lines| said::nothing(&lines)), request_id }
+        let verb = Subcommand::Release(&held.0);
+        let (result, request_id) = self.change(&settings, group, address, verb, fence).await;
+        ProviderResponse { result: result.and_then(|lines| output::nothing(&lines)), request_id }
     }
 
     async fn preflight(&self) -> Vec<String> {
         let settings = self.settings();
-        let mine: Vec<_> = settings.mine().collect();
+        let mine: Vec<_> = settings.eligible_addresses().collect();
         let mut problems = Vec::new();
-        for some in mine.chunks(TOGETHER) {
+        for some in mine.chunks(MAX_CONCURRENT_CHECKS) {
             let proofs =
                 some.iter().map(|(group, address, of)| self.prove(&settings, *group, *address, of));
             problems.extend(join_all(proofs).await.into_iter().flatten());

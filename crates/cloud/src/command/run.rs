@@ -1,4 +1,5 @@
-//! One run of a program: what it is told, how long it may take, and how its end is sorted.
+//! Runs an external program once: builds its arguments and environment, enforces the timeout, and classifies the exit
+//! status.
 
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -8,22 +9,22 @@ use tokio_util::sync::CancellationToken;
 use vipward_core::{AddressId, CallOutcome, Condition, GroupId, Term};
 use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
 
-use super::said::{error, last_line, lines};
+use super::output::{error, last_line, lines};
 use super::settings::{Address, Settings};
 
-/// So many bytes of what it says are kept, and it may say no more.
-const KEPT: usize = 16 << 10;
+/// Limit on a program's output. Printing more to stdout is an error.
+const MAX_OUTPUT_BYTES: usize = 16 << 10;
 
-/// What a program is asked for.
+/// The subcommand that a program is run with.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Verb<'a> {
+pub(super) enum Subcommand<'a> {
     Observe,
     Claim(&'a Condition),
     Release(&'a str),
     Prove,
 }
 
-impl Verb<'_> {
+impl Subcommand<'_> {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Observe => "observe",
@@ -34,11 +35,11 @@ impl Verb<'_> {
     }
 }
 
-/// A program, and all that it is told.
+/// One run of a program, with all of its inputs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Call<'a> {
+pub(super) struct Invocation<'a> {
     pub(super) address: &'a Address,
-    pub(super) verb: Verb<'a>,
+    pub(super) verb: Subcommand<'a>,
     pub(super) group: &'a str,
     pub(super) node: &'a str,
     pub(super) cloud_id: &'a str,
@@ -47,16 +48,16 @@ pub(super) struct Call<'a> {
     pub(super) within: Duration,
 }
 
-/// What it printed, without the request's name, and that name.
-pub(super) type Heeded = (Result<Vec<String>, CallOutcome>, Option<Arc<str>>);
+/// A program's output lines without the request ID line, and the request ID.
+pub(super) type ProgramResult = (Result<Vec<String>, CallOutcome>, Option<Arc<str>>);
 
-impl<'a> Call<'a> {
+impl<'a> Invocation<'a> {
     /// For an address of the settings, if a program moves it.
     pub(super) fn of(
         settings: &'a Settings,
         group: GroupId,
         address: AddressId,
-        verb: Verb<'a>,
+        verb: Subcommand<'a>,
     ) -> Option<Self> {
         Some(Self {
             address: settings.address(group, address)?,
@@ -82,11 +83,11 @@ impl<'a> Call<'a> {
     /// Every variable is always set, so that a script may insist on them.
     fn environment(&self) -> Vec<(&'static str, String)> {
         let (only, held) = match self.verb {
-            Verb::Claim(Condition::Always) => ("always", ""),
-            Verb::Claim(Condition::Free) => ("free", ""),
-            Verb::Claim(Condition::Unchanged(held)) => ("unchanged", &*held.0),
-            Verb::Release(held) => ("", held),
-            Verb::Observe | Verb::Prove => ("", ""),
+            Subcommand::Claim(Condition::Always) => ("always", ""),
+            Subcommand::Claim(Condition::Free) => ("free", ""),
+            Subcommand::Claim(Condition::Unchanged(held)) => ("unchanged", &*held.0),
+            Subcommand::Release(held) => ("", held),
+            Subcommand::Observe | Subcommand::Prove => ("", ""),
         };
         let credentials = std::env::var("CREDENTIALS_DIRECTORY").unwrap_or_default();
         vec![
@@ -103,7 +104,7 @@ impl<'a> Call<'a> {
     }
 
     /// Runs the program. Dropping the future kills it and all that it started.
-    pub(super) async fn run(self) -> Heeded {
+    pub(super) async fn run(self) -> ProgramResult {
         self.run_with(&[], Leftovers::Killed).await
     }
 
@@ -112,21 +113,21 @@ impl<'a> Call<'a> {
         self,
         variables: &[(&'static str, String)],
         leftovers: Leftovers,
-    ) -> Heeded {
+    ) -> ProgramResult {
         let limits = Limits {
             run: self.within,
             grace: Duration::ZERO,
-            most: KEPT as u64,
+            most: MAX_OUTPUT_BYTES as u64,
             leftovers,
             heard: Heard::All,
         };
         let mut environment = self.environment();
         environment.extend(variables.iter().cloned());
         let never = CancellationToken::new();
-        let (end, said, errors) =
-            process::run_apart(&self.argv(), &environment, KEPT, limits, &never).await;
-        let too_much = said.length > KEPT as u64;
-        let (lines, request_id) = lines(&said.text());
+        let (end, stdout, errors) =
+            process::run_apart(&self.argv(), &environment, MAX_OUTPUT_BYTES, limits, &never).await;
+        let too_much = stdout.length > MAX_OUTPUT_BYTES as u64;
+        let (lines, request_id) = lines(&stdout.text());
         let ended = match end {
             End::Exited(_) if too_much => Err(error("printed too much")),
             End::Exited(status) => of_status(status, &errors.text()),
@@ -140,21 +141,21 @@ impl<'a> Call<'a> {
 
 /// What is known after a program that ended by itself.
 fn of_status(status: ExitStatus, errors: &str) -> Result<(), CallOutcome> {
-    let told = || {
+    let detail = || {
         let last = last_line(errors).map_or_else(String::new, |last| format!(": {last}"));
         format!("{status}{last}")
     };
     match status.code() {
         Some(0) => Ok(()),
-        Some(10) => Err(CallOutcome::Refused { code: told().into() }),
-        Some(11) => Err(CallOutcome::Denied { code: told().into() }),
+        Some(10) => Err(CallOutcome::Refused { code: detail().into() }),
+        Some(11) => Err(CallOutcome::Denied { code: detail().into() }),
         Some(12) => Err(CallOutcome::Throttled),
-        Some(_) | None => Err(error(format!("ended with {}", told()))),
+        Some(_) | None => Err(error(format!("ended with {}", detail()))),
     }
 }
 
-/// How a run ended, as the end of a sentence about the program.
-pub(super) fn sentence(outcome: &CallOutcome) -> String {
+/// Describes an outcome as the predicate of a sentence whose subject is the program.
+pub(super) fn describe_outcome(outcome: &CallOutcome) -> String {
     match outcome {
         CallOutcome::Ok(_) => "did it".to_owned(),
         CallOutcome::NotStarted => "was not started".to_owned(),

@@ -1,52 +1,52 @@
-//! What programs move, and for whom.
+//! The settings of the command provider: nodes, groups, and the program for each address.
 
 use std::time::Duration;
 
 use vipward_core::{AddressId, Fencing, GroupId, Holder, NodeId};
 
-/// What programs move, and for whom.
+/// The part of the configuration that the command provider needs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node.
+    /// The local node.
     pub me: NodeId,
-    /// Every node, by [`NodeId`].
+    /// All nodes, indexed by [`NodeId`].
     pub nodes: Vec<NodeIds>,
-    /// Every group, by [`GroupId`].
+    /// All groups, indexed by [`GroupId`].
     pub groups: Vec<Group>,
-    /// How long one run may take.
+    /// The timeout for one run of a program.
     pub call_timeout: Duration,
 }
 
-/// What a node is called.
+/// The identifiers of a node.
 #[derive(Clone, Debug)]
 pub struct NodeIds {
-    /// By people.
+    /// The node's name in the configuration.
     pub name: String,
-    /// By the programs.
+    /// The ID by which external programs identify the node.
     pub cloud_id: Option<String>,
 }
 
-/// A group's addresses.
+/// A group and its addresses.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// Its name.
+    /// The group's name.
     pub name: String,
-    /// Whether this node has a priority in it: only then does the preflight try it.
-    pub mine: bool,
-    /// What moves, by [`AddressId`]: `None` where no program does it.
+    /// Whether this node has a priority in the group. The preflight checks only such groups.
+    pub eligible: bool,
+    /// The group's addresses, indexed by [`AddressId`]. `None` for those that no program manages.
     pub addresses: Vec<Option<Address>>,
 }
 
-/// An address and its program.
+/// An address and the external program that moves it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Address {
-    /// What the program calls it.
+    /// The address ID that is passed to the program.
     pub id: String,
-    /// The program and its first arguments.
+    /// The program and its leading arguments.
     pub program: Vec<String>,
-    /// How it refuses a claim that lands late.
+    /// How the program rejects a delayed claim.
     pub fencing: Fencing,
-    /// Whether each hold has a mark of its own.
+    /// Whether the program reports a unique ID for each assignment.
     pub marked: bool,
 }
 
@@ -55,9 +55,11 @@ impl Settings {
         self.groups.get(group.index())?.addresses.get(address.index())?.as_ref()
     }
 
-    /// What this node may hold.
-    pub(super) fn mine(&self) -> impl Iterator<Item = (GroupId, AddressId, &Address)> {
-        let groups = (0..).map(GroupId).zip(&self.groups).filter(|(_, group)| group.mine);
+    /// The addresses that this node may hold.
+    pub(super) fn eligible_addresses(
+        &self,
+    ) -> impl Iterator<Item = (GroupId, AddressId, &Address)> {
+        let groups = (0..).map(GroupId).zip(&self.groups).filter(|(_, group)| group.eligible);
         groups.flat_map(|(id, group)| {
             let addresses = (0..).map(AddressId).zip(&group.addresses);
             addresses.filter_map(move |(address, of)| Some((id, address, of.as_ref()?)))

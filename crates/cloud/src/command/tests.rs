@@ -1,4 +1,4 @@
-//! Programs as people write them: good ones, slow ones, ones that hang, and ones that print nonsense.
+//! Tests with correct, slow, hanging and misbehaving external programs.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use super::*;
 const GROUP: GroupId = GroupId(0);
 const ADDRESS: AddressId = AddressId(0);
 const KIND: AddressKind = AddressKind::Command { fencing: Fencing::None, marked: false };
-const LONG: Duration = Duration::from_secs(30);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The address 4711 and its program, a line of shell, at `lb-a` with the id 42.
 fn settings(script: &str, within: Duration) -> Settings {
@@ -25,13 +25,13 @@ fn settings(script: &str, within: Duration) -> Settings {
     Settings {
         me: NodeId(0),
         nodes: vec![node("lb-a", "42"), node("lb-b", "43")],
-        groups: vec![Group { name: "web".into(), mine: true, addresses: vec![Some(address)] }],
+        groups: vec![Group { name: "web".into(), eligible: true, addresses: vec![Some(address)] }],
         call_timeout: within,
     }
 }
 
-fn programs(script: &str) -> Programs {
-    Programs::new(settings(script, LONG))
+fn programs(script: &str) -> CommandProvider {
+    CommandProvider::new(settings(script, LONG_TIMEOUT))
 }
 
 fn fence(now: u64) -> Fence {
@@ -39,11 +39,11 @@ fn fence(now: u64) -> Fence {
     Fence::new(Some(Timestamp::from_millis(1_000)), clock).under(Term(7))
 }
 
-async fn claim(programs: &Programs, only: Condition) -> Answer<AssociationId> {
+async fn claim(programs: &CommandProvider, only: Condition) -> ProviderResponse<AssociationId> {
     programs.claim(GROUP, ADDRESS, only, fence(0)).await
 }
 
-async fn observe(script: &str) -> Answer<Vec<Observation>> {
+async fn observe(script: &str) -> ProviderResponse<Vec<Observation>> {
     programs(script).observe(GROUP, KIND, &[ADDRESS]).await
 }
 
@@ -51,11 +51,11 @@ async fn observe(script: &str) -> Answer<Vec<Observation>> {
 async fn a_program_is_told_what_it_needs_and_nothing_else() {
     let told = "echo \"$1,$2,$VIPWARD_GROUP,$VIPWARD_NODE,$VIPWARD_CLOUD_ID,$VIPWARD_TERM,$VIPWARD_ONLY,\
                 $VIPWARD_HELD,$VIPWARD_TIMEOUT_MS,$LANG\"";
-    let said = |only| async { claim(&programs(told), only).await.result.unwrap().0.to_string() };
+    let result = |only| async { claim(&programs(told), only).await.result.unwrap().0.to_string() };
     let held = Condition::Unchanged(AssociationId("m1".into()));
-    assert_eq!(said(Condition::Always).await, "claim,4711,web,lb-a,42,7,always,,30000,C");
-    assert_eq!(said(Condition::Free).await, "claim,4711,web,lb-a,42,7,free,,30000,C");
-    assert_eq!(said(held).await, "claim,4711,web,lb-a,42,7,unchanged,m1,30000,C");
+    assert_eq!(result(Condition::Always).await, "claim,4711,web,lb-a,42,7,always,,30000,C");
+    assert_eq!(result(Condition::Free).await, "claim,4711,web,lb-a,42,7,free,,30000,C");
+    assert_eq!(result(held).await, "claim,4711,web,lb-a,42,7,unchanged,m1,30000,C");
     let names = "env | sed 's/=.*//' | grep -v '^VIPWARD_' | sort | tr '\\n' ,";
     let names = claim(&programs(names), Condition::Always).await.result.unwrap();
     let known = ["CREDENTIALS_DIRECTORY", "LANG", "PATH", "PWD", "SHLVL", "_", ""];
@@ -80,9 +80,9 @@ async fn only_three_statuses_say_that_nothing_was_changed() {
         assert!(format!("{ended:?}").replace('\\', "").contains(told), "{script}: {ended:?}");
     }
     // What cannot be started has changed nothing, but it is no refusal either.
-    let mut missing = settings("", LONG);
+    let mut missing = settings("", LONG_TIMEOUT);
     missing.groups[0].addresses[0].as_mut().unwrap().program = vec!["/no/such/program".to_owned()];
-    let ended = claim(&Programs::new(missing), Condition::Always).await.result.unwrap_err();
+    let ended = claim(&CommandProvider::new(missing), Condition::Always).await.result.unwrap_err();
     assert!(ended.is_unknown(), "{ended:?}");
 }
 
@@ -110,9 +110,9 @@ async fn a_read_is_free_or_names_the_holder() {
 #[tokio::test]
 async fn a_mark_that_the_file_promises_is_insisted_on() {
     let marked = |script: &str| {
-        let mut settings = settings(script, LONG);
+        let mut settings = settings(script, LONG_TIMEOUT);
         settings.groups[0].addresses[0].as_mut().unwrap().marked = true;
-        Programs::new(settings)
+        CommandProvider::new(settings)
     };
     assert_eq!(claim(&marked("echo m8"), Condition::Always).await.result.unwrap().0.as_ref(), "m8");
     assert!(claim(&marked("true"), Condition::Always).await.result.unwrap_err().is_unknown());
@@ -128,7 +128,7 @@ async fn what_runs_too_long_is_killed_with_all_that_it_started() {
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("child");
     let script = |then: &str| format!("sleep 300 & echo $! > {}; {then}", file.display());
-    let hangs = Programs::new(settings(&script("wait"), Duration::from_millis(300)));
+    let hangs = CommandProvider::new(settings(&script("wait"), Duration::from_millis(300)));
     let ended = claim(&hangs, Condition::Always).await.result.unwrap_err();
     assert_eq!(ended, CallOutcome::Timeout);
     ends(&file).await;
@@ -178,7 +178,7 @@ async fn a_change_does_not_wait_for_a_read_which_begins_again() {
     until("the first read begins", || directory.path().join("first").exists()).await;
     let began = Instant::now();
     claim(&programs, Condition::Always).await.result.unwrap();
-    assert!(began.elapsed() < LONG / 3);
+    assert!(began.elapsed() < LONG_TIMEOUT / 3);
     let seen = reading.await.unwrap().result.unwrap();
     assert_eq!(seen[0].association.as_ref().unwrap().holder, Holder::Node(NodeId(0)));
 }
@@ -225,9 +225,9 @@ async fn the_preflight_tells_what_the_program_says() {
     let blind = found("[ $1 = prove ] || exit 3").await;
     assert!(blind[0].contains("`/bin/sh observe` ended with exit status: 3"), "{blind:?}");
     // Who may not hold it tries nothing.
-    let mut elsewhere = settings("exit 1", LONG);
-    elsewhere.groups[0].mine = false;
-    assert_eq!(Programs::new(elsewhere).preflight().await, [""; 0]);
+    let mut elsewhere = settings("exit 1", LONG_TIMEOUT);
+    elsewhere.groups[0].eligible = false;
+    assert_eq!(CommandProvider::new(elsewhere).preflight().await, [""; 0]);
 }
 
 /// A cloud of one file, which keeps its conditions.
@@ -243,7 +243,7 @@ esac
 "#;
 
 /// What the trial tells of a program, whose address is so in the beginning.
-async fn tried(script: &str, is: &str, fencing: Fencing) -> Vec<Line> {
+async fn tried(script: &str, is: &str, fencing: Fencing) -> Vec<ContractCheck> {
     let directory = TempDir::new().unwrap();
     fs::write(directory.path().join("is"), is).unwrap();
     let script = format!("cd {}\n{script}", directory.path().display());
@@ -254,10 +254,10 @@ async fn tried(script: &str, is: &str, fencing: Fencing) -> Vec<Line> {
     lines
 }
 
-fn failures<'a>(lines: &'a [Line]) -> Vec<&'a str> {
-    let failure = |line: &'a Line| match line {
-        Line::Fails(what) => Some(what.as_str()),
-        Line::Holds(_) | Line::NotTried(_) => None,
+fn failures<'a>(lines: &'a [ContractCheck]) -> Vec<&'a str> {
+    let failure = |line: &'a ContractCheck| match line {
+        ContractCheck::Failed(what) => Some(what.as_str()),
+        ContractCheck::Passed(_) | ContractCheck::Skipped(_) => None,
     };
     lines.iter().filter_map(failure).collect()
 }
@@ -266,8 +266,9 @@ fn failures<'a>(lines: &'a [Line]) -> Vec<&'a str> {
 async fn a_good_program_passes_its_trial() {
     let lines = tried(GOOD, "held 43", Fencing::TwoCalls).await;
     assert_eq!(failures(&lines), [""; 0], "{lines:#?}");
-    let holds =
-        |part: &str| lines.iter().any(|it| matches!(it, Line::Holds(it) if it.contains(part)));
+    let holds = |part: &str| {
+        lines.iter().any(|it| matches!(it, ContractCheck::Passed(it) if it.contains(part)))
+    };
     for part in [
         "names a node of the file: lb-b",
         "claim of a free address is refused",
@@ -283,7 +284,9 @@ async fn a_good_program_passes_its_trial() {
     // With nobody to take it from, the fence cannot be tried.
     let alone = tried(GOOD, "free", Fencing::TwoCalls).await;
     assert_eq!(failures(&alone), [""; 0], "{alone:#?}");
-    assert!(alone.iter().any(|it| matches!(it, Line::NotTried(it) if it.starts_with("fence"))));
+    assert!(
+        alone.iter().any(|it| matches!(it, ContractCheck::Skipped(it) if it.starts_with("fence")))
+    );
 }
 
 #[tokio::test]
@@ -298,7 +301,9 @@ async fn a_trial_finds_what_a_program_does_wrong() {
     assert!(found(&chatty, Fencing::None).await.contains("printed, but \"moving it now\""));
     // A stranger's address is left alone, and so is one that serves.
     let lines = tried(GOOD, "held 99", Fencing::None).await;
-    assert!(matches!(lines.as_slice(), [Line::Fails(it)] if it.contains("nothing was moved")));
-    let serving = try_move(&settings(GOOD, LONG), "4711", &mut |_| {}).await;
-    assert!(serving.unwrap_err().contains("cut off"));
+    assert!(
+        matches!(lines.as_slice(), [ContractCheck::Failed(it)] if it.contains("nothing was moved"))
+    );
+    let serving = try_move(&settings(GOOD, LONG_TIMEOUT), "4711", &mut |_| {}).await;
+    assert!(serving.unwrap_err().to_string().contains("cut off"));
 }

@@ -1,4 +1,4 @@
-//! What is the same for every cloud, tried with one that is not EC2.
+//! Tests of the provider-independent code, using a mock provider.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,34 +13,34 @@ use vipward_core::{
 
 use super::*;
 
-const SOON: Duration = Duration::from_millis(50);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
 const ADDRESS: AddressId = AddressId(0);
 const KIND: AddressKind = AddressKind::ElasticIp;
 
-/// A cloud of one address, at a peer in the beginning.
+/// A mock provider with one address, which a peer holds initially.
 #[derive(Clone)]
-struct Shelf {
+struct MockProvider {
     holder: Arc<Mutex<Option<NodeId>>>,
     changes: Arc<AtomicUsize>,
     answers: bool,
 }
 
-impl Shelf {
+impl MockProvider {
     /// What a request for a change comes to.
-    async fn change<T>(&self, fence: Fence, done: Result<T, CallOutcome>) -> Answer<T> {
-        if !fence.begins() || !fence.opens() {
+    async fn change<T>(&self, fence: Fence, done: Result<T, CallOutcome>) -> ProviderResponse<T> {
+        if !fence.try_begin() || !fence.try_send() {
             return CallOutcome::Error { what: "it did not leave".into() }.into();
         }
         self.changes.fetch_add(1, Ordering::SeqCst);
         if !self.answers {
             pending::<()>().await;
         }
-        Answer { result: done, request_id: Some("shelf-1".into()) }
+        ProviderResponse { result: done, request_id: Some("shelf-1".into()) }
     }
 }
 
-impl Mover for Shelf {
-    async fn settled(&self, _: Duration) -> bool {
+impl AddressProvider for MockProvider {
+    async fn wait_ready(&self, _: Duration) -> bool {
         true
     }
 
@@ -57,7 +57,7 @@ impl Mover for Shelf {
         _: GroupId,
         _: AddressKind,
         addresses: &[AddressId],
-    ) -> Answer<Vec<Observation>> {
+    ) -> ProviderResponse<Vec<Observation>> {
         let holder = *self.holder.lock().unwrap();
         let held = holder.map(|node| Association { id: mark(), holder: Holder::Node(node) });
         let seen = |address: &AddressId| Observation {
@@ -65,7 +65,7 @@ impl Mover for Shelf {
             ip: None,
             association: held.clone(),
         };
-        Answer { result: Ok(addresses.iter().map(seen).collect()), request_id: None }
+        ProviderResponse { result: Ok(addresses.iter().map(seen).collect()), request_id: None }
     }
 
     async fn claim(
@@ -74,7 +74,7 @@ impl Mover for Shelf {
         _: AddressId,
         only: Condition,
         fence: Fence,
-    ) -> Answer<AssociationId> {
+    ) -> ProviderResponse<AssociationId> {
         let done = {
             let mut holder = self.holder.lock().unwrap();
             if only == Condition::Free && holder.is_some() {
@@ -93,7 +93,7 @@ impl Mover for Shelf {
         _: AddressId,
         held: &AssociationId,
         fence: Fence,
-    ) -> Answer<()> {
+    ) -> ProviderResponse<()> {
         assert_eq!(*held, mark());
         *self.holder.lock().unwrap() = None;
         self.change(fence, Ok(())).await
@@ -112,17 +112,26 @@ fn claim(only: Condition) -> Operation {
     Operation::Claim { kind: KIND, address: ADDRESS, only }
 }
 
-fn caller(answers: bool) -> Caller<Shelf> {
+fn caller(answers: bool) -> CallExecutor<MockProvider> {
     let holder = Arc::new(Mutex::new(Some(NodeId(1))));
-    Caller::new(Shelf { holder, changes: Arc::default(), answers }, Arc::new(()))
+    CallExecutor::new(MockProvider { holder, changes: Arc::default(), answers }, Arc::new(()))
 }
 
 /// How a call ends that must not leave after 1 s, at `now`.
-async fn end_at(now: Duration, caller: &Caller<Shelf>, operation: Operation) -> Finished {
+async fn end_at(
+    now: Duration,
+    caller: &CallExecutor<MockProvider>,
+    operation: Operation,
+) -> CallResult {
     let clock: Clock = Arc::new(move || Timestamp::default() + now);
     let not_after = operation.mutates().map(|_| Timestamp::from_millis(1_000));
     let (id, group, term) = (CallId(1), GroupId(0), Term(1));
-    caller.execute(CloudCall { id, group, term, operation, not_after, timeout: SOON }, &clock).await
+    caller
+        .execute(
+            CloudCall { id, group, term, operation, not_after, timeout: SHORT_TIMEOUT },
+            &clock,
+        )
+        .await
 }
 
 #[tokio::test]
@@ -157,14 +166,14 @@ async fn what_its_fence_kept_back_has_no_effect_whatever_the_cloud_makes_of_it()
     let late = claim(Condition::Always);
     let ended = end_at(Duration::from_secs(2), &caller, late).await;
     assert_eq!(ended.outcome, CallOutcome::NotStarted);
-    assert_eq!(caller.mover().changes.load(Ordering::SeqCst), 0);
+    assert_eq!(caller.provider().changes.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
 async fn a_call_that_is_cut_off_is_unknown_and_speaks_against_the_preflight() {
     let caller = caller(false);
     let claim = claim(Condition::Always);
-    assert!(timeout(SOON, caller.doubted()).await.is_err());
+    assert!(timeout(SHORT_TIMEOUT, caller.preflight_requested()).await.is_err());
     assert_eq!(end_at(Duration::ZERO, &caller, claim).await.outcome, CallOutcome::Timeout);
-    assert!(timeout(SOON, caller.doubted()).await.is_ok());
+    assert!(timeout(SHORT_TIMEOUT, caller.preflight_requested()).await.is_ok());
 }

@@ -1,28 +1,28 @@
-//! The promises, one by one, for each store.
+//! Tests each guarantee of the `Store` interface against each store.
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use vipward_core::Input;
 
-use super::gateway::Harm;
+use super::gateway::InjectedFault;
 use super::*;
 
 const RACERS: u64 = 200;
 /// So many of them share a machine, and so connections.
-const TOGETHER: u64 = 10;
+const RACERS_PER_CLIENT: u64 = 10;
 
 /// Two hundred machines write over the same version, with clocks two hours apart: one wins, and
 /// the others know that they did not.
-async fn one_racer_wins(store: Tried) {
+async fn one_racer_wins(store: TestStore) {
     // Given servers that believe in times an hour ahead and an hour behind,
     let gateways = [store.gateway(60).await, store.gateway(-60).await];
     let mut machines = Vec::new();
-    for (machine, gateway) in (0..RACERS / TOGETHER).zip(gateways.iter().cycle()) {
+    for (machine, gateway) in (0..RACERS / RACERS_PER_CLIENT).zip(gateways.iter().cycle()) {
         let arbiter = store.arbiter(gateway, &format!("lb-{machine}"));
         // whose first refusal tells the client by how much;
-        let mut problem = arbiter.prove().await;
+        let mut problem = arbiter.self_test().await;
         if problem.as_deref().is_some_and(|problem| problem.contains("RequestTimeTooSkewed")) {
-            problem = arbiter.prove().await;
+            problem = arbiter.self_test().await;
         }
         assert_eq!(problem, None);
         machines.push(arbiter);
@@ -55,11 +55,11 @@ async fn one_racer_wins(store: Tried) {
 }
 
 /// A write took effect and its answer is lost: reading again shows it, by its nonce.
-async fn a_lost_answer_is_found_by_its_nonce(store: Tried) {
+async fn a_lost_answer_is_found_by_its_nonce(store: TestStore) {
     let gateway = store.gateway(0).await;
     let arbiter = store.arbiter(&gateway, "lb-a");
     let free = written(put(&arbiter, held("lb-b", 1), None).await);
-    gateway.harm_writes(Some(Harm::Lost));
+    gateway.harm_writes(Some(InjectedFault::Lost));
     let lost = put(&arbiter, held("lb-a", 2), Some(&free)).await;
     assert!(matches!(lost, ArbiterOutcome::Unknown { .. }), "{lost:?}");
     gateway.harm_writes(None);
@@ -71,11 +71,11 @@ async fn a_lost_answer_is_found_by_its_nonce(store: Tried) {
 }
 
 /// A write lands after its caller gave up and another has written: it changes nothing.
-async fn a_late_write_is_refused(store: Tried) {
+async fn a_late_write_is_refused(store: TestStore) {
     let gateway = store.gateway(0).await;
     let (slow, quick) = (store.arbiter(&gateway, "lb-a"), store.arbiter(&gateway, "lb-b"));
     let free = written(put(&slow, held("lb-a", 1), None).await);
-    gateway.harm_writes(Some(Harm::Late(2 * SHORT)));
+    gateway.harm_writes(Some(InjectedFault::Late(2 * SHORT_TIMEOUT)));
     let late = put(&slow, held("lb-a", 2), Some(&free)).await;
     assert!(matches!(late, ArbiterOutcome::Unknown { .. }), "{late:?}");
     gateway.harm_writes(None);
@@ -85,7 +85,7 @@ async fn a_late_write_is_refused(store: Tried) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, landed).await.expect("the late write lands");
+    tokio::time::timeout(REQUEST_TIMEOUT, landed).await.expect("the late write lands");
     let last = gateway.seen("web.json").pop().expect("a write");
     assert!(last.status.is_some_and(|status| (400..500).contains(&status)), "{last:?}");
     assert_eq!(read(&quick).await.expect("a record").0, held("lb-b", 3));
@@ -93,14 +93,14 @@ async fn a_late_write_is_refused(store: Tried) {
 
 /// No answer within the call's time: the outcome is not known, and the next call does not wait for
 /// connections that may be dead.
-async fn silence_is_no_answer(store: Tried) {
+async fn silence_is_no_answer(store: TestStore) {
     let gateway = store.gateway(0).await;
     let arbiter = store.arbiter(&gateway, "lb-a");
     assert_eq!(read(&arbiter).await, None);
     let before = gateway.connections();
-    gateway.harm_writes(Some(Harm::BlackHole));
+    gateway.harm_writes(Some(InjectedFault::BlackHole));
     let record = held("lb-a", 1);
-    let silent = call(&arbiter, ArbiterOperation::Put { record, over: None }, SHORT).await;
+    let silent = call(&arbiter, ArbiterOperation::Put { record, over: None }, SHORT_TIMEOUT).await;
     assert_eq!(silent, ArbiterOutcome::Unknown { what: "no answer in time".into() });
     gateway.harm_writes(None);
     assert_eq!(read(&arbiter).await, None);
@@ -108,18 +108,18 @@ async fn silence_is_no_answer(store: Tried) {
 }
 
 /// A store that does not keep its promises is found out before it matters, and its vote is not taken.
-async fn a_careless_store_is_not_believed(store: Tried) {
+async fn a_careless_store_is_not_believed(store: TestStore) {
     let gateway = store.gateway(0).await;
     let arbiter = store.arbiter(&gateway, "lb-a");
-    let fit = arbiter.prove().await;
+    let fit = arbiter.self_test().await;
     assert_eq!(fit, None);
     for (writes, reads, says) in [
-        (Some(Harm::Unconditional), None, "writes although the record has changed"),
-        (None, Some(Harm::Stale), "does not show the last write"),
+        (Some(InjectedFault::Unconditional), None, "writes although the record has changed"),
+        (None, Some(InjectedFault::Stale), "does not show the last write"),
     ] {
         gateway.harm_writes(writes);
         gateway.harm_reads(reads);
-        let problem = arbiter.prove().await.expect(says);
+        let problem = arbiter.self_test().await.expect(says);
         assert!(problem.contains(says), "{problem}");
         let refused = put(&arbiter, held("lb-a", 1), None).await;
         assert_eq!(refused, ArbiterOutcome::Refused { what: problem });
@@ -127,13 +127,13 @@ async fn a_careless_store_is_not_believed(store: Tried) {
     // None of it came near the group's record; and when the store has come to its senses, it is used.
     assert!(gateway.seen("web.json").is_empty());
     gateway.harm_reads(None);
-    assert_eq!(arbiter.prove().await, None);
+    assert_eq!(arbiter.self_test().await, None);
     written(put(&arbiter, held("lb-a", 1), None).await);
 }
 
 /// While all is well the groups' records are not touched, and yet the first request that counts
 /// finds an open connection.
-async fn connections_are_open_and_records_untouched(store: Tried) {
+async fn connections_are_open_and_records_untouched(store: TestStore) {
     let gateway = store.gateway(0).await;
     let arbiter = store.arbiter(&gateway, "lb-a");
     let (inputs, mut told) = mpsc::channel(8);
@@ -145,11 +145,11 @@ async fn connections_are_open_and_records_untouched(store: Tried) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, touched).await.expect("connections are used");
+    tokio::time::timeout(REQUEST_TIMEOUT, touched).await.expect("connections are used");
     checks.abort();
     let _ = checks.await;
     assert!(gateway.seen(".json").is_empty());
-    assert_eq!(arbiter.touch().await, None);
+    assert_eq!(arbiter.warm_connections().await, None);
     let open = gateway.connections();
     tokio::time::sleep(Duration::from_millis(50)).await; // A connection is free a moment later.
     assert_eq!(read(&arbiter).await, None);
@@ -157,15 +157,15 @@ async fn connections_are_open_and_records_untouched(store: Tried) {
 }
 
 /// Trouble is told when it lasts, and so is its end.
-async fn trouble_is_told(store: Tried) {
+async fn trouble_is_told(store: TestStore) {
     let gateway = store.gateway(0).await;
-    let arbiter = store.arbiter_with(&gateway, "lb-a", 4 * SHORT);
+    let arbiter = store.arbiter_with(&gateway, "lb-a", 4 * SHORT_TIMEOUT);
     let (inputs, mut told) = mpsc::channel(8);
     let checks = tokio::spawn(run_checks(arbiter.clone(), inputs));
     assert_eq!(told.recv().await, Some(Input::ArbiterChecked { problem: None }));
     for (harm, says) in [
-        (Harm::Refused(403, "AccessDenied"), "allow this node's role"),
-        (Harm::BlackHole, "does not answer"),
+        (InjectedFault::Refused(403, "AccessDenied"), "allow this node's role"),
+        (InjectedFault::BlackHole, "does not answer"),
     ] {
         gateway.harm_reads(Some(harm));
         let Some(Input::ArbiterChecked { problem: Some(problem) }) = told.recv().await else {
@@ -182,7 +182,7 @@ async fn trouble_is_told(store: Tried) {
 macro_rules! conforms {
     ($store:ident $(, $needs:literal)?) => {
         mod $store {
-            use super::Tried;
+            use super::TestStore;
 
             conforms!(@ $store, [$($needs)?],
                 one_racer_wins,
@@ -200,7 +200,7 @@ macro_rules! conforms {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         $(#[ignore = $needs])?
         async fn $promise() {
-            super::$promise(Tried::$store().await).await;
+            super::$promise(TestStore::$store().await).await;
         }
         conforms!(@ $store, [$($needs)?], $($rest,)*);
     };

@@ -1,5 +1,4 @@
-//! What stands between an arbiter's edge and a store: it passes requests on, harms some, and keeps a
-//! clock of its own.
+//! A proxy between the arbiter and a store that injects faults and has its own clock.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +17,9 @@ use jiff::{SignedDuration, Timestamp as WallTime};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::AbortOnDropHandle;
 
-/// What becomes of a request.
+/// The fault to inject into a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Harm {
+pub(super) enum InjectedFault {
     /// Passed on; the answer is lost.
     Lost,
     /// No answer, and passed on so much later.
@@ -35,8 +34,8 @@ pub(super) enum Harm {
     Stale,
 }
 
-/// AWS takes no request whose time is further off.
-const SKEW_MOST: SignedDuration = SignedDuration::from_mins(15);
+/// AWS rejects requests whose timestamp is further off.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(15);
 
 pub(super) struct Gateway {
     pub(super) url: String,
@@ -49,15 +48,15 @@ struct State {
     /// By how much this server's clock is ahead of the caller's.
     ahead: SignedDuration,
     /// Of writes, and of reads.
-    harm: Mutex<[Option<Harm>; 2]>,
+    harm: Mutex<[Option<InjectedFault>; 2]>,
     connections: AtomicUsize,
-    seen: Mutex<Vec<Seen>>,
+    seen: Mutex<Vec<RecordedRequest>>,
     first_read: Mutex<Option<Answer>>,
 }
 
-/// A request, and what the store said.
+/// A request and the status of the store's response.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct RecordedRequest {
     /// Where the record is.
     pub(super) key: String,
     pub(super) writes: bool,
@@ -98,12 +97,12 @@ impl Gateway {
     }
 
     /// Harms every write from now on, or none.
-    pub(super) fn harm_writes(&self, harm: Option<Harm>) {
+    pub(super) fn harm_writes(&self, harm: Option<InjectedFault>) {
         self.state.harm.lock().unwrap()[0] = harm;
     }
 
     /// Harms every read from now on, or none.
-    pub(super) fn harm_reads(&self, harm: Option<Harm>) {
+    pub(super) fn harm_reads(&self, harm: Option<InjectedFault>) {
         self.state.harm.lock().unwrap()[1] = harm;
     }
 
@@ -112,7 +111,7 @@ impl Gateway {
     }
 
     /// Every request so far whose key ends so.
-    pub(super) fn seen(&self, end: &str) -> Vec<Seen> {
+    pub(super) fn seen(&self, end: &str) -> Vec<RecordedRequest> {
         let seen = self.state.seen.lock().unwrap();
         seen.iter().filter(|seen| seen.key.ends_with(end)).cloned().collect()
     }
@@ -130,39 +129,41 @@ async fn answer(
         return Ok(state.dated(refusal));
     }
     let harm = state.harm.lock().unwrap()[usize::from(!writes)];
-    let note = |status| state.seen.lock().unwrap().push(Seen { key: key.clone(), writes, status });
+    let note = |status| {
+        state.seen.lock().unwrap().push(RecordedRequest { key: key.clone(), writes, status })
+    };
     match harm {
-        Some(Harm::BlackHole) => {
+        Some(InjectedFault::BlackHole) => {
             note(None);
             return std::future::pending().await;
         }
-        Some(Harm::Refused(status, code)) => {
+        Some(InjectedFault::Refused(status, code)) => {
             note(Some(status));
             return Ok(state.dated(refusal(&head, status, code)));
         }
-        Some(Harm::Late(after)) => {
+        Some(InjectedFault::Late(after)) => {
             let (state, key) = (Arc::clone(&state), key.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(after).await;
                 let (answer, _) = pass_on(state.upstream, head, body).await.unwrap();
                 let status = Some(answer.status.as_u16());
-                state.seen.lock().unwrap().push(Seen { key, writes, status });
+                state.seen.lock().unwrap().push(RecordedRequest { key, writes, status });
             });
             return Err(Gone);
         }
-        Some(Harm::Unconditional) => body = without_conditions(&mut head, body),
-        Some(Harm::Lost | Harm::Stale) | None => {}
+        Some(InjectedFault::Unconditional) => body = without_conditions(&mut head, body),
+        Some(InjectedFault::Lost | InjectedFault::Stale) | None => {}
     }
     let (mut answer, mut text) = pass_on(state.upstream, head, body).await.map_err(|_| Gone)?;
     note(Some(answer.status.as_u16()));
     if !writes {
         let mut first = state.first_read.lock().unwrap();
         let first = first.get_or_insert_with(|| (answer.clone(), text.clone()));
-        if harm == Some(Harm::Stale) {
+        if harm == Some(InjectedFault::Stale) {
             (answer, text) = first.clone();
         }
     }
-    if harm == Some(Harm::Lost) {
+    if harm == Some(InjectedFault::Lost) {
         return Err(Gone);
     }
     Ok(state.dated((answer, text)))
@@ -218,7 +219,7 @@ fn too_skewed(head: &request::Parts, ahead: SignedDuration) -> Option<Answer> {
     let signed = head.headers.get("x-amz-date")?.to_str().ok()?.replace('Z', "+0000");
     let signed = WallTime::strptime("%Y%m%dT%H%M%S%z", signed).unwrap();
     let off = (WallTime::now() + ahead).duration_since(signed);
-    (off.abs() > SKEW_MOST).then(|| refusal(head, 403, "RequestTimeTooSkewed"))
+    (off.abs() > MAX_CLOCK_SKEW).then(|| refusal(head, 403, "RequestTimeTooSkewed"))
 }
 
 fn refusal(head: &request::Parts, status: u16, code: &str) -> Answer {

@@ -1,7 +1,7 @@
-//! What any store of records must do, tried on each of them behind a gateway that harms requests.
+//! Conformance tests for record stores, run through a gateway that injects faults.
 //!
-//! The simulated cloud's objects are tried always. Real implementations of S3's and `DynamoDB`'s API
-//! are tried by `tests/run arbiter`, which starts them and names them in the environment.
+//! The simulated cloud's object store is always tested. `tests/run arbiter` also starts real implementations of the S3
+//! and `DynamoDB` APIs, and passes their addresses in the environment.
 
 mod conformance;
 mod gateway;
@@ -29,37 +29,37 @@ use vipward_sim_cloud::{Options, SimulatedCloud};
 
 use super::*;
 
-/// Long: a stand-in written in Python, two hundred callers, and a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// For requests that get no answer.
-const SHORT: Duration = Duration::from_millis(500);
+/// Generous, to allow for a mock written in Python, two hundred callers and a busy machine.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for requests that get no response.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A store, and a cluster that nobody else uses.
-struct Tried {
-    place: Place,
+/// A store under test, with a unique cluster name.
+struct TestStore {
+    location: StoreLocation,
     upstream: SocketAddr,
     cluster: String,
     _cloud: Option<SimulatedCloud>,
 }
 
-impl Tried {
-    fn new(place: Place, upstream: SocketAddr, cloud: Option<SimulatedCloud>) -> Self {
+impl TestStore {
+    fn new(location: StoreLocation, upstream: SocketAddr, cloud: Option<SimulatedCloud>) -> Self {
         let cluster = format!("c{:x}", getrandom::u64().unwrap());
-        Self { place, upstream, cluster, _cloud: cloud }
+        Self { location, upstream, cluster, _cloud: cloud }
     }
 
     async fn simulated() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let cloud = SimulatedCloud::start(listener, Options::default()).unwrap();
         let address = cloud.address();
-        Self::new(Place::S3 { bucket: "records".into() }, address, Some(cloud))
+        Self::new(StoreLocation::S3 { bucket: "records".into() }, address, Some(cloud))
     }
 
     async fn s3() -> Self {
         let upstream = named("VIPWARD_S3");
         let store = s3::S3::new(&sdk(), Some(&format!("http://{upstream}")), "records");
         let _ = store.client().create_bucket().bucket("records").send().await; // By another test.
-        Self::new(Place::S3 { bucket: "records".into() }, upstream, None)
+        Self::new(StoreLocation::S3 { bucket: "records".into() }, upstream, None)
     }
 
     async fn dynamodb() -> Self {
@@ -72,7 +72,7 @@ impl Tried {
         let table = table.billing_mode(BillingMode::PayPerRequest);
         let table = table.key_schema(key.build().unwrap());
         let _ = table.attribute_definitions(kind.build().unwrap()).send().await; // As above.
-        Self::new(Place::DynamoDb { table: "records".into() }, upstream, None)
+        Self::new(StoreLocation::DynamoDb { table: "records".into() }, upstream, None)
     }
 
     /// A way to the store that can be harmed; its clock is so many minutes ahead.
@@ -81,17 +81,17 @@ impl Tried {
     }
 
     fn arbiter(&self, gateway: &Gateway, node: &str) -> Arbiter {
-        self.arbiter_with(gateway, node, PATIENCE)
+        self.arbiter_with(gateway, node, REQUEST_TIMEOUT)
     }
 
-    fn arbiter_with(&self, gateway: &Gateway, node: &str, patience: Duration) -> Arbiter {
+    fn arbiter_with(&self, gateway: &Gateway, node: &str, request_timeout: Duration) -> Arbiter {
         let settings = Settings {
-            place: self.place.clone(),
+            location: self.location.clone(),
             endpoint_url: Some(gateway.url.clone()),
             prefix: "tests/".into(),
-            patience,
-            keep_warm: Duration::from_millis(50),
-            names: Names {
+            request_timeout,
+            keep_warm_interval: Duration::from_millis(50),
+            names: RecordNames {
                 cluster: self.cluster.clone(),
                 node: node.into(),
                 groups: vec!["web".into(), "api".into()],
@@ -138,12 +138,12 @@ async fn call(arbiter: &Arbiter, operation: ArbiterOperation, within: Duration) 
         timeout: within,
     };
     let clock: Clock = Arc::new(|| Timestamp::from_millis(1_000));
-    arbiter.settled(PATIENCE).await;
+    arbiter.wait_ready(REQUEST_TIMEOUT).await;
     arbiter.execute(call, &clock).await.outcome
 }
 
 async fn read(arbiter: &Arbiter) -> Option<(ArbiterRecord, RecordVersion)> {
-    let outcome = call(arbiter, ArbiterOperation::Read, PATIENCE).await;
+    let outcome = call(arbiter, ArbiterOperation::Read, REQUEST_TIMEOUT).await;
     let ArbiterOutcome::Read(read) = outcome else { panic!("{outcome:?}") };
     read
 }
@@ -153,7 +153,7 @@ async fn put(
     record: ArbiterRecord,
     over: Option<&RecordVersion>,
 ) -> ArbiterOutcome {
-    call(arbiter, ArbiterOperation::Put { record, over: over.cloned() }, PATIENCE).await
+    call(arbiter, ArbiterOperation::Put { record, over: over.cloned() }, REQUEST_TIMEOUT).await
 }
 
 fn written(outcome: ArbiterOutcome) -> RecordVersion {

@@ -1,5 +1,5 @@
-//! Whatever the cloud answers is understood or told as an error: `tests/fuzz`. The answers take no way over a network,
-//! but that of the SDK's parser and of what we make of its result.
+//! Fuzz target for `tests/fuzz`: every EC2 response must be parsed or reported as an error. Responses pass through the
+//! SDK's parser and this crate's conversion, without a network.
 
 use aws_sdk_ec2::error::SdkError;
 use aws_sdk_ec2::operation::describe_addresses::{DescribeAddresses, DescribeAddressesError};
@@ -17,7 +17,7 @@ fn fuzz_answers() {
     let set =
         [address("eipalloc-1", "eipassoc-1", "eni-b"), address("eipalloc-2", "", "")].concat();
     let refusal = |code| {
-        let Reply::Answer(_, text) = error(400, code) else { panic!("no answer") };
+        let Reply::ProviderResponse(_, text) = error(400, code) else { panic!("no answer") };
         text
     };
     let samples = [
@@ -26,7 +26,7 @@ fn fuzz_answers() {
         refusal("RequestLimitExceeded"),
     ];
     let cluster = settings("http://127.0.0.1").cluster;
-    let own = identity::Own::of_file(&cluster);
+    let own = identity::LocalIdentity::of_file(&cluster);
     let operation = DescribeAddresses::new().config().unwrap();
     let reader = operation.load::<SharedResponseDeserializer>().unwrap();
     let both = [AddressId(0), AddressId(1)];

@@ -1,4 +1,4 @@
-//! Requests of a machine whose clock is wrong.
+//! Tests of request signing on a machine whose clock is wrong.
 
 use jiff::{SignedDuration, Timestamp as Wall};
 
@@ -16,7 +16,7 @@ async fn requests_are_signed_by_the_clouds_clock_from_its_first_answer_on() {
         let cloud = cloud(&stub).await;
         warm::until(|| !stub.requests("DescribeAddresses").is_empty()).await;
         tokio::time::sleep(SECOND / 5).await;
-        assert_eq!(cloud.mover().preflight().await, Vec::<String>::new());
+        assert_eq!(cloud.provider().preflight().await, Vec::<String>::new());
         // then what is sent next is signed by its clock.
         let last = stub.requests("AssociateAddress").pop().expect("it was tried");
         let signed = Wall::strptime("%Y%m%dt%H%M%S%z", last[SIGNED].replace('z', "+0000")).unwrap();

@@ -1,4 +1,4 @@
-//! Ids and hints from instance metadata.
+//! Tests of IDs and ownership hints from instance metadata (IMDS).
 
 use super::*;
 
@@ -8,7 +8,7 @@ const MAC: &str = "02:00:00:00:00:01";
 pub(super) async fn metadata(public: Arc<Mutex<Option<String>>>) -> Stub {
     Stub::new(move |form| {
         let Some(public) = public.lock().unwrap().clone() else {
-            return Reply::Answer(500, String::new());
+            return Reply::ProviderResponse(500, String::new());
         };
         let path = form["Action"].trim_start_matches("/latest/").to_owned();
         let value = match &*path {
@@ -17,9 +17,9 @@ pub(super) async fn metadata(public: Arc<Mutex<Option<String>>>) -> Stub {
             "meta-data/mac" => MAC.to_owned(),
             path if path.ends_with("/interface-id") && path.contains(MAC) => "eni-a".to_owned(),
             path if path.ends_with("/public-ipv4s") && !public.is_empty() => public,
-            _ => return Reply::Answer(404, String::new()),
+            _ => return Reply::ProviderResponse(404, String::new()),
         };
-        Reply::Answer(200, value)
+        Reply::ProviderResponse(200, value)
     })
     .await
 }
@@ -33,21 +33,21 @@ async fn ids_come_from_metadata_as_soon_as_it_answers_and_addresses_that_move_ar
     let mut settings = settings(&ec2.url);
     settings.cluster.nodes[0] = NodeIds { may_hold: true, ..NodeIds::default() };
     let cloud = start(settings, Metadata::at(&metadata.url));
-    assert!(!cloud.mover().settled(Duration::from_millis(200)).await);
-    let problems = cloud.mover().preflight().await;
+    assert!(!cloud.provider().wait_ready(Duration::from_millis(200)).await);
+    let problems = cloud.provider().preflight().await;
     assert!(problems[0].contains("set its network_interface_id"), "{problems:?}");
     // when metadata recovers,
     *public.lock().unwrap() = Some(String::new());
     // then the ids are known.
-    assert!(cloud.mover().settled(10 * SECOND).await);
-    assert_eq!(cloud.mover().access.own().interface_id.as_deref(), Some("eni-a"));
-    assert_eq!(cloud.mover().access.own().instance_id.as_deref(), Some("i-a"));
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
+    assert_eq!(cloud.provider().context.own().interface_id.as_deref(), Some("eni-a"));
+    assert_eq!(cloud.provider().context.own().instance_id.as_deref(), Some("i-a"));
     let ended = cloud.execute(associate(true), &clock()).await;
     assert!(matches!(ended.outcome, CallOutcome::Ok(_)), "{ended:?}");
     assert_eq!(ec2.requests("AssociateAddress")[0]["NetworkInterfaceId"], "eni-a");
     // When an address comes, and when metadata only fails and recovers,
     let (inputs, mut told) = mpsc::channel(4);
-    let watching = tokio::spawn(cloud.mover().clone().watch_metadata(inputs));
+    let watching = tokio::spawn(cloud.provider().clone().watch_metadata(inputs));
     let read = || {
         metadata
             .requests(&format!("/latest/meta-data/network/interfaces/macs/{MAC}/public-ipv4s"))
@@ -78,9 +78,9 @@ async fn secondary_addresses_that_move_are_hinted_at() {
             "api/token" => "token".to_owned(),
             "meta-data/mac" => MAC.to_owned(),
             path if path.ends_with("/local-ipv4s") => shown.lock().unwrap().clone(),
-            _ => return Reply::Answer(404, String::new()),
+            _ => return Reply::ProviderResponse(404, String::new()),
         };
-        Reply::Answer(200, value)
+        Reply::ProviderResponse(200, value)
     });
     let metadata = metadata.await;
     let ec2 = Stub::new(|_| Reply::Close).await;
@@ -89,7 +89,7 @@ async fn secondary_addresses_that_move_are_hinted_at() {
     settings.cluster.groups.insert(0, super::settings(&ec2.url).cluster.groups.remove(0));
     let cloud = start(settings, Metadata::at(&metadata.url));
     let (inputs, mut told) = mpsc::channel(4);
-    let watching = tokio::spawn(cloud.mover().clone().watch_metadata(inputs));
+    let watching = tokio::spawn(cloud.provider().clone().watch_metadata(inputs));
     let path = format!("/latest/meta-data/network/interfaces/macs/{MAC}/local-ipv4s");
     warm::until(|| !metadata.requests(&path).is_empty()).await;
     assert!(told.try_recv().is_err());

@@ -1,4 +1,4 @@
-//! The core's calls against a stub of EC2: every kind of answer, and what is sent.
+//! Tests of cloud calls against an EC2 stub: the requests sent, and every kind of response.
 
 mod answers;
 mod clock;
@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use stub::{Reply, Stub, address, error, healthy, ok, xml};
 use tokio::sync::mpsc;
-use vipward_cloud::{Caller, Clock, Finished, Observer, Ordered, run, run_preflight};
+use vipward_cloud::{
+    CallExecutor, CallObserver, CallResult, Clock, PendingCalls, run, run_preflight,
+};
 use vipward_core::{
     AddressId, AddressKind, Association, AssociationId, CallId, CallOutcome, CallReply, CloudCall,
     GroupId, Holder, Input, NodeId, Observation, Operation, Term, Timestamp,
@@ -45,20 +47,20 @@ fn settings(url: &str) -> Settings {
         region: None,
         endpoint_url: Some(url.to_owned()),
         call_timeout: SECOND,
-        keep_warm: KEEP_WARM,
+        keep_warm_interval: KEEP_WARM_INTERVAL,
         cluster: Cluster {
             me: Some(NodeId(0)),
             nodes: vec![node("a", "eni-a"), node("b", "eni-b")],
             groups: vec![GroupAddresses {
                 name: "web".to_owned(),
-                mine: true,
+                eligible: true,
                 addresses: vec![allocation("eipalloc-1"), allocation("eipalloc-2")],
             }],
         },
     }
 }
 
-type Cloud = Caller<Ec2>;
+type Cloud = CallExecutor<Ec2>;
 
 /// The way to the cloud, as the daemon has it.
 async fn connect(settings: Settings) -> Cloud {
@@ -73,7 +75,7 @@ fn start(settings: Settings, metadata: Metadata) -> Cloud {
 /// A cloud whose background reads are over: what the stub sees next is the test's.
 async fn cloud(stub: &Stub) -> Cloud {
     let cloud = connect(settings(&stub.url)).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     cloud
 }
 
@@ -116,7 +118,7 @@ fn read() -> CloudCall {
 }
 
 /// Answers `AssociateAddress` with `reply` and all else in health; what one such call comes to.
-async fn associate_against(reply: Reply) -> (Finished, Stub) {
+async fn associate_against(reply: Reply) -> (CallResult, Stub) {
     let stub = Stub::new(move |form| match &*form["Action"] {
         "AssociateAddress" => reply.clone(),
         _ => healthy(form, "eni-b"),
@@ -243,12 +245,12 @@ async fn whatever_cannot_be_relied_on_is_an_error() {
     for (reply, word) in [
         (error(500, "InternalError"), "500 InternalError"),
         (error(503, "Unavailable"), "503 Unavailable"),
-        (Reply::Answer(500, "<html>oops</html>".to_owned()), "500"),
-        (Reply::Answer(404, "not here".to_owned()), "404"),
-        (Reply::Answer(200, "<Associ".to_owned()), "cannot be understood"),
-        (Reply::Answer(200, String::new()), "cannot be understood"),
-        (Reply::Answer(200, xml("Other", "")), "cannot be understood"),
-        (Reply::Answer(200, no_field), "no associationId"),
+        (Reply::ProviderResponse(500, "<html>oops</html>".to_owned()), "500"),
+        (Reply::ProviderResponse(404, "not here".to_owned()), "404"),
+        (Reply::ProviderResponse(200, "<Associ".to_owned()), "cannot be understood"),
+        (Reply::ProviderResponse(200, String::new()), "cannot be understood"),
+        (Reply::ProviderResponse(200, xml("Other", "")), "cannot be understood"),
+        (Reply::ProviderResponse(200, no_field), "no associationId"),
         (Reply::Truncated(xml("AssociateAddress", "")), ""),
         (Reply::Close, ""),
     ] {
@@ -297,7 +299,7 @@ async fn a_refused_connection_is_an_error() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     drop(listener);
     let cloud = connect(settings(&url)).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let ended = cloud.execute(associate(true), &clock()).await;
     assert!(what(&ended.outcome).contains("refused"), "{ended:?}");
 }
@@ -351,9 +353,9 @@ async fn a_call_that_is_revoked_before_it_leaves_never_reaches_the_cloud() {
     // Given calls on their way, one of which is held up until its body is asked for,
     let simulated = simulated().await;
     let cloud = connect(settings(&simulated.endpoint_url())).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
-    let mut ordered = Ordered::default();
-    let mut order = |id| ordered.order(CloudCall { id: CallId(id), ..associate(true) });
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
+    let mut ordered = PendingCalls::default();
+    let mut order = |id| ordered.register(CloudCall { id: CallId(id), ..associate(true) });
     let (queued, held_up, sent) = (order(1), order(2), order(3));
     let ordered = Arc::new(Mutex::new(ordered));
     // when the first is revoked in the queue, and the second in the moment in which it would leave,
@@ -376,8 +378,8 @@ async fn a_call_that_is_revoked_before_it_leaves_never_reaches_the_cloud() {
     let mut ordered = ordered.lock().unwrap();
     assert!(!ordered.revoke(CallId(3)));
     // What was revoked has ended, and nothing is remembered of what has.
-    assert_eq!([1, 2, 3].map(|id| ordered.end(CallId(id))), [false, false, true]);
-    assert!(!ordered.revoke(CallId(3)) && !ordered.end(CallId(3)));
+    assert_eq!([1, 2, 3].map(|id| ordered.finish(CallId(id))), [false, false, true]);
+    assert!(!ordered.revoke(CallId(3)) && !ordered.finish(CallId(3)));
 }
 
 #[tokio::test]
@@ -386,13 +388,13 @@ async fn without_its_own_interface_nothing_is_sent() {
     let mut settings = settings(&stub.url);
     settings.cluster.nodes[0] = NodeIds { may_hold: true, ..NodeIds::default() };
     let cloud = connect(settings.clone()).await;
-    assert!(!cloud.mover().settled(Duration::from_millis(300)).await);
+    assert!(!cloud.provider().wait_ready(Duration::from_millis(300)).await);
     let ended = cloud.execute(associate(true), &clock()).await;
     assert!(what(&ended.outcome).contains("network_interface_id"), "{ended:?}");
     assert!(stub.requests("AssociateAddress").is_empty());
     // A reload that names it is enough.
     settings.cluster.nodes[0] = node("a", "eni-a");
-    cloud.mover().reload(settings.cluster);
+    cloud.provider().reload(settings.cluster);
     let ended = cloud.execute(associate(true), &clock()).await;
     assert!(matches!(ended.outcome, CallOutcome::Ok(_)), "{ended:?}");
 }
@@ -400,7 +402,7 @@ async fn without_its_own_interface_nothing_is_sent() {
 #[tokio::test]
 async fn calls_run_at_once_and_each_end_is_told() {
     struct Count(AtomicUsize);
-    impl Observer for Count {
+    impl CallObserver for Count {
         fn call(&self, operation: &'static str, outcome: &'static str, _: Duration) {
             assert_eq!((operation, outcome), ("AssociateAddress", "ok"));
             self.0.fetch_add(1, Ordering::SeqCst);
@@ -411,7 +413,7 @@ async fn calls_run_at_once_and_each_end_is_told() {
     let count = Arc::new(Count(AtomicUsize::new(0)));
     let ec2 = Ec2::connect(settings(&stub.url)).await.unwrap();
     let cloud = Cloud::new(ec2, Arc::clone(&count) as _);
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let (calls, receive) = mpsc::channel(16);
     let (inputs, mut told) = mpsc::channel(16);
     let running = tokio::spawn(run(cloud, receive, inputs, clock()));
@@ -461,17 +463,17 @@ async fn region_ids_and_credentials_come_from_metadata() {
     let started = tokio::time::Instant::now();
     let cloud = connect(settings).await;
     println!("connected after {:?}", started.elapsed());
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     println!(
         "settled after {:?}, expiry {:?}",
         started.elapsed(),
-        cloud.mover().credentials_expiry()
+        cloud.provider().credentials_expiry()
     );
-    println!("preflight: {:?}", cloud.mover().preflight().await);
+    println!("preflight: {:?}", cloud.provider().preflight().await);
     println!("{:?}", cloud.execute(associate(true), &clock()).await);
     println!("{:?}", cloud.execute(associate(false), &clock()).await);
     let one =
         call(Operation::Observe { kind: AddressKind::ElasticIp, addresses: vec![AddressId(0)] });
     println!("{:?}", cloud.execute(one, &clock()).await);
-    println!("preflight: {:?}", cloud.mover().preflight().await);
+    println!("preflight: {:?}", cloud.provider().preflight().await);
 }

@@ -1,4 +1,4 @@
-//! What the preflight says.
+//! Tests of the problems that the preflight reports.
 
 use std::sync::atomic::AtomicBool;
 
@@ -7,7 +7,7 @@ use super::*;
 /// The problems, where `script` answers.
 async fn problems(script: impl Fn(&stub::Form) -> Reply + Send + Sync + 'static) -> Vec<String> {
     let stub = Stub::new(script).await;
-    cloud(&stub).await.mover().preflight().await
+    cloud(&stub).await.provider().preflight().await
 }
 
 fn is_dry(form: &stub::Form) -> bool {
@@ -17,7 +17,7 @@ fn is_dry(form: &stub::Form) -> bool {
 #[tokio::test]
 async fn a_healthy_node_has_no_problems_and_changes_nothing() {
     let stub = Stub::new(|form| healthy(form, "eni-b")).await;
-    assert_eq!(cloud(&stub).await.mover().preflight().await, Vec::<String>::new());
+    assert_eq!(cloud(&stub).await.provider().preflight().await, Vec::<String>::new());
     // Then the exact calls were tried, for each address,
     let tried = stub.requests("AssociateAddress");
     assert_eq!(tried.len(), 2);
@@ -34,7 +34,7 @@ async fn a_healthy_node_has_no_problems_and_changes_nothing() {
 #[tokio::test]
 async fn an_address_of_nobody_needs_no_disassociation() {
     let stub = Stub::new(|form| healthy(form, "")).await;
-    assert_eq!(cloud(&stub).await.mover().preflight().await, Vec::<String>::new());
+    assert_eq!(cloud(&stub).await.provider().preflight().await, Vec::<String>::new());
     assert!(stub.requests("DisassociateAddress").is_empty());
 }
 
@@ -74,8 +74,8 @@ async fn an_unknown_holder_may_be_a_peer_whose_ids_are_not_known() {
     let mut settings = settings(&stub.url);
     settings.cluster.nodes[1].network_interface_id = None;
     let cloud = connect(settings).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
-    assert_eq!(cloud.mover().preflight().await, Vec::<String>::new());
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
+    assert_eq!(cloud.provider().preflight().await, Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -110,9 +110,9 @@ async fn an_interface_of_another_instance_and_a_way_out_that_moves_are_seen() {
 async fn a_node_that_holds_nothing_has_nothing_to_try() {
     let stub = Stub::new(|_| Reply::Close).await;
     let mut settings = settings(&stub.url);
-    settings.cluster.groups[0].mine = false;
+    settings.cluster.groups[0].eligible = false;
     let cloud = connect(settings).await;
-    assert_eq!(cloud.mover().preflight().await, Vec::<String>::new());
+    assert_eq!(cloud.provider().preflight().await, Vec::<String>::new());
 }
 
 #[tokio::test]

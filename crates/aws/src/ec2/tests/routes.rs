@@ -1,4 +1,4 @@
-//! Routes.
+//! Tests of reading and replacing routes.
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn settings(url: &str) -> Settings {
 
 async fn cloud(stub: &Stub) -> Cloud {
     let cloud = connect(settings(&stub.url)).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     cloud
 }
 
@@ -152,7 +152,7 @@ async fn an_answer_of_several_pages_is_read_whole() {
 #[tokio::test]
 async fn a_preflight_tries_the_exact_calls() {
     let stub = Stub::new(|form| shows(form, &both("eni-b"))).await;
-    assert_eq!(cloud(&stub).await.mover().preflight().await, Vec::<String>::new());
+    assert_eq!(cloud(&stub).await.provider().preflight().await, Vec::<String>::new());
     let tried = stub.requests(REPLACE);
     assert_eq!(tried.len(), 3);
     assert!(tried.iter().all(|form| form["DryRun"] == "true"));
@@ -168,7 +168,7 @@ async fn a_preflight_names_what_is_missing_not_permitted_or_would_drop_packets()
             asked if asked == action => reply.clone(),
             _ => shows(form, &tables),
         });
-        cloud(&stub.await).await.mover().preflight().await
+        cloud(&stub.await).await.provider().preflight().await
     };
     let checked = "<networkInterfaceSet><item><networkInterfaceId>eni-a</networkInterfaceId>\
                    <sourceDestCheck>true</sourceDestCheck></item></networkInterfaceSet>";
@@ -207,10 +207,10 @@ async fn a_preflight_of_many_tries_a_few_each_time_and_all_when_asked_once() {
     settings.cluster.groups[0].addresses =
         (0..7).map(|n| route("rtb-1", prefix(&format!("10.9.{n}.0/24")))).collect();
     let cloud = connect(settings).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
-    assert_eq!(cloud.mover().preflight().await, Vec::<String>::new());
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
+    assert_eq!(cloud.provider().preflight().await, Vec::<String>::new());
     assert_eq!(stub.requests(REPLACE).len(), 5);
-    cloud.mover().whole_preflight().await;
+    cloud.provider().full_preflight().await;
     let mut tried: Vec<_> =
         stub.requests(REPLACE).iter().map(|form| form["DestinationCidrBlock"].clone()).collect();
     tried.sort();

@@ -1,4 +1,4 @@
-//! Secondary private addresses.
+//! Tests of reading and moving secondary private IP addresses.
 
 use super::*;
 
@@ -16,7 +16,7 @@ pub(super) fn settings(url: &str) -> Settings {
 
 async fn cloud(stub: &Stub) -> Cloud {
     let cloud = connect(settings(&stub.url)).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     cloud
 }
 
@@ -241,7 +241,7 @@ async fn a_read_that_cannot_be_relied_on_is_an_error() {
 async fn a_preflight_tries_calls_that_cannot_succeed_and_needs_no_dry_run() {
     let stub = Stub::new(nobody).await;
     // Given two addresses, and permissions for all calls, then there is nothing to tell,
-    assert_eq!(cloud(&stub).await.mover().preflight().await, Vec::<String>::new());
+    assert_eq!(cloud(&stub).await.provider().preflight().await, Vec::<String>::new());
     // and what was tried, once for both, could not have taken any address.
     let [assigned, unassigned] = [ASSIGN, UNASSIGN].map(|action| stub.requests(action));
     let ([assigned], [unassigned]) = (assigned.as_slice(), unassigned.as_slice()) else {
@@ -272,7 +272,7 @@ async fn a_preflight_names_what_is_not_permitted_or_would_fail() {
             _ => nobody(form),
         });
         let stub = stub.await;
-        let found = cloud(&stub).await.mover().preflight().await;
+        let found = cloud(&stub).await.provider().preflight().await;
         assert_eq!(found.len(), 1, "{action} {code}: {found:?}");
         assert!(found[0].contains(word) && found[0].ends_with('.'), "{found:?}");
     }
@@ -282,7 +282,7 @@ async fn a_preflight_names_what_is_not_permitted_or_would_fail() {
 async fn a_preflight_names_a_holder_outside_the_cluster() {
     let held = interface("eni-z", "i-z", &["10.0.1.99", "10.0.1.50"]);
     let stub = Stub::new(move |form| showing(form, &held)).await;
-    let found = cloud(&stub).await.mover().preflight().await;
+    let found = cloud(&stub).await.provider().preflight().await;
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(found[0].contains("10.0.1.50 is held by eni-z"), "{found:?}");
 }
@@ -300,9 +300,9 @@ async fn a_preflight_names_an_address_that_the_subnet_cannot_give() {
             "02:00:00:00:00:01/interface-id" => "eni-other",
             "02:00:00:00:00:02/interface-id" => "eni-a",
             "02:00:00:00:00:02/subnet-ipv4-cidr-block" => "10.0.1.48/28",
-            _ => return Reply::Answer(404, String::new()),
+            _ => return Reply::ProviderResponse(404, String::new()),
         };
-        Reply::Answer(200, value.to_owned())
+        Reply::ProviderResponse(200, value.to_owned())
     });
     let metadata = metadata.await;
     let stub = Stub::new(nobody).await;
@@ -312,9 +312,9 @@ async fn a_preflight_names_an_address_that_the_subnet_cannot_give() {
     settings.cluster.groups[0].addresses = vec![secondary(64), secondary(50), secondary(52)];
     let metadata = Metadata::at(&metadata.url);
     let cloud = start(settings, metadata);
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     // then the first two are named.
-    let found = cloud.mover().preflight().await;
+    let found = cloud.provider().preflight().await;
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found[0].contains("10.0.1.64 is outside") && found[0].contains("10.0.1.48 to"));
     assert!(found[1].contains("10.0.1.50 is one of the five"), "{found:?}");
@@ -335,8 +335,8 @@ async fn a_preflight_names_a_private_ip_that_the_interface_does_not_have() {
             private_ip: Some(ip.to_owned()),
         }];
         let cloud = connect(settings).await;
-        assert!(cloud.mover().settled(10 * SECOND).await);
-        let found = cloud.mover().preflight().await;
+        assert!(cloud.provider().wait_ready(10 * SECOND).await);
+        let found = cloud.provider().preflight().await;
         assert_eq!(found.len(), usize::from(named), "{found:?}");
         let says = |text: &String| text.contains("no address of eni-a") && text.contains(ip);
         assert!(found.iter().all(says), "{found:?}");
@@ -344,7 +344,7 @@ async fn a_preflight_names_a_private_ip_that_the_interface_does_not_have() {
 }
 
 async fn learnt_mac(cloud: &Cloud) -> Option<Mac> {
-    let mut mac = cloud.mover().own_mac();
+    let mut mac = cloud.provider().own_mac();
     let known = tokio::time::timeout(10 * SECOND, mac.wait_for(Option::is_some)).await;
     *known.expect("it was never learnt").unwrap()
 }

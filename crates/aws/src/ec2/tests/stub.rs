@@ -1,4 +1,4 @@
-//! A server that says what a test tells it to, and remembers what it was asked.
+//! An HTTP server that returns scripted responses and records the requests.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use tokio_util::task::AbortOnDropHandle;
 #[derive(Clone, Debug)]
 pub(super) enum Reply {
     /// Answers.
-    Answer(u16, String),
+    ProviderResponse(u16, String),
     /// Answers later.
     Later(Duration, u16, String),
     /// Promises more than it sends, and closes.
@@ -27,7 +27,7 @@ pub(super) enum Reply {
 impl Reply {
     /// The same answer, but later.
     pub(super) fn later(self, delay: Duration) -> Self {
-        let Self::Answer(status, text) = self else { panic!("not an answer: {self:?}") };
+        let Self::ProviderResponse(status, text) = self else { panic!("not an answer: {self:?}") };
         Self::Later(delay, status, text)
     }
 }
@@ -37,11 +37,11 @@ type Script = Box<dyn Fn(&Form) -> Reply + Send + Sync>;
 
 pub(super) struct Stub {
     pub(super) url: String,
-    seen: Arc<Seen>,
+    seen: Arc<StubState>,
     _serve: AbortOnDropHandle<()>,
 }
 
-struct Seen {
+struct StubState {
     script: Script,
     /// The time of day that its answers name, if any.
     date: Option<String>,
@@ -62,7 +62,7 @@ impl Stub {
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let seen = Arc::new(Seen {
+        let seen = Arc::new(StubState {
             script: Box::new(script),
             date,
             requests: Mutex::default(),
@@ -89,7 +89,7 @@ impl Stub {
     }
 }
 
-async fn serve(mut stream: TcpStream, seen: Arc<Seen>) {
+async fn serve(mut stream: TcpStream, seen: Arc<StubState>) {
     let mut buffer = Vec::new();
     while let Some((path, signed, body)) = read_request(&mut stream, &mut buffer).await {
         let mut form: Form = form_urlencoded::parse(&body).into_owned().collect();
@@ -99,7 +99,7 @@ async fn serve(mut stream: TcpStream, seen: Arc<Seen>) {
         let reply = (seen.script)(&form);
         seen.requests.lock().unwrap().push(form);
         let (status, text, promised) = match reply {
-            Reply::Answer(status, text) => (status, text, 0),
+            Reply::ProviderResponse(status, text) => (status, text, 0),
             Reply::Later(delay, status, text) => {
                 tokio::time::sleep(delay).await;
                 (status, text, 0)
@@ -150,7 +150,7 @@ async fn read_request(
 
 /// EC2's form of an error.
 pub(super) fn error(status: u16, code: &str) -> Reply {
-    Reply::Answer(
+    Reply::ProviderResponse(
         status,
         format!(
             "<?xml version=\"1.0\"?><Response><Errors><Error><Code>{code}</Code>\
@@ -161,7 +161,7 @@ pub(super) fn error(status: u16, code: &str) -> Reply {
 
 /// An answer to `action`.
 pub(super) fn ok(action: &str, fields: &str) -> Reply {
-    Reply::Answer(200, xml(action, fields))
+    Reply::ProviderResponse(200, xml(action, fields))
 }
 
 pub(super) fn xml(action: &str, fields: &str) -> String {

@@ -1,4 +1,4 @@
-//! Connections open ahead, and what a call costs over one.
+//! Tests of warm connections, and measurements of call latency over them.
 
 use super::*;
 
@@ -37,7 +37,7 @@ async fn as_many_connections_are_open_as_addresses_may_move_at_once() {
 async fn an_idle_connection_is_used_again_and_again() {
     let stub = Stub::new(|form| healthy(form, "eni-b")).await;
     let mut settings = settings(&stub.url);
-    settings.keep_warm = Duration::from_millis(20);
+    settings.keep_warm_interval = Duration::from_millis(20);
     settings.cluster.groups[0].addresses.truncate(1);
     let _cloud = connect(settings).await;
     until(|| stub.requests("DescribeAddresses").len() >= 5).await;
@@ -96,10 +96,10 @@ async fn measure_a_warm_call() {
 async fn measure_the_pool() {
     let stub = Stub::new(|form| healthy(form, "eni-b")).await;
     let mut settings = settings(&stub.url);
-    settings.keep_warm = 1000 * SECOND;
+    settings.keep_warm_interval = 1000 * SECOND;
     settings.cluster.groups[0].addresses.truncate(1);
     let cloud = connect(settings).await;
-    assert!(cloud.mover().settled(10 * SECOND).await);
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let read =
         call(Operation::Observe { kind: AddressKind::ElasticIp, addresses: vec![AddressId(0)] });
     for idle in [0, 80, 95] {

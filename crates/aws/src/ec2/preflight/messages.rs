@@ -1,13 +1,13 @@
-//! What a preflight says: one sentence for each problem, with its remedy.
+//! Formats preflight problems: one sentence each, including the fix.
 
 use std::time::Duration;
 
 use vipward_core::CallOutcome;
 
-use super::outcome::NOT_PERMITTED;
+use crate::ec2::outcome::NOT_PERMITTED;
 
 /// What an outcome of a try means; nothing if it shows that the call would have worked.
-pub(super) fn problem(
+pub(in crate::ec2) fn problem(
     operation: &str,
     address: &str,
     outcome: &CallOutcome,
@@ -79,7 +79,7 @@ pub(super) fn problem(
 }
 
 /// A sentence begins with a capital and ends with a full stop, and is one line: what a library says may be a list.
-pub(super) fn sentence(text: &str) -> String {
+pub(in crate::ec2) fn sentence(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let text = text.trim_end_matches('.');
     let mut chars = text.chars();

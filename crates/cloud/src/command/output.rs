@@ -1,4 +1,4 @@
-//! What a program's lines mean. What is not understood is unknown.
+//! Parses the output of an external program. Unrecognized output makes the outcome unknown.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ pub(super) fn error(what: impl Into<Arc<str>>) -> CallOutcome {
     CallOutcome::Error { what: what.into() }
 }
 
-/// So much of a line is shown.
-const SHOWN: usize = 200;
+/// Limit on the characters of an output line that are quoted in a message.
+const MAX_QUOTED_CHARS: usize = 200;
 
-/// Who holds an address.
+/// The current holder of an address, as reported by `observe`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Held {
-    /// The holder's id.
+pub(super) struct Assignment {
+    /// The holder's cloud ID.
     pub(super) by: String,
-    /// What tells this hold from another: the holder's id, if the program prints nothing better.
+    /// The assignment ID, or the holder's cloud ID if the program prints none.
     pub(super) mark: String,
 }
 
@@ -40,7 +40,7 @@ fn plain(text: &str) -> String {
 }
 
 fn short(text: &str) -> String {
-    text.chars().take(SHOWN).collect()
+    text.chars().take(MAX_QUOTED_CHARS).collect()
 }
 
 /// The last line mostly has the reason.
@@ -49,13 +49,17 @@ pub(super) fn last_line(text: &str) -> Option<String> {
 }
 
 /// `free`, or `held CLOUD_ID [MARK]`.
-pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Held>, CallOutcome> {
+pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>, CallOutcome> {
     let [line] = lines else { return Err(odd("observe", lines)) };
     let words: Vec<&str> = line.split_whitespace().collect();
     match words.as_slice() {
         ["free"] => Ok(None),
-        ["held", by, mark] => Ok(Some(Held { by: (*by).to_owned(), mark: (*mark).to_owned() })),
-        ["held", by] if !marked => Ok(Some(Held { by: (*by).to_owned(), mark: (*by).to_owned() })),
+        ["held", by, mark] => {
+            Ok(Some(Assignment { by: (*by).to_owned(), mark: (*mark).to_owned() }))
+        }
+        ["held", by] if !marked => {
+            Ok(Some(Assignment { by: (*by).to_owned(), mark: (*by).to_owned() }))
+        }
         ["held", _] => Err(error("`observe` printed no mark, though the file says marked = true")),
         _ => Err(odd("observe", lines)),
     }

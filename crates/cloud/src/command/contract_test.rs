@@ -1,5 +1,5 @@
-//! Whether a program keeps the contract, tried with an address that nobody uses: `vipward check
-//! --cloud --try-move ID`.
+//! Tests an external program against the provider contract, using a spare address:
+//! `vipward check --cloud --try-move ID`.
 
 use std::fs;
 use std::io;
@@ -13,74 +13,103 @@ use tokio_util::task::AbortOnDropHandle;
 use vipward_core::{AssociationId, CallOutcome, Condition, Fencing, Holder, Term};
 use vipward_sys::process::Leftovers;
 
-use super::run::{Call, Verb, sentence};
-use super::said::{self, Held};
+use super::output::{self, Assignment};
+use super::run::{Invocation, Subcommand, describe_outcome};
 use super::settings::{Address, Settings};
 
-/// How long the cloud may go on showing the holder of before.
-const STALE: Duration = Duration::from_secs(15);
-/// From one look to the next.
-const PACE: Duration = Duration::from_millis(200);
-/// What was left running may be about to end: so long, looked at so often.
-const ENDING: Duration = Duration::from_millis(200);
-const LOOK: Duration = Duration::from_millis(10);
-/// A mark and a token that no cloud has given out.
-const NONE_SUCH: &str = "vipward-tries-what-does-not-exist";
+/// How long the cloud may keep reporting the previous holder after a claim.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time between two `observe` runs while waiting for the new holder to appear.
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(200);
+/// How long leftover processes get to exit before they are reported.
+const EXIT_GRACE_PERIOD: Duration = Duration::from_millis(200);
+/// How often to check whether leftover processes have exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// An invalid assignment ID and token, which no cloud has issued.
+const INVALID_VALUE: &str = "vipward-tries-what-does-not-exist";
 
-/// What one property came to.
+/// The result of checking one property of the provider contract, with a description.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Line {
-    /// It holds.
-    Holds(String),
-    /// It does not.
-    Fails(String),
-    /// It could not be tried here.
-    NotTried(String),
+pub enum ContractCheck {
+    /// The program has the property.
+    Passed(String),
+    /// The program violates the property.
+    Failed(String),
+    /// The property could not be tested in this environment.
+    Skipped(String),
 }
 
-/// Tries the program of the file with the address `id`, which goes to this node; tells each
-/// property as soon as it is known.
+/// Why [`try_move`] could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum TryMoveError {
+    /// The address is in the configuration, so moving it would interrupt its clients.
+    #[error(
+        "{id} is an address of the file, whose clients would be cut off; make one for the trial that nobody \
+         uses, and name that"
+    )]
+    AddressInUse {
+        /// The requested address ID.
+        id: String,
+    },
+    /// No program manages an address that this node may hold.
+    #[error("no program moves an address that this node may hold")]
+    NoProgram,
+    /// This node's addresses differ in their program or its declared capabilities.
+    #[error(
+        "the file has several programs, or one with several abilities; name a file with one (--config)"
+    )]
+    SeveralPrograms,
+    /// The system's random number generator failed.
+    #[error("{0}")]
+    Random(getrandom::Error),
+}
+
+/// Tests the configured program by moving the spare address `id` to this node. Calls `report` with each result as soon
+/// as it is known.
 ///
 /// # Errors
 ///
-/// Why nothing was tried.
+/// [`TryMoveError`] if the test could not start. The program has not been run in that case.
 pub async fn try_move(
     settings: &Settings,
     id: &str,
-    tell: &mut impl FnMut(Line),
-) -> Result<(), String> {
+    report: &mut impl FnMut(ContractCheck),
+) -> Result<(), TryMoveError> {
     let address = chosen(settings, id)?;
     let mut nonce = [0; 6];
-    getrandom::fill(&mut nonce).map_err(|error| error.to_string())?;
+    getrandom::fill(&mut nonce).map_err(TryMoveError::Random)?;
     let nonce = nonce.iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
-    let mut trial =
-        Trial { settings, address, nonce: Term(nonce), left: Vec::new(), odd: Vec::new(), tell };
+    let mut trial = ContractTest {
+        settings,
+        address,
+        nonce: Term(nonce),
+        left: Vec::new(),
+        odd: Vec::new(),
+        report,
+    };
     trial.all().await;
     Ok(())
 }
 
 /// The program that the file names, for an address that it does not.
-fn chosen(settings: &Settings, id: &str) -> Result<Address, String> {
+fn chosen(settings: &Settings, id: &str) -> Result<Address, TryMoveError> {
     let all = settings.groups.iter().flat_map(|group| group.addresses.iter().flatten());
     if all.clone().any(|address| address.id == id) {
-        return Err(format!(
-            "{id} is an address of the file, whose clients would be cut off; make one for the trial that nobody \
-             uses, and name that"
-        ));
+        return Err(TryMoveError::AddressInUse { id: id.to_owned() });
     }
-    let mut programs: Vec<Address> =
-        settings.mine().map(|(_, _, of)| Address { id: id.to_owned(), ..of.clone() }).collect();
+    let mut programs: Vec<Address> = settings
+        .eligible_addresses()
+        .map(|(_, _, of)| Address { id: id.to_owned(), ..of.clone() })
+        .collect();
     programs.dedup();
     match programs.as_slice() {
         [one] => Ok(one.clone()),
-        [] => Err("no program moves an address that this node may hold".to_owned()),
-        _ => Err(
-            "the file has several programs, or one with several abilities; name a file with one (--config)".to_owned(),
-        ),
+        [] => Err(TryMoveError::NoProgram),
+        _ => Err(TryMoveError::SeveralPrograms),
     }
 }
 
-struct Trial<'a, T> {
+struct ContractTest<'a, T> {
     settings: &'a Settings,
     address: Address,
     /// By which the processes of this trial are known.
@@ -88,18 +117,22 @@ struct Trial<'a, T> {
     left: Vec<String>,
     /// Lines that belong to no answer.
     odd: Vec<String>,
-    tell: &'a mut T,
+    report: &'a mut T,
 }
 
-impl<T: FnMut(Line)> Trial<'_, T> {
+impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
     fn judge(&mut self, holds: bool, what: impl Into<String>) {
-        (self.tell)(if holds { Line::Holds(what.into()) } else { Line::Fails(what.into()) });
+        (self.report)(if holds {
+            ContractCheck::Passed(what.into())
+        } else {
+            ContractCheck::Failed(what.into())
+        });
     }
 
     async fn all(&mut self) {
         let before = match self.look().await {
             Err(outcome) => {
-                return self.judge(false, format!("observe {}", sentence(&outcome)));
+                return self.judge(false, format!("observe {}", describe_outcome(&outcome)));
             }
             Ok(held) => held,
         };
@@ -123,7 +156,7 @@ impl<T: FnMut(Line)> Trial<'_, T> {
             if elsewhere {
                 self.late_calls(before.as_ref()).await;
             } else {
-                (self.tell)(Line::NotTried(
+                (self.report)(ContractCheck::Skipped(
                     "fence: nobody else holds the address; run this on another node, and then here again".to_owned(),
                 ));
             }
@@ -144,16 +177,16 @@ impl<T: FnMut(Line)> Trial<'_, T> {
     }
 
     /// What must be refused while another node holds the address.
-    async fn late_calls(&mut self, before: Option<&Held>) {
-        let old = AssociationId(NONE_SUCH.into());
+    async fn late_calls(&mut self, before: Option<&Assignment>) {
+        let old = AssociationId(INVALID_VALUE.into());
         let unchanged = Condition::Unchanged(old);
-        let calls: &[(&str, Verb<'_>)] = match self.address.fencing {
+        let calls: &[(&str, Subcommand<'_>)] = match self.address.fencing {
             Fencing::None => &[],
             Fencing::TwoCalls => &[
-                ("claim of a free address", Verb::Claim(&Condition::Free)),
-                ("release with an old mark", Verb::Release(NONE_SUCH)),
+                ("claim of a free address", Subcommand::Claim(&Condition::Free)),
+                ("release with an old mark", Subcommand::Release(INVALID_VALUE)),
             ],
-            Fencing::OneCall => &[("claim with an old mark", Verb::Claim(&unchanged))],
+            Fencing::OneCall => &[("claim with an old mark", Subcommand::Claim(&unchanged))],
         };
         for (what, verb) in calls {
             let ended = self.run(*verb, self.settings.call_timeout, &[]).await;
@@ -161,9 +194,13 @@ impl<T: FnMut(Line)> Trial<'_, T> {
             let same = self.look().await.is_ok_and(|now| now.as_ref() == before);
             let how = match ended {
                 Ok(_) => "is carried out: `fence` in the file is wrong".to_owned(),
-                Err(outcome) if refused && same => format!("is refused: {}", sentence(&outcome)),
+                Err(outcome) if refused && same => {
+                    format!("is refused: {}", describe_outcome(&outcome))
+                }
                 Err(_) if refused => "is refused, and yet the holder changed".to_owned(),
-                Err(outcome) => format!("must end with status 10, but {}", sentence(&outcome)),
+                Err(outcome) => {
+                    format!("must end with status 10, but {}", describe_outcome(&outcome))
+                }
             };
             self.judge(refused && same, format!("while another holds it, {what} {how}"));
         }
@@ -175,7 +212,7 @@ impl<T: FnMut(Line)> Trial<'_, T> {
         let claimed = self.claim().await;
         let took = began.elapsed();
         if let Err(outcome) = claimed {
-            self.judge(false, format!("claim {}", sentence(&outcome)));
+            self.judge(false, format!("claim {}", describe_outcome(&outcome)));
             return None;
         }
         let shown = self.shown_here().await;
@@ -191,7 +228,7 @@ impl<T: FnMut(Line)> Trial<'_, T> {
             ),
             None => self.judge(
                 false,
-                format!("claim ended with 0, and {STALE:?} later observe does not show it here"),
+                format!("claim ended with 0, and {CONVERGENCE_TIMEOUT:?} later observe does not show it here"),
             ),
         }
         shown.map(|_| took)
@@ -204,7 +241,7 @@ impl<T: FnMut(Line)> Trial<'_, T> {
         let here = self.is_here().await;
         let how = match ended {
             Ok(()) => "is done".to_owned(),
-            Err(outcome) => sentence(&outcome),
+            Err(outcome) => describe_outcome(&outcome),
         };
         let here = if here { "" } else { ", and then the address is gone" };
         self.judge(
@@ -216,7 +253,7 @@ impl<T: FnMut(Line)> Trial<'_, T> {
     /// A claim that is ended halfway.
     async fn killed(&mut self, took: Duration) {
         // However it ends: what counts is what can be read afterwards.
-        let _ = self.run(Verb::Claim(&Condition::Always), took / 2, &[]).await;
+        let _ = self.run(Subcommand::Claim(&Condition::Always), took / 2, &[]).await;
         let here = self.shown_here().await.is_some();
         self.judge(here, "killed in the middle of a claim, the next observe is right");
     }
@@ -225,53 +262,53 @@ impl<T: FnMut(Line)> Trial<'_, T> {
         let what = "with a wrong token the program ends with status 11";
         let directory = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|it| !it.is_empty());
         let Some(directory) = directory else {
-            return (self.tell)(Line::NotTried(format!(
+            return (self.report)(ContractCheck::Skipped(format!(
                 "{what}: CREDENTIALS_DIRECTORY is not set, where its token would be"
             )));
         };
         let wrong = tempfile::tempdir().and_then(|wrong| {
             for file in fs::read_dir(&directory)? {
-                fs::write(wrong.path().join(file?.file_name()), NONE_SUCH)?;
+                fs::write(wrong.path().join(file?.file_name()), INVALID_VALUE)?;
             }
             Ok(wrong)
         });
         let wrong = match wrong {
             Ok(wrong) => wrong,
-            Err(error) => return (self.tell)(Line::NotTried(format!("{what}: {error}"))),
+            Err(error) => return (self.report)(ContractCheck::Skipped(format!("{what}: {error}"))),
         };
         let variables = [("CREDENTIALS_DIRECTORY", wrong.path().display().to_string())];
-        match self.run(Verb::Observe, self.settings.call_timeout, &variables).await {
+        match self.run(Subcommand::Observe, self.settings.call_timeout, &variables).await {
             Err(CallOutcome::Denied { .. }) => self.judge(true, what),
-            Ok(_) => (self.tell)(Line::NotTried(format!(
+            Ok(_) => (self.report)(ContractCheck::Skipped(format!(
                 "{what}: it takes its token from elsewhere than CREDENTIALS_DIRECTORY"
             ))),
-            Err(other) => self.judge(false, format!("{what}, but it {}", sentence(&other))),
+            Err(other) => self.judge(false, format!("{what}, but it {}", describe_outcome(&other))),
         }
     }
 
     async fn no_network(&mut self) {
         let what = "without a network the program says that nothing is known";
         let Ok((_dead_end, port)) = dead_end().await else {
-            return (self.tell)(Line::NotTried(format!("{what}: no port is free")));
+            return (self.report)(ContractCheck::Skipped(format!("{what}: no port is free")));
         };
         let proxy = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
         let names = ["http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
         let variables = names.map(|name| (name, proxy.clone()));
-        match self.run(Verb::Observe, self.settings.call_timeout, &variables).await {
+        match self.run(Subcommand::Observe, self.settings.call_timeout, &variables).await {
             Err(outcome) if outcome.is_unknown() => self.judge(true, what),
-            Ok(_) => (self.tell)(Line::NotTried(format!(
+            Ok(_) => (self.report)(ContractCheck::Skipped(format!(
                 "{what}: it uses no proxy, by which its way could be cut off"
             ))),
-            Err(other) => self.judge(false, format!("{what}, but it {}", sentence(&other))),
+            Err(other) => self.judge(false, format!("{what}, but it {}", describe_outcome(&other))),
         }
     }
 
     async fn claim(&mut self) -> Result<(), CallOutcome> {
-        let verb = Verb::Claim(&Condition::Always);
+        let verb = Subcommand::Claim(&Condition::Always);
         let lines = self.run(verb, self.settings.call_timeout, &[]).await?;
-        match said::mark(&lines, self.address.marked) {
+        match output::mark(&lines, self.address.marked) {
             Ok(_) => Ok(()),
-            Err(_) if lines.is_empty() => Err(said::error("printed no mark")),
+            Err(_) if lines.is_empty() => Err(output::error("printed no mark")),
             Err(_) => {
                 self.odd.extend(lines);
                 Ok(())
@@ -279,9 +316,9 @@ impl<T: FnMut(Line)> Trial<'_, T> {
         }
     }
 
-    async fn look(&mut self) -> Result<Option<Held>, CallOutcome> {
-        let lines = self.run(Verb::Observe, self.settings.call_timeout, &[]).await?;
-        said::held(&lines, self.address.marked)
+    async fn look(&mut self) -> Result<Option<Assignment>, CallOutcome> {
+        let lines = self.run(Subcommand::Observe, self.settings.call_timeout, &[]).await?;
+        output::held(&lines, self.address.marked)
     }
 
     async fn is_here(&mut self) -> bool {
@@ -293,23 +330,23 @@ impl<T: FnMut(Line)> Trial<'_, T> {
     /// After how long the program shows the address at this node.
     async fn shown_here(&mut self) -> Option<Duration> {
         let began = Instant::now();
-        while began.elapsed() < STALE {
+        while began.elapsed() < CONVERGENCE_TIMEOUT {
             let asked = began.elapsed();
             if self.is_here().await {
                 return Some(asked);
             }
-            sleep(PACE).await;
+            sleep(OBSERVE_INTERVAL).await;
         }
         None
     }
 
     async fn run(
         &mut self,
-        verb: Verb<'_>,
+        verb: Subcommand<'_>,
         within: Duration,
         variables: &[(&'static str, String)],
     ) -> Result<Vec<String>, CallOutcome> {
-        let call = Call {
+        let call = Invocation {
             address: &self.address,
             verb,
             group: "",
@@ -318,16 +355,16 @@ impl<T: FnMut(Line)> Trial<'_, T> {
             term: Some(self.nonce),
             within,
         };
-        let (said, _) = call.run_with(variables, Leftovers::Left).await;
-        let at_most = Instant::now() + ENDING;
+        let (result, _) = call.run_with(variables, Leftovers::Left).await;
+        let at_most = Instant::now() + EXIT_GRACE_PERIOD;
         while !remaining(self.nonce).is_empty() && Instant::now() < at_most {
-            sleep(LOOK).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
         for (pid, name) in remaining(self.nonce) {
             self.left.push(format!("{name} after {}", verb.name()));
             let _ = kill_process(pid, Signal::KILL); // It may just have ended.
         }
-        said
+        result
     }
 }
 

@@ -1,5 +1,4 @@
-//! The access to EC2: what calls and background tasks share. Everything in it is read without
-//! waiting.
+//! The state shared by EC2 calls and background tasks. All of it can be read without waiting.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,15 +8,15 @@ use tokio::sync::watch;
 use vipward_core::CallOutcome;
 
 use super::cluster::Cluster;
-use super::credentials::Ahead;
-use super::identity::{Mac, Own};
+use super::credentials::CredentialCache;
+use super::identity::{LocalIdentity, Mac};
 use super::metadata::Metadata;
 use super::outcome::NOT_PERMITTED;
+use super::preflight::batch::BatchScheduler;
 use super::settings::Settings;
-use super::turns::Turns;
 use crate::sdk::{self as aws, SigningClock};
 
-/// Why a call ends before there is a client.
+/// The error message for a call made before the client exists.
 pub(super) const NO_CLIENT: &str = "the way to the cloud is not set up yet: no region is known; \
      set cloud.region or make instance metadata reachable";
 
@@ -27,37 +26,37 @@ pub(super) type Connections = aws::Pools<Client>;
 /// Connections that share their fate.
 pub(super) type Pool = aws::Pool<Client>;
 
-/// What is known so far of the way to EC2; it comes in the background, and is kept.
-pub(super) struct Access {
+/// The settings, and everything that the background tasks have resolved so far.
+pub(super) struct Context {
     pub(super) settings: Settings,
     cluster: watch::Sender<Arc<Cluster>>,
-    pub(super) own: watch::Sender<Own>,
+    pub(super) own: watch::Sender<LocalIdentity>,
     /// The MAC of this node's interface, once known.
     pub(super) mac: watch::Sender<Option<Mac>>,
     /// `None` until region and credential chain are set up.
     pub(super) connections: watch::Sender<Option<Arc<Connections>>>,
     /// The same region and credentials, for other services.
     pub(super) sdk: watch::Sender<Option<SdkConfig>>,
-    pub(super) credentials: Ahead,
+    pub(super) credentials: CredentialCache,
     /// By which requests are signed.
     pub(super) clock: SigningClock,
     pub(super) metadata: Option<Metadata>,
-    turns: Mutex<Turns>,
+    batches: Mutex<BatchScheduler>,
 }
 
-impl Access {
+impl Context {
     /// What the file says; the rest is not known yet.
     pub(super) fn new(settings: Settings, metadata: Option<Metadata>) -> Self {
         Self {
-            own: watch::Sender::new(Own::of_file(&settings.cluster)),
+            own: watch::Sender::new(LocalIdentity::of_file(&settings.cluster)),
             cluster: watch::Sender::new(Arc::new(settings.cluster.clone())),
             mac: watch::Sender::new(None),
             connections: watch::Sender::new(None),
             sdk: watch::Sender::new(None),
-            credentials: Ahead::default(),
+            credentials: CredentialCache::default(),
             clock: SigningClock::default(),
             metadata,
-            turns: Mutex::default(),
+            batches: Mutex::default(),
             settings,
         }
     }
@@ -72,7 +71,7 @@ impl Access {
     }
 
     /// What this node knows of itself.
-    pub(super) fn own(&self) -> Own {
+    pub(super) fn own(&self) -> LocalIdentity {
         self.own.borrow().clone()
     }
 
@@ -80,8 +79,8 @@ impl Access {
         self.connections.borrow().clone()
     }
 
-    pub(super) fn turns(&self) -> MutexGuard<'_, Turns> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn batches(&self) -> MutexGuard<'_, BatchScheduler> {
+        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Fetches new credentials where EC2 did not accept these.

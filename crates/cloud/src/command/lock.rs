@@ -1,35 +1,35 @@
-//! One program at a time for each address, and no read holds up a change.
+//! A per-address lock that runs one program at a time, and lets changes preempt reads.
 
 use tokio::sync::{Mutex, MutexGuard, watch};
 
-/// Whose turn it is.
+/// Serializes the program runs for one address.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
+pub(super) struct AddressLock {
     running: Mutex<()>,
     /// Changes that wait or run.
     changes: watch::Sender<usize>,
 }
 
-/// A change under way.
-pub(super) struct Change<'a> {
-    _counted: Counted<'a>,
+/// Holds the lock while a change runs.
+pub(super) struct ChangeGuard<'a> {
+    _counted: ChangeCounter<'a>,
     _running: MutexGuard<'a, ()>,
 }
 
-struct Counted<'a>(&'a watch::Sender<usize>);
+struct ChangeCounter<'a>(&'a watch::Sender<usize>);
 
-impl Drop for Counted<'_> {
+impl Drop for ChangeCounter<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|changes| *changes = changes.saturating_sub(1));
     }
 }
 
-impl Turn {
+impl AddressLock {
     /// Waits until nothing else runs, and ends a read for it.
-    pub(super) async fn change(&self) -> Change<'_> {
+    pub(super) async fn change(&self) -> ChangeGuard<'_> {
         self.changes.send_modify(|changes| *changes += 1);
-        let counted = Counted(&self.changes);
-        Change { _counted: counted, _running: self.running.lock().await }
+        let counted = ChangeCounter(&self.changes);
+        ChangeGuard { _counted: counted, _running: self.running.lock().await }
     }
 
     /// Reads when nothing else runs. A read that a change ends begins again after it.

@@ -1,4 +1,4 @@
-//! Why credentials could not be fetched, as far as the error of the chain tells.
+//! Explains errors from the AWS credential chain and STS.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use crate::sdk::chain;
 
 /// Why credentials could not be fetched.
 #[derive(Clone, Debug)]
-pub(super) struct Trouble {
-    /// For a person.
+pub(super) struct CredentialError {
+    /// The message for the operator.
     pub(super) text: Arc<str>,
-    /// Whether nothing names any: then no source was asked in vain.
+    /// Whether no credential source is configured, as opposed to a source having failed.
     pub(super) not_configured: bool,
 }
 
-impl Trouble {
+impl CredentialError {
     pub(super) fn new(text: &str) -> Self {
         Self { text: text.into(), not_configured: false }
     }
@@ -83,10 +83,10 @@ mod tests {
         };
         let unreachable = || SdkError::<AssumeRoleError, HttpResponse>::timeout_error("late");
         for (error, says) in [(refused(), "(AccessDenied)"), (unreachable(), "cannot be reached")] {
-            let told = Trouble::of(&CredentialsError::provider_error(error));
+            let told = CredentialError::of(&CredentialsError::provider_error(error));
             assert!(told.text.contains(says) && !told.not_configured, "{told:?}");
         }
-        let none = Trouble::of(&CredentialsError::not_loaded("nothing is configured"));
+        let none = CredentialError::of(&CredentialsError::not_loaded("nothing is configured"));
         assert!(none.not_configured);
     }
 }

@@ -1,12 +1,14 @@
-//! A node whose only way to the API is the very address that moves.
+//! Preflight checks of this node's interface, mainly whether its only route to the EC2 API depends on an address that
+//! moves.
 //!
-//! EC2 releases an interface's automatic public address when an elastic IP is associated, and
-//! gives none back when the elastic IP leaves, or only minutes later. In a subnet whose way out is an internet gateway
-//! that node then cannot reach the API any more: it could be master once, and never again. It
-//! shows while all is still well: requests to a public endpoint leave from the very private
-//! address that the elastic IP is, or will be, associated with, and nothing else makes it public.
-//! It is judged by the connection that carried the last call: a proxy, an endpoint in a VPC whose ranges are public, and
-//! IPv6 are ways of their own.
+//! EC2 releases an interface's auto-assigned public address when an Elastic IP is associated. When the Elastic IP moves
+//! away, EC2 assigns a new one minutes later or never. In a subnet that uses an internet gateway, the node then cannot
+//! reach the API, so it could become master only once. This is detectable in advance: requests to a public endpoint
+//! come from the private address that the Elastic IP is or will be associated with, and which has no other public
+//! address.
+//!
+//! The check inspects the connection that carried the last call, because a proxy, an endpoint in a VPC with public
+//! ranges, and IPv6 are all independent routes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
@@ -20,42 +22,54 @@ use aws_smithy_runtime_api::client::connection::CaptureSmithyConnection;
 use ipnet::Ipv4Net;
 use tokio::time::timeout;
 
-use super::access::Access;
-use super::cluster::{AddressIds, Cluster};
-use super::identity::Own;
-use super::route;
-use super::sentence::sentence;
+use super::messages::sentence;
+use crate::ec2::cluster::{AddressIds, Cluster};
+use crate::ec2::context::Context;
+use crate::ec2::identity::LocalIdentity;
+use crate::ec2::route;
 
 /// What this node's interface shows, where this node may read it. Without the permission, or
 /// without an answer, nothing: other tries tell those problems.
 pub(super) async fn hints(
-    access: &Access,
+    context: &Context,
     client: &Client,
-    own: &Own,
+    own: &LocalIdentity,
     interface: &str,
 ) -> Vec<String> {
-    let (cluster, carried) = (access.cluster(), Carried::default());
+    let (cluster, recorder) = (context.cluster(), EndpointRecorder::default());
     let read = client.describe_network_interfaces().network_interface_ids(interface).customize();
-    let read = read.interceptor(carried.clone()).send();
-    let Ok(Ok(read)) = timeout(access.settings.call_timeout, read).await else { return Vec::new() };
+    let read = read.interceptor(recorder.clone()).send();
+    let Ok(Ok(read)) = timeout(context.settings.call_timeout, read).await else {
+        return Vec::new();
+    };
     let [shown] = read.network_interfaces() else { return Vec::new() };
     let mut hints = Vec::new();
     hints.extend(attached_elsewhere(own, interface, shown));
     hints.extend(bound_to_nothing(&cluster, interface, shown));
     hints.extend(route::drops_packets(&cluster, interface, shown));
-    if let Some(way @ Way { to, .. }) = carried.0.get() {
+    if let Some(endpoints @ Endpoints { to, .. }) = recorder.0.get() {
         // Whoever asks for that has a public address there, and mostly none in the VPC.
-        let inside = match &access.metadata {
+        let inside = match &context.metadata {
             Some(metadata) if is_public(*to) => metadata.vpc_ranges(interface).await,
             Some(_) | None => Ok(Vec::new()),
         };
-        hints.extend(moving_way_out(&cluster, interface, shown, way, &inside.unwrap_or_default()));
+        hints.extend(moving_way_out(
+            &cluster,
+            interface,
+            shown,
+            endpoints,
+            &inside.unwrap_or_default(),
+        ));
     }
     hints
 }
 
 /// The interface is attached to another instance than this node is.
-fn attached_elsewhere(own: &Own, interface: &str, shown: &NetworkInterface) -> Option<String> {
+fn attached_elsewhere(
+    own: &LocalIdentity,
+    interface: &str,
+    shown: &NetworkInterface,
+) -> Option<String> {
     let attached = shown.attachment()?.instance_id().filter(|id| !id.is_empty())?;
     let own = own.instance_id.as_deref()?;
     (attached != own).then(|| {
@@ -76,7 +90,7 @@ fn bound_to_nothing(
         let mut addresses = shown.private_ip_addresses().iter();
         addresses.any(|address| address.private_ip_address() == Some(ip))
     };
-    cluster.mine().filter_map(move |address| match address {
+    cluster.eligible_addresses().filter_map(move |address| match address {
         AddressIds::ElasticIp { allocation_id, private_ip: Some(ip) } if !has(ip) => {
             Some(sentence(&format!(
                 "{ip}, the private_ip of {allocation_id} at this node, is no address of \
@@ -86,7 +100,7 @@ fn bound_to_nothing(
         AddressIds::ElasticIp { .. }
         | AddressIds::SecondaryIp { .. }
         | AddressIds::Route(_)
-        | AddressIds::Elsewhere(_) => None,
+        | AddressIds::Unmanaged(_) => None,
     })
 }
 
@@ -95,21 +109,21 @@ fn moving_way_out(
     cluster: &Cluster,
     interface: &str,
     shown: &NetworkInterface,
-    way: &Way,
+    endpoints: &Endpoints,
     inside: &[Ipv4Net],
 ) -> Option<String> {
     let is_inside =
         |ip: IpAddr| matches!(ip, IpAddr::V4(ip) if inside.iter().any(|it| it.contains(&ip)));
-    if !is_public(way.to) || is_inside(way.to) {
+    if !is_public(endpoints.to) || is_inside(endpoints.to) {
         return None;
     }
-    let source = way.from.to_string();
+    let source = endpoints.from.to_string();
     let addresses = shown.private_ip_addresses();
     let from = addresses.iter().find(|a| a.private_ip_address() == Some(&*source))?;
     // Elastic IPs are associated with the primary private address.
     let association = from.association().filter(|_| from.primary() == Some(true))?;
     let public = association.public_ip().unwrap_or("its public address");
-    let mut moving = cluster.mine().filter_map(AddressIds::allocation);
+    let mut moving = cluster.eligible_addresses().filter_map(AddressIds::allocation);
     let moves = moving.any(|id| association.allocation_id() == Some(id));
     let automatic = association.ip_owner_id() == Some("amazon");
     (moves || automatic).then(|| {
@@ -130,18 +144,18 @@ fn is_public(ip: IpAddr) -> bool {
     }
 }
 
-/// The two ends of a connection.
+/// The local and remote addresses of a connection.
 #[derive(Clone, Copy, Debug)]
-struct Way {
+struct Endpoints {
     from: IpAddr,
     to: IpAddr,
 }
 
-/// Remembers which connection carried a call, unless that was a proxy's.
+/// An interceptor that records the addresses of the connection that carried a call, unless it used a proxy.
 #[derive(Clone, Debug, Default)]
-struct Carried(Arc<OnceLock<Way>>);
+struct EndpointRecorder(Arc<OnceLock<Endpoints>>);
 
-impl Intercept for Carried {
+impl Intercept for EndpointRecorder {
     fn name(&self) -> &'static str {
         "way out"
     }
@@ -157,7 +171,7 @@ impl Intercept for Carried {
         let ends = connection.and_then(|it| Some((it.local_addr()?, it.remote_addr()?)));
         if let Some((from, to)) = ends {
             let ip = |at: SocketAddr| at.ip().to_canonical();
-            let _ = self.0.set(Way { from: ip(from), to: ip(to) });
+            let _ = self.0.set(Endpoints { from: ip(from), to: ip(to) });
         }
         Ok(())
     }
@@ -167,8 +181,8 @@ impl Intercept for Carried {
 mod tests {
     use aws_sdk_ec2::types::{NetworkInterfaceAssociation, NetworkInterfacePrivateIpAddress};
 
-    use super::super::cluster::GroupAddresses;
     use super::*;
+    use crate::ec2::cluster::GroupAddresses;
 
     const PUBLIC: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(203, 0, 113, 7));
 
@@ -186,14 +200,14 @@ mod tests {
             allocation_id: "eipalloc-1".to_owned(),
             private_ip: None,
         }];
-        let group = GroupAddresses { mine: true, addresses, ..GroupAddresses::default() };
+        let group = GroupAddresses { eligible: true, addresses, ..GroupAddresses::default() };
         let cluster = Cluster { groups: vec![group], ..Cluster::default() };
         let inside: Vec<Ipv4Net> = inside.iter().map(|range| range.parse().unwrap()).collect();
         moving_way_out(
             &cluster,
             "eni-a",
             shown,
-            &Way { from: source.parse().unwrap(), to },
+            &Endpoints { from: source.parse().unwrap(), to },
             &inside,
         )
     }

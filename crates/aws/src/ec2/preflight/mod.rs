@@ -1,8 +1,12 @@
-//! Whether this node could take over now: the exact calls, tried by `DryRun` (rule: preflight).
+//! Checks whether this node could take over now, by sending the exact calls with `DryRun` (rule: preflight).
 //!
-//! Every problem is one sentence with its remedy. `DryRun` answers 412 `DryRunOperation` to a call
-//! that is permitted and 403 `UnauthorizedOperation` to one that is not
+//! Each problem is reported as one sentence that includes the fix. With `DryRun`, EC2 returns 412 `DryRunOperation` for
+//! a permitted call and 403 `UnauthorizedOperation` otherwise
 //! (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/CommonParameters.html>).
+
+mod api_route;
+pub(super) mod batch;
+pub(super) mod messages;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,96 +18,95 @@ use vipward_core::{
     AddressId, AddressKind, Association, CallOutcome, GroupId, Holder, Observation,
 };
 
-use super::access::{Access, NO_CLIENT};
+use self::batch::AddressKey;
+use self::messages::{problem, sentence};
 use super::cluster::{AddressIds, Cluster, GroupAddresses};
+use super::context::{Context, NO_CLIENT};
 use super::elastic::{ElasticIp, try_calls};
-use super::identity::Own;
+use super::identity::LocalIdentity;
 use super::interface::{misplaced, with_subnet};
 use super::observe::observe;
-use super::sentence::{problem, sentence};
 use super::settings::Provider;
-use super::turns::Place;
-use super::{caller, reach, route, secondary};
+use super::{caller_identity, route, secondary};
 
-/// Credentials that end sooner than this, although they are renewed at half of their life.
-const EXPIRING: Duration = Duration::from_secs(5 * 60);
-/// The call that shows a node's own interface, and who has a secondary address.
-const LOOK: &str = "DescribeNetworkInterfaces";
-/// How long a preflight of everything waits between two parts, for what they use of EC2's throttle
-/// to come back.
-const BETWEEN_PARTS: Duration = Duration::from_secs(2);
+/// Credentials are refreshed at half of their lifetime, so less remaining time than this indicates a problem.
+const MIN_CREDENTIAL_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// The operation that reads a node's own interface and the holder of a secondary address.
+const DESCRIBE_INTERFACES: &str = "DescribeNetworkInterfaces";
+/// The pause between the batches of a full preflight, which lets EC2's rate limit recover.
+const BATCH_DELAY: Duration = Duration::from_secs(2);
 
-/// What stands in the way of a takeover, each address tried: for a node that is asked once.
-/// With many of them it takes some time.
-pub(super) async fn whole_preflight(access: &Access) -> Vec<String> {
+/// Runs the preflight in batches until every address has been checked, for one-off checks. This is slow with many
+/// addresses.
+pub(super) async fn full_preflight(context: &Context) -> Vec<String> {
     let mut left = usize::MAX;
-    let missing = match access.settings.provider {
-        Provider::Aws => caller::missing_profile().await,
+    let missing = match context.settings.provider {
+        Provider::Aws => caller_identity::missing_profile().await,
         Provider::Simulated => None,
     };
     loop {
-        let mut problems = preflight(access).await;
+        let mut problems = preflight(context).await;
         problems.splice(0..0, missing.as_deref().map(sentence));
-        let still = access.turns().left();
+        let still = context.batches().left();
         // Where nothing can be tried, the next time would be no better.
         if still == 0 || still >= left {
             return problems;
         }
         left = still;
-        tokio::time::sleep(BETWEEN_PARTS).await;
+        tokio::time::sleep(BATCH_DELAY).await;
     }
 }
 
 /// What stands in the way of a takeover; nothing if all is well, or if this node may hold no
 /// address. Of many addresses a few are tried each time, in turn. Takes at most a few times
 /// `call_timeout`, and changes nothing.
-pub(super) async fn preflight(access: &Access) -> Vec<String> {
-    let cluster = access.cluster();
+pub(super) async fn preflight(context: &Context) -> Vec<String> {
+    let cluster = context.cluster();
     let mine = |(_, group): &(GroupId, &GroupAddresses)| {
-        group.mine && group.addresses.iter().any(|address| address.kind().is_some())
+        group.eligible && group.addresses.iter().any(|address| address.kind().is_some())
     };
     let groups: Vec<_> = (0..).map(GroupId).zip(&cluster.groups).filter(mine).collect();
     if groups.is_empty() {
         return Vec::new();
     }
-    let mut problems = credential_problems(access).await;
-    let own = access.own();
+    let mut problems = credential_problems(context).await;
+    let own = context.own();
     let interface = own.interface_id.clone();
     if interface.is_none() {
         problems.push(sentence(&own.missing()));
     }
-    let connections = access.connections();
+    let connections = context.connections();
     if connections.is_none() {
         problems.push(sentence(NO_CLIENT));
     }
     let (Some(connections), Some(interface)) = (connections, interface) else {
         return problems;
     };
-    if !access.credentials.any() {
+    if !context.credentials.any() {
         return problems;
     }
     let pool = connections.pool();
-    let within = access.settings.call_timeout;
+    let within = context.settings.call_timeout;
     let secondary = cluster.has(AddressKind::SecondaryIp);
     let own = if secondary {
-        let look = with_subnet(access, &pool.client, &interface);
+        let look = with_subnet(context, &pool.client, &interface);
         match timeout(within, look).await.unwrap_or(Err(CallOutcome::Timeout)) {
             Ok(own) => own,
             Err(outcome) => {
-                access.refresh_credentials_after(&outcome);
+                context.refresh_credentials_after(&outcome);
                 if outcome == CallOutcome::Timeout {
                     connections.replace(&pool);
                 }
-                problems.extend(problem(LOOK, &interface, &outcome, within));
+                problems.extend(problem(DESCRIBE_INTERFACES, &interface, &outcome, within));
                 return problems;
             }
         }
     } else {
         own
     };
-    let tried = Tried { client: pool.client.clone(), within, cluster: &cluster, own: &own };
+    let tried = Checker { client: pool.client.clone(), within, cluster: &cluster, own: &own };
     if secondary {
-        let misplaced = misplaced(access, &interface).await;
+        let misplaced = misplaced(context, &interface).await;
         problems.extend(misplaced.iter().map(|problem| sentence(problem)));
         problems.extend(tried.try_secondary(&interface).await);
     }
@@ -114,8 +117,8 @@ pub(super) async fn preflight(access: &Access) -> Vec<String> {
                 problems.extend(tried.outside(group, &read));
                 seen.extend(read.into_iter().map(|seen| (group, seen)));
             }
-            Err(Unread { outcome, sentences }) => {
-                access.refresh_credentials_after(&outcome);
+            Err(ReadError { outcome, sentences }) => {
+                context.refresh_credentials_after(&outcome);
                 problems.extend(sentences);
                 // The rest would only say the same again.
                 if outcome.is_unknown() {
@@ -133,22 +136,22 @@ pub(super) async fn preflight(access: &Access) -> Vec<String> {
         !missing.iter().any(|(missing, _)| Some(*missing) == route)
     };
     seen.retain(there);
-    tried.try_calls(seen, &interface, access).await;
+    tried.try_calls(seen, &interface, context).await;
     problems.extend(missing.into_iter().map(|(_, problem)| problem));
-    problems.extend(access.turns().problems().cloned());
-    problems.extend(reach::hints(access, &tried.client, &own, &interface).await);
+    problems.extend(context.batches().problems().cloned());
+    problems.extend(api_route::hints(context, &tried.client, &own, &interface).await);
     problems.dedup();
     problems
 }
 
-async fn credential_problems(access: &Access) -> Vec<String> {
-    let credentials = &access.credentials;
+async fn credential_problems(context: &Context) -> Vec<String> {
+    let credentials = &context.credentials;
     if !credentials.any() {
-        let why = caller::why_nobody(access).await;
+        let why = caller_identity::explain_missing_credentials(context).await;
         return vec![sentence(&format!("there are no credentials: {why}"))];
     }
-    let why = credentials.trouble().map(|trouble| trouble.text);
-    let ends_soon = credentials.left().filter(|left| *left < EXPIRING);
+    let why = credentials.error().map(|error| error.text);
+    let ends_soon = credentials.left().filter(|left| *left < MIN_CREDENTIAL_LIFETIME);
     match (ends_soon, why) {
         (Some(left), Some(why)) => vec![sentence(&format!(
             "the credentials end in {} s and cannot be renewed ({why}): \
@@ -159,23 +162,23 @@ async fn credential_problems(access: &Access) -> Vec<String> {
     }
 }
 
-/// What the tries of one preflight share.
-struct Tried<'a> {
+/// The state shared by the checks of one preflight.
+struct Checker<'a> {
     client: Client,
     within: Duration,
     cluster: &'a Cluster,
-    own: &'a Own,
+    own: &'a LocalIdentity,
 }
 
-/// A read that failed, and what to say about it.
-struct Unread {
+/// The outcome of a failed read, and the messages to report for it.
+struct ReadError {
     outcome: CallOutcome,
     sentences: Vec<String>,
 }
 
-impl Tried<'_> {
+impl Checker<'_> {
     /// Reads all addresses of a group, one by one where the answer would not tell which is wrong.
-    async fn read(&self, group: GroupId) -> Result<Vec<Observation>, Unread> {
+    async fn read(&self, group: GroupId) -> Result<Vec<Observation>, ReadError> {
         let mut seen = Vec::new();
         for kind in AddressKind::ALL {
             let all = self.cluster.of_kind(group, kind);
@@ -191,7 +194,7 @@ impl Tried<'_> {
         group: GroupId,
         kind: AddressKind,
         all: &[AddressId],
-    ) -> Result<Vec<Observation>, Unread> {
+    ) -> Result<Vec<Observation>, ReadError> {
         let operation = kind.read_by();
         let outcome = match self.observe(group, kind, all).await {
             Ok(seen) => return Ok(seen),
@@ -208,7 +211,7 @@ impl Tried<'_> {
         } else {
             sentences.extend(problem(operation, "", &outcome, self.within));
         }
-        Err(Unread { outcome, sentences })
+        Err(ReadError { outcome, sentences })
     }
 
     async fn observe(
@@ -272,24 +275,23 @@ impl Tried<'_> {
         tried.into_iter().filter_map(found).collect()
     }
 
-    /// Tries the calls of a claim on some of the addresses, whose turn it is; what that finds is
-    /// noted with the turns.
+    /// Dry-runs the calls of a claim for the next batch of addresses, and records the results in the batch scheduler.
     async fn try_calls(
         &self,
         seen: Vec<(GroupId, Observation)>,
         interface: &Arc<str>,
-        access: &Access,
+        context: &Context,
     ) {
         let of_its_own = |(group, seen): &(GroupId, Observation)| {
             let ids = self.cluster.address(*group, seen.address)?;
             (ids.kind() != Some(AddressKind::SecondaryIp)).then_some((*group, seen.address))
         };
-        let all: Vec<Place> = seen.iter().filter_map(of_its_own).collect();
-        let next = access.turns().next(&all);
+        let all: Vec<AddressKey> = seen.iter().filter_map(of_its_own).collect();
+        let next = context.batches().next(&all);
         let mut tries = JoinSet::new();
         for (group, seen) in seen {
-            let place = (group, seen.address);
-            let ids = self.cluster.address(group, seen.address).filter(|_| next.contains(&place));
+            let key = (group, seen.address);
+            let ids = self.cluster.address(group, seen.address).filter(|_| next.contains(&key));
             let (client, within) = (self.client.clone(), self.within);
             let interface = Arc::clone(interface);
             match ids.cloned() {
@@ -301,21 +303,21 @@ impl Tried<'_> {
                             private: private_ip.as_deref(),
                         };
                         let tried = try_calls(&client, ip, &interface, held.as_ref(), within);
-                        (place, tried.await)
+                        (key, tried.await)
                     });
                 }
                 Some(AddressIds::Route(ids)) => {
                     tries.spawn(async move {
                         let found = route::try_call(&client, &ids, &interface, within).await;
-                        (place, found.into_iter().collect())
+                        (key, found.into_iter().collect())
                     });
                 }
-                Some(AddressIds::SecondaryIp { .. } | AddressIds::Elsewhere(_)) | None => {}
+                Some(AddressIds::SecondaryIp { .. } | AddressIds::Unmanaged(_)) | None => {}
             }
         }
         while let Some(tried) = tries.join_next().await {
-            if let Ok((place, found)) = tried {
-                access.turns().note(place, found);
+            if let Ok((key, found)) = tried {
+                context.batches().note(key, found);
             }
         }
     }

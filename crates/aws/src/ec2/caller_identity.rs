@@ -1,4 +1,4 @@
-//! As whom this node speaks to AWS; and why as nobody, in a sentence with the remedy.
+//! Reports the IAM identity that this node uses, or why it has no credentials and how to fix that.
 
 use std::time::Duration;
 
@@ -7,22 +7,22 @@ use aws_runtime::env_config::file::EnvConfigFiles;
 use aws_sdk_sts::config::retry::RetryConfig;
 use aws_types::os_shim_internal::{Env, Fs};
 
-use super::access::Access;
+use super::context::Context;
+use super::credential_error::of_sts;
 use super::settings::Provider;
-use super::trouble::of_sts;
 use crate::sdk::{chain, http_client};
 
-/// How long STS is waited for: it is asked for a person, and may not be reachable from here.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout for STS, which is called only for diagnostics and may be unreachable from this node.
+const STS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who AWS says that this node is, in which account. `None` where nobody could say so.
-pub(super) async fn caller(access: &Access) -> Option<String> {
-    if access.settings.provider == Provider::Simulated {
+/// Describes this node's IAM identity and account according to STS. `None` if there is no STS client to use.
+pub(super) async fn describe(context: &Context) -> Option<String> {
+    if context.settings.provider == Provider::Simulated {
         return None;
     }
-    let sdk = access.sdk.borrow().clone()?;
+    let sdk = context.sdk.borrow().clone()?;
     // What stands in for AWS on a test machine has all services at one address.
-    let plain = access.settings.endpoint_url.as_ref().filter(|url| url.starts_with("http:"));
+    let plain = context.settings.endpoint_url.as_ref().filter(|url| url.starts_with("http:"));
     let http = tokio::task::spawn_blocking({
         let tls = plain.is_none();
         move || http_client(tls)
@@ -35,7 +35,7 @@ pub(super) async fn caller(access: &Access) -> Option<String> {
         config = config.endpoint_url(url);
     }
     let client = aws_sdk_sts::Client::from_conf(config.build());
-    let asked = tokio::time::timeout(PATIENCE, client.get_caller_identity().send()).await;
+    let asked = tokio::time::timeout(STS_TIMEOUT, client.get_caller_identity().send()).await;
     Some(match asked {
         Ok(Ok(identity)) => format!(
             "it speaks as {} in the account {}",
@@ -43,17 +43,17 @@ pub(super) async fn caller(access: &Access) -> Option<String> {
             identity.account().unwrap_or("?")
         ),
         Ok(Err(error)) => format!("STS does not say as whom it speaks: {}", of_sts(&error)),
-        Err(_) => format!("STS does not say as whom it speaks: no answer within {PATIENCE:?}"),
+        Err(_) => format!("STS does not say as whom it speaks: no answer within {STS_TIMEOUT:?}"),
     })
 }
 
-/// Why there are no credentials: what is configured here is looked at, and not only what the SDK says.
-pub(super) async fn why_nobody(access: &Access) -> String {
-    let trouble = access.credentials.trouble();
-    if let Some(trouble) = trouble.filter(|trouble| !trouble.not_configured) {
-        return trouble.text.to_string();
+/// Explains why there are no credentials, based on the local configuration as well as the SDK's error.
+pub(super) async fn explain_missing_credentials(context: &Context) -> String {
+    let error = context.credentials.error();
+    if let Some(error) = error.filter(|error| !error.not_configured) {
+        return error.text.to_string();
     }
-    let Some(metadata) = &access.metadata else {
+    let Some(metadata) = &context.metadata else {
         return "the environment names none, and instance metadata is switched off \
                 (AWS_EC2_METADATA_DISABLED): set AWS_PROFILE, or switch it on"
             .to_owned();
