@@ -1,15 +1,15 @@
-//! `#[fault(...)]` declares what a function does when one rule in it is broken on purpose, so that
-//! whoever reads the function reads the rule alone.
+//! `#[fault(...)]` declares how a function behaves when a mutation test breaks one of its rules. This
+//! keeps the deliberate fault out of the function's body.
 //!
 //! ```text
-//! #[fault(LeaseIgnored = true)]                     it answers `true`
-//! #[fault(LeaseIgnored if self.leads() = true)]     it does, if that is so
-//! #[fault(LeaseIgnored: until = Timestamp::NEVER)]  its `let until = ...;` has that value
-//! #[fault(LeaseIgnored => { self.forget(); })]      it does that first
+//! #[fault(LeaseIgnored = true)]                     returns `true`
+//! #[fault(LeaseIgnored if self.leads() = true)]     returns `true` if the condition holds
+//! #[fault(LeaseIgnored: until = Timestamp::NEVER)]  replaces the value in `let until = ...;`
+//! #[fault(LeaseIgnored => { self.forget(); })]      runs the block first
 //! ```
 //!
 //! The name is a variant of `crate::mutation::Mutation`. Without the feature `active` a function is
-//! compiled as it is written; a `let` that is not there is an error all the same.
+//! compiled unchanged, but naming a `let` that does not exist is still an error.
 
 use proc_macro::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
@@ -20,7 +20,7 @@ enum Effect {
     First { statements: TokenStream },
 }
 
-/// See the crate's documentation.
+/// Declares a deliberate fault in a function. The crate documentation lists the forms.
 #[proc_macro_attribute]
 pub fn fault(declared: TokenStream, item: TokenStream) -> TokenStream {
     match broken(declared, item.clone()) {

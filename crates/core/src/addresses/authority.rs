@@ -1,4 +1,4 @@
-//! What lets a node act on a group's addresses: how its election stands at this moment.
+//! The current election state that authorizes a node to act on a group's addresses.
 
 use crate::protocol::types::{Cause, GroupId, SendNumber, Term, Timestamp};
 
@@ -9,12 +9,12 @@ pub(crate) struct Authority {
     /// The highest term known to have been elected.
     pub(crate) elected: Term,
     /// While this node leads.
-    pub(crate) lead: Option<Lead>,
+    pub(crate) lead: Option<LeaseState>,
 }
 
-/// A mastership and its lease.
+/// A master's term and lease.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lead {
+pub(crate) struct LeaseState {
     pub(crate) term: Term,
     pub(crate) cause: Cause,
     pub(crate) lease_until: Timestamp,

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
+use crate::protocol::address_kind::AddressKind;
 use crate::protocol::config::GroupConfig;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::KernelState;
-use crate::protocol::kind::AddressKind;
 use crate::protocol::output::{Output, Presence};
 use crate::protocol::types::{AddressId, GroupId, Term, Timestamp};
 
 /// What the kernel has of a group, and is to have.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Kernel {
-    addresses: Vec<InKernel>,
+    addresses: Vec<KernelEntry>,
 }
 
-/// One address in the kernel.
+/// The state of one address in the kernel.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-struct InKernel {
+struct KernelEntry {
     kind: AddressKind,
     ordered: Option<Presence>,
     known: Option<Presence>,
@@ -34,7 +34,7 @@ struct InKernel {
 
 impl Kernel {
     pub(crate) fn new(config: &GroupConfig) -> Self {
-        let address = |kind: &AddressKind| InKernel {
+        let address = |kind: &AddressKind| KernelEntry {
             kind: *kind,
             ordered: None,
             known: None,
@@ -57,7 +57,7 @@ impl Kernel {
 
     /// Why an announced VIP could not be added for a whole lease.
     pub(crate) fn failure(&self, s: &Shared) -> Option<&str> {
-        let missing = |it: &&InKernel| {
+        let missing = |it: &&KernelEntry| {
             it.kind == AddressKind::Announced
                 && it.ordered == Some(Presence::Present)
                 && it.known != it.ordered

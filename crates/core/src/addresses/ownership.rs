@@ -1,39 +1,39 @@
-//! The addresses of one group: asserted, fenced, verified.
+//! Claims, fences and verifies the addresses of one group.
 //!
-//! Only a master changes anything, and only towards itself. What is known comes from results of
-//! typed calls; a time-out is not a result.
+//! Only a master changes ownership, and only to itself. Ownership is derived from the results of typed calls; a
+//! timeout is not a result.
 
 pub(crate) mod claim;
-mod guard;
+mod reconcile;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use self::guard::GUARD_READS;
+use self::reconcile::VERIFY_READ_DELAYS;
 use super::authority::Authority;
 use vipward_faults::fault;
 
 use crate::cluster::shared::Cx;
+use crate::protocol::address_kind::AddressKind;
 use crate::protocol::config::GroupConfig;
 use crate::protocol::event::{Event, EventKind, OwnershipName};
 use crate::protocol::input::Association;
-use crate::protocol::kind::AddressKind;
 use crate::protocol::output::Operation;
 use crate::protocol::status::Failover;
 use crate::protocol::types::{
     AddressId, AssociationId, CallId, Holder, NodeId, SendNumber, Term, Timestamp,
 };
 
-/// Where two reads must agree, they lie so far apart.
-const AGREEMENT: Duration = Duration::from_secs(2);
-/// Retries are full jitter up to this.
-const RETRY_MOST: Duration = Duration::from_secs(2);
-/// A fenced claim needs a read and two calls: all of it within two seconds of the cloud's return.
-const READ_RETRY_MOST: Duration = Duration::from_millis(1_400);
-const RETRY_LEAST: Duration = Duration::from_millis(100);
-/// So many associations from before a claim are told from moves.
-const REMEMBERED_ASSOCIATIONS: usize = 8;
+/// Minimum time between two reads that must agree.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(2);
+/// Upper bound of the retry delay, which uses full jitter.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// A fenced claim needs a read and two calls, all within two seconds of the cloud's recovery.
+const MAX_READ_RETRY_DELAY: Duration = Duration::from_millis(1_400);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of associations from before a claim that can be distinguished from moves.
+const MAX_REMEMBERED_ASSOCIATIONS: usize = 8;
 
 /// The addresses of one group, as this node knows them.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -44,7 +44,7 @@ pub(crate) struct Ownership {
     /// When the next reads are due: one for each kind of address.
     read_at: Timestamp,
     /// The reads under way.
-    reading: Vec<Reading>,
+    reading: Vec<PendingRead>,
     /// Whether one of those that were begun together has failed.
     read_failed: bool,
     /// How often in a row that was so.
@@ -55,9 +55,9 @@ pub(crate) struct Ownership {
     pub(crate) takeover: Option<Failover>,
 }
 
-/// A read under way.
+/// A read in flight.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-struct Reading {
+struct PendingRead {
     call: CallId,
     kind: AddressKind,
     began: Timestamp,
@@ -70,7 +70,7 @@ pub(crate) struct Address {
     /// Its place in the order of importance.
     rank: usize,
     pub(crate) ip: Option<IpAddr>,
-    pub(crate) known: Known,
+    pub(crate) known: OwnershipState,
     /// When the cloud last confirmed what is known.
     pub(crate) verified_at: Option<Timestamp>,
     /// The last association read, and when the read began.
@@ -78,7 +78,7 @@ pub(crate) struct Address {
     /// When the last read that could tell something began.
     looked_at: Option<Timestamp>,
     /// The mutating call under way.
-    calling: Option<Calling>,
+    calling: Option<PendingCall>,
     /// What the master still has to do.
     plan: Plan,
     /// Whether this mastership has claimed it.
@@ -117,16 +117,16 @@ pub(crate) struct Address {
     kept: Option<(AssociationId, u32)>,
 }
 
-/// What is known of an address. Never a bool.
+/// The ownership of an address. Not a bool, because it can be unknown.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub(crate) enum Known {
+pub(crate) enum OwnershipState {
     Owned(AssociationId),
     NotOwned(Option<Holder>),
     Unknown,
 }
 
-/// What reads of the cloud show of a group's addresses, to one who founds a cluster.
-pub(crate) enum Shown {
+/// The ownership of a group's addresses according to the cloud, for a node that is bootstrapping a cluster.
+pub(crate) enum ObservedOwnership {
     /// There are none.
     Nothing,
     /// Some were not read yet.
@@ -138,7 +138,7 @@ pub(crate) enum Shown {
 }
 
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-struct Calling {
+struct PendingCall {
     call: CallId,
     operation: Operation,
     term: Term,
@@ -153,12 +153,12 @@ enum Plan {
     /// Nothing, or nothing before a read.
     Settled,
     /// Claim it.
-    Claim { permit: Ground, why: &'static str },
+    Claim { permit: CallAuthorization, why: &'static str },
 }
 
-/// What permits a mutating call (rule: confirmed call).
+/// What authorizes a mutating call (rule: confirmed call).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-enum Ground {
+enum CallAuthorization {
     /// The votes just won: only in the step that won them.
     Votes,
     /// A majority's renewal on a send after this one.
@@ -177,7 +177,7 @@ impl Ownership {
             kind: *kind,
             rank: order.iter().position(|other| *other == id).unwrap_or_default(),
             ip: None,
-            known: Known::Unknown,
+            known: OwnershipState::Unknown,
             verified_at: None,
             observed: None,
             looked_at: None,
@@ -225,22 +225,22 @@ impl Ownership {
     }
 
     /// What the last reads show; `ours` tells whether a holder is of the new cluster.
-    pub(crate) fn shown(&self, ours: impl Fn(&Holder) -> bool) -> Shown {
+    pub(crate) fn shown(&self, ours: impl Fn(&Holder) -> bool) -> ObservedOwnership {
         let mut unread = false;
         let mut asked = self.addresses.iter().filter(|address| !address.is_announced()).peekable();
         if asked.peek().is_none() {
-            return Shown::Nothing; // No cloud tells who has one.
+            return ObservedOwnership::Nothing; // No cloud tells who has one.
         }
         for address in asked {
             match &address.observed {
                 Some((Some(Association { holder, .. }), _)) if !ours(holder) => {
-                    return Shown::Held(holder.clone());
+                    return ObservedOwnership::Held(holder.clone());
                 }
                 Some(_) => {}
                 None => unread = true,
             }
         }
-        if unread { Shown::Unread } else { Shown::Free }
+        if unread { ObservedOwnership::Unread } else { ObservedOwnership::Free }
     }
 
     /// Whether every address was read again from that time on.
@@ -273,12 +273,12 @@ impl Ownership {
 
     /// Whether this node holds every address; also true of a group without any.
     pub(crate) fn holds_all(&self) -> bool {
-        self.addresses.iter().all(|address| matches!(address.known, Known::Owned(_)))
+        self.addresses.iter().all(|address| matches!(address.known, OwnershipState::Owned(_)))
     }
 
     fn verified(&self) -> bool {
         self.addresses.iter().all(|address| {
-            matches!(address.known, Known::Owned(_))
+            matches!(address.known, OwnershipState::Owned(_))
                 && address.verified_at.is_some_and(|at| at >= address.changed_at)
         })
     }
@@ -286,8 +286,11 @@ impl Ownership {
     /// The newest send after which a call was decided that waits for a majority's answer.
     pub(crate) fn unconfirmed(&self) -> Option<SendNumber> {
         let decided = self.addresses.iter().filter_map(|address| match address.plan {
-            Plan::Claim { permit: Ground::After(send), .. } => Some(send),
-            Plan::Claim { permit: Ground::Votes | Ground::Undecided, .. } | Plan::Settled => None,
+            Plan::Claim { permit: CallAuthorization::After(send), .. } => Some(send),
+            Plan::Claim {
+                permit: CallAuthorization::Votes | CallAuthorization::Undecided, ..
+            }
+            | Plan::Settled => None,
         });
         decided.max()
     }
@@ -309,7 +312,7 @@ impl Ownership {
         let claims = !(kept && self.holds_all());
         self.read_failures = self.read_failures.min(1); // Earlier failures do not count against this term.
 
-        self.read_at = if claims { now + GUARD_READS[0] } else { now };
+        self.read_at = if claims { now + VERIFY_READ_DELAYS[0] } else { now };
         self.guarded_since = Some(now);
         for address in &mut self.addresses {
             address.claimed = false;
@@ -322,13 +325,18 @@ impl Ownership {
             address.suspected_at = None;
             address.elsewhere = None;
             address.plan = match address.known {
-                Known::Owned(_) if kept => Plan::Settled,
-                Known::Owned(_) | Known::NotOwned(_) | Known::Unknown => {
-                    Plan::Claim { permit: Ground::Votes, why: "takeover" }
+                OwnershipState::Owned(_) if kept => Plan::Settled,
+                OwnershipState::Owned(_)
+                | OwnershipState::NotOwned(_)
+                | OwnershipState::Unknown => {
+                    Plan::Claim { permit: CallAuthorization::Votes, why: "takeover" }
                 }
             };
-            if matches!((&address.plan, &address.known), (Plan::Claim { .. }, Known::Owned(_))) {
-                address.known = Known::Unknown;
+            if matches!(
+                (&address.plan, &address.known),
+                (Plan::Claim { .. }, OwnershipState::Owned(_))
+            ) {
+                address.known = OwnershipState::Unknown;
             }
         }
     }
@@ -354,12 +362,12 @@ impl Ownership {
 
     /// Another leads: what was held may be gone; look when its claim will have been made.
     pub(crate) fn doubt(&mut self, now: Timestamp) {
-        self.read_at = self.read_at.min(now + AGREEMENT);
+        self.read_at = self.read_at.min(now + CONFIRMATION_INTERVAL);
         for address in &mut self.addresses {
-            if let Known::Owned(association) = &address.known {
+            if let OwnershipState::Owned(association) = &address.known {
                 let association = association.clone();
                 address.remember(Some(association));
-                address.known = Known::Unknown;
+                address.known = OwnershipState::Unknown;
                 address.observed = None;
                 address.looked_at = None; // A fenced claim looks first.
             }
@@ -388,16 +396,16 @@ impl Ownership {
             address.observed = has.map(|has| (has.then_some(here), cx.now));
             let known = match of.lead {
                 Some(_) if answers && has == Some(true) => {
-                    Known::Owned(AssociationId("kernel".into()))
+                    OwnershipState::Owned(AssociationId("kernel".into()))
                 }
-                Some(_) => Known::Unknown,
-                None => Known::NotOwned(other.map(Holder::Node)),
+                Some(_) => OwnershipState::Unknown,
+                None => OwnershipState::NotOwned(other.map(Holder::Node)),
             };
             if address.known == known {
                 continue;
             }
             let before = address.known.name();
-            if let Known::Owned(_) = &known {
+            if let OwnershipState::Owned(_) = &known {
                 address.plan = Plan::Settled;
                 address.verified_at = Some(cx.now);
             }
@@ -501,14 +509,14 @@ impl Address {
         if self.before.contains(&id) {
             return;
         }
-        if self.before.len() >= REMEMBERED_ASSOCIATIONS {
+        if self.before.len() >= MAX_REMEMBERED_ASSOCIATIONS {
             self.before.pop_front();
         }
         self.before.push_back(id);
     }
 }
 
-impl Known {
+impl OwnershipState {
     pub(crate) fn name(&self) -> (OwnershipName, Option<Holder>) {
         match self {
             Self::Owned(_) => (OwnershipName::Owned, None),

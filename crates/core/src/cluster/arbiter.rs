@@ -1,4 +1,4 @@
-//! What a node knows of the storage arbiter, whichever group's record it is.
+//! The storage arbiter's state that all groups share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use crate::cluster::shared::Shared;
 use crate::protocol::types::{NodeId, Timestamp};
 use crate::protocol::voters::Membership;
 
-/// So long an answer is waited for: a fifth of the record's lease.
-const ANSWERS: u32 = 5;
+/// The request timeout is the record's lease divided by this.
+const TIMEOUTS_PER_LEASE: u32 = 5;
 
 impl Shared {
     pub(crate) fn my_name(&self) -> &str {
@@ -72,7 +72,7 @@ impl Shared {
 
     /// How long an answer of the storage is waited for.
     pub(crate) fn arbiter_timeout(&self) -> Duration {
-        self.arbiter_lease() / ANSWERS
+        self.arbiter_lease() / TIMEOUTS_PER_LEASE
     }
 
     /// Why the arbiter does not vote for the list of voters in force yet.

@@ -1,7 +1,7 @@
-//! What a peer may say: numbers that a cluster can reach.
+//! Validates the numbers in peers' messages.
 //!
-//! Terms and versions are kept on disk and passed on, so that one peer whose memory or disk went wrong
-//! would end elections for good (rule: plausible numbers).
+//! Terms and versions are stored on disk and propagated, so one peer with corrupt memory or a corrupt disk could
+//! otherwise prevent elections permanently (rule: plausible numbers).
 
 use crate::cluster::shared::Shared;
 use crate::protocol::arbiter::ArbiterRecord;
@@ -10,9 +10,9 @@ use crate::protocol::message::{Answer, Request, TakeBack, Vote};
 use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
 use crate::protocol::types::{Term, Timestamp};
 
-/// A term is at most so far above all that a node knows. Each start of a node reserves a thousand: a
-/// machine that was away for years has missed less.
-const JUMP: u64 = 1 << 32;
+/// Maximum distance of a term above all that a node knows. Each start of a node reserves a thousand terms, so even
+/// a machine that was away for years has missed fewer.
+const MAX_TERM_JUMP: u64 = 1 << 32;
 
 impl Term {
     /// No election reaches this term.
@@ -22,7 +22,7 @@ impl Term {
 
     /// Whether a node that knows `highest` can believe that this one was reached.
     pub(crate) fn is_plausible(self, highest: Self) -> bool {
-        self < Self::END && self.0.saturating_sub(highest.0) <= JUMP
+        self < Self::END && self.0.saturating_sub(highest.0) <= MAX_TERM_JUMP
     }
 }
 

@@ -1,4 +1,4 @@
-//! Operators' commands under way: who waits for the outcome, and what a copy is answered.
+//! Operator commands in progress: who awaits the result, and how duplicates are answered.
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::command::{OperatorAnswer, OperatorResult, Refusal};
@@ -6,9 +6,9 @@ use crate::protocol::message::Answer;
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, NodeId, OperatorId, RequestId, SendNumber, Timestamp};
 
-/// Who waits for the outcome of a command.
+/// The recipient of a command's result.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) enum Reply {
+pub(crate) enum ReplyTarget {
     /// An operator at this node.
     Operator(OperatorId),
     /// A peer that passed the command on.
@@ -18,15 +18,15 @@ pub(crate) enum Reply {
 }
 
 /// Tells the outcome of a command.
-pub(crate) fn reply(cx: &mut Cx<'_>, to: Reply, result: OperatorResult) {
+pub(crate) fn reply(cx: &mut Cx<'_>, to: ReplyTarget, result: OperatorResult) {
     match to {
-        Reply::Operator(id) => cx.out.push(Output::OperatorDone { id, result }),
-        Reply::Leaving => {
+        ReplyTarget::Operator(id) => cx.out.push(Output::OperatorDone { id, result }),
+        ReplyTarget::Leaving => {
             if let Some(leaving) = &mut cx.s.gate.leaving {
                 leaving.failed = leaving.failed.take().or(result.err());
             }
         }
-        Reply::Peer(id, send) => {
+        ReplyTarget::Peer(id, send) => {
             let command = cx.s.commands.iter_mut().find(|command| command.ids.first() == Some(&id));
             let ids = match command {
                 Some(command) => {
@@ -59,7 +59,7 @@ pub(crate) struct Command {
 pub(crate) struct Forward {
     pub(crate) to: NodeId,
     pub(crate) send: SendNumber,
-    pub(crate) reply: Reply,
+    pub(crate) reply: ReplyTarget,
     pub(crate) until: Timestamp,
 }
 

@@ -1,7 +1,6 @@
-//! Who votes, and what a majority of them is.
+//! Quorum calculation.
 //!
-//! The one place where voters are counted: whoever needs a majority asks here, with what each
-//! voter has.
+//! This is the only place where votes are counted. Code that needs a quorum passes in the state of each voter.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! Health checks to effective priority: `rise`, `fall`, `weight`, as in keepalived.
+//! Derives the effective priority from health checks, using `rise`, `fall` and `weight` as in keepalived.
 
 use std::sync::Arc;
 
@@ -6,8 +6,8 @@ use crate::protocol::config::{CheckConfig, CheckEffect, Config};
 use crate::protocol::event::CheckState;
 use crate::protocol::types::{Digest, GroupId, Priority, Timestamp};
 
-/// So many characters of a reason are told to others.
-const BRIEF: usize = 200;
+/// Maximum length of a reason that is sent to peers.
+const MAX_REASON_CHARS: usize = 200;
 
 /// One check's recent past.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -102,7 +102,7 @@ pub(crate) fn fatal_reasons(config: &Config, checks: &[Check], group: GroupId) -
 /// The beginning of a text, on one line.
 pub(crate) fn brief(text: &str) -> Arc<str> {
     let line = text.lines().next().unwrap_or_default().trim();
-    match line.char_indices().nth(BRIEF) {
+    match line.char_indices().nth(MAX_REASON_CHARS) {
         Some((end, _)) => format!("{}…", line.get(..end).unwrap_or_default()).into(),
         None => line.into(),
     }

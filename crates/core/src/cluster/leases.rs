@@ -1,8 +1,7 @@
-//! The longest lease that may still have been promised (rule: restart mute).
+//! Tracks the longest lease that may still be promised (rule: restart mute).
 //!
-//! A restart forgets to whom it promised, so it waits for as long as any promise can last. What was
-//! promised long ago does not count: a lease is remembered for at least its own length, and for twice
-//! the longest at most.
+//! A restarted node has forgotten its promises, so it waits for as long as any of them can last. Old promises do
+//! not count: a lease is remembered for at least its own length, and at most twice the longest lease.
 
 use std::time::Duration;
 

@@ -1,18 +1,18 @@
-//! What a node knows of the cluster and of itself, whatever the group.
+//! A node's knowledge of the cluster and of itself, independent of any group.
 
 pub(crate) mod arbiter;
 pub(crate) mod bounds;
-pub(crate) mod budget;
 pub(crate) mod commands;
-pub(crate) mod director;
+pub(crate) mod consistency;
+pub(crate) mod degradation;
 pub(crate) mod electorate;
-pub(crate) mod gate;
 pub(crate) mod health;
 pub(crate) mod join;
 pub(crate) mod leases;
+pub(crate) mod lvs;
 pub(crate) mod members;
 pub(crate) mod notices;
 pub(crate) mod peer;
 pub(crate) mod random;
+pub(crate) mod rate_limit;
 pub(crate) mod shared;
-pub(crate) mod vitals;

@@ -1,4 +1,4 @@
-//! What the cloud has announced for this machine, and which other stays longer (rule: notices).
+//! Events that the cloud has scheduled for this machine, and which peers will stay up longer (rule: notices).
 
 use std::time::Duration;
 
@@ -6,19 +6,19 @@ use crate::cluster::shared::Shared;
 use crate::protocol::input::{Notice, NoticeKind};
 use crate::protocol::types::{NodeId, Timestamp};
 
-/// So long before a restart that was announced its groups move.
-const AHEAD: Duration = Duration::from_secs(15 * 60);
-/// A machine that goes so much later is worth a move.
-const LATER: Duration = Duration::from_secs(3600);
-/// What is further away, or has no date, counts as this far.
-const FAR: Duration = Duration::from_secs(366 * 86_400);
+/// How long before a scheduled restart the machine's groups move.
+const RESTART_LEAD_TIME: Duration = Duration::from_secs(15 * 60);
+/// How much longer a machine must stay up to justify moving to it.
+const MIN_LIFETIME_GAIN: Duration = Duration::from_secs(3600);
+/// An event that is further away, or has no date, counts as this far away.
+const MAX_NOTICE_HORIZON: Duration = Duration::from_secs(366 * 86_400);
 
 impl Notice {
     /// From when on nothing should be here any more; `None`: it asks for no move.
     fn moves_at(&self) -> Option<Timestamp> {
         match self.kind {
             NoticeKind::Ends => Some(Timestamp::default()),
-            NoticeKind::Restarts => Some(self.at - AHEAD),
+            NoticeKind::Restarts => Some(self.at - RESTART_LEAD_TIME),
             NoticeKind::Doubtful => None,
         }
     }
@@ -28,8 +28,10 @@ impl Shared {
     /// In how long this machine goes; `None`: nothing is announced.
     pub(crate) fn leaves_in(&self) -> Option<Duration> {
         let within = |notice: &Notice| match notice.kind {
-            NoticeKind::Ends | NoticeKind::Restarts => notice.at.left(self.now).min(FAR),
-            NoticeKind::Doubtful => FAR,
+            NoticeKind::Ends | NoticeKind::Restarts => {
+                notice.at.left(self.now).min(MAX_NOTICE_HORIZON)
+            }
+            NoticeKind::Doubtful => MAX_NOTICE_HORIZON,
         };
         self.notices.iter().map(within).min()
     }
@@ -43,6 +45,8 @@ impl Shared {
     /// Whether another machine stays for so much longer that a move to it is worth it.
     pub(crate) fn outlasts_this(&self, node: NodeId) -> bool {
         let other = self.live_beat(node).and_then(|beat| beat.leaves_in);
-        other.is_none_or(|other| self.leaves_in().is_some_and(|own| other >= own + LATER))
+        other.is_none_or(|other| {
+            self.leaves_in().is_some_and(|own| other >= own + MIN_LIFETIME_GAIN)
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! A small seeded generator: the core's only randomness, handed in at its start.
+//! A small seeded random number generator. It is the core's only source of randomness, and is seeded by the caller.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ impl Random {
         self.draw().checked_rem(bound).unwrap_or(0)
     }
 
-    /// A duration from zero up to `most`: "full jitter".
+    /// A duration from zero up to `most` ("full jitter").
     pub fn up_to(&mut self, most: Duration) -> Duration {
         let nanos = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(self.below(nanos.saturating_add(1)))

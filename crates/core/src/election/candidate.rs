@@ -5,10 +5,10 @@ use std::time::Duration;
 use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
-use crate::election::eligibility::Shut;
-use crate::election::group::{Candidacy, Group, KnownMaster, Mastership, Renewed, Role};
-use crate::election::turn::{Order, Wait};
-use crate::election::voter::{Denied, Promise, Reservation, Waiting};
+use crate::election::candidate_order::{CandidateDelay, ElectionWait};
+use crate::election::eligibility::GateRejection;
+use crate::election::group::{Candidacy, Group, KnownMaster, Mastership, RenewedPromise, Role};
+use crate::election::voter::{CachedDenial, DeferredVote, Promise, Reservation};
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::message::{
     Answer, Denial, DenialReason, Request, TakeBack, TakeBackKind, Vote, VoteAnswer, VoteRequest,
@@ -19,8 +19,8 @@ use crate::protocol::status::Failover;
 use crate::protocol::timing::{Timing, own_lease};
 use crate::protocol::types::{BootId, Cause, Elected, NodeId, RequestId, Term, Timestamp};
 
-/// So many copies of one waiting request are answered.
-const COPIES: usize = 8;
+/// Maximum number of copies of one deferred request that are answered.
+const MAX_REQUEST_COPIES: usize = 8;
 
 /// What a voter makes of a request now.
 enum Decision {
@@ -234,7 +234,7 @@ impl Group {
         self.candidacy = Some(candidacy); // Seen by change_role as what was before.
         let me = cx.s.config.me;
         let returned = self.is_held_for(cx.now, me);
-        let renewed = Renewed {
+        let renewed = RenewedPromise {
             send: sent.number,
             sent_at: sent.at,
             heard_at: cx.now,
@@ -252,7 +252,7 @@ impl Group {
         self.denied_for_self = false;
         self.record.is_needed = false;
         self.master = None;
-        self.wait = Wait::for_silence(cx);
+        self.wait = ElectionWait::for_silence(cx);
         self.ownership.takeover = Some(Failover {
             group: self.id,
             term,
@@ -293,7 +293,7 @@ impl Group {
         if let Some(waiting) = self.voter.waiting.iter_mut().find(|waiting| {
             (waiting.from, waiting.boot, waiting.request.send) == (node, boot, request.send)
         }) {
-            if waiting.ids.len() < COPIES {
+            if waiting.ids.len() < MAX_REQUEST_COPIES {
                 waiting.ids.push(id);
             }
             return;
@@ -303,7 +303,7 @@ impl Group {
             .denied
             .iter()
             .find(|it| (it.node, it.boot, it.send) == (node, boot, request.send));
-        if let Some(Denied { reason, until, .. }) = repeated {
+        if let Some(CachedDenial { reason, until, .. }) = repeated {
             // Another copy: the same answer, or the candidate would take it for another reason.
             let left = until.left(cx.now);
             let denial = Denial { reason: *reason, seen: self.voter.seen, left };
@@ -333,7 +333,7 @@ impl Group {
         let until = cx.now + cx.s.interval();
         // A newer request of the same node replaces the one that waits.
         self.withdraw(cx, node, None);
-        self.voter.waiting.push(Waiting { from: node, boot, request, ids: vec![id], until });
+        self.voter.waiting.push(DeferredVote { from: node, boot, request, ids: vec![id], until });
         self.answer_waiting(cx);
     }
 
@@ -373,8 +373,8 @@ impl Group {
     #[fault(PlaceOverridesPromise: own = true)]
     #[fault(GrantIgnoresPromise: other = None)]
     #[fault(GrantAnyTerm: late = false)]
-    fn decide(&self, s: &Shared, waiting: &Waiting) -> Decision {
-        let Waiting { from, boot, request, .. } = waiting;
+    fn decide(&self, s: &Shared, waiting: &DeferredVote) -> Decision {
+        let DeferredVote { from, boot, request, .. } = waiting;
         let (now, interval) = (s.now, s.interval());
         let wait = |reason, until: Timestamp| {
             if until.left(now) <= interval {
@@ -440,8 +440,10 @@ impl Group {
         let exception = match self.lets_through(s, *from, request) {
             Ok(exception) => exception,
             // Perhaps what it is refused for is over in a moment.
-            Err(Shut { reason, until: Some(until) }) => return Decision::Wait(reason, until),
-            Err(Shut { reason, until: None }) => return Decision::Deny(reason, interval),
+            Err(GateRejection { reason, until: Some(until) }) => {
+                return Decision::Wait(reason, until);
+            }
+            Err(GateRejection { reason, until: None }) => return Decision::Deny(reason, interval),
         };
         if let Some(own) = self.stands_better_at(s, request) {
             return Decision::Deny(DenialReason::BetterCandidate, own.left(now) + interval / 4);
@@ -466,12 +468,13 @@ impl Group {
         self.stands_at(s).filter(|at| at.left(s.now) <= s.interval())
     }
 
-    fn grant(&mut self, cx: &mut Cx<'_>, waiting: &Waiting, exception: Option<Exception>) {
-        let Waiting { from, boot, request, ids, .. } = waiting;
+    fn grant(&mut self, cx: &mut Cx<'_>, waiting: &DeferredVote, exception: Option<Exception>) {
+        let DeferredVote { from, boot, request, ids, .. } = waiting;
         self.voter.grant(cx.now, *from, *boot, (request.term, request.lease, request.send));
         self.voted = Some((request.term, request.cause));
         let interval = request.lease.max(cx.s.lease());
-        self.wait = Wait { from: cx.now, interval, order: Order::Skew, ..self.wait };
+        self.wait =
+            ElectionWait { from: cx.now, interval, order: CandidateDelay::Skew, ..self.wait };
         if self.wait.cause != Cause::Startup {
             self.wait.cause = Cause::MasterSilent;
         }
@@ -485,15 +488,21 @@ impl Group {
         }
     }
 
-    fn deny(&mut self, cx: &mut Cx<'_>, waiting: &Waiting, reason: DenialReason, left: Duration) {
-        let Waiting { from, boot, request, ids, .. } = waiting;
+    fn deny(
+        &mut self,
+        cx: &mut Cx<'_>,
+        waiting: &DeferredVote,
+        reason: DenialReason,
+        left: Duration,
+    ) {
+        let DeferredVote { from, boot, request, ids, .. } = waiting;
         if reason == DenialReason::BetterCandidate {
             self.denied_for_self = true;
         }
         self.voter.seen = self.voter.seen.max(request.term);
         self.voter.denied.retain(|denied| denied.node != *from);
         let (node, boot, send) = (*from, *boot, request.send);
-        self.voter.denied.push(Denied { node, boot, send, reason, until: cx.now + left });
+        self.voter.denied.push(CachedDenial { node, boot, send, reason, until: cx.now + left });
         let kind = EventKind::VoteDenied { candidate: *from, reason };
         let mut event = Event::group(self.id, request.term, kind);
         event.cause = Some(request.cause);
@@ -506,7 +515,7 @@ impl Group {
 
     /// Denies what waits of `node`, up to `term` if one is given.
     fn withdraw(&mut self, cx: &mut Cx<'_>, node: NodeId, up_to: Option<Term>) {
-        let withdrawn = |waiting: &Waiting| {
+        let withdrawn = |waiting: &DeferredVote| {
             waiting.from == node && up_to.is_none_or(|term| waiting.request.term <= term)
         };
         while let Some(index) = self.voter.waiting.iter().position(withdrawn) {
@@ -557,16 +566,16 @@ impl Group {
         self.retry_at = cx.now;
         self.voter.reserved = None;
         let (interval, order) = match successor {
-            Some(successor) if successor == me => (Duration::ZERO, Order::First),
+            Some(successor) if successor == me => (Duration::ZERO, CandidateDelay::First),
             Some(successor) => {
                 let until = cx.now + lease;
                 self.voter.reserved = Some(Reservation { successor, until });
-                (lease, Order::Skew)
+                (lease, CandidateDelay::Skew)
             }
-            None => (Duration::ZERO, Order::Position { without: from }),
+            None => (Duration::ZERO, CandidateDelay::Position { without: from }),
         };
         if matches!(self.role, Role::Backup) {
-            self.wait = Wait { from: cx.now, interval, order, cause, evidence: None };
+            self.wait = ElectionWait { from: cx.now, interval, order, cause, evidence: None };
         }
     }
 
@@ -593,12 +602,12 @@ impl Group {
         let resigned = self.master.is_some_and(|m| m.term <= self.voter.resigned);
         if led && !resigned {
             self.retry_at = cx.now;
-            self.wait = Wait {
+            self.wait = ElectionWait {
                 from: cx.now,
                 interval: Duration::ZERO,
-                order: Order::Position { without: node },
+                order: CandidateDelay::Position { without: node },
                 cause: Cause::MasterCrashed,
-                evidence: Some(crate::protocol::message::Evidence { node, boot }),
+                evidence: Some(crate::protocol::message::CrashEvidence { node, boot }),
             };
         }
     }

@@ -1,5 +1,5 @@
-//! The gate of one group: whom a voter lets through, and when a candidate may stand.
-//! Both ask the same questions, so that nobody stands in vain.
+//! The consistency check for one group: which candidates a voter accepts, and when a node may become a candidate.
+//! Both use the same conditions, to avoid futile elections.
 //!
 //! rule: gate at the voters
 
@@ -12,11 +12,11 @@ use crate::protocol::message::{DenialReason, Heartbeat, VoteRequest};
 use crate::protocol::reference::{Exception, Reference};
 use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 
-/// The shortest time there is.
-const INSTANT: std::time::Duration = std::time::Duration::from_nanos(1);
+/// The smallest nonzero duration.
+const MIN_DURATION: std::time::Duration = std::time::Duration::from_nanos(1);
 
-/// Why the gate is shut.
-pub(crate) struct Shut {
+/// Why the consistency check rejects a candidate.
+pub(crate) struct GateRejection {
     pub(crate) reason: DenialReason,
     /// By then it may be open.
     pub(crate) until: Option<Timestamp>,
@@ -32,9 +32,9 @@ impl Group {
         s: &Shared,
         from: NodeId,
         request: &VoteRequest,
-    ) -> Result<Option<Exception>, Shut> {
+    ) -> Result<Option<Exception>, GateRejection> {
         let standing = request.rank.standing;
-        let shut = |reason| Err(Shut { reason, until: None });
+        let shut = |reason| Err(GateRejection { reason, until: None });
         let reference = s.gate.highest(request.reference);
         match standing {
             Standing::Joining | Standing::Maintenance => {
@@ -79,7 +79,9 @@ impl Group {
             }
         };
         match self.in_service(s, reference, from) {
-            Some((node, until)) => Err(Shut { reason: DenialReason::ReferenceHeard(node), until }),
+            Some((node, until)) => {
+                Err(GateRejection { reason: DenialReason::ReferenceHeard(node), until })
+            }
             None => Ok(Some(exception)),
         }
     }
@@ -147,7 +149,7 @@ impl Group {
         let claims = others.flat_map(|node| s.live_claims(node).map(move |claim| (node, claim)));
         let heard =
             claims.filter(|(node, (beat, _))| able(beat) && s.can_be_elected(*node, &beat.hears));
-        let heard = heard.map(|(node, (_, at))| (node, Some(at + s.lease() + INSTANT)));
+        let heard = heard.map(|(node, (_, at))| (node, Some(at + s.lease() + MIN_DURATION)));
         heard.max_by_key(|(_, until)| *until)
     }
 

@@ -1,7 +1,7 @@
-//! One group at one node: its role, its voter, and when it stands.
+//! The state of one group on one node: its role, its voter and its election timer.
 //!
-//! The rules live in the modules beside this one, each an `impl Group`: `election` (candidate
-//! and voter), `mastership` (lease, heartbeats, Holding), `handover`, `ownership`.
+//! The rules are `impl Group` blocks in the sibling modules, such as `candidate` (candidates and voters),
+//! `mastership` (lease, heartbeats, Holding) and `handover`. Address ownership is in `addresses`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use vipward_faults::fault;
 
 use crate::addresses::kernel::Kernel;
 use crate::addresses::ownership::Ownership;
-use crate::addresses::permit::Permitted;
-use crate::cluster::shared::{Cx, Sent, Shared};
+use crate::addresses::permit::PermitState;
+use crate::cluster::shared::{Cx, SentMessage, Shared};
 use crate::election::arbiter::Record;
+use crate::election::candidate_order::{CandidateDelay, ElectionWait};
 use crate::election::damping::Damping;
+use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
-use crate::election::hold::Parting;
 use crate::election::prevention::Prevention;
-use crate::election::turn::{Order, Wait};
 use crate::election::vip_checks::HoldDown;
 use crate::election::voter::Voter;
 use crate::protocol::config::{Config, GroupConfig};
@@ -28,8 +28,8 @@ use crate::protocol::types::{
     AddressId, BootId, Cause, Elected, GroupId, NodeId, SendNumber, Term, Timestamp,
 };
 
-/// Take-backs kept of one group; older ones end by themselves with the promises they drop.
-const REMEMBERED_TAKE_BACKS: usize = 4;
+/// Maximum number of withdrawals kept per group. Older ones expire with the promises that they cancel.
+const MAX_PENDING_TAKE_BACKS: usize = 4;
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// One group at one node.
@@ -47,7 +47,7 @@ pub(crate) struct Group {
     /// The last master heard with a valid lease.
     pub(crate) master: Option<KnownMaster>,
     /// When to stand.
-    pub(crate) wait: Wait,
+    pub(crate) wait: ElectionWait,
     /// Not before: set by a candidacy that failed.
     pub(crate) retry_at: Timestamp,
     /// Candidacies in a row that met promises to other candidates.
@@ -59,7 +59,7 @@ pub(crate) struct Group {
     pub(crate) take_backs: Vec<PendingTakeBack>,
     pub(crate) handover: Option<Handover>,
     /// The daemon stops to come back.
-    pub(crate) parting: Option<Parting>,
+    pub(crate) parting: Option<PendingRestart>,
     /// Who would preempt this master, and since when it could.
     pub(crate) better: Option<(NodeId, Timestamp)>,
     pub(crate) evacuation: Evacuation,
@@ -75,7 +75,7 @@ pub(crate) struct Group {
     pub(crate) prevention: Prevention,
     pub(crate) ownership: Ownership,
     pub(crate) kernel: Kernel,
-    pub(crate) permitted: Permitted,
+    pub(crate) permitted: PermitState,
     /// What the hooks were last told that this node is.
     pub(crate) hooks_told: Option<RoleName>,
     /// The third vote, where a storage arbiter has it.
@@ -109,14 +109,14 @@ pub(crate) struct Mastership {
     /// The send that asked for the votes: what answers an older one was asked in another term.
     pub(crate) since: SendNumber,
     /// By voter: its newest promise.
-    pub(crate) renewals: Vec<Option<Renewed>>,
+    pub(crate) renewals: Vec<Option<RenewedPromise>>,
     /// The arbiter's, while it counts: not while the voters answer.
-    pub(crate) arbiter: Option<Renewed>,
+    pub(crate) arbiter: Option<RenewedPromise>,
 }
 
-/// A voter's promise as the master counts it: from before the send.
+/// A voter's promise as the master counts it: from before the request was sent.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct Renewed {
+pub(crate) struct RenewedPromise {
     pub(crate) send: SendNumber,
     pub(crate) sent_at: Timestamp,
     /// When the answer came.
@@ -138,13 +138,13 @@ pub(crate) struct Holding {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Candidacy {
     pub(crate) term: Term,
-    pub(crate) sent: Sent,
+    pub(crate) sent: SentMessage,
     pub(crate) rank: Rank,
     pub(crate) cause: Cause,
     /// By voter, this node included.
     pub(crate) granted: Vec<bool>,
     /// The arbiter's vote, if it was needed: taken before.
-    pub(crate) arbiter: Option<Renewed>,
+    pub(crate) arbiter: Option<RenewedPromise>,
     /// By voter: when it denied, and how.
     pub(crate) denied: Vec<Option<(Timestamp, Denial)>>,
     /// From the last message of the old master to here.
@@ -201,10 +201,10 @@ impl Group {
             elected: None,
             elected_floor: s.disk.elected.get(id.index()).copied().unwrap_or_default(),
             master: None,
-            wait: Wait {
+            wait: ElectionWait {
                 from: s.started,
                 interval: s.lease(),
-                order: Order::Start,
+                order: CandidateDelay::Start,
                 cause: Cause::Startup,
                 evidence: None,
             },
@@ -225,7 +225,7 @@ impl Group {
             prevention: Prevention::default(),
             ownership: Ownership::new(s.started, config),
             kernel: Kernel::new(config),
-            permitted: Permitted::new(config),
+            permitted: PermitState::new(config),
             hooks_told: None,
             record: Record::default(),
             moves: VecDeque::new(),
@@ -358,7 +358,7 @@ impl Group {
             return;
         }
         // The new master has a whole interval to be heard.
-        let wait = Wait::for_silence(cx);
+        let wait = ElectionWait::for_silence(cx);
         if self.candidacy.as_ref().is_some_and(|own| own.term <= elected.term) {
             self.give_up(cx, "another was elected");
             self.wait = wait;
@@ -428,7 +428,7 @@ impl Group {
 
     /// Gives something up towards every voter: told at once, and repeated until answered.
     pub(crate) fn take_back(&mut self, cx: &mut Cx<'_>, take_back: TakeBack) {
-        if self.take_backs.len() >= REMEMBERED_TAKE_BACKS {
+        if self.take_backs.len() >= MAX_PENDING_TAKE_BACKS {
             self.take_backs.remove(0);
         }
         let mut acknowledged: Vec<bool> = cx.s.config.nodes.iter().map(|node| node.gone).collect();

@@ -1,28 +1,27 @@
-//! What a group sees to in each step, in this order, and when each has to happen if nothing comes
-//! before.
+//! The ordered table of tasks that a group runs in each step, with their deadlines.
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::Group;
 use crate::election::handover::Handover;
 use crate::protocol::types::Timestamp;
 
-/// Something to be seen to.
-struct Duty {
+/// A task that runs in each step.
+struct StepTask {
     /// When it is due, if nothing happens until then.
     due: fn(&Group, &Shared) -> Timestamp,
     act: fn(&mut Group, &mut Cx<'_>),
 }
 
-const fn at(due: fn(&Group, &Shared) -> Timestamp, act: fn(&mut Group, &mut Cx<'_>)) -> Duty {
-    Duty { due, act }
+const fn at(due: fn(&Group, &Shared) -> Timestamp, act: fn(&mut Group, &mut Cx<'_>)) -> StepTask {
+    StepTask { due, act }
 }
 
 /// One that follows from inputs and other duties only.
-const fn after_each_step(act: fn(&mut Group, &mut Cx<'_>)) -> Duty {
-    Duty { due: |_, _| Timestamp::NEVER, act }
+const fn after_each_step(act: fn(&mut Group, &mut Cx<'_>)) -> StepTask {
+    StepTask { due: |_, _| Timestamp::NEVER, act }
 }
 
-const DUTIES: &[Duty] = &[
+const TASKS: &[StepTask] = &[
     after_each_step(Group::forget_old_moves),
     after_each_step(Group::update_vip_checks),
     after_each_step(Group::give_up_place),
@@ -44,11 +43,11 @@ const DUTIES: &[Duty] = &[
 
 impl Group {
     pub(crate) fn see_to_all(&mut self, cx: &mut Cx<'_>) {
-        DUTIES.iter().for_each(|duty| (duty.act)(self, cx));
+        TASKS.iter().for_each(|duty| (duty.act)(self, cx));
     }
 
     /// When this group must be looked at again, if nothing happens until then.
     pub(crate) fn next_deadline(&self, s: &Shared) -> Timestamp {
-        DUTIES.iter().map(|duty| (duty.due)(self, s)).min().unwrap_or(Timestamp::NEVER)
+        TASKS.iter().map(|duty| (duty.due)(self, s)).min().unwrap_or(Timestamp::NEVER)
     }
 }

@@ -1,35 +1,35 @@
-//! Alarms about what a whole cluster is for: whether clients are served, who would follow, and who is heard.
-//! Judged with each round of heartbeats.
+//! Cluster-level alarms: whether clients are served, a standby is available and peers are reachable. Evaluated with
+//! each round of heartbeats.
 
 use std::time::Duration;
 
 use super::Node;
-use crate::cluster::director::LEARNS;
+use crate::cluster::lvs::LVS_SYNC_TIMEOUT;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::event::{AlarmName, Severity};
-use crate::protocol::input::{Mismatch, Skew};
+use crate::protocol::input::{ClockSkew, Mismatch};
 use crate::protocol::output::Output;
-use crate::protocol::status::Followed;
+use crate::protocol::status::LvsSyncProgress;
 use crate::protocol::types::{GroupId, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Outage, Risk};
 
-/// So many leases a link may be silent beside one that works before there is an alarm.
-const BROKEN: u32 = 5;
+/// How many leases a link may be down, while another works, before an alarm is raised.
+const LINK_DOWN_ALARM_LEASES: u32 = 5;
 
-/// For so long LVS may lack something: it is being put right, or connections come and go.
-const SETTLES: Duration = Duration::from_secs(10);
+/// How long an LVS problem may last before an alarm. It may be under repair, or caused by connection churn.
+const LVS_ALARM_DELAY: Duration = Duration::from_secs(10);
 
-/// Who is to save a machine that goes within that is woken up.
-const SOON: Duration = Duration::from_secs(3600);
+/// The alarm for a machine that goes away within this time pages, if no node can take over its groups.
+const NOTICE_PAGE_THRESHOLD: Duration = Duration::from_secs(3600);
 
-/// What becomes of groups on a machine that goes when nobody takes them.
-const STUCK: &str =
+/// The message for a machine that is going away while no node can take over its groups.
+const NO_SUCCESSOR_MESSAGE: &str =
     "it serves on, and goes down with it: `vipward status` says why no other node takes over";
 
-/// What is wrong where the addresses are, each with its sentence.
+/// The problems on the owner of the addresses, each with its message.
 #[derive(Default)]
-struct Trouble {
+struct ServiceProblems {
     not_serving: Option<String>,
     no_standby: Option<String>,
 }
@@ -116,25 +116,26 @@ impl Node {
     pub(super) fn judge_service(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let settling = self.is_new(now);
         let judged = self.groups.iter().map(|group| {
-            let trouble = if settling { Trouble::default() } else { self.trouble_of(group, now) };
+            let trouble =
+                if settling { ServiceProblems::default() } else { self.trouble_of(group, now) };
             (group.id, trouble)
         });
-        let judged: Vec<(GroupId, Trouble)> = judged.collect();
+        let judged: Vec<(GroupId, ServiceProblems)> = judged.collect();
         let mut cx = Cx { now, s: &mut self.s, out };
         let patience = cx.s.lease() * 2;
-        for (group, Trouble { not_serving, no_standby }) in judged {
+        for (group, ServiceProblems { not_serving, no_standby }) in judged {
             cx.alarm_lasting(AlarmName::NotServing(group), patience, not_serving);
             cx.alarm_lasting(AlarmName::NoStandby(group), patience, no_standby);
         }
     }
 
-    fn trouble_of(&self, group: &Group, now: Timestamp) -> Trouble {
+    fn trouble_of(&self, group: &Group, now: Timestamp) -> ServiceProblems {
         let leads = matches!(group.role, Role::Master(_) | Role::Holding(_));
         if !leads && !group.ownership.holds_all() {
-            return Trouble::default();
+            return ServiceProblems::default();
         }
         let me = self.s.config.me;
-        let mut trouble = Trouble::default();
+        let mut trouble = ServiceProblems::default();
         let finding = self.judge(group, self.next(group, now), now);
         if matches!(&finding, Finding::Down(Outage::Failing { holder, .. }) if *holder == me)
             || group.kernel_failure(&self.s).is_some()
@@ -197,7 +198,7 @@ impl Node {
     /// Alarms about links that do not work while their peer is heard on another.
     pub(super) fn judge_links(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let settling = self.is_new(now);
-        let patience = self.s.lease() * BROKEN;
+        let patience = self.s.lease() * LINK_DOWN_ALARM_LEASES;
         let peers: Vec<NodeId> = self.s.config.peers().collect();
         for peer in peers {
             let live = !settling && self.s.is_live(now, peer);
@@ -229,14 +230,15 @@ impl Node {
         let follows = match (cx.s.must_leave(), serving) {
             _ if cx.s.is_witness() => "its vote is missing then, and the next failure is an outage",
             (true, 1..) if leaving => "what it serves is being handed over",
-            (true, 1..) => STUCK,
+            (true, 1..) => NO_SUCCESSOR_MESSAGE,
             (true, 0) => "its groups are with another node",
             (false, _) => "this node comes after all others meanwhile",
         };
         let sentence = (!announced.is_empty()).then(|| format!("{announced}; {follows}"));
         // Whoever heard of it days ago hears of it again when it becomes urgent.
-        let soon = cx.s.leaves_in().is_some_and(|within| within <= SOON);
-        let severity = if follows == STUCK && soon { Severity::Page } else { Severity::Ticket };
+        let soon = cx.s.leaves_in().is_some_and(|within| within <= NOTICE_PAGE_THRESHOLD);
+        let severity =
+            if follows == NO_SUCCESSOR_MESSAGE && soon { Severity::Page } else { Severity::Ticket };
         cx.alarm_as(AlarmName::InstanceEvent, severity, sentence);
     }
 
@@ -244,9 +246,9 @@ impl Node {
     pub(super) fn judge_director(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let missing = self.s.director.iter().flat_map(|director| &director.missing);
         let mut lacks: Vec<String> = missing.map(ToString::to_string).collect();
-        let learning = now.since(self.s.started) < LEARNS;
+        let learning = now.since(self.s.started) < LVS_SYNC_TIMEOUT;
         let raised = self.s.alarms.contains_key(&AlarmName::Lvs);
-        let lags = |it: &Followed| it.lags() || raised && it.lags_a_little();
+        let lags = |it: &LvsSyncProgress| it.lags() || raised && it.lags_a_little();
         if let Some(followed) = self.followed(now).filter(|it| !learning && lags(it)) {
             let master = self.s.config.name(followed.master);
             lacks.push(format!(
@@ -257,21 +259,21 @@ impl Node {
         }
         let sentence = (!lacks.is_empty()).then(|| lacks.join("; "));
         let mut cx = Cx { now, s: &mut self.s, out };
-        cx.alarm_lasting(AlarmName::Lvs, SETTLES, sentence);
+        cx.alarm_lasting(AlarmName::Lvs, LVS_ALARM_DELAY, sentence);
     }
 
     pub(super) fn on_clock(
         &mut self,
         now: Timestamp,
         peer: NodeId,
-        skew: Option<Skew>,
+        skew: Option<ClockSkew>,
         out: &mut Vec<Output>,
     ) {
         let sentence = skew.filter(|_| self.s.config.is_member(peer)).map(|skew| {
             let name = self.s.config.name(peer);
             let (by, how) = match skew {
-                Skew::Ahead(by) => (by, "ahead of"),
-                Skew::Behind(by) => (by, "behind"),
+                ClockSkew::Ahead(by) => (by, "ahead of"),
+                ClockSkew::Behind(by) => (by, "behind"),
             };
             format!(
                 "the clock of {name} is {} s {how} this node's: times in journals do not fit together; see \

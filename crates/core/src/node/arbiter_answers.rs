@@ -1,13 +1,13 @@
-//! What the records of a storage arbiter tell a node, beside whose vote they are.
+//! What a node learns from the storage arbiter's records, apart from the holder of the vote.
 
 use super::Node;
-use crate::cluster::shared::{Cx, TERMS_AHEAD};
+use crate::cluster::shared::{Cx, RESERVED_TERMS};
 use crate::protocol::arbiter::ArbiterOutcome;
 use crate::protocol::output::Output;
 use crate::protocol::types::{CallId, Term, Timestamp};
 
-/// So many terms may have been used since a record was last written.
-const UNKNOWN: u64 = 1_000 * TERMS_AHEAD;
+/// How many terms may have been used since a record was last written.
+const MAX_UNRECORDED_TERMS: u64 = 1_000 * RESERVED_TERMS;
 
 impl Node {
     /// A request to the storage ended. A record read is as good as the answer of a voter: it tells
@@ -35,7 +35,7 @@ impl Node {
         }
         self.s.terms_lost = None;
         for group in &mut self.groups {
-            group.voter.seen = Term(group.voter.seen.0.saturating_add(UNKNOWN));
+            group.voter.seen = Term(group.voter.seen.0.saturating_add(MAX_UNRECORDED_TERMS));
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Operators' commands: carried out here, or passed on to the master; copies told apart.
+//! Operator commands: executed locally or forwarded to the master, with duplicates detected.
 
 use std::time::Duration;
 
 use super::Node;
 use crate::cluster::commands::Command;
 use crate::cluster::commands::Forward;
-use crate::cluster::commands::Reply;
+use crate::cluster::commands::ReplyTarget;
 use crate::cluster::commands::reply;
-use crate::cluster::gate::PendingAdmission;
+use crate::cluster::consistency::PendingAdmission;
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
 use crate::protocol::command::{
@@ -19,10 +19,10 @@ use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, NodeId, RequestId, SendNumber, Standing, Timestamp};
 
-/// So many commands passed on to a master are awaited at once.
-pub(super) const FORWARDS: usize = 16;
-/// So many commands of peers are remembered, and so many copies of each.
-const COMMANDS: usize = 16;
+/// Maximum number of forwarded commands that await a result at the same time.
+pub(super) const MAX_FORWARDED_COMMANDS: usize = 16;
+/// Maximum number of peers' commands that are remembered, and of copies of each.
+const MAX_REMEMBERED_COMMANDS: usize = 16;
 
 impl Node {
     pub(super) fn on_operator(
@@ -36,7 +36,7 @@ impl Node {
         let OperatorRequest { send, life, command } = request;
         if life.is_some_and(|life| life != self.s.boot) {
             let refusal = Refusal::Restarted(self.s.config.me);
-            reply(&mut Cx { now, s: &mut self.s, out }, Reply::Peer(id, send), Err(refusal));
+            reply(&mut Cx { now, s: &mut self.s, out }, ReplyTarget::Peer(id, send), Err(refusal));
             return;
         }
         match command {
@@ -44,7 +44,7 @@ impl Node {
                 if self.is_copy(from, boot, send, id, out) {
                     return;
                 }
-                let answer_to = Reply::Peer(id, send);
+                let answer_to = ReplyTarget::Peer(id, send);
                 let mut cx = Cx { now, s: &mut self.s, out };
                 let mine = switchover.force && switchover.to == Some(cx.s.config.me);
                 match self.groups.get_mut(switchover.group.index()) {
@@ -61,13 +61,17 @@ impl Node {
             }
             PeerCommand::Maintenance { on } => {
                 if !self.is_copy(from, boot, send, id, out) {
-                    self.set_maintenance(now, on, Reply::Peer(id, send), out);
+                    self.set_maintenance(now, on, ReplyTarget::Peer(id, send), out);
                 }
             }
             PeerCommand::Drill(order) => {
                 if !self.is_copy(from, boot, send, id, out) {
                     let result = self.heed_drill(now, order, out);
-                    reply(&mut Cx { now, s: &mut self.s, out }, Reply::Peer(id, send), result);
+                    reply(
+                        &mut Cx { now, s: &mut self.s, out },
+                        ReplyTarget::Peer(id, send),
+                        result,
+                    );
                 }
             }
             PeerCommand::Compare { group, signal, value } => {
@@ -76,7 +80,7 @@ impl Node {
                     Some(group) => group.on_compare(cx.s, signal, value),
                     None => Err(Refusal::NotAMember(cx.s.config.me)),
                 };
-                reply(&mut cx, Reply::Peer(id, send), result);
+                reply(&mut cx, ReplyTarget::Peer(id, send), result);
             }
             PeerCommand::Offer { group, term, force } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
@@ -84,7 +88,7 @@ impl Node {
                     Some(group) => group.on_offer(cx.s, from, term, force),
                     None => Err(Refusal::NotAMember(cx.s.config.me)),
                 };
-                reply(&mut cx, Reply::Peer(id, send), result);
+                reply(&mut cx, ReplyTarget::Peer(id, send), result);
             }
         }
     }
@@ -110,12 +114,12 @@ impl Node {
                     let answer = Answer::Operator(OperatorAnswer { send, result: result.clone() });
                     out.push(Output::Answer { id, answer });
                 }
-                None if known.ids.len() < COMMANDS => known.ids.push(id),
+                None if known.ids.len() < MAX_REMEMBERED_COMMANDS => known.ids.push(id),
                 None => {}
             }
             return true;
         }
-        if self.s.commands.len() >= COMMANDS {
+        if self.s.commands.len() >= MAX_REMEMBERED_COMMANDS {
             self.s.commands.pop_front();
         }
         self.s.commands.push_back(Command { from, boot, send, ids: vec![id], result: None });
@@ -153,7 +157,7 @@ impl Node {
         &mut self,
         now: Timestamp,
         switchover: Switchover,
-        answer_to: Reply,
+        answer_to: ReplyTarget,
         out: &mut Vec<Output>,
     ) {
         let mut cx = Cx { now, s: &mut self.s, out };
@@ -175,7 +179,9 @@ impl Node {
             match to {
                 _ if !switchover.force => reply(&mut cx, answer_to, Err(Refusal::Held(held.node))),
                 Some(to) if to == me => group.take_kept_place(&mut cx, held, answer_to),
-                Some(to) if cx.s.is_live(now, to) && self.forwards.len() < FORWARDS => {
+                Some(to)
+                    if cx.s.is_live(now, to) && self.forwards.len() < MAX_FORWARDED_COMMANDS =>
+                {
                     let command =
                         PeerCommand::Switchover(Switchover { to: Some(to), ..switchover });
                     self.pass_on(now, to, command, answer_to, out);
@@ -187,7 +193,7 @@ impl Node {
         let master = group
             .master
             .filter(|master| master.term == group.term() && cx.s.is_live(now, master.node));
-        let Some(master) = master.filter(|_| self.forwards.len() < FORWARDS) else {
+        let Some(master) = master.filter(|_| self.forwards.len() < MAX_FORWARDED_COMMANDS) else {
             reply(&mut cx, answer_to, Err(Refusal::NoMaster));
             return;
         };
@@ -200,7 +206,7 @@ impl Node {
         now: Timestamp,
         to: NodeId,
         command: PeerCommand,
-        answer_to: Reply,
+        answer_to: ReplyTarget,
         out: &mut Vec<Output>,
     ) {
         let send = self.s.new_send(now).number;
@@ -217,7 +223,7 @@ impl Node {
         &mut self,
         now: Timestamp,
         (node, on): (NodeId, bool),
-        answer_to: Reply,
+        answer_to: ReplyTarget,
         out: &mut Vec<Output>,
     ) {
         if node == self.s.config.me {
@@ -228,7 +234,7 @@ impl Node {
             Refusal::NotABalancer(node)
         } else if !self.s.is_live(now, node) {
             Refusal::Silent(node)
-        } else if self.forwards.len() >= FORWARDS {
+        } else if self.forwards.len() >= MAX_FORWARDED_COMMANDS {
             Refusal::Busy
         } else {
             self.pass_on(now, node, PeerCommand::Maintenance { on }, answer_to, out);
@@ -243,7 +249,7 @@ impl Node {
         &mut self,
         now: Timestamp,
         node: NodeId,
-        answer_to: Reply,
+        answer_to: ReplyTarget,
         out: &mut Vec<Output>,
     ) {
         let mut cx = Cx { now, s: &mut self.s, out };
@@ -252,7 +258,7 @@ impl Node {
         let refusal = match cx.s.digest_of(node) {
             _ if !cx.s.config.is_balancer(node) => Refusal::NotABalancer(node),
             _ if silent => Refusal::Silent(node),
-            _ if cx.s.gate.pending.len() >= FORWARDS => Refusal::Busy,
+            _ if cx.s.gate.pending.len() >= MAX_FORWARDED_COMMANDS => Refusal::Busy,
             None => Refusal::NotScanned(node),
             Some(digest) => {
                 let own = (node == cx.s.config.me).then_some(cx.s.standing);

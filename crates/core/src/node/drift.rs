@@ -1,4 +1,4 @@
-//! Which node's configuration is not the reference's: shown and alarmed, and nothing else
+//! Detects nodes whose configuration differs from the reference. Drift is only reported and raises an alarm
 //! (rule: drift in service).
 
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::output::Output;
 use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 
-/// So many intervals a difference lasts before it is alarmed: a change that is made on all nodes
-/// at once, or a new master's, is over by then.
-const SETTLING: u32 = 5;
+/// How many heartbeat intervals drift lasts before an alarm. By then, a change made on all nodes at once, or caused
+/// by a new master, has completed.
+const DRIFT_ALARM_HEARTBEATS: u32 = 5;
 
 impl Shared {
     /// Whether a node's configuration is the reference's; `None` while that is not known.
@@ -80,7 +80,8 @@ impl Node {
                 let kind = EventKind::ConfigDrift { peer: node, equal };
                 out.push(Output::Event(Event::node(kind)));
             }
-            let lasts = since.is_some_and(|at| now.since(at) >= self.s.interval() * SETTLING);
+            let lasts =
+                since.is_some_and(|at| now.since(at) >= self.s.interval() * DRIFT_ALARM_HEARTBEATS);
             let alarmed = lasts
                 && self.s.standing_of(node).is_none_or(|standing| match standing {
                     // Taken out, or told of by its own alarm.
@@ -113,7 +114,7 @@ impl Node {
 
     /// What the last scan found wrong.
     fn note_scan(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let settling = self.s.interval() * SETTLING;
+        let settling = self.s.interval() * DRIFT_ALARM_HEARTBEATS;
         let Some(inventory) = self.s.gate.inventory.as_ref().filter(|_| self.s.config.scanned)
         else {
             return;

@@ -1,19 +1,21 @@
-//! What would follow from each failure, told before it happens: the answer to `vipward explain`.
+//! Predicts the outcome of each possible failure, for `vipward explain`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
-use crate::addresses::ownership::claim::FAILURES_HANDED_OVER;
+use crate::addresses::ownership::claim::FAILURES_BEFORE_HANDOVER;
+use crate::election::candidate_order::DAMPED_TIMEOUT_FACTOR;
 use crate::election::group::Group;
-use crate::election::turn::SILENCE_BEYOND_BUDGET;
 use crate::election::vip_checks::VIP_INTERFACE;
 use crate::protocol::config::{CheckEffect, ClaimMode};
 use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
-use crate::protocol::verdict::{Able, Candidate, Case, Explanation, Failure, Prediction};
+use crate::protocol::verdict::{
+    Candidate, Explanation, Failure, FailureCase, Prediction, StandbyReadiness,
+};
 
 impl Node {
-    /// What is to be expected of a group; `None`: there is no such group.
+    /// Predicts the outcome of each failure for a group; `None` if the group does not exist.
     #[must_use]
     pub fn explain(&self, group: GroupId, now: Timestamp) -> Option<Explanation> {
         let group = self.groups.get(group.index())?;
@@ -30,12 +32,13 @@ impl Node {
         })
     }
 
-    fn cases(&self, group: &Group, master: NodeId) -> Vec<Case> {
+    fn cases(&self, group: &Group, master: NodeId) -> Vec<FailureCase> {
         let s = &self.s;
         let name = s.config.name(master);
         let mut cases = Vec::new();
-        let mut add =
-            |failure, fails, (outcome, then)| cases.push(Case { failure, outcome, fails, then });
+        let mut add = |failure, fails, (outcome, then)| {
+            cases.push(FailureCase { failure, outcome, fails, then })
+        };
         add(Failure::Node(master), name.to_owned(), self.after_master(group, master));
         for voter in s.config.members().filter(|node| *node != master) {
             add(
@@ -53,7 +56,7 @@ impl Node {
         }
         if group.ownership.cloud_addresses() > 0 {
             let when = format!(
-                "it keeps the VIPs; if it has to claim them again and fails {FAILURES_HANDED_OVER} times"
+                "it keeps the VIPs; if it has to claim them again and fails {FAILURES_BEFORE_HANDOVER} times"
             );
             let then = match self.is_refused_calls(group, master) {
                 true => (Prediction::AlreadyFailed, "they fail already".into()),
@@ -104,7 +107,7 @@ impl Node {
     /// How long `next` waits for an unreachable master.
     pub(super) fn silence_timeout(&self, group: &Group, next: NodeId) -> Duration {
         let s = &self.s;
-        let leases = if group.moves_exhausted(s, s.now) { SILENCE_BEYOND_BUDGET } else { 1 };
+        let leases = if group.moves_exhausted(s, s.now) { DAMPED_TIMEOUT_FACTOR } else { 1 };
         let skew = s.config.priority(group.id, next).map(|it| s.config.timing.skew(it, 0));
         s.lease() * leases + skew.unwrap_or_default()
     }
@@ -224,7 +227,12 @@ impl Node {
         }
     }
 
-    fn candidates(&self, group: &Group, master: Option<NodeId>, able: &[Able]) -> Vec<Candidate> {
+    fn candidates(
+        &self,
+        group: &Group,
+        master: Option<NodeId>,
+        able: &[StandbyReadiness],
+    ) -> Vec<Candidate> {
         let priority = |node: NodeId| self.s.config.priority(group.id, node);
         let leads = master.map(|node| Candidate {
             node,

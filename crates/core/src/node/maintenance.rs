@@ -1,10 +1,10 @@
-//! A node is taken out of candidacy by an operator, and brought back (rule: maintenance).
+//! Maintenance mode: an operator makes a node ineligible, or eligible again (rule: maintenance).
 
 use super::Node;
 use super::commands::operator_patience;
-use crate::cluster::commands::Reply;
+use crate::cluster::commands::ReplyTarget;
 use crate::cluster::commands::reply;
-use crate::cluster::gate::{Absence, Leaving};
+use crate::cluster::consistency::{Absence, PendingMaintenance};
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::command::{Done, Refusal};
@@ -17,7 +17,7 @@ impl Node {
         &mut self,
         now: Timestamp,
         on: bool,
-        answer_to: Reply,
+        answer_to: ReplyTarget,
         out: &mut Vec<Output>,
     ) {
         let me = self.s.config.me;
@@ -40,7 +40,7 @@ impl Node {
             cx.s.gate.untold.push((answer_to, on));
         } else if on {
             let until = now + operator_patience(&cx.s.config);
-            cx.s.gate.leaving = Some(Leaving { reply: answer_to, until, failed: None });
+            cx.s.gate.leaving = Some(PendingMaintenance { reply: answer_to, until, failed: None });
             for group in &mut self.groups {
                 group.leave(&mut cx);
             }

@@ -1,4 +1,4 @@
-//! Changes of the list of voters: taken in with a file, in force with the disk, and when they are refused.
+//! Membership changes: loaded from the file, activated once on disk, or rejected.
 
 use crate::cluster::members::Members;
 use crate::protocol::voters::Membership;
@@ -16,9 +16,9 @@ use crate::protocol::input::Mismatch;
 use crate::protocol::output::Output;
 use crate::protocol::types::{NodeId, Timestamp};
 
-/// So many intervals a change lasts before it is alarmed: one made on all nodes at once is over by
-/// then.
-const SETTLING: u32 = 5;
+/// How many heartbeat intervals a change lasts before an alarm. By then, a change made on all nodes at once has
+/// completed.
+const CHANGE_ALARM_HEARTBEATS: u32 = 5;
 
 impl Node {
     /// What the disk has is what counts.
@@ -56,7 +56,7 @@ impl Node {
         self.s.members.waits = s.members.coming.as_ref().is_some_and(ends);
     }
 
-    /// What a reload to `new` may not change now, one sentence each; empty if it is accepted.
+    /// The reasons why a reload to `new` is rejected now, one sentence each; empty if it is accepted.
     #[must_use]
     pub fn reload_refusals(&self, new: &Config) -> Vec<String> {
         let s = &self.s;
@@ -149,7 +149,7 @@ impl Node {
 
     /// Alarms about a change that does not end, and about nodes that do not know this one.
     pub(crate) fn judge_membership(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let settling = self.s.interval() * SETTLING;
+        let settling = self.s.interval() * CHANGE_ALARM_HEARTBEATS;
         let Members { wanted, in_force, since_time, wanted_since, waits, .. } = &self.s.members;
         let alone = *waits && now.since(*wanted_since) >= settling;
         let alone = alone.then(|| {
@@ -187,8 +187,8 @@ impl Node {
     }
 }
 
-/// What no reload may change, one sentence each, naming the key: this node's own links, roles, the
-/// groups and their addresses. [`Node::reload_refusals`] knows what is refused for a while only.
+/// The changes in `new` that no reload may make, one sentence each, naming the key: this node's own links, roles,
+/// the groups and their addresses. [`Node::reload_refusals`] also covers temporary restrictions.
 #[must_use]
 pub fn reload_refusals(current: &Config, new: &Config) -> Vec<String> {
     let mut refusals = Vec::new();

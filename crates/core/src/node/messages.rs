@@ -1,11 +1,11 @@
-//! What peers ask and answer: who is heard, and to whom it goes.
+//! Handles requests and answers from peers: records reachability, and dispatches each message.
 
 use std::sync::Arc;
 
 use super::Node;
 use vipward_faults::fault;
 
-use crate::cluster::peer::{Arrival, Heard};
+use crate::cluster::peer::{Arrival, ContactKind};
 use crate::cluster::shared::Cx;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::message::{
@@ -15,8 +15,8 @@ use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, LinkId, NodeId, RequestId, Standing, Term, Timestamp};
 use crate::protocol::voters::Membership;
 
-/// So many requests of a replaced life mean that two processes speak under one name.
-const STRAYS: u32 = 5;
+/// Number of requests from a superseded boot ID that raises `duplicate-node`.
+const DUPLICATE_NODE_THRESHOLD: u32 = 5;
 
 impl Node {
     /// Whether what a peer says can be true. One that names terms which no election can have reached
@@ -66,12 +66,12 @@ impl Node {
         from: NodeId,
         boot: BootId,
         link: LinkId,
-        how: Heard,
+        how: ContactKind,
         out: &mut Vec<Output>,
     ) -> bool {
         let listed = self.s.config.is_member(from);
         if from == self.s.config.me || !listed {
-            if from != self.s.config.me && how == Heard::Spoke {
+            if from != self.s.config.me && how == ContactKind::Spoke {
                 self.s.note_unlisted(self.s.config.name(from).into(), now);
             }
             return false;
@@ -79,7 +79,7 @@ impl Node {
         let Some(peer) = self.s.peers.get_mut(from.index()) else { return false };
         let before = peer.boot;
         if !peer.heard(now, boot, link, how) {
-            if peer.strays >= STRAYS {
+            if peer.strays >= DUPLICATE_NODE_THRESHOLD {
                 let name = self.s.config.name(from).to_owned();
                 Cx { now, s: &mut self.s, out }.raise(AlarmName::DuplicateNode(from), || {
                     format!("two processes speak under the name {name}: stop one of them")
@@ -90,7 +90,7 @@ impl Node {
         // A list of voters comes with the answer of whoever has just started, too.
         self.s.beat_now |= before.is_none() && !self.s.members.agreed;
         let unknown = before.is_some_and(|known| known != boot);
-        if unknown && how == Heard::Spoke && peer.boot == before {
+        if unknown && how == ContactKind::Spoke && peer.boot == before {
             // Perhaps a new life: it counts as one when it answers.
             self.s.beat_now = true;
         }
@@ -139,7 +139,7 @@ impl Node {
         if !self.believes(now, node, request.highest_term(), out) {
             return;
         }
-        if !self.hear(now, node, boot, link, Heard::Spoke, out) {
+        if !self.hear(now, node, boot, link, ContactKind::Spoke, out) {
             return; // The transport ends the exchange by itself.
         }
         match request {

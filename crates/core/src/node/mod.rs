@@ -1,43 +1,43 @@
-//! One node: where every input arrives and every order leaves.
+//! The top-level state machine of a node, which receives every input and emits every output.
 
-mod able;
 mod alarms;
 mod arbiter_answers;
+mod bootstrap;
 mod commands;
+mod degradation;
 mod drift;
 mod drill;
-mod duties;
 mod explain;
-mod founding;
+mod heartbeat;
+mod ineligibility;
 mod maintenance;
 pub(crate) mod membership;
 mod messages;
-mod reason;
-mod reference_kept;
+mod reference;
 mod repair;
-mod settle;
 mod snapshot;
 mod standing;
+mod successors;
+mod tasks;
 mod verdict;
-mod vitals;
 
 use std::sync::Arc;
 
 use vipward_faults::fault;
 
 use crate::cluster::commands::Forward;
-use crate::cluster::commands::Reply;
+use crate::cluster::commands::ReplyTarget;
 use crate::cluster::health::{Check, brief};
-use crate::cluster::peer::Heard;
+use crate::cluster::peer::ContactKind;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::protocol::config::{Config, OnStop};
 use crate::protocol::event::{AlarmName, Event, EventKind};
-use crate::protocol::input::{Durable, Input};
+use crate::protocol::input::{Input, PersistentState};
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, CheckId, Timestamp};
 
-/// The state machine. The crate's header says how it is called.
+/// The state machine of one node. The crate documentation describes how to drive it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Node {
     pub(crate) s: Shared,
@@ -46,15 +46,14 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that starts now, in a life of its own. `disk` is what an earlier life persisted,
-    /// or `None` if there is nothing to be read; `seed` feeds the only randomness. The first
-    /// deadline is `now`.
+    /// Creates a node that starts at `now` with a new boot ID. `disk` is the state that an earlier process
+    /// persisted, if any, and `seed` is the only source of randomness. The first deadline is `now`.
     #[must_use]
     pub fn new(
         config: Arc<Config>,
         boot: BootId,
         seed: u64,
-        disk: Option<Durable>,
+        disk: Option<PersistentState>,
         now: Timestamp,
     ) -> Self {
         let s = Shared::new(config, boot, seed, disk, now);
@@ -64,7 +63,7 @@ impl Node {
         Self { s, groups, forwards: Vec::new() }
     }
 
-    /// Advances the machine by one input: the only function that changes its state.
+    /// Processes one input. This is the only function that changes the node's state.
     pub fn step(&mut self, now: Timestamp, input: Input) -> Vec<Output> {
         let now = now.max(self.s.now);
         self.s.now = now;
@@ -85,7 +84,7 @@ impl Node {
             Input::Answer { from, boot, to_boot, link, answer } => {
                 let ours = to_boot == self.s.boot;
                 let asked_at = self.s.sent(answer.send()).map(|sent| sent.at);
-                let how = Heard::Answered { asked_at };
+                let how = ContactKind::Answered { asked_at };
                 // One meant for an earlier life of this node tells nothing of now.
                 if ours
                     && self.believes(now, from, answer.highest_term(), out)
@@ -95,7 +94,7 @@ impl Node {
                 }
             }
             Input::BootAnswered { peer, boot, link } => {
-                let how = Heard::Answered { asked_at: None };
+                let how = ContactKind::Answered { asked_at: None };
                 let first = self.s.peer(peer).is_some_and(|peer| peer.boot.is_none());
                 if self.hear(now, peer, boot, link, how, out)
                     && self.s.member(peer).is_some_and(|peer| first || peer.is_news(boot, link))
@@ -201,18 +200,18 @@ impl Node {
                 });
             }
             Input::Switchover { id, switchover } => {
-                self.on_switchover(now, switchover, Reply::Operator(id), out);
+                self.on_switchover(now, switchover, ReplyTarget::Operator(id), out);
             }
             Input::Manifest(inventory) => self.on_manifest(now, inventory, out),
             Input::Compared { with, differences } => self.on_compared(now, with, differences, out),
             Input::PullFinished(outcome) => self.on_pull_finished(now, outcome, out),
-            Input::Admit { id, node } => self.on_admit(now, node, Reply::Operator(id), out),
+            Input::Admit { id, node } => self.on_admit(now, node, ReplyTarget::Operator(id), out),
             Input::Drill { id, to, order } => {
-                self.on_drill(now, (to, order), Reply::Operator(id), out);
+                self.on_drill(now, (to, order), ReplyTarget::Operator(id), out);
             }
-            Input::Bootstrap { id } => self.on_bootstrap(now, Reply::Operator(id), out),
+            Input::Bootstrap { id } => self.on_bootstrap(now, ReplyTarget::Operator(id), out),
             Input::Maintenance { id, node, on } => {
-                self.on_maintenance(now, (node, on), Reply::Operator(id), out);
+                self.on_maintenance(now, (node, on), ReplyTarget::Operator(id), out);
             }
             Input::Reload(config) => self.on_reload(now, config, out),
             Input::ShutsDown => self.s.shuts_down = true,

@@ -1,11 +1,11 @@
-//! What a node does about a configuration that is not the reference's: says what differs, and
-//! fetches it from the master if it may (rule: repair).
+//! Handles a configuration that differs from the reference: reports the differences and, if enabled, fetches them
+//! from the master (rule: repair).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
-use crate::cluster::gate::{Comparison, FailedPull};
+use crate::cluster::consistency::{Comparison, FailedPull};
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
 use crate::protocol::config::Repair;
@@ -15,21 +15,21 @@ use crate::protocol::output::Output;
 use crate::protocol::reference::Reference;
 use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 
-/// A comparison that is not answered is asked for again after so long.
-const COMPARISON: Duration = Duration::from_secs(10);
-/// A repair that does not end is given up after so long.
-const REPAIR: Duration = Duration::from_secs(600);
-/// For how long a repair is told that went well.
-const TOLD: Duration = Duration::from_secs(600);
-/// The pauses between repairs: from here, doubled, to there.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+/// An unanswered comparison is retried after this time.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
+/// An unfinished repair is abandoned after this time.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a successful repair is reported.
+const REPAIR_REPORT_PERIOD: Duration = Duration::from_secs(600);
+/// The initial and the maximum delay between repairs. The delay doubles each time.
+const REPAIR_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
 impl Node {
     /// Asks for what differs, and repairs it if it may.
     pub(super) fn repair(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         self.give_up_pull(now, out);
         let told_at = self.s.alarms.get(&AlarmName::ConfigPulled).map(|(at, _)| *at);
-        if told_at.is_some_and(|at| now.since(at) >= TOLD) {
+        if told_at.is_some_and(|at| now.since(at) >= REPAIR_REPORT_PERIOD) {
             Cx { now, s: &mut self.s, out }.clear(AlarmName::ConfigPulled);
         }
         let mended = self.s.standing.may_lead() && self.s.is_as_reference();
@@ -60,7 +60,8 @@ impl Node {
             let changed = (known.with, known.digests) != (with, digests);
             let asked = now.since(known.asked_at);
             // Not more often, however fast the files change.
-            changed && asked >= self.s.interval() || known.found.is_none() && asked >= COMPARISON
+            changed && asked >= self.s.interval()
+                || known.found.is_none() && asked >= COMPARISON_TIMEOUT
         });
         if wanted {
             let comparison = Comparison { with, digests, asked_at: now, found: None };
@@ -125,12 +126,12 @@ impl Node {
         let Some(failed) = &self.s.gate.pull.failed else { return Timestamp::default() };
         let reference = self.s.gate.reference.map_or(Digest::UNKNOWN, |it| it.digest);
         let same = failed.digests == (self.s.digest(), reference);
-        let doubled = PAUSE.0.saturating_mul(1 << failed.times.saturating_sub(1).min(16));
-        failed.at + if same { doubled.min(PAUSE.1) } else { PAUSE.0 }
+        let doubled = REPAIR_BACKOFF.0.saturating_mul(1 << failed.times.saturating_sub(1).min(16));
+        failed.at + if same { doubled.min(REPAIR_BACKOFF.1) } else { REPAIR_BACKOFF.0 }
     }
 
     fn give_up_pull(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let over = |(_, since): (NodeId, Timestamp)| now.since(since) >= REPAIR;
+        let over = |(_, since): (NodeId, Timestamp)| now.since(since) >= REPAIR_TIMEOUT;
         if self.s.gate.pull.running.is_some_and(over) {
             let what = "it did not end within ten minutes".into();
             self.on_pull_finished(now, PullOutcome::Failed { what }, out);

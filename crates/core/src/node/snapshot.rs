@@ -1,4 +1,4 @@
-//! A node's account of itself, made from its state on request.
+//! Builds a node's status snapshot on request.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use crate::election::group::{Group, Role};
 use crate::node::Node;
 use crate::protocol::config::OnIsolation;
 use crate::protocol::event::AlarmName;
-use crate::protocol::status::{AddressStatus, Followed, GroupStatus, PeerStatus, Status};
+use crate::protocol::status::{AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Status};
 use crate::protocol::types::{AddressId, Holder, NodeId, Timestamp};
 
 impl Node {
-    /// The node's account of itself at `now`.
+    /// A snapshot of the node's state at `now`.
     #[must_use]
     pub fn status(&self, now: Timestamp) -> Status {
         let s = &self.s;
@@ -52,7 +52,7 @@ impl Node {
 
     /// Of the connections that go through another master's LVS, how many this one knows: of the group that is
     /// worst off.
-    pub(super) fn followed(&self, now: Timestamp) -> Option<Followed> {
+    pub(super) fn followed(&self, now: Timestamp) -> Option<LvsSyncProgress> {
         let me = self.s.config.me;
         let masters =
             self.groups.iter().filter(|group| self.s.config.priority(group.id, me).is_some());

@@ -1,4 +1,4 @@
-//! The machine of a node's right to stand: Joining, Probation, Ready, Quarantined, Maintenance.
+//! The state machine for a node's eligibility: Joining, Probation, Ready, Quarantined, Maintenance.
 //!
 //! rule: proof after absence
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Node;
 use vipward_faults::fault;
 
-use crate::cluster::gate::Absence;
+use crate::cluster::consistency::Absence;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::config::Repair;
@@ -16,15 +16,15 @@ use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::output::Output;
 use crate::protocol::types::{Standing, Timestamp};
 
-/// So many intervals it may take until all nodes have heard of a change. So long a node that starts
-/// without any master waits for the other balancers, who may have the same new configuration.
-const FOR_ALL: u32 = 5;
+/// How many heartbeat intervals a change may take to reach all nodes. A node that starts without a master waits
+/// this long for the other load balancers, which may have the same new configuration.
+const PROPAGATION_HEARTBEATS: u32 = 5;
 
-/// What comes of comparing this node's configuration with the reference.
+/// The result of comparing this node's configuration with the reference.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Compared {
+pub(super) enum ComparisonResult {
     /// Too little is known yet.
-    Wait(Missing),
+    Wait(MissingInput),
     /// The cluster is brand new: there is no reference.
     New,
     Equal,
@@ -35,9 +35,9 @@ pub(super) enum Compared {
     Different,
 }
 
-/// What is missing for a verdict.
+/// What a comparison still needs to reach a result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Missing {
+pub(super) enum MissingInput {
     Majority,
     /// The others have another list of voters, or are changing theirs.
     Agreement,
@@ -184,19 +184,19 @@ impl Node {
 
     fn join(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         match self.compared(now) {
-            Compared::Wait(_) => {}
-            Compared::New => {
+            ComparisonResult::Wait(_) => {}
+            ComparisonResult::New => {
                 let reason = "the cluster is new: no configuration is the reference yet";
                 self.change_standing(now, Standing::Ready, reason, out);
             }
-            Compared::Equal => self.return_to_service(now, out),
-            Compared::Admitted => self.enter_by_admission(now, out),
-            Compared::ColdStart if self.s.all_restarted() => {
+            ComparisonResult::Equal => self.return_to_service(now, out),
+            ComparisonResult::Admitted => self.enter_by_admission(now, out),
+            ComparisonResult::ColdStart if self.s.all_restarted() => {
                 let reason = "all balancers started with the same new configuration";
                 self.change_standing(now, Standing::Ready, reason, out);
             }
-            Compared::ColdStart => self.enter_by_cold_start(now, out),
-            Compared::Different => {
+            ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
+            ComparisonResult::Different => {
                 let reason = "its configuration differs from the reference";
                 self.change_standing(now, Standing::Quarantined, reason, out);
                 self.raise_quarantined(now, out);
@@ -245,10 +245,10 @@ impl Node {
     /// A quarantined node, when anything may have changed.
     fn judge_again(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         match self.compared(now) {
-            Compared::Wait(_) | Compared::Different => {}
-            Compared::Admitted => self.enter_by_admission(now, out),
-            Compared::ColdStart => self.enter_by_cold_start(now, out),
-            Compared::New | Compared::Equal => {
+            ComparisonResult::Wait(_) | ComparisonResult::Different => {}
+            ComparisonResult::Admitted => self.enter_by_admission(now, out),
+            ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
+            ComparisonResult::New | ComparisonResult::Equal => {
                 let reason = "its configuration is the reference's now";
                 self.change_standing(now, Standing::Probation, reason, out);
                 self.s.gate.skippable = false;
@@ -297,7 +297,7 @@ impl Node {
     /// way to it, and it stays in service.
     fn missed_change(&self, now: Timestamp) -> bool {
         let digest = self.s.digest();
-        let just_back = now.since(self.s.gate.since) <= self.s.interval() * FOR_ALL;
+        let just_back = now.since(self.s.gate.since) <= self.s.interval() * PROPAGATION_HEARTBEATS;
         // Of a cold start its own configuration was to become the reference, and another did.
         let under = self.s.gate.reference.map(|reference| reference.version);
         let overtaken = self.s.gate.cold_under.is_some_and(|it| Some(it) != under);
@@ -349,33 +349,35 @@ impl Node {
 
     /// Compares this node's configuration with the reference.
     #[fault(JoiningSkipsComparison: equal = true)]
-    pub(super) fn compared(&self, now: Timestamp) -> Compared {
+    pub(super) fn compared(&self, now: Timestamp) -> ComparisonResult {
         let s = &self.s;
         if s.terms_lost.is_some() {
-            return Compared::Wait(Missing::Terms);
+            return ComparisonResult::Wait(MissingInput::Terms);
         }
         let joining = s.standing == Standing::Joining;
         if joining && !s.is_reported() {
-            return Compared::Wait(Missing::Majority);
+            return ComparisonResult::Wait(MissingInput::Majority);
         }
         if !s.members.agreed {
-            return Compared::Wait(Missing::Agreement);
+            return ComparisonResult::Wait(MissingInput::Agreement);
         }
-        let Some(digest) = s.digest().known() else { return Compared::Wait(Missing::Scan) };
-        let Some(reference) = s.gate.reference else { return Compared::New };
+        let Some(digest) = s.digest().known() else {
+            return ComparisonResult::Wait(MissingInput::Scan);
+        };
+        let Some(reference) = s.gate.reference else { return ComparisonResult::New };
         let equal = digest == reference.digest;
         if equal {
-            return Compared::Equal;
+            return ComparisonResult::Equal;
         }
         if s.is_admitted(s.config.me, digest, Some(reference)) {
-            return Compared::Admitted;
+            return ComparisonResult::Admitted;
         }
         // The reference follows the master of the first group: another group's does not count.
         let first = self.groups.first();
         if first.is_none_or(|group| group.is_cold_start(s, s.config.me, digest)) {
-            return Compared::ColdStart;
+            return ComparisonResult::ColdStart;
         }
-        let patience = s.interval() * FOR_ALL;
+        let patience = s.interval() * PROPAGATION_HEARTBEATS;
         let undecided = joining
             && now.since(s.gate.joined_at) < patience
             && first.is_none_or(|group| group.leader(s, now).is_none())
@@ -383,9 +385,9 @@ impl Node {
         // Who is added to a cluster comes with the new file, which the master's scan has yet to show.
         let new = joining && s.members.agreed_at.is_some_and(|at| now.since(at) < patience);
         if undecided || new {
-            return Compared::Wait(Missing::Balancers);
+            return ComparisonResult::Wait(MissingInput::Balancers);
         }
-        Compared::Different
+        ComparisonResult::Different
     }
 }
 

@@ -1,8 +1,8 @@
-//! Is each group served, and is the next failure an outage: a judgement of all that a node knows.
+//! Assesses whether each group is served, and whether the next failure would cause an outage.
 //!
-//! It changes nothing, and no election asks for it.
+//! The assessment has no side effects, and elections do not use it.
 
-mod words;
+mod text;
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::protocol::event::{CheckState, OwnershipName};
 use crate::protocol::input::Mismatch;
 use crate::protocol::message::GroupBeat;
 use crate::protocol::types::{Holder, NodeId, Timestamp};
-use crate::protocol::verdict::{Finding, Outage, Risk, Service, Verdict};
+use crate::protocol::verdict::{Finding, Outage, Risk, ServiceHealth, Verdict};
 
 impl Node {
     /// The judgement of each group, the worst first.
@@ -162,13 +162,13 @@ impl Node {
 
     /// What is known of the balancer there, if no fatal check fails. All balancers have the same
     /// checks.
-    fn service(&self, group: &Group, node: NodeId) -> Service {
+    fn service(&self, group: &Group, node: NodeId) -> ServiceHealth {
         let s = &self.s;
         let me = node == s.config.me;
         let checks = s.config.checks.iter().zip(&s.checks);
         let mut of_group = checks.filter(|(config, _)| config.concerns(group.id)).peekable();
         if of_group.peek().is_none() {
-            return if s.is_witness() { Service::Untold } else { Service::Unchecked };
+            return if s.is_witness() { ServiceHealth::Untold } else { ServiceHealth::Unchecked };
         }
         let passes = match me {
             true => of_group.all(|(_, check)| check.state == CheckState::Passing),
@@ -176,6 +176,6 @@ impl Node {
                 .told(group, node)
                 .is_some_and(|told| told.priority >= s.config.priority(group.id, node)),
         };
-        if passes { Service::Passes } else { Service::Untold }
+        if passes { ServiceHealth::Passes } else { ServiceHealth::Untold }
     }
 }

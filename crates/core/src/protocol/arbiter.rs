@@ -1,9 +1,9 @@
-//! The storage arbiter: the third vote of two balancers without a third machine.
+//! The storage arbiter: a tiebreaker for two load balancers without a third machine.
 //!
 //! rule: third vote
 //!
-//! It is a record in S3 or `DynamoDB`, one for each group, changed by conditional writes only. It
-//! counts for nobody, and is not touched, while the balancers hear each other.
+//! The arbiter is one record per group in S3 or `DynamoDB`, changed only by conditional writes. While the load
+//! balancers can reach each other, it counts for neither and is not accessed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,123 +12,120 @@ use crate::protocol::reference::Reference;
 use crate::protocol::types::{BootId, CallId, GroupId, Term, Timestamp};
 use crate::protocol::voters::Voters;
 
-/// What the core knows of `[arbiter]`; where the record lies is the edge's business.
+/// The part of `[arbiter]` that the core needs. The location of the record is left to the adapter.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct ArbiterConfig {
-    /// For how long a record that names a holder keeps everybody else out.
+    /// How long a held record excludes all other nodes.
     pub lease: Duration,
 }
 
-/// What the record of a group says. Names travel, ids never do: it may name a node that is not in
-/// the configuration any more.
+/// A group's arbiter record. It contains node names, never IDs, and may name a node that is no longer configured.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct ArbiterRecord {
-    /// Whose vote it is.
+    /// The holder of the vote.
     pub vote: ArbiterVote,
-    /// The highest term that its writer had seen: its own, if it holds the record.
+    /// The highest term that the writer had seen; the writer's own term if it holds the record.
     pub term: Term,
-    /// For how long the vote keeps everybody else out, counted from the write.
+    /// How long the vote excludes all other nodes, counted from the write.
     pub lease: Duration,
-    /// The highest reference that its writer knew.
+    /// The highest reference that the writer knew.
     pub reference: Option<Reference>,
-    /// The list of voters that it was told: it votes for nobody else. `None`: for whoever asks, as it
-    /// was written before lists were told.
+    /// The membership given to the arbiter, which votes for no other node. `None` in records from before
+    /// memberships were stored: the arbiter then votes for any node.
     pub voters: Option<Voters>,
-    /// Fresh in each write: the `ETag` of S3 is a hash of the content, so that equal records would
-    /// have equal versions.
+    /// Unique to each write. The `ETag` of S3 is a hash of the content, so equal records would otherwise have equal
+    /// versions.
     pub nonce: u64,
 }
 
-/// Whose vote a record is.
+/// The holder of the arbiter's vote.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum ArbiterVote {
-    /// Nobody's: whoever needs it may take it.
+    /// The vote is free for any node that needs it.
     Free,
-    /// A balancer's.
+    /// A load balancer holds the vote.
     Held {
-        /// Its name.
+        /// The holder's name.
         node: Arc<str>,
-        /// The life of its process that took it.
+        /// The boot ID of the process that took the vote.
         boot: BootId,
     },
 }
 
-/// What names one state of a record to a conditional write: the `ETag`, or the version attribute
-/// in `DynamoDB`. Opaque to the core.
+/// The version of a record, for conditional writes: the `ETag` in S3, or the version attribute in `DynamoDB`.
+/// Opaque to the core.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct RecordVersion(pub Arc<str>);
 
-/// A request to the storage. Its end comes back as `Input::ArbiterFinished`, always. At most one
-/// is under way for each group.
+/// A request to the arbiter's storage. It always results in `Input::ArbiterFinished`. At most one is in flight per
+/// group.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct ArbiterCall {
-    /// Its id; shared with the cloud calls.
+    /// The request's ID, from the same sequence as those of cloud calls.
     pub id: CallId,
-    /// Whose record.
+    /// The group whose record is accessed.
     pub group: GroupId,
-    /// What it does.
+    /// The operation to perform.
     pub operation: ArbiterOperation,
-    /// It must not be sent after this point on this node's clock; a read has no such point.
+    /// The latest time at which the request may be sent, on this node's clock; `None` for a read.
     pub not_after: Option<Timestamp>,
-    /// How long to wait for its answer.
+    /// How long to wait for the response.
     pub timeout: Duration,
 }
 
-/// What a request to the storage does. One attempt each: the core tries again itself.
+/// An operation on the arbiter's storage. It is attempted once; the core handles retries.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum ArbiterOperation {
-    /// Read the record, strongly consistent.
+    /// Read the record with strong consistency.
     Read,
-    /// Write it, if nobody changed it meanwhile.
+    /// Write the record, unless it has changed in the meantime.
     Put {
-        /// What it is to say.
+        /// The new content.
         record: ArbiterRecord,
-        /// The state that it replaces; `None`: only if there is no record yet.
+        /// The version to replace; `None` to write only if no record exists.
         over: Option<RecordVersion>,
     },
 }
 
-/// How a request to the storage ended. Sorted by what is known afterwards.
+/// The result of a storage request, classified by what is known about its effect.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum ArbiterOutcome {
-    /// The record; `None`: there is none yet.
+    /// The record and its version; `None` if no record exists yet.
     Read(Option<(ArbiterRecord, RecordVersion)>),
-    /// It was written, and has this version now.
+    /// The record was written, and now has this version.
     Written(RecordVersion),
-    /// Somebody changed it meanwhile (412, `ConditionalCheckFailedException`): nothing was written.
+    /// The record had changed (412, `ConditionalCheckFailedException`), so nothing was written.
     Changed,
-    /// Not sent: its `not_after` had passed, or too many wait. Known to have no effect.
+    /// The request was not sent, because its `not_after` had passed or too many were queued. It had no effect.
     NotStarted,
-    /// The storage refused it: no permission, no such bucket, throttled, a record that cannot be
-    /// understood. Known to have no effect.
+    /// The request was rejected: missing permission, missing bucket, throttling or an unparsable record. It had no
+    /// effect.
     Refused {
-        /// Why, in one line with the remedy.
+        /// The reason, in one line with the remedy.
         what: Arc<str>,
     },
-    /// No answer in time, a broken connection, a server error: a write may have taken effect, or
-    /// may yet.
+    /// A timeout, a broken connection or a server error. A write may have taken effect, or may still do so.
     Unknown {
-        /// What the client saw, in one line.
+        /// The client's error, in one line.
         what: Arc<str>,
     },
 }
 
-/// The arbiter's part in a group, as a node knows it.
+/// A node's view of the arbiter for one group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ArbiterStatus {
-    /// Whose vote it is, as far as known: the record is not read while the balancers hear each
-    /// other.
+    /// The holder of the vote, if known. The record is not read while the load balancers can reach each other.
     pub vote: Option<ArbiterVote>,
-    /// For how long this node's own lease may still count on it; zero while it does not.
+    /// How much longer this node's lease may rely on the arbiter's vote; zero if it does not.
     pub counts: Duration,
-    /// Why it cannot be asked, if so: one sentence.
+    /// Why the arbiter is unavailable, in one sentence; `None` if there is no problem.
     pub problem: Option<Arc<str>>,
-    /// Whose vote it is and what follows from that, in one sentence.
+    /// The holder of the vote and the consequences, in one sentence.
     pub reason: Arc<str>,
 }
 
 impl ArbiterVote {
-    /// The name of the node whose vote it is.
+    /// The name of the node that holds the vote.
     #[must_use]
     pub fn holder(&self) -> Option<&str> {
         match self {

@@ -1,28 +1,28 @@
-//! Operators' commands, as they travel between nodes, and what comes of them.
+//! Operator commands as exchanged between nodes, and their results.
 
 use std::sync::Arc;
 
-use crate::protocol::drill::DrillOrder;
+use crate::protocol::drill::DrillCommand;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{BootId, GroupId, NodeId, SendNumber, Standing, Term};
-use crate::protocol::vitals::{Decline, Permille};
+use crate::protocol::vitals::{DegradationSignal, Permille};
 
-/// A command that one node passes to another.
+/// A command that one node sends to another.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct OperatorRequest {
-    /// Numbers this send.
+    /// The sequence number of this message.
     pub send: SendNumber,
-    /// The life of the receiver that is meant; whichever, if absent. A copy that comes late must not
-    /// be carried out again by the next one.
+    /// The intended receiver's boot ID; `None` matches any. Prevents a delayed copy from being executed again after
+    /// a restart.
     pub life: Option<BootId>,
-    /// What is asked.
+    /// The command.
     pub command: PeerCommand,
 }
 
-/// What one node asks of another outside the election.
+/// A request between nodes that is not part of an election.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum PeerCommand {
-    /// An operator's planned handover, passed on to the master.
+    /// An operator's switchover request, forwarded to the master.
     Switchover(Switchover),
     /// The master asks its successor whether it would take over.
     Offer {
@@ -30,86 +30,86 @@ pub enum PeerCommand {
         group: GroupId,
         /// The master's term.
         term: Term,
-        /// Whether drift and a bad preflight are to be overlooked.
+        /// Whether to ignore configuration drift and a failed preflight.
         force: bool,
     },
-    /// An operator takes the receiver out of candidacy, or brings it back.
+    /// An operator enables or disables maintenance mode on the receiver.
     Maintenance {
-        /// Out, or back.
+        /// Whether to enable maintenance mode.
         on: bool,
     },
-    /// An operator's drill.
-    Drill(DrillOrder),
-    /// A master whose machine declines asks whether the receiver's is better off.
+    /// An operator's drill command.
+    Drill(DrillCommand),
+    /// A master on a degraded machine asks whether the receiver's machine is healthier.
     Compare {
         /// The group.
         group: GroupId,
-        /// In what.
-        signal: Decline,
-        /// How far it is at the master.
+        /// The degraded signal.
+        signal: DegradationSignal,
+        /// The signal's value on the master.
         value: Permille,
     },
 }
 
-/// An operator's planned handover.
+/// An operator's request for a switchover.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Switchover {
     /// The group.
     pub group: GroupId,
     /// The successor; the best candidate if absent.
     pub to: Option<NodeId>,
-    /// Overrides drift and preflight, never fatal checks or Quarantined.
+    /// Overrides drift and preflight, but never fatal checks or quarantine.
     pub force: bool,
 }
 
 /// The answer to an [`OperatorRequest`].
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct OperatorAnswer {
-    /// The send that is answered.
+    /// The sequence number of the request.
     pub send: SendNumber,
-    /// What came of it.
+    /// The command's result.
     pub result: OperatorResult,
 }
 
-/// The outcome of an operator's command: one sentence for a person either way.
+/// The result of an operator command. Both outcomes are shown to the operator as one sentence.
 pub type OperatorResult = Result<Done, Refusal>;
 
-/// A command that was carried out.
+/// The result of a successful command.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Done {
-    /// That node leads and holds the addresses now.
+    /// The node is now master and owns the addresses.
     Leads(NodeId),
-    /// That node was the master already; nothing was done.
+    /// The node was already master; nothing was done.
     AlreadyMaster(NodeId),
-    /// The successor accepts.
+    /// The successor accepts the offer.
     Accepted,
-    /// The gate is open for that node's present configuration: a majority has recorded it.
+    /// The node's current configuration is admitted, and a quorum has recorded that.
     Admitted(NodeId),
-    /// That node's configuration is the reference's: there is nothing to override. Its standing may keep it
-    /// from leading all the same.
+    /// The node's configuration matches the reference, so there is nothing to override. Its eligibility state may
+    /// still prevent it from becoming master.
     NothingToAdmit(NodeId, Standing),
-    /// That node is out of candidacy, or back.
+    /// The node entered (`true`) or left maintenance mode.
     Maintenance(NodeId, bool),
-    /// The list of nodes in the file is the cluster's.
+    /// The nodes in the file are now the cluster's membership.
     Bootstrapped,
-    /// That node is better off, at this value.
+    /// The node is healthier, with this value of the signal.
     Better(NodeId, Permille),
 }
 
-/// Why a command was refused, or how it failed.
+/// Why a command was rejected or failed.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum Refusal {
     /// No master is known.
     NoMaster,
-    /// This node is not the master of that term any more.
+    /// This node is no longer the master of that term.
     NotMaster,
-    /// The group cannot be held by that node.
+    /// The node cannot own the group.
     NotAMember(NodeId),
-    /// No node could take over.
+    /// No node is able to take over.
     NoSuccessor,
-    /// The successor is not heard.
+    /// The successor is unreachable.
     Silent(NodeId),
-    /// The successor may not lead.
+    /// The successor is not eligible to become master.
     Standing(NodeId, Standing),
     /// A fatal check of the successor fails.
     Unhealthy(NodeId),
@@ -119,48 +119,48 @@ pub enum Refusal {
     Preflight(NodeId),
     /// The group has moved as often as `moves_per_hour` allows.
     MovesExhausted,
-    /// Another handover of the group is under way.
+    /// A switchover of the group is already in progress.
     Busy,
     /// The daemon is stopping.
     Stopping,
-    /// Calls of the master did not finish in time.
+    /// The master's cloud calls did not finish in time.
     CallsPending,
     /// The successor was not elected in time.
     NotElected(NodeId),
-    /// Another node was elected.
+    /// A node other than this successor was elected.
     OtherElected(NodeId),
-    /// The successor leads, but the cloud has not given it the addresses yet.
+    /// The successor is master, but the cloud has not assigned it the addresses yet.
     NotClaimed(NodeId),
-    /// The successor led, and did not keep it: the old master leads again.
+    /// The successor was elected but lost the role, and the old master is master again.
     RolledBack(NodeId),
     /// The peer did not answer.
     NoAnswer(NodeId),
-    /// Not a balancer of this cluster: there is no gate for it.
+    /// The node is not a load balancer of this cluster, so the consistency check does not apply to it.
     NotABalancer(NodeId),
-    /// A node's configuration is not known yet.
+    /// The node's configuration is not known yet.
     NotScanned(NodeId),
-    /// That master restarts, and its place is kept.
+    /// This master is restarting, and its role is reserved.
     Held(NodeId),
-    /// No majority of voters answered in time.
+    /// No quorum of voters answered in time.
     NoMajority,
-    /// That node's daemon has just started anew.
+    /// The node's daemon has just restarted.
     Restarted(NodeId),
-    /// The cluster lives: its list is changed by reloads.
+    /// The cluster has quorum, so its membership must be changed by reloads.
     ClusterLives,
-    /// That node answers, and refuses what this one says.
+    /// The node is reachable, but rejects this node's messages.
     Refuses(NodeId, Mismatch),
-    /// That node lives, and belongs to a cluster with another list.
+    /// The node is running, but belongs to a cluster with a different membership.
     BelongsElsewhere(NodeId),
-    /// That machine is not in the list, and speaks to this node as to a voter.
+    /// The named machine is not a member, but addresses this node as a voter.
     OtherSpeaks(Arc<str>),
-    /// What speaks against a drill: a sentence, or several.
+    /// The reasons why a drill is rejected, in one or more sentences.
     Drill(Arc<str>),
-    /// That node's machine is no better off: at this value, or by something else.
+    /// The node's machine is no healthier: it has this value of the signal, or (`None`) a different problem.
     NoBetter(NodeId, Option<Permille>),
 }
 
 impl Refusal {
-    /// One sentence for a person; `name` tells a node's name.
+    /// A one-sentence message for the operator. `name` returns the name of a node.
     #[must_use]
     pub fn describe(&self, name: impl Fn(NodeId) -> String) -> String {
         match self {

@@ -1,22 +1,22 @@
-//! What the core knows of the configuration file: checked by the edge, then handed in whole.
+//! The core's view of the configuration. The caller validates the file and passes the result in as a whole.
 
 use std::time::Duration;
 
+use crate::protocol::address_kind::AddressKind;
 use crate::protocol::arbiter::ArbiterConfig;
-use crate::protocol::kind::AddressKind;
 use crate::protocol::timing::Timing;
-use crate::protocol::types::{AddressId, CheckId, Digest, GroupId, NamePlace, NodeId, Priority};
+use crate::protocol::types::{AddressId, CheckId, Digest, GroupId, NameRank, NodeId, Priority};
 use crate::protocol::voters::Voters;
 
-/// The part of the configuration that decisions rest on.
+/// The part of the configuration that decisions depend on.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Config {
     /// This node.
     pub me: NodeId,
-    /// By [`NodeId`]: every voter, witnesses included, and those that were voters since this
-    /// process started. Sorted by name at its start; who comes later comes last.
+    /// Every voter, including witnesses and nodes removed since this process started, indexed by [`NodeId`]. Sorted
+    /// by name at startup; nodes added later are appended.
     pub nodes: Vec<NodeConfig>,
-    /// The cluster's durations.
+    /// The cluster's timing parameters.
     pub timing: Timing,
     /// The groups.
     pub groups: Vec<GroupConfig>,
@@ -24,47 +24,47 @@ pub struct Config {
     pub checks: Vec<CheckConfig>,
     /// The digest of the part of vipward's own configuration that all nodes share.
     pub shared: Digest,
-    /// Whether files, commands and packages are compared too, as `Input::Manifest` tells them.
-    /// If not, `shared` is the digest of everything.
+    /// Whether files, commands and packages are also compared, as reported by `Input::Manifest`. If not, `shared`
+    /// is the digest of the whole configuration.
     pub scanned: bool,
-    /// For how long a returning node must be healthy before it stands with its own priority.
+    /// How long a returning node must be healthy before it regains its own priority.
     pub probation: Duration,
-    /// A node away for longer has to prove its configuration anew, and goes on probation.
+    /// A node that is away for longer must pass the consistency check again, and goes on probation.
     pub restart_grace: Duration,
-    /// Whether a quarantined node may lead when nobody else is left.
+    /// Whether a quarantined node may become master when no other candidate remains.
     pub last_resort: bool,
-    /// What a quarantined node does about it by itself.
+    /// How a quarantined node repairs its configuration automatically.
     pub repair: Repair,
-    /// The third vote of two balancers without a third machine.
+    /// The storage arbiter: the tiebreaker for two load balancers without a third machine.
     pub arbiter: Option<ArbiterConfig>,
     /// What a master does with its groups when its daemon stops.
     pub on_stop: OnStop,
-    /// How long one cloud call may take.
+    /// The timeout of one cloud call.
     pub call_timeout: Duration,
     /// How addresses are claimed.
     pub claim: ClaimMode,
-    /// How many calls the cloud lets an account make that change something.
+    /// The cloud's rate limit for an account's mutating calls.
     pub throttle: Throttle,
-    /// The elections of a group in one hour beyond which only a dead master moves it.
+    /// The number of elections per group and hour beyond which only a dead master causes a failover.
     pub moves_per_hour: u32,
-    /// The repairs of one address in one minute beyond which there is an alarm instead.
+    /// The number of repairs per address and minute beyond which an alarm is raised instead.
     pub repairs: u32,
-    /// For how long a group must not have moved before a drill; `None`: there are none.
+    /// How long a group must not have moved before a drill; `None` if drills are disabled.
     pub drills: Option<Duration>,
 }
 
 impl Config {
-    /// Every node of the list.
+    /// All current members.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         (0..).map(NodeId).zip(&self.nodes).filter(|(_, node)| !node.gone).map(|(id, _)| id)
     }
 
-    /// Every other node of the list.
+    /// All current members except this node.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members().filter(|node| *node != self.me)
     }
 
-    /// Whether `node` is in the list.
+    /// Whether `node` is a current member.
     #[must_use]
     pub fn is_member(&self, node: NodeId) -> bool {
         self.nodes.get(node.index()).is_some_and(|node| !node.gone)
@@ -80,7 +80,7 @@ impl Config {
         self.nodes.get(node.index()).is_some_and(|node| voters.has(&node.name, &node.at))
     }
 
-    /// Whether `node` is one that may hold addresses; `false` for one that does not exist.
+    /// Whether `node` may own addresses; `false` if it does not exist.
     #[must_use]
     pub fn is_balancer(&self, node: NodeId) -> bool {
         self.nodes.get(node.index()).is_some_and(|node| !node.witness && !node.gone)
@@ -94,14 +94,14 @@ impl Config {
         Voters::new(members, self.arbiter.is_some())
     }
 
-    /// The place of a node's name among all names.
+    /// The position of a node's name in the sorted list of names.
     #[must_use]
-    pub fn name_place(&self, node: NodeId) -> NamePlace {
+    pub fn name_place(&self, node: NodeId) -> NameRank {
         let name = self.name(node);
-        NamePlace::of(name, self.nodes.iter().map(|node| node.name.as_str()))
+        NameRank::of(name, self.nodes.iter().map(|node| node.name.as_str()))
     }
 
-    /// The name of a node, for a sentence.
+    /// The name of a node, for messages.
     #[must_use]
     pub fn name(&self, node: NodeId) -> &str {
         self.nodes.get(node.index()).map_or("?", |node| node.name.as_str())
@@ -112,13 +112,13 @@ impl Config {
         self.nodes.get(node.index()).map_or("?", |node| node.at.as_str())
     }
 
-    /// Every group.
+    /// The IDs of all groups.
     pub fn group_ids(&self) -> impl Iterator<Item = GroupId> + use<> {
         (0..).map(GroupId).take(self.groups.len())
     }
 
-    /// How long a claim of so many addresses may take when no call fails: one call's time, and what
-    /// the cloud's throttle adds to a large takeover.
+    /// How long claiming this many addresses may take if no call fails: one call timeout, plus the delay that the
+    /// rate limit adds to a large failover.
     #[must_use]
     pub fn claim_takes(&self, addresses: usize) -> Duration {
         let calls = match self.claim {
@@ -128,14 +128,14 @@ impl Config {
         self.call_timeout + self.throttle.time_for(calls)
     }
 
-    /// The configuration of a group, if there is one of that id.
+    /// The configuration of a group, if it exists.
     #[must_use]
     pub fn group(&self, group: GroupId) -> Option<&GroupConfig> {
         self.groups.get(group.index())
     }
 
-    /// The priority of the standby that waits longest for a silent master: in each group that is the
-    /// second best node. `None` where no group has one.
+    /// The priority of the standby that waits longest for an unreachable master, where a group's standby is its
+    /// second-best node. `None` if no group has a standby.
     #[must_use]
     pub fn slowest_standby(&self) -> Option<Priority> {
         let standby = |group: &GroupConfig| {
@@ -148,7 +148,7 @@ impl Config {
         self.groups.iter().filter_map(standby).min()
     }
 
-    /// The configured priority of `node` in `group`; `None` if it cannot hold it.
+    /// The configured priority of `node` in `group`; `None` if it cannot own the group.
     #[must_use]
     pub fn priority(&self, group: GroupId, node: NodeId) -> Option<Priority> {
         let priority = self.group(group)?.priorities.get(node.index()).copied().flatten();
@@ -159,40 +159,41 @@ impl Config {
 /// One member of the cluster.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct NodeConfig {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it listens, as the file has it. The same name elsewhere is another voter.
+    /// The node's listen addresses, as written in the file. The same name at different addresses is a different
+    /// voter.
     pub at: String,
-    /// Whether it only votes.
+    /// Whether the node only votes.
     pub witness: bool,
-    /// How many links lead from this node to it: at least one.
+    /// The number of links from this node to that node; at least one.
     pub links: u8,
-    /// Whether it was taken out of the list while this process runs. It keeps its id, which names
-    /// it in what was said before, and is nobody's peer.
+    /// Whether the node was removed while this process was running. It keeps its ID, which earlier records refer
+    /// to, but is no longer a peer.
     pub gone: bool,
 }
 
 /// One group of addresses.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct GroupConfig {
-    /// Its name.
+    /// The group's name.
     pub name: String,
-    /// By node; `None` where the node cannot hold the group.
+    /// The priority of each node; `None` if the node cannot own the group.
     pub priorities: Vec<Option<Priority>>,
-    /// Whether a better node takes a living master's place.
+    /// Whether a better node preempts a running master.
     pub preempt: bool,
-    /// For how long it must have been better.
+    /// How long a node must have been better before it preempts.
     pub preempt_delay: Duration,
-    /// What a master without a majority does with the addresses.
+    /// What a master without quorum does with the addresses.
     pub on_isolation: OnIsolation,
-    /// Whether a planned handover waits until connections are kept alive on both nodes.
+    /// Whether a switchover waits until connection draining is set up on both nodes.
     pub seamless: bool,
-    /// What moves.
+    /// The kind of each address.
     pub addresses: Vec<AddressKind>,
 }
 
 impl GroupConfig {
-    /// Every address.
+    /// The IDs of all addresses.
     pub fn address_ids(&self) -> impl Iterator<Item = AddressId> + use<> {
         (0..).map(AddressId).take(self.addresses.len())
     }
@@ -201,62 +202,61 @@ impl GroupConfig {
 /// What a master does with its groups when its daemon stops (`on_stop`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum OnStop {
-    /// Another node leads at once.
+    /// Switch over to a different node immediately.
     Handover,
-    /// They are kept for it until `restart_grace` ends (rule: kept place).
+    /// Reserve the groups for this node until `restart_grace` ends (rule: kept place).
     Hold,
 }
 
-/// What a master without a majority does with its addresses (`on_isolation`).
+/// What a master without quorum does with its addresses (`on_isolation`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum OnIsolation {
-    /// It serves on: nobody else can have them.
+    /// Continue to serve, because no other node can own the addresses at the same time.
     Hold,
-    /// It gives them up on this machine: another may have them as well.
+    /// Remove the addresses from this machine, because a different node may have them as well.
     Release,
 }
 
-/// A token bucket, by which a cloud limits the calls of an account.
+/// The token bucket with which a cloud limits an account's calls.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Throttle {
-    /// How many calls it lets through at once.
+    /// The bucket size: the number of calls allowed in a burst.
     pub burst: u32,
-    /// How many a second it lets through for long; at least one.
+    /// The sustained rate, in calls per second; at least one.
     pub per_second: u32,
 }
 
 impl Throttle {
-    /// EC2's, of calls that change something. It has a bucket of this size for each of its
-    /// operations, and one for all that it does not tell: counted together, both are respected.
+    /// EC2's limit for mutating calls. EC2 has a bucket of this size for each operation, and an undisclosed one for
+    /// all of them. Counting all calls together respects both.
     ///
-    /// Source: <https://docs.aws.amazon.com/ec2/latest/devguide/ec2-api-throttling.html>,
-    /// "Mutating actions".
+    /// Source: <https://docs.aws.amazon.com/ec2/latest/devguide/ec2-api-throttling.html>, "Mutating actions".
     pub const EC2: Self = Self { burst: 50, per_second: 5 };
 }
 
 /// One health check of this node.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct CheckConfig {
-    /// Its name.
+    /// The check's name.
     pub name: String,
-    /// So many passes in a row make it pass.
+    /// The number of consecutive successes after which the check passes.
     pub rise: u32,
-    /// So many failures in a row make it fail.
+    /// The number of consecutive failures after which the check fails.
     pub fall: u32,
-    /// What failing does.
+    /// The effect of the check while it fails.
     pub effect: CheckEffect,
-    /// For which groups; empty means all.
+    /// The groups that the check applies to; empty means all.
     pub groups: Vec<GroupId>,
 }
 
 impl CheckConfig {
-    /// Whether the check concerns `group`.
+    /// Whether the check applies to `group`.
     #[must_use]
     pub fn concerns(&self, group: GroupId) -> bool {
         self.groups.is_empty() || self.groups.contains(&group)
     }
 
-    /// Its id in a list where it is the `index`-th.
+    /// The ID of the check at `index`.
     #[must_use]
     pub fn id(index: usize) -> CheckId {
         CheckId(u8::try_from(index).unwrap_or(u8::MAX))
@@ -266,26 +266,26 @@ impl CheckConfig {
 /// What a failing check does (`weight`, `fatal`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum CheckEffect {
-    /// Lowers the effective priority by so much.
+    /// Lowers the effective priority by this amount.
     Weight(u32),
-    /// Forbids to stand, and makes a master resign if a standby can take over.
+    /// Makes the node ineligible, and makes a master resign if a standby can take over.
     Fatal,
 }
 
-/// What a quarantined node does by itself (`repair`).
+/// How a quarantined node repairs its configuration automatically (`repair`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Repair {
-    /// Nothing: an operator makes its configuration equal.
+    /// No automatic repair. An operator must synchronize the configuration.
     Off,
-    /// It fetches what differs from the master.
+    /// Fetch the differing entries from the master.
     Pull,
 }
 
 /// How addresses are claimed (`claim`).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ClaimMode {
-    /// One unconditional call, repaired if it lands late.
+    /// One unconditional call. If it takes effect late, the result is repaired.
     Fast,
-    /// One call more, refused if it lands late.
+    /// One additional call, so that a delayed claim is rejected.
     Fenced,
 }

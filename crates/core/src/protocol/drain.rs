@@ -1,24 +1,24 @@
 //! The requests that two nodes exchange to drain connections during a switchover.
 
-/// What one holder of an elastic IP wants of the other.
+/// A connection draining request between two nodes that can own an Elastic IP.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum SeamOrder {
-    /// Its addresses: it is to set the tunnel up.
+pub enum DrainRequest {
+    /// Asks for the receiver's addresses, in order to set up the tunnel.
     Meet,
-    /// The address is about to come to it.
+    /// The Elastic IP is about to move to the receiver.
     Prepare,
-    /// The same, since the asker's daemon ends: its kernel goes on for a while.
+    /// Like `Prepare`, but the sender's daemon is stopping. Its kernel keeps forwarding for a while.
     Leave,
-    /// The address is the asker's.
+    /// The sender owns the Elastic IP.
     There,
-    /// All goes on for a while.
+    /// Extends draining for a further period.
     Renew,
-    /// Nothing is passed on any more.
+    /// Ends forwarding.
     Off,
 }
 
-impl SeamOrder {
-    /// Every order.
+impl DrainRequest {
+    /// Every request.
     pub const ALL: [Self; 6] =
         [Self::Meet, Self::Prepare, Self::Leave, Self::There, Self::Renew, Self::Off];
 

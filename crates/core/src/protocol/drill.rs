@@ -1,30 +1,30 @@
-//! Drills: a fault that an operator makes on purpose, known to every voter while it lasts.
+//! Drills: faults that an operator injects deliberately, and that every voter knows about while they last.
 
 use std::time::Duration;
 
 use crate::protocol::types::{Digest, NodeId};
 
-/// What is done to a node.
+/// The fault that a drill injects on a node.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum DrillKind {
-    /// It hands over.
+    /// The node switches over.
     Switchover,
-    /// Its daemon is killed.
+    /// The node's daemon is killed.
     Crash,
-    /// Nothing comes from it and nothing reaches it.
+    /// All traffic to and from the node is dropped.
     Silence,
-    /// Its balancer refuses connections.
+    /// The node's load balancer refuses connections.
     Balancer,
-    /// It is cut off from a peer, or on one link.
+    /// The node is partitioned from a peer, or on one link.
     Link,
-    /// It does not reach the cloud's API.
+    /// The node cannot reach the cloud's API.
     Api,
-    /// Its processors are busy.
+    /// The node's CPUs are saturated.
     Busy,
 }
 
 impl DrillKind {
-    /// Every one.
+    /// Every kind.
     pub const ALL: [Self; 7] = [
         Self::Switchover,
         Self::Crash,
@@ -35,7 +35,7 @@ impl DrillKind {
         Self::Busy,
     ];
 
-    /// The name on the command line, in reports and metrics.
+    /// The name used on the command line, in reports and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -49,7 +49,7 @@ impl DrillKind {
         }
     }
 
-    /// The one of that name.
+    /// The kind with the given name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
@@ -59,62 +59,62 @@ impl DrillKind {
 /// A drill.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Drill {
-    /// When it was asked for, in seconds since 1970: what it goes by.
+    /// When the drill was requested, in seconds since 1970. Also identifies the drill.
     pub asked_at: u64,
-    /// What is done.
+    /// The fault to inject.
     pub kind: DrillKind,
-    /// To whom.
+    /// The target node.
     pub node: NodeId,
-    /// Who measures what clients notice; `None`: nobody of the cluster.
+    /// The node that measures the effect on clients; `None` if no cluster member does.
     pub observer: Option<NodeId>,
-    /// How long it is open at most.
+    /// The drill's maximum duration.
     pub lasts: Duration,
 }
 
-/// How far a drill is.
+/// A step of a drill.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum DrillStep {
-    /// Would it be refused?
+    /// Check whether the drill would be refused.
     Ask,
-    /// It is open from now on, and no other can be.
+    /// Start the drill. No other can start until it is closed.
     Open,
-    /// Until now all was steady: the fault comes.
+    /// The cluster has been stable so far; the fault is injected now.
     Strike,
-    /// All is as before: what clients noticed is summed up.
+    /// The cluster is back in its previous state; the effect on clients is summarized.
     End,
-    /// It is over.
+    /// Close the drill with its result.
     Close(DrillEnd),
 }
 
-/// What came of a drill.
+/// The result of a drill.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct DrillEnd {
-    /// In a word.
+    /// The overall outcome.
     pub verdict: DrillVerdict,
-    /// The hash of its report, so that a changed one shows.
+    /// The hash of the drill's report, to detect changes to it.
     pub report: Digest,
-    /// How long clients were not served at most, if that was measured.
+    /// The longest client outage, if measured.
     pub outage: Option<Duration>,
 }
 
-/// What came of a drill, in a word.
+/// The overall outcome of a drill.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum DrillVerdict {
-    /// What was expected happened, and nothing else.
+    /// Exactly the expected behaviour occurred.
     Passed,
-    /// It did not.
+    /// The behaviour differed from the expectation.
     Failed,
-    /// It was not begun.
+    /// The drill was not started.
     Refused,
-    /// It was not measured well enough to tell.
+    /// The measurements were insufficient for a conclusion.
     Inconclusive,
 }
 
 impl DrillVerdict {
-    /// Every one.
+    /// Every outcome.
     pub const ALL: [Self; 4] = [Self::Passed, Self::Failed, Self::Refused, Self::Inconclusive];
 
-    /// The name in reports and metrics.
+    /// The name used in reports and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -125,18 +125,18 @@ impl DrillVerdict {
         }
     }
 
-    /// The one of that name.
+    /// The outcome with the given name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
     }
 }
 
-/// What each voter is told of a drill.
+/// The command that informs each voter of a drill's next step.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct DrillOrder {
-    /// Which.
+pub struct DrillCommand {
+    /// The drill.
     pub drill: Drill,
-    /// How far it is.
+    /// The step.
     pub step: DrillStep,
 }

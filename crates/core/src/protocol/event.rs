@@ -1,11 +1,11 @@
-//! What is worth a line in the journal. Its words are kept: others read them.
+//! Events and alarms for the event log. Their names are a stable interface that other programs read.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::arbiter::ArbiterVote;
 use crate::protocol::drill::{Drill, DrillEnd};
-use crate::protocol::input::{PullOutcome, Surrounding};
+use crate::protocol::input::{ProblemSource, PullOutcome};
 use crate::protocol::message::DenialReason;
 use crate::protocol::output::Presence;
 use crate::protocol::reference::{Exception, ReferenceVersion};
@@ -13,266 +13,265 @@ use crate::protocol::types::{
     AddressId, BootId, CallId, Cause, CheckId, Digest, GroupId, Holder, LinkId, NodeId, Standing,
     Term,
 };
-use crate::protocol::vitals::{Decline, Prevented};
+use crate::protocol::vitals::{DegradationSignal, PreventionOutcome};
 use crate::protocol::voters::Membership;
 
-/// One line of the journal.
+/// One entry of the event log.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Event {
-    /// The group it concerns, if one.
+    /// The affected group, if any.
     pub group: Option<GroupId>,
-    /// The term, where one has a meaning.
+    /// The term, where relevant.
     pub term: Option<Term>,
-    /// Why, where an election is concerned.
+    /// The cause of the election, where relevant.
     pub cause: Option<Cause>,
-    /// What happened.
+    /// The event's type and details.
     pub kind: EventKind,
 }
 
-/// What happened.
+/// The type and details of an event.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum EventKind {
-    /// The node's right to stand changed.
+    /// The node's eligibility state changed.
     StandingChanged {
-        /// Before.
+        /// The previous state.
         from: Standing,
-        /// After.
+        /// The new state.
         to: Standing,
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: Arc<str>,
     },
     /// The node's role in the group changed.
     RoleChanged {
-        /// Before.
+        /// The previous role.
         from: RoleName,
-        /// After.
+        /// The new role.
         to: RoleName,
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: &'static str,
     },
     /// This node voted for a candidate.
     VoteGranted {
         /// The candidate.
         candidate: NodeId,
-        /// Why, although its configuration is not the reference's.
+        /// The exception that applied, if the candidate's configuration differs from the reference.
         exception: Option<Exception>,
     },
     /// This node denied a candidate its vote.
     VoteDenied {
         /// The candidate.
         candidate: NodeId,
-        /// Why.
+        /// The reason for the denial.
         reason: DenialReason,
     },
-    /// A cloud call was ordered.
+    /// A cloud call was requested.
     CallStarted {
-        /// Which.
+        /// The call's ID.
         call: CallId,
         /// The EC2 API's name of the operation.
         operation: &'static str,
-        /// The address it changes; `None` for a read.
+        /// The address that the call changes; `None` for a read.
         address: Option<AddressId>,
-        /// Why it is made, for a mutating call.
+        /// The reason for a mutating call.
         reason: &'static str,
     },
-    /// A cloud call ended.
+    /// A cloud call finished.
     CallFinished {
-        /// Which.
+        /// The call's ID.
         call: CallId,
         /// The EC2 API's name of the operation.
         operation: &'static str,
-        /// The address it changes; `None` for a read.
+        /// The address that the call changes; `None` for a read.
         address: Option<AddressId>,
         /// `ok`, `refused`, `denied`, `throttled`, `timeout` or `error`.
         outcome: &'static str,
         /// The error's code or text.
         detail: Option<Arc<str>>,
-        /// The cloud's name for the request.
+        /// The cloud's request ID.
         request_id: Option<Arc<str>>,
-        /// How long it took.
+        /// The call's duration.
         took: Duration,
     },
-    /// What is known of an address changed.
+    /// The known ownership of an address changed.
     OwnershipChanged {
-        /// Which.
+        /// The address.
         address: AddressId,
-        /// What is known now.
+        /// The new ownership state.
         ownership: OwnershipName,
-        /// Who holds it, if known.
+        /// The owner, if known.
         holder: Option<Holder>,
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: &'static str,
     },
-    /// What this machine's kernel has of an address changed.
+    /// An address was added to or removed from this machine's kernel.
     KernelChanged {
-        /// Which.
+        /// The address.
         address: AddressId,
-        /// What it has now.
+        /// The new state.
         presence: Presence,
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: &'static str,
     },
-    /// The arbiter's vote is another's, as far as this node knows. Renewals are no news.
+    /// The holder of the arbiter's vote changed, as far as this node knows. Renewals are not logged.
     ArbiterChanged {
-        /// Whose it is now.
+        /// The new holder.
         vote: ArbiterVote,
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: &'static str,
     },
-    /// A peer is heard.
+    /// A peer became reachable.
     PeerUp {
-        /// Who.
+        /// The peer.
         peer: NodeId,
-        /// In which life.
+        /// The peer's boot ID.
         boot: BootId,
     },
-    /// A peer is silent on all links, or its process is known to be dead.
+    /// A peer is unreachable on all links, or its process is known to be dead.
     PeerDown {
-        /// Who.
+        /// The peer.
         peer: NodeId,
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: &'static str,
     },
-    /// A link is heard.
+    /// A link came up.
     LinkUp {
-        /// To whom.
+        /// The peer.
         peer: NodeId,
-        /// Which.
+        /// The link.
         link: LinkId,
     },
-    /// A link is silent.
+    /// A link went down.
     LinkDown {
-        /// To whom.
+        /// The peer.
         peer: NodeId,
-        /// Which.
+        /// The link.
         link: LinkId,
     },
     /// A check changed its state.
     CheckChanged {
-        /// Which.
+        /// The check.
         check: CheckId,
-        /// Its new state.
+        /// The check's new state.
         state: CheckState,
     },
-    /// A node's configuration differs from the reference, or equals it again.
+    /// A node's configuration diverged from the reference, or matches it again.
     ConfigDrift {
-        /// Whose; this node's own as well.
+        /// The affected node, which may be this node.
         peer: NodeId,
-        /// Whether it is equal now.
+        /// Whether the configuration now matches the reference.
         equal: bool,
     },
     /// The reference changed, as far as this node knows.
     ReferenceSet {
-        /// Its version.
+        /// The new reference's version.
         version: ReferenceVersion,
-        /// Its digest.
+        /// The new reference's digest.
         digest: Digest,
-        /// Who set it, if known.
+        /// The node that set the reference, if known.
         by: Option<NodeId>,
     },
-    /// An operator admitted a node with its present configuration.
+    /// An operator admitted a node with its current configuration.
     Admitted {
-        /// Who.
+        /// The admitted node.
         node: NodeId,
-        /// With which configuration.
+        /// The digest of the admitted configuration.
         digest: Digest,
     },
-    /// A repair by fetching what differs ended.
+    /// A configuration repair finished.
     PullFinished {
-        /// From whom.
+        /// The peer that the configuration was fetched from.
         from: NodeId,
-        /// How.
+        /// The repair's result.
         outcome: PullOutcome,
     },
-    /// The place of a master that restarts is kept: by this voter, or, told by that master itself,
-    /// by a majority.
+    /// The role of a restarting master is reserved: by this voter or, if that master logs the event, by a quorum.
     PlaceKept {
-        /// Whose.
+        /// The restarting master.
         node: NodeId,
-        /// For how long.
+        /// The remaining time of the reservation.
         left: Duration,
     },
-    /// A master that stops hands over, though it was to keep its place.
+    /// A stopping master switches over, although it was configured to reserve its role.
     HoldRefused {
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: &'static str,
     },
-    /// Other lists of voters count from now on.
+    /// The active membership changed.
     VotersChanged {
-        /// Which.
+        /// The new membership.
         membership: Membership,
     },
-    /// A handover was not made.
+    /// A switchover was refused.
     HandoverRefused {
-        /// In one sentence.
+        /// The reason, in one sentence.
         reason: Arc<str>,
     },
-    /// The master's machine declines: what came of it for a group.
+    /// The master's machine is degraded, and a decision was made for a group.
     PreventionDecided {
-        /// In what.
-        signal: Decline,
-        /// What came of it.
-        outcome: Prevented,
-        /// Who leads for that, or would.
+        /// The degraded signal.
+        signal: DegradationSignal,
+        /// The decision.
+        outcome: PreventionOutcome,
+        /// The node that took over, or would have.
         to: Option<NodeId>,
-        /// In one sentence, with the numbers.
+        /// The reason, in one sentence with the measured values.
         reason: Arc<str>,
     },
-    /// A drill is open.
+    /// A drill started.
     DrillStarted {
-        /// Which.
+        /// The drill.
         drill: Drill,
     },
-    /// All was steady: its fault comes now.
+    /// The cluster was stable, and the drill's fault is being injected.
     DrillStruck {
-        /// Which.
+        /// The drill.
         drill: Drill,
     },
-    /// All is as it was before.
+    /// The cluster is back in its state from before the drill.
     DrillEnded {
-        /// Which.
+        /// The drill.
         drill: Drill,
     },
-    /// A drill is over.
+    /// A drill was closed.
     DrillFinished {
-        /// Which.
+        /// The drill.
         drill: Drill,
-        /// What came of it; `None`: whoever had opened it did not say.
+        /// The drill's result; `None` if its initiator reported none.
         end: Option<DrillEnd>,
     },
-    /// Something needs a person.
+    /// An alarm was raised.
     AlarmRaised {
-        /// Its name.
+        /// The alarm.
         name: AlarmName,
-        /// In one sentence, with the remedy.
+        /// A one-sentence description, with the remedy.
         message: Arc<str>,
     },
-    /// It is over.
+    /// An alarm was cleared.
     AlarmCleared {
-        /// Its name.
+        /// The alarm.
         name: AlarmName,
     },
-    /// An address is claimed and verified for the first time in a term: the takeover's account.
+    /// An address was claimed and verified for the first time in a term. Contains the failover report.
     FailoverFinished(crate::protocol::status::Failover),
-    /// This node has learnt that another leads.
+    /// This node learned that a different node is master.
     MasterElected {
-        /// Who led before, as far as it knows.
+        /// The previous master, if known.
         from: Option<NodeId>,
-        /// Who leads.
+        /// The new master.
         to: NodeId,
     },
 }
 
-/// The roles, as people and the journal call them.
+/// A node's role in a group, as shown in the status and the event log.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum RoleName {
-    /// Leads, under a valid lease.
+    /// The master, with a valid lease.
     Master,
-    /// Waits.
+    /// A standby.
     Backup,
-    /// Asks for votes.
+    /// A candidate that is requesting votes.
     Candidate,
-    /// Lost its majority: serves on and changes nothing.
+    /// A former master without quorum. It continues to serve, but changes nothing.
     Holding,
     /// A witness, or not in the group.
     None,
@@ -283,7 +282,7 @@ impl RoleName {
     pub const ALL: [Self; 5] =
         [Self::Master, Self::Backup, Self::Candidate, Self::Holding, Self::None];
 
-    /// The name in the journal.
+    /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -296,19 +295,19 @@ impl RoleName {
     }
 }
 
-/// What is known of an address, as people and the journal call it.
+/// The ownership state of an address, as shown in the status and the event log.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum OwnershipName {
-    /// This node holds it.
+    /// This node owns the address.
     Owned,
-    /// Another, or nobody.
+    /// The address has a different owner, or none.
     NotOwned,
-    /// Not known: never read, or a call whose outcome is not known.
+    /// The address was never read, or the outcome of a call is unknown.
     Unknown,
 }
 
 impl OwnershipName {
-    /// The name in the journal.
+    /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -322,16 +321,16 @@ impl OwnershipName {
 /// A check's state after `rise` and `fall`.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum CheckState {
-    /// It passes.
+    /// The check passes.
     Passing,
-    /// It fails.
+    /// The check fails.
     Failing,
-    /// It has not run often enough to tell.
+    /// The check has not run often enough to have a state.
     Unknown,
 }
 
 impl CheckState {
-    /// The name in the journal.
+    /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -342,22 +341,22 @@ impl CheckState {
     }
 }
 
-/// What an alarm is about.
+/// The kind of an alarm, with its subject.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum AlarmName {
-    /// No majority is heard: no takeover is possible.
+    /// There is no quorum, so no failover is possible.
     NoMajority(GroupId),
-    /// A voter is not heard: one more failure, and no takeover is possible.
+    /// A voter is unreachable. After one more failure, no failover is possible.
     RedundancyLost,
     /// The preflight fails.
     Preflight,
     /// Calls for an address keep failing.
     ClaimFailing(GroupId, AddressId),
-    /// Something takes an address away again and again.
+    /// Something repeatedly takes an address away.
     AddressFight(GroupId, AddressId),
-    /// Something took an address away several times within the hour, and it was claimed back.
+    /// An address was taken away and reclaimed several times within an hour.
     AddressTaken(GroupId, AddressId),
-    /// The kernel cannot be given an address, or cannot be rid of it.
+    /// An address cannot be added to or removed from the kernel.
     KernelAddress(GroupId, AddressId),
     /// The group moved as often as `moves_per_hour` allows.
     MovesExhausted(GroupId),
@@ -365,72 +364,72 @@ pub enum AlarmName {
     StateNotWritable,
     /// The configuration of a node in service differs from the reference.
     ConfigDrift(NodeId),
-    /// This node's configuration differs from the reference: it may not lead.
+    /// This node's configuration differs from the reference, so it is not eligible to become master.
     Quarantined,
-    /// No balancer may lead the group.
+    /// No load balancer is eligible to become master of the group.
     NoCandidate(GroupId),
     /// This node could not repair its configuration.
     PullFailed,
-    /// This node runs files that it fetched from another a short time ago.
+    /// This node is running files that it recently fetched from a peer.
     ConfigPulled,
-    /// The balancer of this node does not run what is on its disk.
+    /// This node's load balancer is not running the configuration that is on disk.
     ConfigUnapplied,
     /// A part of this node's configuration cannot be read.
     ConfigUnreadable,
-    /// Two processes speak under one name.
+    /// Two processes use the same node name.
     DuplicateNode(NodeId),
-    /// A peer names numbers that no election can have reached: it is not listened to.
+    /// A peer sends numbers that no election can have reached, and is ignored.
     ImplausibleNode(NodeId),
-    /// A certificate of a link is not accepted, or will soon not be.
+    /// A link's certificate is not accepted, or soon will not be.
     Certificate,
-    /// A change of the voters does not end.
+    /// A membership change is not completing.
     VotersChanging,
-    /// Others do not have this node in their lists.
+    /// This node is missing from its peers' memberships.
     Unlisted,
-    /// The balancer that has the addresses fails, and no better one takes over.
+    /// The load balancer that owns the addresses is failing, and no healthier one takes over.
     NotServing(GroupId),
-    /// Nobody could take over from this master.
+    /// No standby can take over from this master.
     NoStandby(GroupId),
-    /// This node and a peer refuse each other's messages.
+    /// This node and a peer reject each other's messages.
     Refused(NodeId),
-    /// The file on disk was refused, and is not the one that runs.
+    /// The configuration file on disk was rejected, and is not the active one.
     ReloadRefused,
-    /// A peer's clock shows another time.
+    /// A peer's clock differs from this node's.
     Clock(NodeId),
-    /// The read-only port has more connections than it takes.
+    /// The read-only port has reached its connection limit.
     AdminCrowded,
-    /// A peer is heard, and not on every link.
+    /// A peer is reachable, but not on every link.
     LinkDown(NodeId),
     /// This machine lacks an address on which it should listen.
     LinkAddress,
-    /// Connections through LVS would not outlive a takeover.
+    /// Connections through LVS would not survive a failover.
     Lvs,
-    /// The cloud has announced that this machine goes.
+    /// The cloud has announced that this machine is going away.
     InstanceEvent(Severity),
-    /// This machine runs out of something, and another would not.
+    /// This machine is degraded in a way that would not affect a different one.
     Declining(Severity),
-    /// There is too much to do, whichever machine has the addresses.
+    /// The load is too high, whichever machine owns the addresses.
     Capacity,
-    /// LVS has other servers than its file names.
+    /// The servers in LVS differ from those in its configuration file.
     LvsServers,
 }
 
-/// Who has to hear of an alarm, and how soon. In this order, so that what is sorted begins with the worst.
+/// The urgency of an alarm. Sorts most urgent first.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Severity {
-    /// Somebody, at once: clients are not served, or a takeover would fail.
+    /// Needs attention immediately: clients are not served, or a failover would fail.
     Page,
-    /// Somebody, within the day.
+    /// Needs attention within a day.
     Ticket,
-    /// Nobody, unless it stays.
+    /// Needs attention only if it persists.
     Note,
 }
 
 impl Severity {
-    /// Every severity, the worst first.
+    /// Every severity, most urgent first.
     pub const ALL: [Self; 3] = [Self::Page, Self::Ticket, Self::Note];
 
-    /// The name in documents, metrics and hooks.
+    /// The name used in JSON documents, metrics and hooks.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -441,8 +440,8 @@ impl Severity {
     }
 }
 
-impl Surrounding {
-    /// The alarm that tells of problems with it.
+impl ProblemSource {
+    /// The alarm that reports problems in this area.
     pub(crate) fn alarm(self) -> AlarmName {
         match self {
             Self::Certificates => AlarmName::Certificate,
@@ -455,7 +454,7 @@ impl Surrounding {
 }
 
 impl AlarmName {
-    /// One of each kind, about the first of whatever it is about, and as severe as it begins.
+    /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
     pub const ALL: [Self; 34] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
@@ -496,7 +495,7 @@ impl AlarmName {
         ]
     };
 
-    /// Who has to hear of it.
+    /// The alarm's severity.
     #[must_use]
     pub fn severity(self) -> Severity {
         match self {
@@ -536,7 +535,7 @@ impl AlarmName {
         }
     }
 
-    /// The group it is about, if one.
+    /// The affected group, if any.
     #[must_use]
     pub fn group(self) -> Option<GroupId> {
         match self {
@@ -577,7 +576,7 @@ impl AlarmName {
         }
     }
 
-    /// The name in status, journal and metric.
+    /// The name used in the status, the event log and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

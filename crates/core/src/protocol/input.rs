@@ -1,4 +1,4 @@
-//! What can happen to a node.
+//! The inputs of the state machine.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::protocol::arbiter::ArbiterOutcome;
 use crate::protocol::command::Switchover;
 use crate::protocol::config::Config;
-use crate::protocol::drill::DrillOrder;
+use crate::protocol::drill::DrillCommand;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Presence;
 use crate::protocol::reference::{Admission, Reference};
@@ -18,319 +18,320 @@ use crate::protocol::types::{
 use crate::protocol::vitals::Vitals;
 use crate::protocol::voters::{Membership, Voters};
 
-/// Everything that can happen to a node. Nothing else changes its state.
+/// An input to the state machine. Nothing else changes a node's state.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum Input {
-    /// The deadline last returned by `Node::next_deadline` has come.
+    /// The deadline last returned by `Node::next_deadline` was reached.
     DeadlineReached,
-    /// A peer's request arrived, authenticated by the transport. Every request is to be answered
-    /// by one `Output::Answer` with its id, at once or later.
+    /// A peer's request arrived, authenticated by the transport. Every request gets one `Output::Answer` with its
+    /// ID, immediately or later.
     Request {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// In which life.
+        /// The sender's boot ID.
         boot: BootId,
-        /// Over which link.
+        /// The link on which the request arrived.
         link: LinkId,
-        /// Names the exchange.
+        /// The ID to use in the answer.
         id: RequestId,
-        /// What it says.
+        /// The request's content.
         request: Request,
     },
-    /// A peer answered a request of ours.
+    /// A peer answered a request from this node.
     Answer {
-        /// Who answered.
+        /// The peer that answered.
         from: NodeId,
-        /// In which life.
+        /// The peer's boot ID.
         boot: BootId,
-        /// The life of ours that it answers.
+        /// The boot ID of this node that the answer is addressed to.
         to_boot: BootId,
-        /// Over which link.
+        /// The link on which the answer arrived.
         link: LinkId,
-        /// What it says.
+        /// The answer's content.
         answer: Answer,
     },
-    /// A peer answered a request of ours in a boot, without applying it: the answer (409) to a
-    /// request that named another boot, or to a probe.
+    /// A peer reported its boot ID without applying a request: the answer (409) to a probe, or to a request that
+    /// named a different boot ID.
     BootAnswered {
         /// The peer.
         peer: NodeId,
-        /// Its boot.
+        /// The peer's boot ID.
         boot: BootId,
-        /// Over which link.
+        /// The link on which the answer arrived.
         link: LinkId,
     },
-    /// A connection attempt to a peer was refused: nothing listens there.
+    /// A connection attempt to a peer was refused: nothing is listening there.
     ConnectRefused {
         /// The peer.
         peer: NodeId,
-        /// Over which link.
+        /// The link on which the attempt was made.
         link: LinkId,
         /// When the attempt began, on this node's clock.
         tried_at: Timestamp,
     },
-    /// A peer refused a request of ours. Not authenticated, so that nothing but a sentence follows from it.
+    /// A peer rejected a request from this node. The rejection is not authenticated, so it only affects messages to
+    /// operators.
     Refused {
         /// The peer.
         peer: NodeId,
-        /// What it refuses.
+        /// The reason for the rejection.
         differs: Mismatch,
     },
-    /// A peer's clock differs from this node's by so much; `None`: hardly. Nothing but an alarm follows from
-    /// it. Told after each change.
+    /// The offset of a peer's clock changed. It only affects an alarm.
     Clock {
         /// The peer.
         peer: NodeId,
-        /// How its clock goes.
-        skew: Option<Skew>,
+        /// The offset from this node's clock; `None` if it is negligible.
+        skew: Option<ClockSkew>,
     },
-    /// A machine that is not in the list speaks to this node as to a voter. Proved by the cluster's key.
+    /// A machine that is not a member addresses this node as a voter. Authenticated by the cluster key.
     Stranger {
-        /// Who it says that it is.
+        /// The name that the machine claims.
         name: Arc<str>,
     },
-    /// Another machine says that it is `peer`, from where the list does not have it. Proved by the
-    /// cluster's key.
+    /// A machine claims to be `peer`, from an address that the membership does not list for that peer.
+    /// Authenticated by the cluster key.
     Twin {
-        /// Whose name it has.
+        /// The peer whose name is claimed.
         peer: NodeId,
-        /// Where it says that it listens.
+        /// The listen address that the machine reports.
         at: Arc<str>,
     },
-    /// So many authenticated connections with a peer are open now, both directions together.
-    /// Told after each change.
+    /// The number of authenticated connections with a peer changed.
     Connections {
         /// The peer.
         peer: NodeId,
-        /// The count.
+        /// The number of open connections, in both directions together.
         open: u16,
     },
     /// A health check ran once.
     CheckResult {
-        /// Which.
+        /// The check.
         check: CheckId,
         /// Whether it passed.
         passed: bool,
     },
-    /// Why a check fails, in a few words; `None`: it passes. For sentences only, and told after each change.
+    /// The failure reason of a check changed. Used only in messages.
     CheckReason {
-        /// Which.
+        /// The check.
         check: CheckId,
-        /// What its last run said.
+        /// A short reason from the last run; `None` if the check passes.
         reason: Option<Arc<str>>,
     },
-    /// A cloud call ended, or was not made.
+    /// A cloud call finished, or was not sent.
     CallFinished {
-        /// Which.
+        /// The call's ID.
         call: CallId,
-        /// How.
+        /// The call's result.
         outcome: CallOutcome,
-        /// The cloud's name for the request, for its support and for CloudTrail.
+        /// The cloud's request ID, for support cases and CloudTrail.
         request_id: Option<Arc<str>>,
-        /// How long it took.
+        /// The call's duration.
         took: Duration,
     },
-    /// A request to the arbiter's storage ended, or was not made.
+    /// A request to the arbiter's storage finished, or was not sent.
     ArbiterFinished {
-        /// Which.
+        /// The request's ID.
         call: CallId,
-        /// How.
+        /// The request's result.
         outcome: ArbiterOutcome,
-        /// How long it took.
+        /// The request's duration.
         took: Duration,
     },
-    /// The preflight tried the arbiter's storage, without touching a record.
+    /// The preflight tested the arbiter's storage, without touching a record.
     ArbiterChecked {
-        /// Why this node could not use it, in one sentence with the remedy; `None`: all is well.
+        /// Why this node cannot use the storage, in one sentence with the remedy; `None` if it can.
         problem: Option<Arc<str>>,
     },
-    /// What the kernel has of an address changed, or an order of [`crate::Output::Kernel`] failed.
+    /// The state of an address in the kernel changed, or a [`crate::Output::Kernel`] action failed.
     Kernel {
         /// The group.
         group: GroupId,
         /// The address.
         address: AddressId,
-        /// What is known.
+        /// The new state.
         state: KernelState,
     },
-    /// The kernel had closed a permit before it was renewed, as this machine stood still for a while, or did not open one.
+    /// The kernel's allow rule expired before it was renewed, because this machine stalled, or it could not be
+    /// installed.
     PermitRanOut {
-        /// Of which group.
+        /// The group whose allow rule is affected.
         group: GroupId,
     },
-    /// What [`crate::Output::Prepare`] ordered has ended, well or not: the handover goes on.
+    /// A [`crate::Output::Prepare`] action finished, successfully or not. The switchover continues.
     Prepared {
-        /// Of which group.
+        /// The group being switched over.
         group: GroupId,
     },
-    /// Something hints that a group's addresses moved: read now.
+    /// A group's addresses may have moved, so their ownership should be read now.
     OwnershipHint {
         /// The group.
         group: GroupId,
     },
-    /// The preflight ran; without problems it is good.
+    /// The preflight ran. It passed if there are no problems.
     Preflight {
-        /// One sentence each, with the remedy.
+        /// One sentence per problem, with the remedy.
         problems: Vec<Arc<str>>,
     },
-    /// What the daemon's surroundings find wrong; empty: nothing any more. It is an alarm, and decides nothing.
+    /// The problems that the daemon currently detects in one area. They raise an alarm and affect no decision.
     Problems {
-        /// What it is about.
-        with: Surrounding,
-        /// One sentence each, with the remedy.
+        /// The affected area.
+        with: ProblemSource,
+        /// One sentence per problem, with the remedy. An empty list clears the alarm.
         problems: Vec<Arc<str>>,
     },
-    /// What LVS in this machine's kernel knows and lacks; `None`: vipward does not guard any. Told again and
-    /// again, as connections come and go.
+    /// The state of LVS in this machine's kernel; `None` if vipward does not manage LVS. Reported repeatedly, as
+    /// connections come and go.
     Director(Option<Director>),
-    /// What the cloud has announced for this machine; empty: nothing any more.
+    /// The events that the cloud has scheduled for this machine; empty if none remain.
     Notices(Vec<Notice>),
-    /// What this machine senses of itself, told each ten seconds; `None`: it is not to.
+    /// This machine's resource measurements, reported every ten seconds; `None` if monitoring is disabled.
     Vitals(Option<Vitals>),
-    /// A message of a peer had a number that nothing can have brought about, and was refused.
+    /// A peer's message was rejected because it contained an impossible number.
     Implausible {
         /// The peer.
         peer: NodeId,
-        /// What it is, and how much.
+        /// The name and value of the number.
         what: Arc<str>,
     },
-    /// What [`crate::Output::Persist`] ordered is on disk.
-    Persisted(Durable),
-    /// It could not be written.
+    /// The state from a [`crate::Output::Persist`] action is on disk.
+    Persisted(PersistentState),
+    /// The state from a [`crate::Output::Persist`] action could not be written.
     PersistFailed,
-    /// An operator at this node asks for a planned handover.
+    /// A local operator requests a switchover.
     Switchover {
-        /// Names the command; answered by `Output::OperatorDone`.
+        /// The command's ID, repeated in `Output::OperatorDone`.
         id: OperatorId,
-        /// What is asked.
+        /// The requested switchover.
         switchover: Switchover,
     },
-    /// This node's configuration was scanned again; told after each change.
-    Manifest(Inventory),
-    /// What [`crate::Output::Compare`] asked for.
+    /// A scan found that this node's configuration changed.
+    Manifest(ConfigScan),
+    /// The result of a [`crate::Output::Compare`] action.
     Compared {
-        /// With whom.
+        /// The peer whose configuration was compared.
         with: NodeId,
-        /// What differs.
+        /// The entries that differ.
         differences: Differences,
     },
-    /// What [`crate::Output::Pull`] ordered ended; an [`Input::Manifest`] came before, if anything
-    /// changed.
+    /// A [`crate::Output::Pull`] action finished. If it changed anything, an [`Input::Manifest`] preceded this
+    /// input.
     PullFinished(PullOutcome),
-    /// An operator at this node overrides the gate for a node's present configuration.
+    /// A local operator overrides the consistency check for a node's current configuration.
     Admit {
-        /// Names the command; answered by `Output::OperatorDone`.
+        /// The command's ID, repeated in `Output::OperatorDone`.
         id: OperatorId,
-        /// Whom.
+        /// The node to admit.
         node: NodeId,
     },
-    /// An operator at this node tells a voter of a drill.
+    /// A local operator sends a drill command to a voter.
     Drill {
-        /// Names the command; answered by `Output::OperatorDone`.
+        /// The command's ID, repeated in `Output::OperatorDone`.
         id: OperatorId,
-        /// Whom.
+        /// The receiving voter.
         to: NodeId,
-        /// What.
-        order: DrillOrder,
+        /// The drill command.
+        order: DrillCommand,
     },
-    /// An operator at this node says that the list of nodes in its file is the cluster's, whatever
-    /// was before.
+    /// A local operator forces the membership to be the nodes in this node's file, regardless of any earlier
+    /// membership.
     Bootstrap {
-        /// Names the command; answered by `Output::OperatorDone`.
+        /// The command's ID, repeated in `Output::OperatorDone`.
         id: OperatorId,
     },
-    /// An operator at this node takes a node out of candidacy, or brings it back.
+    /// A local operator enables or disables maintenance mode on a node.
     Maintenance {
-        /// Names the command; answered by `Output::OperatorDone`.
+        /// The command's ID, repeated in `Output::OperatorDone`.
         id: OperatorId,
-        /// Whom.
+        /// The target node.
         node: NodeId,
-        /// Out, or back.
+        /// Whether to enable maintenance mode.
         on: bool,
     },
-    /// The configuration was read again; the edge refused what a reload cannot change
+    /// The configuration was reloaded. The caller has already rejected changes that a reload cannot make
     /// ([`crate::reload_refusals`]).
     Reload(Arc<Config>),
-    /// The machine shuts down: a stop hands over, whatever [`crate::OnStop`] says.
+    /// The machine is shutting down, so a stop causes a switchover regardless of [`crate::OnStop`].
     ShutsDown,
-    /// The daemon is asked to stop: let go as [`crate::OnStop`] says, then
+    /// The daemon is asked to stop. The node gives up its groups according to [`crate::OnStop`], then emits
     /// [`crate::Output::Stopped`].
     Stop,
 }
 
-/// How the reason of a check begins to speak of one whose program cannot be started: it says nothing of the balancer.
-pub const NOT_RUN: &str = "cannot be run";
+/// The phrase in a check's failure reason which shows that its program could not be started. Such a failure reveals
+/// nothing about the load balancer.
+pub const CHECK_NOT_RUNNABLE: &str = "cannot be run";
 
-/// For what a node refuses another's messages.
+/// Why a node rejects a peer's messages.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Mismatch {
-    /// It does not have the other in its list, at its links.
+    /// The node's membership does not contain the peer with the peer's link addresses.
     List,
-    /// The cluster's keys differ.
+    /// The cluster keys differ.
     Key,
-    /// The clusters' names differ.
+    /// The cluster names differ.
     Cluster,
-    /// Their versions are too far apart.
+    /// The versions are too far apart.
     Version,
 }
 
-/// What a daemon looks at, beside peers and cloud.
+/// An area that the daemon monitors in addition to peers and the cloud.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Surrounding {
+pub enum ProblemSource {
     /// The certificates of this node and of its peers.
     Certificates,
     /// The addresses on which this node should listen.
     LinkAddresses,
-    /// The file on disk: another one runs while it is refused.
+    /// The configuration file on disk. While it is rejected, the previous configuration stays active.
     File,
     /// The connections to the read-only port.
     ReadOnlyPort,
-    /// The servers that LVS has, beside those of its file.
+    /// The servers in LVS, compared with those in its configuration file.
     Servers,
 }
 
-/// An LVS director: a balancer in the kernel.
+/// The state of an LVS director, the load balancer in the kernel.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Director {
-    /// How many connections it knows, where the directors tell each other of theirs.
+    /// The number of connections that it tracks, if connection synchronization is in use.
     pub connections: Option<u32>,
-    /// What would cost connections at a takeover: one sentence each, with the remedy.
+    /// Problems that would break connections in a failover: one sentence each, with the remedy.
     pub missing: Vec<Arc<str>>,
 }
 
-/// What the cloud has announced for a machine.
+/// An event that the cloud has scheduled for a machine.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Notice {
-    /// What becomes of it.
+    /// The effect on the machine.
     pub kind: NoticeKind,
-    /// When, on this node's clock.
+    /// The time of the event, on this node's clock.
     pub at: Timestamp,
-    /// The same in a few words, with the date.
+    /// A short description, with the date.
     pub what: Arc<str>,
 }
 
-/// What becomes of a machine.
+/// The effect of a scheduled event on a machine.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum NoticeKind {
-    /// It goes, or its hardware fails already.
+    /// The machine will go away, or its hardware is already failing.
     Ends,
-    /// It is away for a while, and comes back.
+    /// The machine will be temporarily unavailable.
     Restarts,
-    /// It may go, and nobody knows when.
+    /// The machine may go away, at an unknown time.
     Doubtful,
 }
 
-/// How another clock goes.
+/// The offset of a peer's clock from this node's.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Skew {
-    /// It shows a later time.
+pub enum ClockSkew {
+    /// The peer's clock is ahead by this much.
     Ahead(Duration),
-    /// It shows an earlier one.
+    /// The peer's clock is behind by this much.
     Behind(Duration),
 }
 
-impl Skew {
-    /// How far.
+impl ClockSkew {
+    /// The absolute offset.
     #[must_use]
     pub fn by(self) -> Duration {
         match self {
@@ -339,13 +340,13 @@ impl Skew {
     }
 }
 
-/// What a scan of this node's configuration found.
+/// The result of a scan of this node's configuration.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub struct Inventory {
-    /// Of everything, `Config::shared` included. An entry that is on disk but not loaded by the
-    /// balancer counts into it, so that it differs from the same entry applied.
+pub struct ConfigScan {
+    /// The digest of the whole configuration, including `Config::shared`. An entry that is on disk but not loaded
+    /// by the load balancer yields a different digest than the same entry once loaded.
     pub digest: Digest,
-    /// The entries on disk that the balancer has not loaded: a few names. Empty: all is applied.
+    /// The names of a few entries on disk that the load balancer has not loaded; empty if all are loaded.
     pub unapplied: Vec<Arc<str>>,
     /// Whether `applied` is configured and no running load balancer was found, so that nothing is loaded.
     pub stopped: bool,
@@ -353,109 +354,109 @@ pub struct Inventory {
     pub problems: Vec<Arc<str>>,
 }
 
-impl Inventory {
-    /// Whether the balancer runs what is on disk.
+impl ConfigScan {
+    /// Whether the load balancer is running the configuration that is on disk.
     #[must_use]
     pub fn is_applied(&self) -> bool {
         self.unapplied.is_empty()
     }
 }
 
-/// In what two configurations differ: for sentences only, nothing is decided by it.
+/// The differences between two configurations. Used only in messages, never for decisions.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Differences {
-    /// The names of at most five entries.
+    /// The names of at most five differing entries.
     pub named: Vec<Arc<str>>,
-    /// Of how many.
+    /// The total number of differing entries.
     pub total: u32,
 }
 
-/// How a repair ended.
+/// The result of a configuration repair.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum PullOutcome {
-    /// What differed was fetched, tested, applied and loaded.
+    /// The differing entries were fetched, tested, applied and loaded.
     Applied {
         /// How many files and directories were changed.
         files: u32,
     },
-    /// It was not, and everything is as before.
+    /// The repair failed, and the configuration is unchanged.
     Failed {
-        /// Why, in one sentence with the remedy.
+        /// The reason, in one sentence with the remedy.
         what: Arc<str>,
     },
 }
 
-/// What is known of an address in this machine's kernel.
+/// The state of an address in this machine's kernel.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum KernelState {
-    /// It is as told.
+    /// The address is present or absent, as given.
     Is(Presence),
     /// The state of an announced VIP's interface changed. Reported on every load balancer, whatever its role.
     Interface {
         /// Why the interface cannot carry traffic; `None` if it can.
         problem: Option<Arc<str>>,
     },
-    /// It could not be made as ordered; the edge tries on.
+    /// The requested state could not be applied. The adapter keeps retrying.
     Failed {
-        /// What the kernel said, in one line with the remedy.
+        /// The kernel's error, in one line with the remedy.
         what: Arc<str>,
     },
 }
 
-/// What a node keeps on disk. Everything else is learnt anew.
+/// The state that a node stores on disk. Everything else is learned again after a restart.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
-pub struct Durable {
-    /// No term above this one was used or promised before a restart.
+pub struct PersistentState {
+    /// No higher term was used or promised before a restart.
     pub ceiling: Term,
     /// By group: the highest term known to have been elected.
     pub elected: Vec<Term>,
     /// The longest lease ever promised.
     pub longest_promise: Duration,
-    /// The cluster's reference, as last known.
+    /// The last known reference configuration of the cluster.
     pub reference: Option<Reference>,
-    /// What operators admitted, as last known.
+    /// The last known operator overrides of the consistency check.
     pub admissions: Vec<Admission>,
-    /// Whether an operator has taken this node out of candidacy.
+    /// Whether this node is in maintenance mode.
     pub maintenance: bool,
-    /// The lists of voters that count; `None` before others agreed with the first.
+    /// The active membership; `None` until peers have agreed with the first one.
     pub membership: Option<Membership>,
     /// Without a membership: peers that belong to a different cluster. With one: peers that removed this node.
     pub elsewhere: Voters,
-    /// Which order of this life it is, and not kept itself: the same may be ordered again while something
-    /// else is being written.
+    /// The sequence number of this write within the current boot; not stored. The same state may be requested again
+    /// while a different one is being written.
     pub order: u64,
 }
 
-/// How a cloud call ended. Sorted by what is known afterwards (rule: unknown outcome).
+/// The result of a cloud call, classified by what is known about its effect (rule: unknown outcome).
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum CallOutcome {
-    /// It took effect.
+    /// The call took effect.
     Ok(CallReply),
-    /// It was not sent: its `not_after` had passed. Known to have no effect.
+    /// The call was not sent, because its `not_after` had passed. It had no effect.
     NotStarted,
-    /// The cloud refused it for its content. Known to have no effect.
+    /// The cloud rejected the call's content. It had no effect.
     Refused {
         /// The cloud's error code, such as `Resource.AlreadyAssociated`.
         code: Arc<str>,
     },
-    /// The cloud refused it for want of a permission. Known to have no effect.
+    /// The cloud rejected the call for lack of a permission. It had no effect.
     Denied {
         /// The cloud's error code.
         code: Arc<str>,
     },
-    /// The cloud refused it for its rate. Known to have no effect.
+    /// The cloud throttled the call. It had no effect.
     Throttled,
-    /// No answer in time: it may still take effect, minutes later.
+    /// The call timed out. It may still take effect, even minutes later.
     Timeout,
-    /// A broken connection or a server error: it may have taken effect.
+    /// The connection broke or the server failed. The call may have taken effect.
     Error {
-        /// What the client saw, in one line.
+        /// The client's error, in one line.
         what: Arc<str>,
     },
 }
 
 impl CallOutcome {
-    /// The name in journal and metrics.
+    /// The name used in the event log and in metrics.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -468,7 +469,7 @@ impl CallOutcome {
         }
     }
 
-    /// Whether the call may have taken effect, or may yet.
+    /// Whether the effect is unknown: the call may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         match self {
@@ -482,33 +483,33 @@ impl CallOutcome {
     }
 }
 
-/// What the cloud replied.
+/// The cloud's reply to a successful call.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum CallReply {
-    /// To a describe call: one observation for each address asked for.
+    /// The reply to a describe call: one observation per requested address.
     Described(Vec<Observation>),
     /// The address is associated with, or assigned to, this node.
     Associated(AssociationId),
-    /// The association, or the assignment, is gone.
+    /// The association or assignment was removed.
     Disassociated,
 }
 
-/// What a describe call showed of one address.
+/// The state of one address, as returned by a describe call.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Observation {
-    /// Which.
+    /// The address.
     pub address: AddressId,
-    /// The public address itself.
+    /// The public IP address.
     pub ip: Option<IpAddr>,
-    /// With whom it is associated; `None`: with nobody.
+    /// The address's association; `None` if it is unassociated.
     pub association: Option<Association>,
 }
 
-/// An association of an address, as read.
+/// An observed association of an address.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Association {
-    /// Its id.
+    /// The association's ID.
     pub id: AssociationId,
-    /// Whom it points at.
+    /// The owner of the address.
     pub holder: Holder,
 }

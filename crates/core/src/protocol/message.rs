@@ -1,6 +1,6 @@
-//! What nodes say to one another. Every request gets one answer; either may be lost.
+//! Messages between nodes. Every request gets one answer; either may be lost.
 //!
-//! The transport authenticates both and adds who sent it, in which boot, over which link.
+//! The transport authenticates both, and adds the sender, its boot ID and the link.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
-    BootId, Cause, Digest, Elected, GroupId, NamePlace, NodeId, Priority, SendNumber, Standing,
+    BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber, Standing,
     Term, Timestamp,
 };
 use crate::protocol::voters::{Membership, Voters};
@@ -20,7 +20,7 @@ pub enum Request {
     Heartbeat(Arc<Heartbeat>),
     /// `POST /v1/vote`.
     Vote(VoteRequest),
-    /// `POST /v1/resign`: everything taken back and not yet acknowledged by all.
+    /// `POST /v1/resign`: all withdrawals that not every voter has acknowledged.
     TakeBack(TakeBacks),
     /// `POST /v1/operator`.
     Operator(OperatorRequest),
@@ -29,21 +29,21 @@ pub enum Request {
 /// The answer to a [`Request`] of the same kind.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum Answer {
-    /// To a heartbeat.
+    /// The answer to a heartbeat.
     Heartbeat(HeartbeatAnswer),
-    /// To a vote request; it may wait up to one heartbeat interval.
+    /// The answer to a vote request. It may be delayed by up to one heartbeat interval.
     Vote(VoteAnswer),
-    /// The take-backs of that send were applied.
+    /// The withdrawals in a request were applied.
     TakenBack {
-        /// The send that carried them.
+        /// The sequence number of the request.
         send: SendNumber,
     },
-    /// To an operator's request; it may take as long as the command.
+    /// The answer to an operator request. It may take as long as the command.
     Operator(OperatorAnswer),
 }
 
 impl Answer {
-    /// The send that is answered.
+    /// The sequence number of the request being answered.
     #[must_use]
     pub fn send(&self) -> SendNumber {
         match self {
@@ -58,13 +58,13 @@ impl Answer {
 /// Sent by every node to every other each heartbeat interval, on every link.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Heartbeat {
-    /// Numbers this send; the same on all links.
+    /// The sequence number of this message; the same on all links.
     pub send: SendNumber,
-    /// When it was sent, on the sender's clock. Echoed back; nobody else reads it.
+    /// The send time, on the sender's clock. Receivers only echo it.
     pub sent_at: Timestamp,
     /// How long the sender's process has been running.
     pub up_for: Duration,
-    /// The sender's right to stand.
+    /// The sender's eligibility state.
     pub standing: Standing,
     /// The digest of the sender's configuration; [`Digest::UNKNOWN`] until it was scanned.
     pub digest: Digest,
@@ -72,114 +72,116 @@ pub struct Heartbeat {
     pub shared: Digest,
     /// The highest reference that the sender knows.
     pub reference: Option<Reference>,
-    /// What operators admitted, as far as the sender knows.
+    /// The operator overrides of the consistency check that the sender knows.
     pub admissions: Vec<Admission>,
-    /// Whether the sender's last preflight was good.
+    /// Whether the sender's last preflight passed.
     pub preflight_ok: bool,
-    /// If not, why, in a few words.
+    /// A short reason, if the preflight failed.
     pub preflight_reason: Option<Arc<str>>,
     /// The peers that could vote for the sender: they are reachable, answer it, and have a membership.
     pub hears: Vec<NodeId>,
     /// The terms that the sender has reserved on its disk.
     pub ceiling: Term,
-    /// One entry for each group that both know.
+    /// One entry for each group that both nodes know.
     pub groups: Vec<GroupBeat>,
-    /// Repeated here until answered (rule: take-back).
+    /// Withdrawals, repeated here until acknowledged (rule: take-back).
     pub take_backs: Vec<TakeBack>,
-    /// Where the sender's kernel balances by LVS.
+    /// The sender's LVS state, if it uses LVS.
     pub director: Option<DirectorBeat>,
-    /// In how long the sender's machine goes, if that was announced.
+    /// The time until the sender's machine goes away, if the cloud has announced that.
     pub leaves_in: Option<Duration>,
-    /// Whether the sender comes after others because its machine declines; `None`: it does not look.
+    /// Whether the sender ranks behind other candidates because its machine is degraded; `None` if it does not
+    /// monitor that.
     pub declining: Option<bool>,
 }
 
-/// What an LVS director says of itself.
+/// The LVS state in a heartbeat.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct DirectorBeat {
-    /// How many connections it knows, where the directors tell each other of theirs.
+    /// The number of connections that the director tracks, if connection synchronization is in use.
     pub connections: Option<u32>,
-    /// Whether it lacks nothing by which connections outlive a takeover.
+    /// Whether the director has everything needed for connections to survive a failover.
     pub complete: bool,
 }
 
-/// What a heartbeat says of one group.
+/// The state of one group in a heartbeat.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct GroupBeat {
     /// The group.
     pub group: GroupId,
-    /// The sender's priority after its checks; `None` if it cannot hold the group.
+    /// The sender's effective priority; `None` if it cannot own the group.
     pub priority: Option<Priority>,
-    /// Whether no fatal check of the sender forbids it to lead.
+    /// Whether no fatal check prevents the sender from becoming master.
     pub healthy: bool,
-    /// Which one does, and why, in a few words.
+    /// The failing fatal check, with a short reason.
     pub failing: Option<Arc<str>>,
-    /// Whether the cloud showed all the group's addresses at the sender.
+    /// Whether the cloud reported the sender as the owner of all the group's addresses.
     pub holds: bool,
-    /// While the sender or a peer has no membership: whether the cloud shows that nobody outside of its file serves.
+    /// While the sender or a peer has no membership: whether the cloud shows that no machine outside the sender's
+    /// file is serving.
     pub unserved: bool,
-    /// The highest term that the sender has seen, so that all have seen it before it matters.
+    /// The highest term that the sender has seen, shared so that all nodes know it before an election.
     pub seen: Term,
     /// Present if the sender is master with a valid lease.
-    pub mastered: Option<Mastered>,
+    pub mastered: Option<MasterLease>,
     /// The highest term known to have been elected.
     pub elected: Option<Elected>,
-    /// The same, also where only an earlier life's disk knows it, which does not tell who.
+    /// The highest elected term, including one known only from disk, which does not record the winner.
     pub elected_term: Term,
-    /// Of the master itself: its daemon stops, and asks for this. Of others: what they keep.
-    pub hold: Option<Hold>,
+    /// From the master: the reservation that it requests because its daemon is stopping. From other nodes: the
+    /// reservation that they are keeping.
+    pub hold: Option<RestartReservation>,
 }
 
-/// The place of a master whose daemon restarts: until then nobody votes for another node
-/// (rule: kept place).
+/// A reservation of the master role while the master's daemon restarts. Until it expires, voters vote for no other
+/// node (rule: kept place).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Hold {
-    /// For whom, in whatever life.
+pub struct RestartReservation {
+    /// The node that the role is reserved for, with any boot ID.
     pub node: NodeId,
-    /// The mastership that it leaves.
+    /// The term in which that node was master.
     pub term: Term,
-    /// For how long, on the sender's clock.
+    /// The remaining time, on the sender's clock.
     pub left: Duration,
 }
 
-/// A mastership under a valid lease.
+/// A master's request to renew its valid lease.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Mastered {
-    /// The term it was won in.
+pub struct MasterLease {
+    /// The term in which the master was elected.
     pub term: Term,
-    /// The lease that this message asks for.
+    /// The requested lease duration.
     pub lease: Duration,
 }
 
 /// The answer to a heartbeat.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct HeartbeatAnswer {
-    /// The send that is answered.
+    /// The sequence number of the heartbeat.
     pub send: SendNumber,
     /// Echo of the heartbeat's `sent_at`.
     pub sent_at: Timestamp,
-    /// How long the voter is still muted; zero if it is not.
+    /// The remainder of the voter's voting delay after a restart; zero if it is over.
     pub muted: Duration,
     /// The terms that the voter has reserved on its disk.
     pub ceiling: Term,
     /// The highest reference that the voter knows.
     pub reference: Option<Reference>,
-    /// What operators admitted, as far as the voter knows.
+    /// The operator overrides of the consistency check that the voter knows.
     pub admissions: Vec<Admission>,
-    /// How long the voter had not heard the sender before its present boot; `None` if it never
-    /// heard an earlier one.
+    /// How long the sender was unreachable from the voter before the sender's current boot; `None` if the voter
+    /// never saw an earlier boot.
     pub away: Option<Duration>,
-    /// The lists of voters that count at the voter; `None` from a version that knows no changes of
-    /// them.
+    /// The voter's active membership; `None` from a version without support for membership changes.
     pub membership: Option<Membership>,
-    /// Whether the voter has them from its disk, or others agreed with them. What it says before that
-    /// is its file, and tells of no change that is over.
+    /// Whether the voter's membership came from its disk or was confirmed by peers. Until then it only reflects the
+    /// voter's file, and is no evidence of a completed change.
     pub agreed: bool,
     /// The voter has just bootstrapped the cluster, and the receiver may join on this answer alone.
     pub invites: bool,
     /// The voter cannot rule out a cluster with a different membership, which addresses it or has removed it.
     pub contested: bool,
-    /// Where it has none: nodes of its file that belong to a cluster with another list.
+    /// If the voter has no membership: the nodes in its file that belong to a cluster with a different one.
     pub elsewhere: Voters,
     /// One entry for each group of the heartbeat.
     pub groups: Vec<GroupBeatAnswer>,
@@ -190,100 +192,99 @@ pub struct HeartbeatAnswer {
 pub struct GroupBeatAnswer {
     /// The group.
     pub group: GroupId,
-    /// Whether the promise to the sender was renewed by this send.
+    /// Whether this heartbeat renewed the voter's promise to the sender.
     pub renewal: Renewal,
-    /// The voter's unexpired promise to another than the sender.
+    /// The voter's unexpired promise to a node other than the sender.
     pub promised: Option<Promised>,
     /// The highest term that the voter knows to have been elected.
     pub elected: Option<Elected>,
-    /// The place that the voter keeps, if one.
-    pub hold: Option<Hold>,
+    /// The restart reservation that the voter is keeping, if any.
+    pub hold: Option<RestartReservation>,
 }
 
 /// Whether a heartbeat renewed the voter's promise.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Renewal {
-    /// Nothing was asked, or it was refused.
+    /// No renewal was requested, or it was denied.
     None,
-    /// Renewed.
+    /// The promise was renewed.
     Renewed {
-        /// Whether the promise had run out before. While the master still counted on it, this
-        /// shows that the master's clock stopped (rule: stopped clock).
+        /// Whether the promise had already expired. If the master still relied on it, the master's clock must have
+        /// stopped (rule: stopped clock).
         had_run_out: bool,
     },
 }
 
-/// An unexpired promise, as told to somebody else.
+/// An unexpired promise, as reported to a third node.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Promised {
-    /// To whom.
+    /// The node that holds the promise.
     pub node: NodeId,
-    /// In which term.
+    /// The term of the promise.
     pub term: Term,
-    /// How long it still lasts, on the voter's clock.
+    /// The remaining time, on the voter's clock.
     pub left: Duration,
 }
 
-/// "Let me be master of `term`."
+/// A candidate's request to be elected master for a term.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct VoteRequest {
-    /// Numbers this send.
+    /// The sequence number of this message.
     pub send: SendNumber,
     /// The group.
     pub group: GroupId,
-    /// Above every term that the candidate has seen.
+    /// The requested term, higher than any that the candidate has seen.
     pub term: Term,
-    /// How long the promise is to last.
+    /// The requested duration of the promise.
     pub lease: Duration,
-    /// Where the candidate stands in the order of candidates.
+    /// The candidate's rank.
     pub rank: Rank,
     /// The digest of the candidate's configuration.
     pub digest: Digest,
     /// The highest reference that the candidate knows.
     pub reference: Option<Reference>,
-    /// Why it may stand although the gate is closed to it, if so.
+    /// The exception that lets the candidate run although it fails the consistency check, if any.
     pub exception: Option<Exception>,
-    /// Why it stands.
+    /// The cause of the election.
     pub cause: Cause,
-    /// The crash that lets it stand early, if one does.
-    pub evidence: Option<Evidence>,
+    /// The crash that lets the candidate start the election early, if any.
+    pub evidence: Option<CrashEvidence>,
 }
 
-/// A candidate's place in the order of candidates; the greater stands first
-/// (rule: order of candidates).
+/// A candidate's rank. The highest-ranked candidate starts an election first (rule: order of candidates).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Rank {
-    /// The reference's digest before any other.
+    /// Whether the candidate has the reference configuration. This outranks all other fields.
     pub reference: bool,
-    /// Ready before Probation.
+    /// The eligibility state: Ready outranks Probation.
     pub standing: Standing,
-    /// A good preflight before a bad one, and a machine that stays before one that goes.
+    /// A passing preflight outranks a failing one, and a machine that stays outranks one that is going away.
     pub preflight_ok: bool,
-    /// At a start without any master: the one whom the cloud shows as the holder.
+    /// At startup without a master: whether the cloud reports the candidate as the owner.
     pub holds: bool,
     /// The effective priority.
     pub priority: Priority,
-    /// Of equals, the smaller name.
-    pub name: std::cmp::Reverse<NamePlace>,
+    /// The tiebreaker: the name that sorts first wins.
+    pub name: std::cmp::Reverse<NameRank>,
 }
 
 /// A process that is known to be dead.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Evidence {
-    /// Whose process.
+pub struct CrashEvidence {
+    /// The node that ran the process.
     pub node: NodeId,
-    /// Which one.
+    /// The boot ID of the process.
     pub boot: BootId,
 }
 
 /// The answer to a [`VoteRequest`].
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct VoteAnswer {
-    /// The send that is answered.
+    /// The sequence number of the request.
     pub send: SendNumber,
     /// The group.
     pub group: GroupId,
-    /// The term asked for.
+    /// The requested term.
     pub term: Term,
     /// The vote.
     pub vote: Vote,
@@ -292,55 +293,56 @@ pub struct VoteAnswer {
 /// A vote.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Vote {
-    /// "For the lease that you named I vote for nobody else."
+    /// The voter promises to vote for no other node for the requested lease.
     Granted,
-    /// "Not now."
+    /// The voter denies its vote for now.
     Denied(Denial),
 }
 
-/// Why a vote was denied, and when asking again may help.
+/// Why a vote was denied, and when a retry may succeed.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Denial {
     /// The reason.
     pub reason: DenialReason,
     /// The highest term that the voter has seen.
     pub seen: Term,
-    /// How long the promise, mute or reservation that forbids the vote still lasts.
+    /// The remaining time of the promise, voting delay or reservation that prevents the vote.
     pub left: Duration,
 }
 
 /// Why a voter denies its vote.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum DenialReason {
-    /// The voter restarted and may have promised before.
+    /// The voter has restarted, and may have made a promise before that.
     Muted,
-    /// It promised another, who is known to have been elected.
+    /// The voter has promised its vote to a different node, which is known to have been elected.
     PromisedToMaster(NodeId),
-    /// It promised another candidate.
+    /// The voter has promised its vote to a different candidate.
     PromisedToCandidate(NodeId),
-    /// A resignation reserved the vote for another.
+    /// A resignation reserved the vote for a different node.
     Reserved(NodeId),
-    /// It has seen that term or a higher one.
+    /// The voter has seen the requested term or a higher one.
     TermTooLow,
-    /// It is a better candidate itself and stands within one heartbeat interval.
+    /// The voter is a better candidate, and will start an election within one heartbeat interval.
     BetterCandidate,
-    /// The candidate may not lead: its standing.
+    /// The candidate's eligibility state prevents it from becoming master.
     Standing(Standing),
-    /// Its configuration is not the reference's, and no exception applies.
+    /// The candidate's configuration differs from the reference, and no exception applies.
     Digest,
-    /// Its configuration is not the reference's, and this node with it is heard and may lead.
+    /// The candidate's configuration differs from the reference, and the given node, which has the reference
+    /// configuration, is reachable and eligible.
     ReferenceHeard(NodeId),
-    /// The voter does not know the candidate as a member of the group, or not as one of every list
-    /// of voters that counts (rule: members only).
+    /// The voter does not know the candidate as a member of the group, or of every active list of voters
+    /// (rule: members only).
     NotAMember,
-    /// The lease named is longer than the voter could keep track of through a restart.
+    /// The requested lease is longer than the voter could honour across a restart.
     LeaseNotDurable,
-    /// The request was taken back.
+    /// The request was withdrawn.
     Withdrawn,
 }
 
 impl DenialReason {
-    /// The name in the journal.
+    /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -360,37 +362,36 @@ impl DenialReason {
     }
 }
 
-/// Everything that a node takes back, in one request.
+/// All of a node's pending withdrawals, in one request.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct TakeBacks {
-    /// Numbers this send.
+    /// The sequence number of this message.
     pub send: SendNumber,
-    /// What is taken back.
+    /// The withdrawals.
     pub list: Vec<TakeBack>,
 }
 
-/// A candidacy or a mastership given up; repeated as state until answered
-/// (rule: take-back).
+/// The withdrawal of a candidacy, or a master's resignation. Repeated until acknowledged (rule: take-back).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct TakeBack {
     /// The group.
     pub group: GroupId,
-    /// The term given up.
+    /// The term that is given up.
     pub term: Term,
-    /// What is given up.
+    /// The role that is given up.
     pub kind: TakeBackKind,
 }
 
-/// What is given up.
+/// The role that a withdrawal gives up.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum TakeBackKind {
-    /// A candidacy: drops a promise of exactly that term.
+    /// A candidate withdraws. Cancels a promise for exactly that term.
     Release,
-    /// A mastership: drops a promise of a term up to that one.
+    /// A master resigns. Cancels a promise for that term or an earlier one.
     Resign {
-        /// For whom the vote is reserved for one lease, if for anybody.
+        /// The node for which the vote is reserved for one lease, if any.
         successor: Option<NodeId>,
-        /// Why.
+        /// The cause of the resignation.
         cause: Cause,
     },
 }

@@ -1,6 +1,7 @@
-//! The words of the protocol: what nodes say to each other, what is asked of the surroundings, and
-//! what a file configures. Plain data; no rule that needs a state.
+//! The protocol's data types: messages between nodes, inputs and outputs, and the configuration. Plain data,
+//! without rules that need state.
 
+pub(crate) mod address_kind;
 pub(crate) mod arbiter;
 pub(crate) mod command;
 pub(crate) mod config;
@@ -8,7 +9,6 @@ pub(crate) mod drain;
 pub(crate) mod drill;
 pub(crate) mod event;
 pub(crate) mod input;
-pub(crate) mod kind;
 pub(crate) mod message;
 pub(crate) mod output;
 pub(crate) mod reference;

@@ -1,122 +1,122 @@
-//! What a node orders its surroundings to do.
+//! The outputs of the state machine: actions for the I/O adapters to perform.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::address_kind::AddressKind;
 use crate::protocol::arbiter::ArbiterCall;
 use crate::protocol::command::OperatorResult;
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{AlarmName, Event, RoleName};
-use crate::protocol::input::Durable;
-use crate::protocol::kind::AddressKind;
+use crate::protocol::input::PersistentState;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::types::{
     AddressId, AssociationId, CallId, Cause, Digest, GroupId, NodeId, OperatorId, RequestId, Term,
     Timestamp,
 };
 
-/// Orders from the core, to be carried out in the order given, none waited for.
+/// An action that the core requests. Actions are started in order, without waiting for completion.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 #[must_use]
 pub enum Output {
-    /// Send a request over every link to a peer; it may be lost. An answer comes back as
-    /// `Input::Answer`, each copy of it.
+    /// Send a request to a peer over every link; it may be lost. Each copy of the answer comes back as
+    /// `Input::Answer`.
     Send {
-        /// To whom.
+        /// The receiver.
         to: NodeId,
-        /// What.
+        /// The request to send.
         request: Request,
     },
     /// Answer a peer's request.
     Answer {
-        /// The request.
+        /// The ID of the request.
         id: RequestId,
         /// The answer.
         answer: Answer,
     },
-    /// Try at once to connect to a peer on every link, on new connections, and tell what each
-    /// attempt met: `ConnectRefused`, or `BootAnswered`, or nothing.
+    /// Immediately open a new connection to a peer on every link. Each attempt results in `ConnectRefused`,
+    /// `BootAnswered` or no input.
     Probe {
         /// The peer.
         peer: NodeId,
     },
     /// Run every health check now, ahead of its interval.
     RunChecks,
-    /// A planned handover is about to happen: prepare what keeps connections alive, and tell by
-    /// `Input::Prepared`. The handover does not wait long for it.
+    /// Set up connection draining for an imminent switchover, and report with `Input::Prepared`. The switchover
+    /// waits only briefly for that.
     Prepare {
-        /// Of which group.
+        /// The group being switched over.
         group: GroupId,
     },
-    /// Make a cloud call; its end comes back as `Input::CallFinished`.
+    /// Make a cloud call. The result comes back as `Input::CallFinished`.
     Call(CloudCall),
-    /// Do not send that cloud call, if it has not left yet: what permitted it is over. It ends as
-    /// one whose time has passed.
+    /// Cancel a cloud call if it has not been sent, because it is no longer authorized. It finishes like a call
+    /// whose deadline has passed.
     Revoke {
-        /// Which.
+        /// The call to cancel.
         call: CallId,
     },
-    /// Make a request to the arbiter's storage; its end comes back as `Input::ArbiterFinished`.
+    /// Make a request to the arbiter's storage. The result comes back as `Input::ArbiterFinished`.
     Arbiter(ArbiterCall),
-    /// From now on the kernel is to have an address, or not to have it; what becomes of it comes
-    /// back as `Input::Kernel`, each time that it changes.
+    /// Keep an address present in, or absent from, the kernel. Every change of its state comes back as
+    /// `Input::Kernel`.
     Kernel {
         /// The group.
         group: GroupId,
-        /// Which.
+        /// The address.
         address: AddressId,
-        /// What is wanted until the next such order.
+        /// The desired state, until the next such action.
         wanted: Presence,
     },
-    /// Whether the kernel answers for the announced addresses of a group. Carried out before the orders
-    /// that come after it.
+    /// Control whether the kernel answers for a group's announced VIPs. Must be performed before the actions that
+    /// follow it.
     Permit {
         /// The group.
         group: GroupId,
-        /// Until when.
+        /// The change to the allow rule.
         permit: Permit,
     },
-    /// Fetch that node's manifest and tell by `Input::Compared` in what this node's differs.
+    /// Fetch a peer's manifest, and report with `Input::Compared` how this node's differs.
     Compare {
-        /// Whose.
+        /// The peer to compare with.
         with: NodeId,
     },
-    /// Fetch from that node what differs, if its manifest has that digest; test it, apply it and
-    /// load it, or change nothing. The end comes back as `Input::PullFinished`.
+    /// If a peer's manifest has the given digest, fetch the differing entries, then test, apply and load them; on
+    /// failure, change nothing. The result comes back as `Input::PullFinished`.
     Pull {
-        /// From whom.
+        /// The peer to fetch from.
         from: NodeId,
-        /// The digest that this node is to have afterwards.
+        /// The digest that this node must have afterwards.
         digest: Digest,
     },
-    /// Run the operator's hooks, after those ordered before.
+    /// Run the operator's hooks, after those requested earlier.
     Hook(Hook),
-    /// Write this to disk, in the background; only the newest matters.
-    Persist(Durable),
+    /// Write this state to disk in the background. Only the newest state matters.
+    Persist(PersistentState),
     /// The outcome of a local operator's command.
     OperatorDone {
-        /// The command.
+        /// The command's ID.
         id: OperatorId,
         /// The outcome.
         result: OperatorResult,
     },
-    /// Something to write into the journal, count and show.
+    /// Log, count and display an event.
     Event(Event),
-    /// Everything is given up: close the listener and exit.
+    /// The node has given everything up. Close the listener and exit.
     Stopped,
 }
 
-/// Whether an address is there.
+/// Whether an address is configured in the kernel.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Presence {
-    /// It is.
+    /// The address is configured.
     Present,
-    /// It is not.
+    /// The address is not configured.
     Absent,
 }
 
 impl Presence {
-    /// In journal and status.
+    /// The name used in the event log and in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -126,56 +126,54 @@ impl Presence {
     }
 }
 
-/// Whether a kernel answers for announced addresses (rule: permit).
+/// A change to the expiring allow rule that lets the kernel answer for announced VIPs (rule: permit).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Permit {
-    /// From now on, until that point on this node's clock. Where that fails, the core is told by
-    /// `Input::PermitRanOut`.
+    /// Install the rule. A failure is reported with `Input::PermitRanOut`.
     Open {
-        /// When the kernel closes it by itself.
+        /// When the kernel expires the rule, on this node's clock.
         until: Timestamp,
     },
-    /// Until that point instead, if the kernel has not closed it meanwhile: then it stays closed, and the core
-    /// is told by `Input::PermitRanOut`.
+    /// Extend the rule. If it has already expired, it stays expired, which is reported with `Input::PermitRanOut`.
     Renew {
-        /// As above.
+        /// The new expiry time, on this node's clock.
         until: Timestamp,
     },
-    /// No more.
+    /// Remove the rule.
     Close,
 }
 
-/// What the operator's hooks are told.
+/// An invocation of the operator's hooks.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Hook {
-    /// Which hooks.
+    /// The hooks to run.
     pub point: HookPoint,
-    /// The group it concerns, if one.
+    /// The affected group, if any.
     pub group: Option<GroupId>,
-    /// This node's role there, where it is about that.
+    /// This node's role in the group, where relevant.
     pub role: Option<RoleName>,
-    /// The term, where one has a meaning.
+    /// The term, where relevant.
     pub term: Option<Term>,
-    /// Why, where an election is concerned.
+    /// The cause of the election, where relevant.
     pub cause: Option<Cause>,
-    /// The drill that is open.
+    /// The drill in progress, if any.
     pub drill: Option<Drill>,
 }
 
-/// When hooks are run (`[hooks]`).
+/// The event that triggers a hook (`[hooks]`).
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum HookPoint {
-    /// This node became Master.
+    /// This node became master.
     Master,
-    /// Another leads.
+    /// A different node is master.
     Backup,
-    /// This node lost its majority, or gave its mastership up, and serves on.
+    /// This node lost quorum or resigned as master, and continues to serve.
     Holding,
     /// An alarm was raised.
     Alarm {
-        /// Its name.
+        /// The alarm.
         name: AlarmName,
-        /// In one sentence, with the remedy.
+        /// A one-sentence description, with the remedy.
         message: Arc<str>,
     },
 }
@@ -193,61 +191,61 @@ impl HookPoint {
     }
 }
 
-/// A cloud call. All of them act towards this node only.
+/// A cloud API call. Every call acts only on behalf of this node.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct CloudCall {
-    /// Its id.
+    /// The call's ID.
     pub id: CallId,
-    /// The group it is made for.
+    /// The group that the call is made for.
     pub group: GroupId,
-    /// The term under whose lease it is made; of a read, the highest known.
+    /// The term whose lease authorizes the call; for a read, the highest known term.
     pub term: Term,
-    /// What it does.
+    /// The operation to perform.
     pub operation: Operation,
-    /// It must not be sent after this point on this node's clock; a read has no such point.
+    /// The latest time at which the call may be sent, on this node's clock; `None` for a read.
     pub not_after: Option<Timestamp>,
-    /// How long to wait for its answer.
+    /// How long to wait for the response.
     pub timeout: Duration,
 }
 
-/// What a cloud call does.
+/// The operation of a cloud call.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum Operation {
-    /// Read who holds these addresses of the group. Changes nothing.
+    /// Read the owners of some of the group's addresses. Changes nothing.
     Observe {
-        /// What they all are.
+        /// The kind of all these addresses.
         kind: AddressKind,
-        /// Which.
+        /// The addresses to read.
         addresses: Vec<AddressId>,
     },
-    /// Let this node hold an address.
+    /// Assign an address to this node.
     Claim {
-        /// What it is.
+        /// The kind of the address.
         kind: AddressKind,
-        /// Which.
+        /// The address to claim.
         address: AddressId,
-        /// What has to be so when the call takes effect.
+        /// The condition that must hold when the call takes effect.
         only: Condition,
     },
-    /// End the hold of an address that was observed, and no other.
+    /// Remove the observed assignment of an address, and no other.
     Release {
-        /// What it is.
+        /// The kind of the address.
         kind: AddressKind,
-        /// Which.
+        /// The address to release.
         address: AddressId,
-        /// What was observed.
+        /// The observed assignment.
         held: AssociationId,
     },
 }
 
-/// Under which condition a cloud carries a claim out.
+/// The condition under which the cloud performs a claim.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum Condition {
-    /// Whoever holds the address.
+    /// Regardless of the current owner.
     Always,
-    /// Only while nobody holds it.
+    /// Only if the address is unassigned.
     Free,
-    /// Only while this hold lasts, which was observed.
+    /// Only if this observed assignment still exists.
     Unchanged(AssociationId),
 }
 

@@ -1,54 +1,53 @@
-//! The reference: what a node's configuration must be before it may lead, and what
-//! operators admitted instead.
+//! The reference configuration, which a node must match to become master, and operator overrides of it.
 
 use crate::protocol::types::{Digest, NodeId, Term};
 
-/// Orders the references of a cluster: the highest counts.
+/// The version of a reference configuration. The highest version in the cluster applies.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ReferenceVersion {
-    /// The term of the first group in which it was set.
+    /// The first group's term in which the reference was set.
     pub term: Term,
-    /// Counts the changes within that term.
+    /// The number of changes within that term.
     pub count: u64,
 }
 
-/// The digest that the acting master of the first group had applied.
+/// The reference configuration: the digest that the acting master of the first group had applied.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Reference {
-    /// The highest counts.
+    /// The version. The highest one applies.
     pub version: ReferenceVersion,
-    /// The digest.
+    /// The digest of the configuration.
     pub digest: Digest,
 }
 
-/// An operator's override of the gate: that node may lead with that configuration.
+/// An operator's override of the consistency check: a node may become master with a specific configuration.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Admission {
-    /// Above every reference and admission known where it was given.
+    /// Higher than every reference and admission known to the node that issued it.
     pub version: ReferenceVersion,
-    /// Who.
+    /// The admitted node.
     pub node: NodeId,
-    /// With which configuration.
+    /// The digest of the admitted configuration.
     pub digest: Digest,
-    /// The reference's digest that it overrides: void as soon as another one is set.
+    /// The reference digest that is overridden. The admission is void once a different one is set.
     pub over: Digest,
 }
 
-/// Why a candidate may stand although its configuration is not the reference's.
+/// Why a candidate may run although its configuration differs from the reference.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Exception {
-    /// It was in service when the difference arose, and no other is left.
+    /// The candidate was in service when the difference arose, and no other candidate remains.
     Drift,
-    /// It is quarantined, the configuration allows that, and no other is left.
+    /// The candidate is quarantined, `last_resort` is enabled, and no other candidate remains.
     LastResort,
-    /// An operator admitted it.
+    /// An operator admitted the candidate.
     Admitted,
-    /// There is no master, and every balancer has the same configuration.
+    /// There is no master, and every load balancer has the same configuration.
     ColdStart,
 }
 
 impl Exception {
-    /// The name in the journal.
+    /// The name used in the event log.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

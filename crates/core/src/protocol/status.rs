@@ -1,4 +1,4 @@
-//! What a node shows of itself: plain data, made on request.
+//! Status snapshots of a node: plain data, built on request.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,158 +16,158 @@ use crate::protocol::types::{
 };
 use crate::protocol::verdict::Verdict;
 
-/// A node's account of itself at one moment. In the order of the configuration.
+/// A snapshot of a node's state. Lists follow the order of the configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Status {
-    /// When, on this node's clock.
+    /// The time of the snapshot, on this node's clock.
     pub at: Timestamp,
-    /// The durations in force.
+    /// The active timing parameters.
     pub timing: Timing,
-    /// Of the standby that waits longest for a silent master.
+    /// The priority of the standby that waits longest for an unreachable master.
     pub slowest_standby: Option<Priority>,
-    /// Its right to stand.
+    /// The node's eligibility state.
     pub standing: Standing,
-    /// Why it may not lead, or only behind others, and what would change that: one sentence.
+    /// Why the node is ineligible or ranks behind others, and what would change that, in one sentence.
     pub standing_reason: Option<Arc<str>>,
-    /// How long it is still muted.
+    /// The remainder of the voting delay after a restart.
     pub muted: Duration,
-    /// The digest of its configuration; of vipward's own part until the rest was scanned.
+    /// The digest of the node's configuration. Until the first scan, it covers only vipward's own part.
     pub digest: Digest,
-    /// The cluster's reference, as far as known.
+    /// The cluster's reference configuration, if known.
     pub reference: Option<Reference>,
-    /// Whether its configuration is the reference's; `None` while that is not known.
+    /// Whether the node's configuration matches the reference; `None` if unknown.
     pub consistent: Option<bool>,
-    /// Since when its configuration differs from the reference.
+    /// When the node's configuration began to differ from the reference.
     pub drift_since: Option<Timestamp>,
     /// The groups.
     pub groups: Vec<GroupStatus>,
     /// Every other node.
     pub peers: Vec<PeerStatus>,
-    /// The checks, and since when each is in its state.
+    /// The state of each check, and when it entered that state.
     pub checks: Vec<(CheckState, Timestamp)>,
     /// The fatal checks that fail, built-in ones included, with their reasons.
     pub failing: Option<Arc<str>>,
-    /// What the last preflight found.
+    /// The problems that the last preflight found.
     pub preflight_problems: Vec<Arc<str>>,
-    /// Alarms, each since when and with its sentence.
+    /// The active alarms, each with its start time and message.
     pub alarms: Vec<(AlarmName, Timestamp, Arc<str>)>,
-    /// Those of them of which the verdicts say the same.
+    /// The alarms whose content the verdicts already report.
     pub explained: Vec<AlarmName>,
-    /// The last takeover seen.
+    /// The last failover that this node observed.
     pub last_failover: Option<Failover>,
-    /// What this node makes of each group, the worst first.
+    /// The health assessment of each group, worst first.
     pub verdict: Vec<Verdict>,
-    /// What this standby knows of the connections through another LVS director.
-    pub followed: Option<Followed>,
-    /// The drill that is open.
+    /// This standby's progress in synchronizing the connections of another LVS director.
+    pub followed: Option<LvsSyncProgress>,
+    /// The drill in progress, if any.
     pub drill: Option<Drill>,
 }
 
-/// Of the connections through a master's LVS, how many a standby knows.
+/// How many of the connections through a master's LVS have been synchronized to a standby.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Followed {
-    /// That many.
+pub struct LvsSyncProgress {
+    /// The number of connections that the standby knows.
     pub known: u32,
-    /// Of so many.
+    /// The number of connections on the master.
     pub of: u32,
-    /// Whose they are.
+    /// The master.
     pub master: NodeId,
 }
 
-/// One group.
+/// The status of one group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct GroupStatus {
-    /// Which.
+    /// The group.
     pub group: GroupId,
     /// This node's role.
     pub role: RoleName,
     /// The highest term known to have been elected.
     pub term: Term,
-    /// The master, as far as this node knows one.
+    /// The master, if known.
     pub master: Option<NodeId>,
-    /// Of this node's own lease; zero off the master.
+    /// The remainder of this node's lease; zero if it is not master.
     pub lease_left: Duration,
     /// This node's configured priority.
     pub priority: Option<Priority>,
-    /// The same after its checks.
+    /// This node's priority after applying its checks.
     pub effective_priority: Option<Priority>,
-    /// Whether a majority of voters is heard, this node included.
+    /// Whether a majority of voters is reachable, counting this node.
     pub quorum: bool,
-    /// The third vote, where a storage arbiter has it.
+    /// The state of the storage arbiter, if one is configured.
     pub arbiter: Option<ArbiterStatus>,
-    /// For whom the group is kept while that restarts, as far as this node knows, and how long yet.
+    /// The restarting master that the group is reserved for, if known, and the remaining time.
     pub held: Option<(NodeId, Duration)>,
-    /// What this node does with the addresses when it loses its majority as a master.
+    /// What this node does with the addresses if it loses quorum as master.
     pub on_isolation: OnIsolation,
     /// The addresses.
     pub addresses: Vec<AddressStatus>,
 }
 
-/// One address.
+/// The status of one address.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct AddressStatus {
-    /// Which.
+    /// The address.
     pub address: AddressId,
-    /// The public address, once read.
+    /// The public IP address, once it has been read.
     pub ip: Option<IpAddr>,
-    /// What is known.
+    /// The ownership state.
     pub ownership: OwnershipName,
-    /// Who holds it, if known.
+    /// The owner, if known.
     pub holder: Option<Holder>,
-    /// How long ago the cloud said so.
+    /// How long ago the cloud confirmed the ownership.
     pub verified_ago: Option<Duration>,
-    /// What this machine's kernel has of it; `None` where it is not asked, or not yet known.
+    /// Whether the address is configured in this machine's kernel; `None` if not applicable or not yet known.
     pub kernel: Option<Presence>,
 }
 
-/// One peer.
+/// The status of one peer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct PeerStatus {
-    /// Who.
+    /// The peer.
     pub node: NodeId,
-    /// Its life, once heard.
+    /// The peer's boot ID, once known.
     pub boot: Option<BootId>,
-    /// Its standing, while heard.
+    /// The peer's eligibility state, while it is reachable.
     pub standing: Option<Standing>,
-    /// Its digest, while heard.
+    /// The digest of the peer's configuration, while it is reachable.
     pub digest: Option<Digest>,
-    /// Whether its configuration is the reference's; `None` while that is not known.
+    /// Whether the peer's configuration matches the reference; `None` if unknown.
     pub consistent: Option<bool>,
-    /// Since when its configuration differs from the reference, as this node saw it.
+    /// When this node saw the peer's configuration begin to differ from the reference.
     pub drift_since: Option<Timestamp>,
-    /// Which of its fatal checks fail, and why; `None`: none does, or it is not heard.
+    /// The peer's failing fatal checks, with reasons; `None` if there are none or the peer is unreachable.
     pub failing: Option<Arc<str>>,
-    /// Whether its last preflight was good, while heard.
+    /// Whether the peer's last preflight passed, while it is reachable.
     pub preflight_ok: Option<bool>,
-    /// If not, why, in a few words.
+    /// A short reason, if the preflight failed.
     pub preflight_reason: Option<Arc<str>>,
-    /// Whether it is heard.
+    /// Whether the peer is reachable.
     pub up: bool,
-    /// By link: whether it is heard there, and how long ago.
+    /// For each link: whether it is up, and the time since the last message.
     pub links: Vec<(bool, Option<Duration>)>,
 }
 
-/// The account of one takeover. Stages that this node did not see are absent.
+/// The report of one failover. Stages that this node did not observe are absent.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Failover {
     /// The group.
     pub group: GroupId,
-    /// The term won.
+    /// The new master's term.
     pub term: Term,
-    /// The master before, if one was known.
+    /// The previous master, if known.
     pub from: Option<NodeId>,
-    /// The master now.
+    /// The new master.
     pub to: NodeId,
-    /// Why.
+    /// The cause of the election.
     pub cause: Option<Cause>,
-    /// From the last message heard of the old master to the candidacy.
+    /// The time from the old master's last message to the start of the election.
     pub detect: Option<Duration>,
-    /// From the candidacy to the majority.
+    /// The time from the start of the election to a quorum of votes.
     pub elect: Option<Duration>,
-    /// From the majority to the last address's acknowledged call.
+    /// The time from the quorum to the acknowledgement of the last address's claim.
     pub claim: Option<Duration>,
-    /// From there to the read that confirmed it.
+    /// The time from that acknowledgement to the read that confirmed it.
     pub verify: Option<Duration>,
-    /// When it was won, on this node's clock.
+    /// When the election was won, on this node's clock.
     pub at: Timestamp,
 }

@@ -1,25 +1,25 @@
-//! The protocol's durations and the relations that keep them safe.
+//! The protocol's timing parameters, and the relations between them that ensure safety.
 
 use std::time::Duration;
 
 use crate::protocol::types::Priority;
 
-/// The cluster's durations. Valid by construction; one interval and one count make all of them.
+/// The cluster's timing parameters. Valid by construction; all durations derive from one interval and one count.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Timing {
     heartbeat_interval: Duration,
     misses: u32,
-    /// How often addresses are compared with the cloud when nothing happens.
+    /// How often address ownership is verified with the cloud in the steady state.
     pub reconcile_interval: Duration,
     /// Whether refused connections count as evidence of a crash.
     pub crash_detection: bool,
 }
 
 impl Timing {
-    /// The shortest and the longest heartbeat interval.
+    /// The minimum and maximum heartbeat interval.
     pub const HEARTBEAT_INTERVAL: (Duration, Duration) =
         (Duration::from_millis(10), Duration::from_secs(10));
-    /// The fewest and the most misses.
+    /// The minimum and maximum number of misses.
     pub const MISSES: (u32, u32) = (2, 10);
 
     /// The longest lease that a configuration can have.
@@ -28,15 +28,15 @@ impl Timing {
         Self::HEARTBEAT_INTERVAL.1 * Self::MISSES.1
     }
 
-    /// Checks and keeps the cluster's durations.
+    /// Validates the cluster's timing parameters.
     ///
-    /// `heartbeat_interval` is VRRP's advertisement interval; `misses` of them make the lease,
-    /// that is how long one acknowledged heartbeat keeps every other candidate out.
+    /// `heartbeat_interval` is VRRP's advertisement interval. The lease lasts `misses` intervals: for that long,
+    /// one acknowledged heartbeat excludes every other candidate.
     ///
     /// # Errors
     ///
-    /// [`TimingError`] for a value outside its bounds. With fewer than two misses one lost
-    /// heartbeat would end the lease.
+    /// [`TimingError`] if a value is out of range. With fewer than two misses, one lost heartbeat would end the
+    /// lease.
     pub fn new(
         heartbeat_interval: Duration,
         misses: u32,
@@ -60,7 +60,7 @@ impl Timing {
         self.heartbeat_interval
     }
 
-    /// How many of them make a lease.
+    /// The number of heartbeat intervals in a lease.
     #[must_use]
     pub fn misses(&self) -> u32 {
         self.misses
@@ -72,16 +72,16 @@ impl Timing {
         self.heartbeat_interval * self.misses
     }
 
-    /// By how much the order of candidates delays one: `(256 - priority)/256 * H + rank * H/16`.
+    /// A candidate's delay according to its priority and rank: `(256 - priority)/256 * H + rank * H/16`.
     ///
-    /// Source: RFC 9568 section 6.1, Skew_Time; the rank keeps equal priorities apart.
+    /// Source: RFC 9568 section 6.1, Skew_Time. The rank separates equal priorities.
     #[must_use]
     pub fn skew(&self, priority: Priority, rank: u32) -> Duration {
         let priority = u32::from(u8::from(priority));
         self.heartbeat_interval * (256 - priority) / 256 + self.heartbeat_interval * rank / 16
     }
 
-    /// How long a backup waits for a heartbeat before it stands: `misses * H + skew`.
+    /// How long a standby waits for a heartbeat before it starts an election: `misses * H + skew`.
     ///
     /// Source: RFC 9568 section 6.1, Active_Down_Interval.
     #[must_use]
@@ -90,20 +90,20 @@ impl Timing {
     }
 }
 
-/// How long a master counts on a promise of `lease`: a tenth less, so that it stops first even
-/// if its clock and the voter's are wrong by 4.5 % in opposite directions.
+/// How long a master relies on a promise of `lease`: a tenth less, so that it stops first even if its clock and the
+/// voter's drift by 4.5% in opposite directions.
 #[must_use]
 pub fn own_lease(lease: Duration) -> Duration {
     lease * 9 / 10
 }
 
-/// A duration that cannot work.
+/// A timing parameter is out of range.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TimingError {
-    /// Outside 10 ms to 10 s.
+    /// The heartbeat interval is outside 10 ms to 10 s.
     #[error("heartbeat_interval must be 10ms to 10s, not {0:?}")]
     HeartbeatInterval(Duration),
-    /// Outside 2 to 10.
+    /// The number of misses is outside 2 to 10.
     #[error("misses must be 2 to 10, not {0}")]
     Misses(u32),
 }

@@ -1,4 +1,4 @@
-//! The nouns of the protocol, each its own type so that none can stand in for another.
+//! Identifiers and basic values of the protocol. Each is a distinct type, so that they cannot be confused.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -6,49 +6,49 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node of the cluster: its place in the list of nodes, which it keeps for the life of the
-/// process, whoever comes or goes. Names travel on the wire, ids never do.
+/// A node's index in the list of nodes. It is stable for the lifetime of the process, even across membership
+/// changes. Messages carry names, never IDs.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct NodeId(pub u8);
 
 impl NodeId {
-    /// One that others speak of and this node's list does not have.
+    /// A node that peers mention, but that is not in this node's list.
     pub const UNLISTED: Self = Self(u8::MAX);
 }
 
-/// The place of a node's name among all names, the smallest first. The same at every node that
-/// has the same list, which ids are not.
+/// The position of a node's name in the sorted list of names. Unlike a [`NodeId`], it is the same on all nodes that
+/// have the same list.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct NamePlace(pub u8);
+pub struct NameRank(pub u8);
 
-impl NamePlace {
-    /// The place of `name` among `names`.
+impl NameRank {
+    /// The position of `name` among `names`.
     #[must_use]
     pub fn of<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Self {
         Self(u8::try_from(names.filter(|other| *other < name).count()).unwrap_or(u8::MAX))
     }
 }
 
-/// A group of addresses that move together: its place in the configured list.
+/// The index of a group in the configuration. A group is a set of addresses that move together.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct GroupId(pub u8);
 
-/// An address of a group: its place in the group's list.
+/// The index of an address within its group.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct AddressId(pub u8);
 
-/// A link to a peer: link `i` of this node speaks to link `i` of the peer.
+/// The index of a link to a peer. Link `i` of this node connects to link `i` of the peer.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct LinkId(pub u8);
 
-/// A health check: its place in the configured list.
+/// The index of a health check in the configuration.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct CheckId(pub u8);
 
 macro_rules! index {
     ($($id:ident),*) => {$(
         impl $id {
-            /// The place in its list.
+            /// The ID as a list index.
             #[must_use]
             pub fn index(self) -> usize {
                 usize::from(self.0)
@@ -58,7 +58,7 @@ macro_rules! index {
 }
 index!(NodeId, GroupId, AddressId, LinkId, CheckId);
 
-/// One life of a process: 128 random bits drawn at its start.
+/// Identifies one incarnation of a process: 128 random bits chosen at startup.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct BootId(pub u128);
 
@@ -75,8 +75,8 @@ impl fmt::Debug for BootId {
     }
 }
 
-/// Numbers the elections of a group; the fencing token of everything done in one.
-/// At most one node is ever elected in a term.
+/// The sequence number of a group's elections, and the fencing token for everything done under one. At most one
+/// node is ever elected in a term.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Term(pub u64);
 
@@ -88,19 +88,19 @@ impl Term {
     }
 }
 
-/// Numbers a node's sends within one boot, the same on all links. Strictly increasing.
+/// The sequence number of a message within one boot. Strictly increasing, and the same on all links.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SendNumber(pub u64);
 
-/// Names one request of a peer that waits for its answer. Opaque to the core.
+/// Identifies a peer's request that awaits its answer. Opaque to the core.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RequestId(pub u64);
 
-/// Names one command of a local operator that waits for its outcome. Opaque to the core.
+/// Identifies a local operator's command that awaits its result. Opaque to the core.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct OperatorId(pub u64);
 
-/// Names one cloud call of this boot.
+/// Identifies a cloud call within one boot.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct CallId(pub u64);
 
@@ -109,7 +109,7 @@ pub struct CallId(pub u64);
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// Of a configuration that was not scanned yet. Equal to no other.
+    /// The digest of a configuration that has not been scanned yet. Equal to no other digest.
     pub const UNKNOWN: Self = Self([0; 32]);
 
     /// This digest, unless it is [`Digest::UNKNOWN`].
@@ -133,7 +133,7 @@ fn hex_of<'a>(bytes: &[u8], digits: &'a mut [u8]) -> Result<&'a str, fmt::Error>
     str::from_utf8(digits).map_err(|_| fmt::Error)
 }
 
-/// A text that is no digest.
+/// The text is not a valid digest.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("a digest is sha256: and 64 hex digits, not {0:?}")]
 pub struct DigestError(pub String);
@@ -150,16 +150,16 @@ impl FromStr for Digest {
     }
 }
 
-/// How much a node wants to be master of a group: 1 (least) to 254 (most), as in VRRP
-/// (RFC 9568 section 5.2.4, whose 0 and 255 have meanings that do not exist here).
+/// A node's preference for becoming master of a group: 1 (lowest) to 254 (highest), as in VRRP (RFC 9568 section
+/// 5.2.4; the special values 0 and 255 do not exist here).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Priority(u8);
 
 impl Priority {
-    /// The least priority: that of a node on probation, or one whose checks took the rest away.
+    /// The lowest priority: that of a node on probation, or of one whose failing checks used up its priority.
     pub const LEAST: Self = Self(1);
 
-    /// This priority less `weight`, never below [`Priority::LEAST`].
+    /// This priority minus `weight`, but at least [`Priority::LEAST`].
     #[must_use]
     pub fn less(self, weight: u32) -> Self {
         let weight = u8::try_from(weight).unwrap_or(u8::MAX);
@@ -196,7 +196,7 @@ pub struct PriorityError(u8);
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The end of time: a deadline that never comes.
+    /// A deadline that is never reached.
     pub const NEVER: Self = Self(u64::MAX);
 
     /// A point `nanos` nanoseconds after the clock's zero.
@@ -217,13 +217,13 @@ impl Timestamp {
         self.0
     }
 
-    /// How long ago `earlier` was; zero if it lies ahead.
+    /// The time elapsed since `earlier`; zero if it is in the future.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// How long until this point; zero if it has passed.
+    /// The time from `now` until this point; zero if it has passed.
     #[must_use]
     pub fn left(self, now: Self) -> Duration {
         self.since(now)
@@ -255,48 +255,48 @@ impl Sub<Duration> for Timestamp {
     }
 }
 
-/// The cloud's name of one association of an address with an interface. Of an elastic IP each
-/// association gets a new one, so it tells a stale read from a move
-/// (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_AssociateAddress.html>). A
-/// secondary private address and a route have none: there it is the interface's id
+/// The cloud's ID for one association of an address with an interface. Each association of an Elastic IP gets a new
+/// ID, which distinguishes a stale read from a move
+/// (<https://docs.aws.amazon.com/AWSEC2/latest/APIReference/API_AssociateAddress.html>). Secondary private
+/// addresses and routes have no such ID, and use the interface's ID instead
 /// ([`crate::AddressKind::changes_have_ids`]).
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct AssociationId(pub Arc<str>);
 
-/// Who holds an address, as the cloud shows it.
+/// The owner of an address, according to the cloud.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum Holder {
     /// A node of the cluster.
     Node(NodeId),
-    /// An instance or interface outside the cluster, by its id.
+    /// The ID of an instance or interface outside the cluster.
     Outside(Arc<str>),
 }
 
-/// Why an election was held, in the journal's words.
+/// The cause of an election, as recorded in the event log.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Cause {
-    /// The master was silent for the master-down interval.
+    /// No heartbeat arrived from the master for the master-down interval.
     MasterSilent,
-    /// Refused connections or a new boot proved the master's process dead.
+    /// Refused connections or a new boot ID proved that the master's process is dead.
     MasterCrashed,
     /// The master stopped and resigned.
     Resigned,
     /// The master's own fatal check failed.
     CheckFailed,
-    /// An operator asked for it.
+    /// An operator requested a switchover.
     Switchover,
-    /// A node of higher priority took its place.
+    /// A node with a higher priority preempted the master.
     Preempt,
-    /// The cloud announced the end of the master's machine.
+    /// A proactive failover: the master's machine is going away or degraded, or its claims keep failing.
     Preventive,
-    /// No master was known since the node started.
+    /// No master has been known since the node started.
     Startup,
-    /// A Holding master heard a majority again.
+    /// A former master in the Holding role regained quorum.
     MajorityRegained,
 }
 
 impl Cause {
-    /// Whether the master before gave its mastership up.
+    /// Whether the previous master resigned voluntarily.
     #[must_use]
     pub fn is_given_up(self) -> bool {
         match self {
@@ -311,7 +311,7 @@ impl Cause {
         }
     }
 
-    /// The name in journal and status.
+    /// The name used in the event log and in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -328,23 +328,23 @@ impl Cause {
     }
 }
 
-/// A node's right to stand for election.
+/// A node's eligibility to become master.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Standing {
-    /// Not yet compared with the cluster.
+    /// The node's configuration has not been compared with the cluster's yet.
     Joining,
-    /// Its configuration differs from the reference.
+    /// The node's configuration differs from the reference.
     Quarantined,
-    /// Taken out by an operator.
+    /// An operator has enabled maintenance mode.
     Maintenance,
-    /// Back, and watched for a while: stands last.
+    /// The node has returned recently. It is eligible, but ranks last.
     Probation,
-    /// May stand.
+    /// The node is eligible.
     Ready,
 }
 
 impl Standing {
-    /// The name in journal and status.
+    /// The name used in the event log and in the status.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -356,7 +356,7 @@ impl Standing {
         }
     }
 
-    /// Whether a node of this standing may be voted for.
+    /// Whether a node in this state may receive votes.
     #[must_use]
     pub fn may_lead(self) -> bool {
         match self {
@@ -369,8 +369,8 @@ impl Standing {
 /// The last node known to have been elected in a group.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Elected {
-    /// In this term.
+    /// The term of the election.
     pub term: Term,
-    /// This node.
+    /// The elected node.
     pub node: NodeId,
 }

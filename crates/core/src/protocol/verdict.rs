@@ -1,31 +1,31 @@
-//! What a node makes of what it knows: is a group served, is the next failure an outage, and what
-//! is to be done.
+//! A node's assessment of each group: whether it is served, whether the next failure causes an outage, and what the
+//! operator should do.
 
 use std::sync::Arc;
 
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{CheckId, GroupId, Holder, NodeId, Priority, Standing};
 
-/// How bad it is. In this order, so that what is sorted begins with the worst.
+/// The health level of a group. Sorts worst first.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Level {
     /// Clients are not served.
     Down,
-    /// They are, and the next failure ends that.
+    /// Clients are served, but the next failure causes an outage.
     AtRisk,
-    /// This node hears no majority, and cannot tell.
+    /// This node has no quorum, and cannot determine the group's health.
     CutOff,
-    /// The others answer, and refuse this node.
+    /// The peers are reachable, but reject this node.
     Refused,
-    /// Served, and somebody could take over.
+    /// Clients are served, and a standby can take over.
     Ok,
 }
 
 impl Level {
-    /// Every level, the worst first.
+    /// Every level, worst first.
     pub const ALL: [Self; 5] = [Self::Down, Self::AtRisk, Self::CutOff, Self::Refused, Self::Ok];
 
-    /// The name in documents and metrics.
+    /// The name used in JSON documents and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -37,7 +37,7 @@ impl Level {
         }
     }
 
-    /// The word before a sentence.
+    /// The label that precedes a status message.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -50,65 +50,65 @@ impl Level {
     }
 }
 
-/// A node's judgement of one group, with its words.
+/// A node's health assessment of one group, with messages for the operator.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Verdict {
-    /// Which.
+    /// The group.
     pub group: GroupId,
-    /// What is the matter.
+    /// The assessment.
     pub finding: Finding,
-    /// The same in one sentence. Addresses are called by their IP where this node has read it, else
-    /// by their group.
+    /// The assessment in one sentence. Addresses are named by IP if this node has read it, otherwise by their
+    /// group.
     pub sentence: Arc<str>,
-    /// The reasons, each a sentence.
+    /// The reasons, one sentence each.
     pub why: Vec<Arc<str>>,
-    /// What helps, the most urgent first.
+    /// The remedies, most urgent first.
     pub remedy: Vec<Arc<str>>,
-    /// What may be left alone, and what must be.
+    /// What can safely be left alone, and what must not be touched.
     pub safe: Option<Arc<str>>,
-    /// Every balancer of the group but its master: the next one first.
-    pub able: Vec<Able>,
+    /// Every load balancer of the group except the master, in order of succession.
+    pub able: Vec<StandbyReadiness>,
 }
 
-/// What is the matter with a group.
+/// The health of a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Finding {
     /// Clients are not served.
     Down(Outage),
-    /// They are, and the next failure ends that.
+    /// Clients are served, but the next failure causes an outage.
     AtRisk {
-        /// Who has the addresses.
+        /// The owner of the addresses.
         holder: NodeId,
-        /// Whether it is known to serve.
-        service: Service,
-        /// Why nobody would follow.
+        /// The health of the owner's load balancer.
+        service: ServiceHealth,
+        /// Why no failover would happen.
         risk: Risk,
     },
-    /// This node hears no majority, and the others may have one.
+    /// This node has no quorum, but its peers may have one.
     CutOff {
-        /// Who has the addresses, as the cloud shows it.
+        /// The owner of the addresses, according to the cloud.
         holder: Option<Holder>,
     },
-    /// The others answer, and refuse this node.
+    /// The peers are reachable, but reject this node.
     Refused {
-        /// These.
+        /// The rejecting peers.
         by: Vec<NodeId>,
-        /// For what.
+        /// The reason for the rejection.
         differs: Mismatch,
     },
-    /// Nothing is.
+    /// The group is healthy.
     Ok {
         /// The master.
         holder: NodeId,
-        /// Whether it is known to serve.
-        service: Service,
-        /// Who would take over.
+        /// The health of the master's load balancer.
+        service: ServiceHealth,
+        /// The node that would take over.
         next: NodeId,
     },
 }
 
 impl Finding {
-    /// How bad it is.
+    /// The health level of this finding.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
@@ -124,37 +124,37 @@ impl Finding {
 /// Why clients are not served.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outage {
-    /// There is a master, and it has not got the addresses.
+    /// There is a master, but it does not own the addresses.
     NotMoved {
         /// The master.
         master: NodeId,
-        /// Who has them, if known.
+        /// The owner of the addresses, if known.
         holder: Option<Holder>,
     },
-    /// A fatal check fails where they are.
+    /// A fatal check fails on the owner of the addresses.
     Failing {
-        /// There.
+        /// The owner of the addresses.
         holder: NodeId,
-        /// Who takes over, if somebody can.
+        /// The node that takes over, if any can.
         next: Option<NodeId>,
     },
-    /// Nobody leads, and no node that is heard has them.
+    /// There is no master, and no reachable node owns the addresses.
     NoMaster {
-        /// Who has them, if known.
+        /// The owner of the addresses, if known.
         holder: Option<Holder>,
-        /// Who takes over, if somebody can.
+        /// The node that takes over, if any can.
         next: Option<NodeId>,
     },
 }
 
-/// Why the next failure is an outage.
+/// Why the next failure would cause an outage.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Risk {
-    /// No other balancer could take over.
+    /// No other load balancer can take over.
     NoStandby,
-    /// Nobody leads yet.
+    /// There is no master yet.
     NoMaster,
-    /// The master's daemon restarts, and its place is kept.
+    /// The master's daemon is restarting, and its role is reserved.
     Restarts,
     /// Flap damping would delay a failover.
     Damped,
@@ -162,49 +162,49 @@ pub enum Risk {
     Unverified,
 }
 
-/// What is known of the balancer behind the addresses.
+/// The health of the load balancer that owns the addresses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Service {
-    /// Its checks pass.
+pub enum ServiceHealth {
+    /// The load balancer's checks pass.
     Passes,
-    /// No check looks at it.
+    /// No check monitors the load balancer.
     Unchecked,
-    /// A check of less weight fails, or has not passed yet; or this node is a witness, which is not
-    /// told whether there are any.
+    /// A non-fatal check fails or has not passed yet; or this node is a witness, which does not know whether there
+    /// are checks.
     Untold,
 }
 
-/// Whether a node could take a group over.
+/// Whether a node can take over a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Able {
-    /// Who.
+pub struct StandbyReadiness {
+    /// The node.
     pub node: NodeId,
-    /// What keeps it from that; `None`: it could.
+    /// What prevents the node from taking over; `None` if it can.
     pub obstacle: Option<Obstacle>,
-    /// The same in words that go on after its name: "is not heard".
+    /// The obstacle as a phrase that follows the node's name, such as "is not heard".
     pub why: Option<Arc<str>>,
-    /// What helps.
+    /// The remedy for the obstacle.
     pub remedy: Option<Arc<str>>,
 }
 
-/// What would follow from each failure, and who may lead: for people.
+/// The output of `vipward explain`: the predicted outcome of each failure, and the nodes eligible to become master.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Explanation {
-    /// Of which group.
+    /// The group.
     pub group: GroupId,
-    /// How it is now.
+    /// The current state, in one sentence.
     pub sentence: Arc<str>,
-    /// Each thing that may fail, and what comes of that; empty where nobody leads.
-    pub cases: Vec<Case>,
-    /// Every balancer of the group, in the order in which they would lead.
+    /// Each possible failure with its outcome; empty if there is no master.
+    pub cases: Vec<FailureCase>,
+    /// Every load balancer of the group, in order of succession.
     pub candidates: Vec<Candidate>,
-    /// How the group comes back to its best node after a failover.
+    /// How the group fails back to its preferred node.
     pub back: Arc<str>,
 }
 
 /// One failure and its predicted outcome.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Case {
+pub struct FailureCase {
     /// The failure.
     pub failure: Failure,
     /// The effect on clients.
@@ -245,43 +245,43 @@ pub enum Prediction {
     AlreadyFailed,
 }
 
-/// A balancer of a group.
+/// A load balancer of a group, as listed by `vipward explain`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Candidate {
-    /// Who.
+    /// The node.
     pub node: NodeId,
-    /// Its priority in the file.
+    /// The node's configured priority.
     pub priority: Option<Priority>,
-    /// Whether it leads, or could.
+    /// Whether the node is master or can become master.
     pub able: bool,
-    /// The same in words, with what unblocks it.
+    /// The node's eligibility as text, with the remedy for any obstacle.
     pub says: Arc<str>,
 }
 
-/// What keeps a node from taking over.
+/// What prevents a node from taking over.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Obstacle {
-    /// Its process does not run: connections are refused.
+    /// The node's process is not running: connections are refused.
     Dead,
-    /// It is not heard.
+    /// The node is unreachable.
     Silent,
-    /// It answers, and refuses what this node says.
+    /// The node is reachable, but rejects this node's messages.
     Refuses(Mismatch),
-    /// A fatal check fails there. A peer that stops says the same.
+    /// A fatal check fails on the node. A peer that is stopping reports the same.
     Check,
-    /// Its standing.
+    /// The node is in this eligibility state.
     Standing(Standing),
-    /// It is being added, and is not yet a voter of every membership list that counts.
+    /// The node is being added, and is not yet a voter in every active membership list.
     MembershipChange,
-    /// Its daemon stops.
+    /// The node's daemon is stopping.
     Stops,
-    /// It votes for nobody but a master that restarts.
+    /// The node's vote is reserved for this restarting master.
     Keeps(NodeId),
-    /// It would lead, and could not move the addresses.
+    /// The node's preflight fails: it could be elected, but could not move the addresses.
     Preflight,
-    /// It could not be elected: with the master gone it hears no majority.
+    /// The node could not be elected, because it has no quorum without the master.
     NoMajority {
-        /// The voters that it lacks beside the master.
+        /// The voters that the node cannot reach, apart from the master.
         missing: Vec<NodeId>,
     },
 }

@@ -1,30 +1,31 @@
-//! How well a machine is: what it senses of itself, and what was decided for that.
+//! Host degradation signals, and the outcomes of proactive failover.
 
 use std::sync::Arc;
 
-/// What may be wrong with one machine and well with another. What follows the addresses is load, and no decline.
+/// A signal that can be degraded on one machine and healthy on another. A problem that moves with the VIPs is load,
+/// not degradation.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Decline {
-    /// Memory runs out.
+pub enum DegradationSignal {
+    /// Memory is running out.
     Memory,
-    /// Processes wait for memory.
+    /// Processes are stalled on memory.
     MemoryStall,
-    /// Processes wait for a disk.
+    /// Processes are stalled on disk I/O.
     DiskStall,
-    /// A file system reports errors, or can only be read any more.
+    /// A file system reports errors, or has become read-only.
     DiskErrors,
-    /// A file system fills up.
+    /// A file system is filling up.
     DiskFull,
-    /// The host gives the machine's processors to others.
+    /// CPU steal: the hypervisor gives this machine's CPU time to others.
     Steal,
-    /// Backends that do not answer this machine.
+    /// Backends do not respond to this machine.
     Backends,
     /// Heartbeats to every peer are lost.
     Link,
 }
 
-impl Decline {
-    /// Every one.
+impl DegradationSignal {
+    /// Every signal.
     pub const ALL: [Self; 8] = [
         Self::Memory,
         Self::MemoryStall,
@@ -36,7 +37,7 @@ impl Decline {
         Self::Link,
     ];
 
-    /// The name in the configuration, the journal and the metrics.
+    /// The name used in the configuration, the event log and metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -51,14 +52,14 @@ impl Decline {
         }
     }
 
-    /// The one of that name.
+    /// The signal with the given name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
     }
 
-    /// Whether a machine at `theirs` is so much better off than one at `own` that a move is worth it: seven tenths
-    /// of the value, or a third more backends.
+    /// Whether a machine at `theirs` is healthier than one at `own` by enough to justify a switchover: it has at
+    /// most 70% of the value or, for backends, this machine reaches at most two thirds as many.
     #[must_use]
     pub fn is_better(self, theirs: Permille, own: Permille) -> bool {
         let (theirs, own) = (u32::from(theirs.0), u32::from(own.0));
@@ -78,61 +79,61 @@ impl Decline {
     }
 }
 
-/// A share, in thousandths.
+/// A fraction, in thousandths.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Permille(pub u16);
 
 impl Permille {
-    /// The whole.
+    /// 100%.
     pub const ALL: Self = Self(1_000);
 }
 
-/// As whole per cent.
+/// Formats the value as a whole percentage.
 impl std::fmt::Display for Permille {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} %", (self.0 + 5) / 10)
     }
 }
 
-/// What a machine senses of itself.
+/// A machine's resource measurements.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Vitals {
-    /// What declines, the worst first.
-    pub declines: Vec<Declining>,
-    /// The newest value of everything that can be read.
-    pub values: Vec<(Decline, Permille)>,
-    /// What there is too much of, whichever machine has the addresses: one sentence each.
+    /// The degraded signals, worst first.
+    pub declines: Vec<Degradation>,
+    /// The latest value of every available signal.
+    pub values: Vec<(DegradationSignal, Permille)>,
+    /// Overload that would affect any machine that owns the VIPs, one sentence each.
     pub overload: Vec<Arc<str>>,
-    /// Whether a decline moves the groups away, or is only told.
+    /// Whether degradation triggers a switchover, as opposed to only being reported.
     pub acts: bool,
 }
 
-/// Something that declines.
+/// A signal that is degraded.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub struct Declining {
-    /// What.
-    pub signal: Decline,
-    /// How far it is.
+pub struct Degradation {
+    /// The signal.
+    pub signal: DegradationSignal,
+    /// The signal's value.
     pub value: Permille,
-    /// The same in a few words.
+    /// A short description.
     pub what: Arc<str>,
-    /// Whether it is a reason to move.
+    /// Whether the degradation justifies a switchover.
     pub moves: bool,
 }
 
-/// What came of a decline at a master.
+/// The outcome of degradation on a master.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Prevented {
-    /// The group was handed over.
+pub enum PreventionOutcome {
+    /// The group was switched over.
     Moved,
-    /// It would have been, if that were configured.
+    /// The group would have been switched over, if that were enabled.
     WouldMove,
-    /// It stays where it is.
+    /// The group stays on this node.
     Stayed,
 }
 
-impl Prevented {
-    /// The name in journal and metrics.
+impl PreventionOutcome {
+    /// The name used in the event log and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

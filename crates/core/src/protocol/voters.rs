@@ -1,10 +1,9 @@
-//! The list of voters, and how it changes while the cluster runs.
+//! Cluster membership, and how it changes while the cluster is running.
 //!
-//! One voter at a time is added, removed or replaced, by telling each node its new file. A list
-//! comes into force at a node when it is on its disk. From then on the node needs a majority of
-//! that list *and* of every one before, until every voter of the newest has reported it, and what was
-//! promised before that has run out: a majority of each list may have no voter in common. So a dead
-//! voter keeps no other from being replaced.
+//! Voters are added, removed or replaced one at a time, by giving each node its new file. A list becomes active on
+//! a node once it is on disk. The node then needs a majority of that list *and* of every earlier one, until every
+//! voter of the newest list has reported it and all earlier promises have expired; the majorities of two lists may
+//! have no voter in common. A dead voter therefore does not prevent the replacement of another.
 
 use vipward_faults::fault;
 
@@ -13,14 +12,15 @@ use std::sync::Arc;
 
 /// What the storage arbiter is called in a list. No node's name can be that.
 pub(crate) const ARBITER: &str = "#arbiter";
-/// What helps a node that missed several changes, which the others have brought to an end.
-const BEHIND: &str = "if every other node has this file, and its list in force, stop this daemon, empty its state \
-                      directory, and start it with this file";
-/// So many former lists may count beside the newest.
-const UNFINISHED: usize = 8;
+/// The remedy for a node that missed several changes which its peers have completed.
+const MISSED_CHANGES_REMEDY: &str = "if every other node has this file, and its list in force, stop this daemon, \
+                      empty its state directory, and start it with this file";
+/// Maximum number of former lists that may be active in addition to the newest.
+const MAX_FORMER_LISTS: usize = 8;
 
-/// A list of voters: by name, where each listens; a storage arbiter is one. A node that moves to other
-/// addresses is another voter, since the machine at the old ones may live on (rule: own list).
+/// A list of voters, including any storage arbiter: their names and listen addresses. A node that moves to
+/// different addresses is a different voter, because the machine at the old ones may still be running
+/// (rule: own list).
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Voters(Arc<BTreeMap<String, String>>);
 
@@ -36,12 +36,12 @@ impl Voters {
         nodes.chain(arbiter.then(|| (ARBITER.to_owned(), String::new()))).collect()
     }
 
-    /// Each name, and where that voter listens.
+    /// The name and listen addresses of each voter.
     pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
         self.0.iter()
     }
 
-    /// The same, to be written down.
+    /// The list as a map from name to listen addresses, for serialization.
     #[must_use]
     pub fn to_map(&self) -> BTreeMap<String, String> {
         self.0.as_ref().clone()
@@ -87,23 +87,23 @@ impl Voters {
     }
 }
 
-/// The lists of voters that count at a node.
+/// The lists of voters that are active on a node.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Membership {
-    /// The list in force.
+    /// The current list.
     pub voters: Voters,
-    /// Those before, the newest first, until every voter of the present one has reported that.
+    /// The earlier lists, newest first. They stay active until every voter of the current list has reported it.
     pub former: Vec<Voters>,
 }
 
 impl Membership {
-    /// One list, and no change of it under way.
+    /// A membership with one list and no change in progress.
     #[must_use]
     pub fn settled(voters: Voters) -> Self {
         Self { voters, former: Vec::new() }
     }
 
-    /// Whether no change is under way.
+    /// Whether no change is in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.former.is_empty()
@@ -114,7 +114,7 @@ impl Membership {
         Self { voters: self.voters.shared_with(known), ..self }
     }
 
-    /// Every list that counts, the newest first.
+    /// Every active list, newest first.
     pub fn lists(&self) -> impl Iterator<Item = &Voters> {
         std::iter::once(&self.voters).chain(&self.former)
     }
@@ -124,12 +124,12 @@ impl Membership {
         self.former.iter().any(|list| list.0.get(name).is_some_and(|at| !self.voters.has(name, at)))
     }
 
-    /// What counts once `new` is the list: every one before it as well (rule: every list counts).
+    /// The membership after changing to `new`. All earlier lists stay active (rule: every list counts).
     ///
     /// # Errors
     ///
-    /// One sentence: more than one voter would change, or too many changes are not over. Going back
-    /// is always possible.
+    /// More than one voter would change, no majority of a former list would remain, or too many changes are
+    /// unfinished. Reverting a change is always possible.
     #[fault(FormerMajorityLeft: lost = false)]
     pub fn change_to(&self, new: &Voters) -> Result<Self, String> {
         if *new == self.voters {
@@ -139,8 +139,8 @@ impl Membership {
         if !one && !self.former.contains(new) {
             return Err(format!(
                 "[[nodes]]: one voter is added, removed or replaced at a time, and here {}; change one, \
-                 and reload every node, before the next; {BEHIND}; if the old ones are gone for good, restart \
-                 this daemon with this file, and run `vipward bootstrap`",
+                 and reload every node, before the next; {MISSED_CHANGES_REMEDY}; if the old ones are gone \
+                 for good, restart this daemon with this file, and run `vipward bootstrap`",
                 changes.join(", ")
             ));
         }
@@ -149,14 +149,14 @@ impl Membership {
         if lost {
             return Err(format!(
                 "[[nodes]]: {} while earlier changes are not over, and no majority of a former list would be \
-                 left: every node of the present one has to be up and reloaded first; {BEHIND}; if one is gone \
-                 for good, restart this daemon with this file, and run `vipward bootstrap`",
+                 left: every node of the present one has to be up and reloaded first; {MISSED_CHANGES_REMEDY}; \
+                 if one is gone for good, restart this daemon with this file, and run `vipward bootstrap`",
                 changes.join(", ")
             ));
         }
-        if former.len() > UNFINISHED {
+        if former.len() > MAX_FORMER_LISTS {
             return Err(format!(
-                "[[nodes]]: {UNFINISHED} changes of the voters are not over: every node of the list has \
+                "[[nodes]]: {MAX_FORMER_LISTS} changes of the voters are not over: every node of the list has \
                  to be up and reloaded first; or put a former list back, and reload"
             ));
         }
@@ -171,7 +171,7 @@ impl Membership {
         let own: Vec<&Voters> = self.lists().filter(|list| !is_theirs(list)).collect();
         let lost = own.iter().any(|list| list.is_left_by(&other.voters));
         let former: Vec<Voters> = other.former.iter().chain(own).cloned().collect();
-        let follows = is_theirs(&self.voters) && !lost && former.len() <= UNFINISHED;
+        let follows = is_theirs(&self.voters) && !lost && former.len() <= MAX_FORMER_LISTS;
         follows.then(|| Self { voters: other.voters.clone(), former })
     }
 }

@@ -186,10 +186,10 @@ fn two_with_different_keys_name_each_other() {
 #[test]
 fn what_the_edge_finds_is_alarmed_as_long_as_it_is_so() {
     let mut rig = master();
-    let skew = Some(Skew::Ahead(std::time::Duration::from_secs(3600)));
+    let skew = Some(ClockSkew::Ahead(std::time::Duration::from_secs(3600)));
     rig.give(Input::Clock { peer: B, skew });
     rig.give(Input::Problems {
-        with: Surrounding::File,
+        with: ProblemSource::File,
         problems: vec!["[timing]: misses is 1".into()],
     });
     let alarms = rig.node.status(rig.now).alarms;
@@ -198,7 +198,7 @@ fn what_the_edge_finds_is_alarmed_as_long_as_it_is_so() {
     assert!(clock.contains("lb-b is 3600 s ahead of this node's"), "{clock}");
     assert_eq!(told(AlarmName::ReloadRefused), Some("[timing]: misses is 1"));
     rig.give(Input::Clock { peer: B, skew: None });
-    rig.give(Input::Problems { with: Surrounding::File, problems: Vec::new() });
+    rig.give(Input::Problems { with: ProblemSource::File, problems: Vec::new() });
     assert_eq!(rig.alarms(), []);
 }
 

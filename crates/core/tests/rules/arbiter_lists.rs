@@ -134,7 +134,7 @@ fn a_list_that_the_arbiter_left_behind_is_not_taken_over() {
     net.run(H * 200);
     // when `lb-a` loses its disk, and is given its former file again,
     net.kill(A);
-    net.give_disk(A, Durable::default());
+    net.give_disk(A, PersistentState::default());
     assert_eq!(net.tell(A, replaced(A, false)), Vec::<String>::new());
     net.start(A);
     net.run(H * 200);

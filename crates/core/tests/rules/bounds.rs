@@ -128,11 +128,11 @@ fn a_node_whose_terms_nobody_believes_says_so_and_so_do_the_others() {
     let members = net.membership(W);
     net.kill(W);
     let absurd = Term(1 << 50);
-    let disk = Durable {
+    let disk = PersistentState {
         ceiling: absurd,
         elected: vec![absurd],
         membership: members,
-        ..Durable::default()
+        ..PersistentState::default()
     };
     net.give_disk(W, disk);
     net.start(W);

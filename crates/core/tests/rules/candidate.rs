@@ -112,7 +112,7 @@ fn wins_with_a_majority_and_leads_from_before_the_request_was_sent() {
     );
     // It heartbeats at once, and says that it leads.
     let beat = &beats(&out, W)[0];
-    let mastered = Mastered { term: request.term, lease: LEASE };
+    let mastered = MasterLease { term: request.term, lease: LEASE };
     assert_eq!(beat.groups[0].mastered, Some(mastered));
     assert_eq!(beats(&out, A).len(), 1);
 }

@@ -31,7 +31,7 @@ fn all_links_refused_and_all_connections_closed_prove_a_crash() {
     let out = rig.refuses(A, SECOND);
     let request = candidacy(&out);
     assert_eq!(request.cause, Cause::MasterCrashed);
-    assert_eq!(request.evidence, Some(Evidence { node: A, boot: boot(A, 1) }));
+    assert_eq!(request.evidence, Some(CrashEvidence { node: A, boot: boot(A, 1) }));
     assert!(
         events(&out)
             .iter()
@@ -115,12 +115,12 @@ fn a_new_life_that_answers_proves_the_old_one_dead() {
     // and on the other, or that one is refused,
     let out = rig.new_life_answers(A, 2, SECOND);
     // then the life that led is dead.
-    assert_eq!(candidacy(&out).evidence, Some(Evidence { node: A, boot: boot(A, 1) }));
+    assert_eq!(candidacy(&out).evidence, Some(CrashEvidence { node: A, boot: boot(A, 1) }));
     let mut rig = two_links();
     rig.give(Input::Connections { peer: A, open: 0 });
     rig.new_life_answers(A, 2, LINK);
     let out = rig.refuses(A, SECOND);
-    assert_eq!(candidacy(&out).evidence, Some(Evidence { node: A, boot: boot(A, 1) }));
+    assert_eq!(candidacy(&out).evidence, Some(CrashEvidence { node: A, boot: boot(A, 1) }));
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_voter_without_the_evidence_probes_and_answers_when_it_knows() {
     let mut rig = witness();
     rig.beat(A, Beat::master(TERM));
     let mut request = rig.vote_request(B, TERM + 1);
-    request.evidence = Some(Evidence { node: A, boot: boot(A, 1) });
+    request.evidence = Some(CrashEvidence { node: A, boot: boot(A, 1) });
     // when a request names the evidence, then it probes, and answers nothing yet;
     let out = rig.request(B, Request::Vote(request));
     assert_eq!(probes(&out), [A]);
@@ -270,7 +270,7 @@ fn a_voter_that_hears_the_master_denies_within_one_interval() {
     let mut rig = witness();
     rig.beat(A, Beat::master(TERM));
     let mut request = rig.vote_request(B, TERM + 1);
-    request.evidence = Some(Evidence { node: A, boot: boot(A, 1) });
+    request.evidence = Some(CrashEvidence { node: A, boot: boot(A, 1) });
     rig.request(B, Request::Vote(request.clone()));
     // The probe met silence: it is denied after one H, not later.
     assert_eq!(votes(&rig.pass(H - TICK)), []);
@@ -284,7 +284,7 @@ fn evidence_against_another_life_than_the_one_promised_helps_nothing() {
     let mut rig = witness();
     rig.beat(A, Beat::master(TERM));
     let mut request = rig.vote_request(B, TERM + 1);
-    request.evidence = Some(Evidence { node: A, boot: boot(A, 9) });
+    request.evidence = Some(CrashEvidence { node: A, boot: boot(A, 9) });
     let out = rig.request(B, Request::Vote(request));
     assert_eq!(denial(&out).reason, DenialReason::PromisedToMaster(A));
 }
@@ -293,7 +293,7 @@ fn evidence_against_another_life_than_the_one_promised_helps_nothing() {
 fn nobody_is_talked_into_its_own_death() {
     let mut rig = master();
     let mut request = rig.vote_request(B, 900);
-    request.evidence = Some(Evidence { node: A, boot: rig.me() });
+    request.evidence = Some(CrashEvidence { node: A, boot: rig.me() });
     let out = rig.request(B, Request::Vote(request));
     assert_eq!(denial(&out).reason, DenialReason::PromisedToMaster(A));
     assert_eq!(probes(&out), []);
@@ -318,7 +318,7 @@ fn without_crash_detection_refusals_prove_nothing() {
     // And a request that names evidence is a request like any other.
     let mut rig = backup_of(off(B));
     let mut request = rig.vote_request(A, 900);
-    request.evidence = Some(Evidence { node: A, boot: boot(A, 1) });
+    request.evidence = Some(CrashEvidence { node: A, boot: boot(A, 1) });
     assert_eq!(votes(&rig.request(A, Request::Vote(request))), [Vote::Granted], "its own promise");
 }
 

@@ -15,7 +15,7 @@ struct Machines {
     net: Net,
     acts: bool,
     /// By node: what it senses, and whether that is raised.
-    senses: [Vec<(Decline, u16, bool)>; 2],
+    senses: [Vec<(DegradationSignal, u16, bool)>; 2],
 }
 
 impl Machines {
@@ -26,13 +26,13 @@ impl Machines {
     fn vitals(&self, node: usize) -> Vitals {
         let senses = &self.senses[node];
         let raised = senses.iter().filter(|(_, _, raised)| *raised);
-        let declines = raised.map(|(signal, value, _)| Declining {
+        let declines = raised.map(|(signal, value, _)| Degradation {
             signal: *signal,
             value: Permille(*value),
             what: format!("{} {}", signal.as_str(), Permille(*value)).into(),
             moves: true,
         });
-        let mut values: Vec<_> = Decline::ALL.map(|it| (it, Permille(0))).into();
+        let mut values: Vec<_> = DegradationSignal::ALL.map(|it| (it, Permille(0))).into();
         for (signal, value, _) in senses {
             values.retain(|(known, _)| known != signal);
             values.push((*signal, Permille(*value)));
@@ -51,7 +51,7 @@ impl Machines {
         }
     }
 
-    fn decided(&self) -> Vec<(Prevented, String)> {
+    fn decided(&self) -> Vec<(PreventionOutcome, String)> {
         let events = self.net.journal.iter().filter_map(|(_, _, event)| {
             let EventKind::PreventionDecided { outcome, reason, .. } = &event.kind else {
                 return None;
@@ -72,12 +72,12 @@ impl Machines {
 fn a_machine_that_declines_hands_over_to_one_that_is_better_off() {
     let mut machines = Machines::new(true);
     machines.run(MINUTE);
-    machines.senses[0] = vec![(Decline::Memory, 910, true)];
-    machines.senses[1] = vec![(Decline::Memory, 380, false)];
+    machines.senses[0] = vec![(DegradationSignal::Memory, 910, true)];
+    machines.senses[1] = vec![(DegradationSignal::Memory, 380, false)];
     machines.run(MINUTE);
     assert_eq!(machines.net.masters(), [B]);
     let expected = "handed web over to lb-b: memory 91 %; lb-b has 38 %";
-    assert_eq!(machines.decided(), [(Prevented::Moved, expected.into())]);
+    assert_eq!(machines.decided(), [(PreventionOutcome::Moved, expected.into())]);
     let (severity, told) = machines.alarm(A, "declining").unwrap();
     assert_eq!(
         (severity, &*told),
@@ -92,23 +92,23 @@ fn a_machine_that_declines_hands_over_to_one_that_is_better_off() {
 #[test]
 fn while_it_only_watches_it_says_what_it_would_have_done_once() {
     let mut machines = Machines::new(false);
-    machines.senses[0] = vec![(Decline::DiskStall, 860, true)];
+    machines.senses[0] = vec![(DegradationSignal::DiskStall, 860, true)];
     machines.run(HOUR);
     assert_eq!(machines.net.masters(), [A]);
     let expected = "would have handed web over to lb-b: disk-stall 86 %; lb-b has 0 %";
-    assert_eq!(machines.decided(), [(Prevented::WouldMove, expected.into())]);
+    assert_eq!(machines.decided(), [(PreventionOutcome::WouldMove, expected.into())]);
     assert!(machines.alarm(A, "declining").unwrap().1.contains("[prevention] only watches"));
 }
 
 #[test]
 fn nothing_moves_to_a_machine_that_is_as_bad() {
     for (signal, own, theirs, moves) in [
-        (Decline::Memory, 900, 631, false),
-        (Decline::Memory, 900, 630, true),
+        (DegradationSignal::Memory, 900, 631, false),
+        (DegradationSignal::Memory, 900, 630, true),
         // Of eight backends this one reaches five: a third fewer than eight, and not than seven.
-        (Decline::Backends, 375, 0, true),
-        (Decline::Backends, 375, 125, false),
-        (Decline::Backends, 1_000, 1_000, false),
+        (DegradationSignal::Backends, 375, 0, true),
+        (DegradationSignal::Backends, 375, 125, false),
+        (DegradationSignal::Backends, 1_000, 1_000, false),
     ] {
         let mut machines = Machines::new(true);
         machines.senses[0] = vec![(signal, own, true)];
@@ -117,8 +117,8 @@ fn nothing_moves_to_a_machine_that_is_as_bad() {
         let expected = if moves { B } else { A };
         assert_eq!(machines.net.masters(), [expected], "{signal:?} {own} {theirs}");
         let (outcome, told) = machines.decided().pop().unwrap();
-        assert_eq!(outcome == Prevented::Moved, moves);
-        if signal == Decline::Backends && !moves {
+        assert_eq!(outcome == PreventionOutcome::Moved, moves);
+        if signal == DegradationSignal::Backends && !moves {
             assert!(told.ends_with("lb-b sees the same: the backends are ill"), "{told}");
         }
         if !moves {
@@ -131,8 +131,8 @@ fn nothing_moves_to_a_machine_that_is_as_bad() {
 #[test]
 fn one_that_declines_by_something_else_takes_nothing_over() {
     let mut machines = Machines::new(true);
-    machines.senses[0] = vec![(Decline::Steal, 200, true)];
-    machines.senses[1] = vec![(Decline::DiskFull, 960, true)];
+    machines.senses[0] = vec![(DegradationSignal::Steal, 200, true)];
+    machines.senses[1] = vec![(DegradationSignal::DiskFull, 960, true)];
     machines.run(MINUTE * 30);
     assert_eq!(machines.net.masters(), [A]);
 }
@@ -140,7 +140,7 @@ fn one_that_declines_by_something_else_takes_nothing_over() {
 #[test]
 fn what_comes_along_with_the_traffic_is_load_and_moves_once_a_day() {
     let mut machines = Machines::new(true);
-    let load = vec![(Decline::Steal, 200, true)];
+    let load = vec![(DegradationSignal::Steal, 200, true)];
     let mut moves = 0;
     for _ in 0..23 * 12 {
         let master = machines.net.masters()[0];
@@ -159,22 +159,27 @@ fn what_comes_along_with_the_traffic_is_load_and_moves_once_a_day() {
 #[test]
 fn two_moves_a_day_are_enough() {
     let mut machines = Machines::new(true);
-    let declines = [Decline::Memory, Decline::DiskStall, Decline::DiskFull, Decline::Steal];
+    let declines = [
+        DegradationSignal::Memory,
+        DegradationSignal::DiskStall,
+        DegradationSignal::DiskFull,
+        DegradationSignal::Steal,
+    ];
     for signal in declines {
         let master = machines.net.masters()[0];
         machines.senses = [Vec::new(), Vec::new()];
         machines.senses[master.index()] = vec![(signal, 990, true)];
         machines.run(MINUTE * 40);
     }
-    let outcomes: Vec<Prevented> =
+    let outcomes: Vec<PreventionOutcome> =
         machines.decided().into_iter().map(|(outcome, _)| outcome).collect();
-    assert_eq!(outcomes[..2], [Prevented::Moved; 2], "{:?}", machines.decided());
-    assert!(outcomes[2..].iter().all(|it| *it == Prevented::Stayed), "{outcomes:?}");
+    assert_eq!(outcomes[..2], [PreventionOutcome::Moved; 2], "{:?}", machines.decided());
+    assert!(outcomes[2..].iter().all(|it| *it == PreventionOutcome::Stayed), "{outcomes:?}");
     let (_, told) = machines.decided().pop().unwrap();
     assert!(told.ends_with("2 of 2 preventive moves of today are used"), "{told}");
     // A day later it may go on.
     machines.run(HOUR * 24);
-    assert_eq!(machines.decided().pop().unwrap().0, Prevented::Moved);
+    assert_eq!(machines.decided().pop().unwrap().0, PreventionOutcome::Moved);
 }
 
 #[test]
@@ -182,7 +187,7 @@ fn while_a_voter_is_missing_or_after_a_move_nothing_moves() {
     let mut machines = Machines::new(true);
     machines.net.kill(W);
     machines.run(MINUTE);
-    machines.senses[0] = vec![(Decline::Memory, 990, true)];
+    machines.senses[0] = vec![(DegradationSignal::Memory, 990, true)];
     machines.run(MINUTE * 5);
     assert_eq!(machines.net.masters(), [A]);
     assert!(machines.decided().pop().unwrap().1.ends_with("witness is not heard"));
@@ -200,7 +205,7 @@ fn while_a_voter_is_missing_or_after_a_move_nothing_moves() {
 #[test]
 fn a_neighbour_that_does_not_look_at_itself_is_not_asked() {
     let mut machines = Machines::new(true);
-    machines.senses[0] = vec![(Decline::Memory, 990, true)];
+    machines.senses[0] = vec![(DegradationSignal::Memory, 990, true)];
     for _ in 0..60 {
         let vitals = machines.vitals(0);
         machines.net.give(A, Input::Vitals(Some(vitals)));
@@ -213,7 +218,7 @@ fn a_neighbour_that_does_not_look_at_itself_is_not_asked() {
 #[test]
 fn a_machine_that_declines_stands_after_the_others_and_stands_all_the_same() {
     let mut machines = Machines::new(true);
-    machines.senses[1] = vec![(Decline::Memory, 990, true)];
+    machines.senses[1] = vec![(DegradationSignal::Memory, 990, true)];
     machines.run(MINUTE);
     machines.net.kill(A);
     machines.run(MINUTE);
@@ -223,7 +228,7 @@ fn a_machine_that_declines_stands_after_the_others_and_stands_all_the_same() {
 #[test]
 fn what_was_sensed_long_ago_is_not_known_any_more() {
     let mut machines = Machines::new(true);
-    machines.senses[0] = vec![(Decline::Memory, 990, true)];
+    machines.senses[0] = vec![(DegradationSignal::Memory, 990, true)];
     machines.net.give(W, Input::DeadlineReached);
     let vitals = machines.vitals(0);
     machines.net.give(A, Input::Vitals(Some(vitals)));

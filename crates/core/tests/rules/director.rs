@@ -40,7 +40,7 @@ fn a_returned_director_preempts_when_it_knows_the_connections() {
     net.run(Duration::from_secs(300));
     assert_eq!(net.masters(), [B]);
     assert_eq!(alarm(&net, B), None);
-    assert_eq!(net.whole(A).followed, Some(Followed { known: 10, of: 200, master: B }));
+    assert_eq!(net.whole(A).followed, Some(LvsSyncProgress { known: 10, of: 200, master: B }));
     // Some come and go between two looks.
     net.give(A, knows(170));
     net.run(Duration::from_secs(1));

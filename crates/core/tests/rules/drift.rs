@@ -123,7 +123,12 @@ fn what_cannot_be_read_is_alarmed() {
     let mut rig = rejoining(scanned(B), OURS);
     let problem = |text: &str| {
         let problems = vec![text.into()];
-        Input::Manifest(Inventory { digest: OURS, stopped: false, unapplied: Vec::new(), problems })
+        Input::Manifest(ConfigScan {
+            digest: OURS,
+            stopped: false,
+            unapplied: Vec::new(),
+            problems,
+        })
     };
     let said = |rig: &Rig| rig.node.status(rig.now).alarms[0].2.to_string();
     rig.give(problem("cannot read /etc/nginx/a"));

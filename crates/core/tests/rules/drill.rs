@@ -16,7 +16,7 @@ fn drill(asked_at: u64) -> Drill {
 }
 
 fn tell(net: &mut Net, by: NodeId, to: NodeId, step: DrillStep, drill: Drill) -> OperatorResult {
-    let order = DrillOrder { drill, step };
+    let order = DrillCommand { drill, step };
     net.told.clear();
     net.give(by, Input::Drill { id: OperatorId(9), to, order });
     net.run(H);
@@ -76,7 +76,10 @@ fn whatever_is_wrong_is_a_reason_to_refuse() {
     net.give(A, Input::Preflight { problems: vec!["no permission".into()] });
     assert_eq!(said(net), "its preflight fails; it has the alarm preflight");
     let mut net = calm();
-    net.give(A, Input::Problems { with: Surrounding::File, problems: vec!["misses is 1".into()] });
+    net.give(
+        A,
+        Input::Problems { with: ProblemSource::File, problems: vec!["misses is 1".into()] },
+    );
     assert_eq!(said(net), "it has the alarm reload-refused");
     let mut net = calm();
     net.give(A, switchover(Some(B), false));
@@ -166,7 +169,7 @@ fn a_restarted_daemon_records_the_end_of_a_drill_although_it_would_refuse_a_new_
 fn a_drill_is_refused_during_a_switchover() {
     let mut net = Net::settled();
     net.give(A, switchover(Some(B), false));
-    let order = DrillOrder { drill: drill(1), step: DrillStep::Open };
+    let order = DrillCommand { drill: drill(1), step: DrillStep::Open };
     net.give(A, Input::Drill { id: OperatorId(9), to: A, order });
     assert!(refusal(net.told.pop().unwrap()).contains("on its way"));
 }

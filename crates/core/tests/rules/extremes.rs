@@ -57,8 +57,12 @@ impl Dice {
         [Cause::MasterSilent, Cause::Startup, Cause::Preempt, Cause::MasterCrashed, Cause::Resigned]
             [self.n(5) as usize]
     }
-    fn hold(&mut self) -> Option<Hold> {
-        self.b().then(|| Hold { node: self.node(), term: Term(self.big()), left: self.d() })
+    fn hold(&mut self) -> Option<RestartReservation> {
+        self.b().then(|| RestartReservation {
+            node: self.node(),
+            term: Term(self.big()),
+            left: self.d(),
+        })
     }
     fn elected(&mut self) -> Option<Elected> {
         self.b().then(|| Elected { term: Term(self.big()), node: self.node() })
@@ -113,7 +117,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                     seen: Term(dice.big()),
                     mastered: dice
                         .b()
-                        .then(|| Mastered { term: Term(dice.big()), lease: dice.d() }),
+                        .then(|| MasterLease { term: Term(dice.big()), lease: dice.d() }),
                     elected: dice.elected(),
                     elected_term: Term(dice.big()),
                     hold: dice.hold(),
@@ -156,13 +160,13 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                 preflight_ok: dice.b(),
                 holds: dice.b(),
                 priority: dice.priority().unwrap_or(Priority::LEAST),
-                name: std::cmp::Reverse(NamePlace(dice.n(256) as u8)),
+                name: std::cmp::Reverse(NameRank(dice.n(256) as u8)),
             },
             digest: dice.digest(),
             reference: dice.reference(),
             exception: dice.b().then_some(Exception::ColdStart),
             cause: dice.cause(),
-            evidence: dice.b().then(|| Evidence { node: dice.node(), boot }),
+            evidence: dice.b().then(|| CrashEvidence { node: dice.node(), boot }),
         })),
         5 => {
             let list = (0..dice.n(3)).map(|_| dice.take_back()).collect();

@@ -75,7 +75,7 @@ pub(crate) struct Rig {
     pub(crate) config: Arc<Config>,
     pub(crate) now: Timestamp,
     /// What was last written, if anything.
-    pub(crate) disk: Option<Durable>,
+    pub(crate) disk: Option<PersistentState>,
     /// Whether writing works; while it does not, nothing is answered.
     pub(crate) writes: bool,
     /// Peers that answer every heartbeat and take-back at once.
@@ -94,7 +94,7 @@ pub(crate) struct Rig {
     /// What they say of how long this node was away.
     pub(crate) away: Option<Duration>,
     /// The place that they keep.
-    pub(crate) hold: Option<Hold>,
+    pub(crate) hold: Option<RestartReservation>,
     /// The lists of voters that peers report; one that is not here knows no changes of them.
     pub(crate) lists: BTreeMap<NodeId, Membership>,
     /// Whether others have agreed with these.
@@ -110,10 +110,15 @@ pub(crate) struct Rig {
 impl Rig {
     /// Starts at zero, with a disk that was written before.
     pub(crate) fn new(config: Config) -> Self {
-        Self::start(config, 1, Some(Durable::default()), at(0))
+        Self::start(config, 1, Some(PersistentState::default()), at(0))
     }
 
-    pub(crate) fn start(config: Config, life: u128, disk: Option<Durable>, now: Timestamp) -> Self {
+    pub(crate) fn start(
+        config: Config,
+        life: u128,
+        disk: Option<PersistentState>,
+        now: Timestamp,
+    ) -> Self {
         choose_mutation();
         let config = Arc::new(config);
         let lives = vec![1; config.nodes.len()];
@@ -121,7 +126,7 @@ impl Rig {
         // Whoever has a disk has the list of voters on it.
         let disk = disk.map(|disk| {
             let membership = disk.membership.or(Some(Membership::settled(config.voters())));
-            Durable { membership, ..disk }
+            PersistentState { membership, ..disk }
         });
         let node = Node::new(Arc::clone(&config), me, 1, disk.clone(), now);
         let mut rig = Self {

@@ -339,8 +339,10 @@ fn a_list_from_other_links_is_not_this_nodes() {
             config.nodes.iter_mut().for_each(|node| node.at = format!("{}:9", node.name));
         })
     };
-    let disk =
-        Durable { membership: Some(Membership::settled(config(A).voters())), ..Durable::default() };
+    let disk = PersistentState {
+        membership: Some(Membership::settled(config(A).voters())),
+        ..PersistentState::default()
+    };
     let mut net = Net::new([moved(A), moved(B), moved(W)]);
     for id in [A, B, W] {
         net.kill(id);

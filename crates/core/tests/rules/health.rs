@@ -215,7 +215,7 @@ fn certificates_are_an_alarm_and_nothing_else() {
     // Given a backup, when a certificate is about to end, then an alarm says so,
     let mut rig = backup();
     let ends = |at: &str| Input::Problems {
-        with: Surrounding::Certificates,
+        with: ProblemSource::Certificates,
         problems: vec![format!("ends {at}").into()],
     };
     let out = rig.give(ends("tomorrow"));
@@ -226,7 +226,7 @@ fn certificates_are_an_alarm_and_nothing_else() {
     assert_eq!(rig.give(ends("tomorrow")), []);
     // and anew with another sentence, until it is over.
     assert_ne!(rig.give(ends("today")), []);
-    rig.give(Input::Problems { with: Surrounding::Certificates, problems: Vec::new() });
+    rig.give(Input::Problems { with: ProblemSource::Certificates, problems: Vec::new() });
     assert_eq!(rig.alarms(), []);
 }
 

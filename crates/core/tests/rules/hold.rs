@@ -18,8 +18,8 @@ fn holds(me: NodeId) -> Config {
 }
 
 /// What `lb-a` asks for when it leaves the term of the scenes.
-fn place(term: u64, left: Duration) -> Hold {
-    Hold { node: A, term: Term(term), left }
+fn place(term: u64, left: Duration) -> RestartReservation {
+    RestartReservation { node: A, term: Term(term), left }
 }
 
 /// `lb-b`, which heard `lb-a` ask for its place in its last heartbeat, just now.
@@ -466,7 +466,7 @@ fn a_place_that_is_kept_overrides_no_promise_to_another() {
     let out = rig.request(B, Request::Vote(request));
     assert_eq!(votes(&out), [Vote::Granted]);
     // when it hears that others keep lb-a's place, and lb-a comes back,
-    let hold = Hold { node: A, term: Term(TERM), left: Duration::from_secs(30) };
+    let hold = RestartReservation { node: A, term: Term(TERM), left: Duration::from_secs(30) };
     rig.hear(B, Beat { hold: Some(hold), ..Beat::idle() });
     rig.lives[A.index()] = 2;
     let mut out = rig.ask(A, 9);

@@ -26,7 +26,7 @@ pub(crate) struct Judge {
     /// Everything it ordered.
     pub(crate) all: Vec<Output>,
     promise: Option<Promise>,
-    pending: Vec<Durable>,
+    pending: Vec<PersistentState>,
     calls: Vec<CloudCall>,
     sent: Vec<(NodeId, Request)>,
     asked: BTreeMap<u64, (NodeId, BootId, Request)>,
@@ -38,7 +38,7 @@ pub(crate) struct Judge {
     used: BTreeMap<NodeId, u64>,
     stood: Term,
     elected: Term,
-    written: Durable,
+    written: PersistentState,
     next_id: u64,
     /// Commands that were not told their outcome yet.
     commands: BTreeSet<u64>,
@@ -82,7 +82,7 @@ impl Judge {
             used: BTreeMap::new(),
             stood: Term(0),
             elected: Term(0),
-            written: Durable::default(),
+            written: PersistentState::default(),
             next_id: 0,
             commands: BTreeSet::new(),
             passed: Passed::new(),
@@ -187,7 +187,7 @@ impl Judge {
                     let mut request = self.rig.vote_request(node, *used);
                     request.lease = lease(*length);
                     let dead = self.other(!*from);
-                    let dead = Evidence { node: dead, boot: boot(dead, 1) };
+                    let dead = CrashEvidence { node: dead, boot: boot(dead, 1) };
                     request.evidence = Some(dead).filter(|_| *evidence);
                     request.reference = self.rig.reference;
                     self.passed.dress_request(node, &mut request);

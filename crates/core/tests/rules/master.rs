@@ -199,7 +199,7 @@ fn a_heartbeat_that_is_due_soon_goes_out_with_a_peers() {
 fn a_heartbeat_claims_mastership_only_under_a_valid_lease() {
     let mut rig = master();
     let term = rig.group().term;
-    assert_eq!(next_beat(&mut rig, B).groups[0].mastered, Some(Mastered { term, lease: LEASE }));
+    assert_eq!(next_beat(&mut rig, B).groups[0].mastered, Some(MasterLease { term, lease: LEASE }));
     let mut rig = holding();
     let beat = next_beat(&mut rig, B);
     assert_eq!(beat.groups[0].mastered, None);

@@ -309,8 +309,10 @@ fn a_master_is_not_taken_out_before_it_has_handed_over() {
 
 #[test]
 fn a_restart_with_another_list_is_a_reload() {
-    let disk =
-        Durable { membership: Some(Membership::settled(config(A).voters())), ..Durable::default() };
+    let disk = PersistentState {
+        membership: Some(Membership::settled(config(A).voters())),
+        ..PersistentState::default()
+    };
     let mut rig = Rig::start(replaced(config(A)), 1, Some(disk), at(0));
     let out = rig.give(Input::DeadlineReached);
     let both =
@@ -326,8 +328,10 @@ fn a_restart_with_another_list_is_a_reload() {
 
 #[test]
 fn a_restart_with_two_changes_stays_with_the_list_of_before() {
-    let disk =
-        Durable { membership: Some(Membership::settled(config(A).voters())), ..Durable::default() };
+    let disk = PersistentState {
+        membership: Some(Membership::settled(config(A).voters())),
+        ..PersistentState::default()
+    };
     let two = added(replaced(config(A)));
     let mut rig = Rig::start(two, 1, Some(disk), at(0));
     rig.answering = vec![B, W];
@@ -423,7 +427,7 @@ fn one_that_missed_changes_takes_over_the_lists_of_a_voter_and_keeps_its_own() {
         (vec![third], None),
     ] {
         let of = |former| Membership { voters: file.voters(), former };
-        let disk = Durable { membership: Some(own.clone()), ..Durable::default() };
+        let disk = PersistentState { membership: Some(own.clone()), ..PersistentState::default() };
         let mut rig = Rig::start(file.clone(), 1, Some(disk), at(0));
         rig.lists.insert(come, of(former));
         rig.answering = vec![come];
@@ -469,7 +473,7 @@ fn of_equals_the_smaller_name_wins_whoever_came_last() {
     let config = with(added(config(B)), |config| {
         config.groups[0].priorities = vec![None, Some(priority(100)), None, Some(priority(100))];
     });
-    assert_eq!(config.name_place(D), NamePlace(0));
+    assert_eq!(config.name_place(D), NameRank(0));
     assert!(config.name_place(D) < config.name_place(B));
 }
 
@@ -517,7 +521,7 @@ fn one_that_refuses_this_node_is_not_probed_without_end() {
 }
 
 /// What is to be written.
-fn persists(out: &[Output]) -> impl Iterator<Item = &Durable> {
+fn persists(out: &[Output]) -> impl Iterator<Item = &PersistentState> {
     out.iter().filter_map(|output| {
         let Output::Persist(durable) = output else { return None };
         Some(durable)

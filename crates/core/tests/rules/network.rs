@@ -20,7 +20,7 @@ struct Host {
     config: Arc<Config>,
     boot: BootId,
     lives: u128,
-    disk: Option<Durable>,
+    disk: Option<PersistentState>,
     /// By node: the life that its requests name.
     knows: Vec<Option<BootId>>,
 }
@@ -165,11 +165,11 @@ impl Net {
     }
 
     /// What a node that does not run finds on its disk.
-    pub(crate) fn give_disk(&mut self, id: NodeId, disk: Durable) {
+    pub(crate) fn give_disk(&mut self, id: NodeId, disk: PersistentState) {
         self.hosts[id.index()].disk = Some(disk);
     }
 
-    pub(crate) fn disk(&self, id: NodeId) -> Option<Durable> {
+    pub(crate) fn disk(&self, id: NodeId) -> Option<PersistentState> {
         self.hosts[id.index()].disk.clone()
     }
 

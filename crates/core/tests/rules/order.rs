@@ -111,7 +111,7 @@ fn ranks_order_standing_preflight_holder_priority_and_name() {
         preflight_ok,
         holds,
         priority: priority(value),
-        name: std::cmp::Reverse(NamePlace(name.0)),
+        name: std::cmp::Reverse(NameRank(name.0)),
     };
     let best_first = [
         rank(Standing::Ready, true, true, 1, B),

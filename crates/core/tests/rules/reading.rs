@@ -200,7 +200,7 @@ pub(crate) fn probes(out: &[Output]) -> Vec<NodeId> {
     probes.collect()
 }
 
-pub(crate) fn persists(out: &[Output]) -> Vec<Durable> {
+pub(crate) fn persists(out: &[Output]) -> Vec<PersistentState> {
     let persists = out.iter().filter_map(|output| {
         if let Output::Persist(durable) = output {
             return Some(durable.clone());

@@ -18,7 +18,7 @@ pub(crate) fn reference(term: u64, count: u64, digest: Digest) -> Reference {
 
 /// `lb-b` started just now; the others know a reference with that digest, and `lb-a` leads.
 pub(crate) fn rejoining(config: Config, digest: Digest) -> Rig {
-    let mut rig = Rig::start(config, 2, Some(Durable::default()), at(100_000));
+    let mut rig = Rig::start(config, 2, Some(PersistentState::default()), at(100_000));
     rig.reference = Some(reference(SET_IN, 0, digest));
     rig.held = held_by("assoc-a", A);
     rig.give(Input::DeadlineReached);
@@ -69,7 +69,7 @@ pub(crate) fn scanned(me: NodeId) -> Config {
 }
 
 pub(crate) fn found(digest: Digest) -> Input {
-    Input::Manifest(Inventory {
+    Input::Manifest(ConfigScan {
         digest,
         stopped: false,
         unapplied: Vec::new(),
@@ -79,7 +79,7 @@ pub(crate) fn found(digest: Digest) -> Input {
 
 pub(crate) fn unapplied(digest: Digest) -> Input {
     let unapplied = vec!["/etc/nginx/nginx.conf".into()];
-    Input::Manifest(Inventory { digest, stopped: false, unapplied, problems: Vec::new() })
+    Input::Manifest(ConfigScan { digest, stopped: false, unapplied, problems: Vec::new() })
 }
 
 /// The files of a node whose own configuration alone is compared change.

@@ -231,7 +231,7 @@ fn at_a_start_the_first_read_of_the_cloud_is_waited_for_but_not_for_ever() {
 fn a_long_lease_of_long_ago_mutes_no_restart() {
     // Given a cluster that had a long lease once, when a day with a short one has passed,
     let long = Duration::from_secs(100);
-    let disk = Durable { longest_promise: long, ..Durable::default() };
+    let disk = PersistentState { longest_promise: long, ..PersistentState::default() };
     let mut rig = Rig::start(config(W), 1, Some(disk), at(0));
     rig.answering = vec![A, B];
     let minutes = |rig: &mut Rig, count| {

@@ -9,7 +9,7 @@ use crate::fixture::{LEASE, WEB};
 /// What a peer's heartbeat says; by default that of an idle Ready node.
 #[derive(Clone)]
 pub(crate) struct Beat {
-    pub(crate) mastered: Option<Mastered>,
+    pub(crate) mastered: Option<MasterLease>,
     pub(crate) elected: Option<Elected>,
     pub(crate) standing: Standing,
     pub(crate) up_for: Duration,
@@ -24,7 +24,7 @@ pub(crate) struct Beat {
     pub(crate) seen: Term,
     pub(crate) elected_term: Term,
     pub(crate) take_backs: Vec<TakeBack>,
-    pub(crate) hold: Option<Hold>,
+    pub(crate) hold: Option<RestartReservation>,
 }
 
 impl Beat {
@@ -50,11 +50,11 @@ impl Beat {
     }
 
     pub(crate) fn master(term: u64) -> Self {
-        Self { mastered: Some(Mastered { term: Term(term), lease: LEASE }), ..Self::idle() }
+        Self { mastered: Some(MasterLease { term: Term(term), lease: LEASE }), ..Self::idle() }
     }
 
     pub(crate) fn lease(mut self, lease: Duration) -> Self {
-        self.mastered = self.mastered.map(|mastered| Mastered { lease, ..mastered });
+        self.mastered = self.mastered.map(|mastered| MasterLease { lease, ..mastered });
         self
     }
 

@@ -93,7 +93,8 @@ fn the_highest_reference_of_the_majority_counts() {
 
 #[test]
 fn a_reference_on_the_own_disk_counts_as_well() {
-    let disk = Durable { reference: Some(reference(9, 0, OTHER)), ..Durable::default() };
+    let disk =
+        PersistentState { reference: Some(reference(9, 0, OTHER)), ..PersistentState::default() };
     let mut rig = Rig::start(config(B), 2, Some(disk), at(100_000));
     rig.reference = Some(reference(SET_IN, 0, OURS));
     rig.give(Input::DeadlineReached);

@@ -6,8 +6,8 @@ use crate::fixture::*;
 use crate::reading::*;
 use crate::scenes::*;
 
-fn durable(ceiling: u64) -> Durable {
-    Durable { ceiling: Term(ceiling), ..Durable::default() }
+fn durable(ceiling: u64) -> PersistentState {
+    PersistentState { ceiling: Term(ceiling), ..PersistentState::default() }
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn one_candidacy_one_term_also_across_a_restart() {
 #[test]
 fn one_candidacy_one_term_across_a_restart_that_the_disk_write_did_not_outrun() {
     // Given a node whose disk is so slow that nothing is written in its whole life,
-    let disk = Some(Durable { ceiling: Term(1_000), ..Durable::default() });
+    let disk = Some(PersistentState { ceiling: Term(1_000), ..PersistentState::default() });
     let terms: Vec<Term> = (1..=2)
         .filter_map(|life| {
             let mut rig = Rig::start(config(B), life, disk.clone(), at(0));
@@ -254,7 +254,7 @@ fn a_muted_voter_acknowledges_and_does_not_renew() {
 #[test]
 fn the_mute_lasts_as_long_as_the_longest_lease_ever_promised_and_any_heard_meanwhile() {
     // Given a voter whose disk says that it once promised 5 s,
-    let disk = Durable { longest_promise: millis(5_000), ..Durable::default() };
+    let disk = PersistentState { longest_promise: millis(5_000), ..PersistentState::default() };
     let mut rig = Rig::start(config(W), 2, Some(disk), at(0));
     assert_eq!(rig.node.status(rig.now).muted, millis(5_000));
     // when it hears a master name 7 s, then it is muted for 7 s from its start;

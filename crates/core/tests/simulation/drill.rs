@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipward_core::{Drill, DrillKind, DrillOrder, DrillStep, Input};
+use vipward_core::{Drill, DrillCommand, DrillKind, DrillStep, Input};
 
 use crate::availability::FATAL;
 use crate::faults::Fault;
@@ -49,7 +49,7 @@ impl World {
         let voters: Vec<_> = self.hosts[drill.node.index()].config.members().collect();
         voters.into_iter().all(|to| {
             let command = self.commands.len();
-            self.ask(to.index(), |id| Input::Drill { id, to, order: DrillOrder { drill, step } });
+            self.ask(to.index(), |id| Input::Drill { id, to, order: DrillCommand { drill, step } });
             self.commands.get(command).is_some_and(|it| matches!(it.done, Some(Ok(_))))
         })
     }

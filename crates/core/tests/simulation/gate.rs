@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::{
-    Config, Differences, Digest, GroupId, Input, Inventory, NodeId, OperatorId, PullOutcome,
+    Config, ConfigScan, Differences, Digest, GroupId, Input, NodeId, OperatorId, PullOutcome,
     Repair, Switchover,
 };
 
@@ -213,7 +213,7 @@ impl World {
         let digest = files.digest();
         self.step(
             node,
-            Input::Manifest(Inventory { digest, unapplied, stopped: false, problems: Vec::new() }),
+            Input::Manifest(ConfigScan { digest, unapplied, stopped: false, problems: Vec::new() }),
         );
     }
 

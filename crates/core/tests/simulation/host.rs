@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vipward_core::{Answer, CallId, Config, Durable, Node, Request};
+use vipward_core::{Answer, CallId, Config, Node, PersistentState, Request};
 
 use crate::clock::{Clock, Nanos};
 use crate::gate::Files;
@@ -30,9 +30,9 @@ pub(crate) struct Host {
     pub(crate) frozen: Option<Freeze>,
     /// What waits until it thaws.
     pub(crate) backlog: Vec<Event>,
-    pub(crate) disk: Option<Durable>,
+    pub(crate) disk: Option<PersistentState>,
     /// What it held before the last write.
-    pub(crate) disk_before: Option<Durable>,
+    pub(crate) disk_before: Option<PersistentState>,
     pub(crate) disk_fails: bool,
     /// Since when a term is in use that the disk does not know.
     pub(crate) short_since: Option<Nanos>,
@@ -79,10 +79,10 @@ pub(crate) struct Process {
     /// Cloud calls that were ordered and have not left yet.
     pub(crate) unsent: Vec<CallId>,
     /// A write under way, and the one after it.
-    pub(crate) writing: Option<Durable>,
-    pub(crate) write_next: Option<Durable>,
+    pub(crate) writing: Option<PersistentState>,
+    pub(crate) write_next: Option<PersistentState>,
     /// What could not be written, and is tried again when the disk mends.
-    pub(crate) unwritten: Option<Durable>,
+    pub(crate) unwritten: Option<PersistentState>,
     /// Since when it was asked to stop.
     pub(crate) stopping: Option<Nanos>,
     /// What its edge knows of the kernel.

@@ -2,8 +2,8 @@
 
 use vipward_core::{
     Admission, Answer, Association, CallOutcome, CallReply, CloudCall, Condition, Config, Digest,
-    Durable, EventKind, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, Holder, Input, Membership,
-    Operation, Output, Reference, Renewal, Request, TakeBack, Vote, Voters,
+    EventKind, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, Holder, Input, Membership, Operation,
+    Output, PersistentState, Reference, Renewal, Request, TakeBack, Vote, Voters,
 };
 
 use crate::gate::GatePlan;
@@ -114,7 +114,7 @@ pub(crate) fn input(plan: &Plan, input: &Input) -> String {
     }
 }
 
-pub(crate) fn show_durable(durable: &Durable) -> String {
+pub(crate) fn show_durable(durable: &PersistentState) -> String {
     let elected: Vec<u64> = durable.elected.iter().map(|term| term.0).collect();
     let reference = show_reference(durable.reference);
     let admissions: Vec<String> = durable.admissions.iter().map(show_admission).collect();

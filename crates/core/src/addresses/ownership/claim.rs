@@ -1,28 +1,32 @@
-//! The calls of a claim: ordered under the lease, confirmed, fenced, their outcomes recorded.
+//! The cloud calls of a claim: issues them under the lease, confirms and fences them, and records their results.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Address, Calling, Ground, Known, Ownership, Plan, RETRY_LEAST, RETRY_MOST};
+use super::{
+    Address, CallAuthorization, MAX_RETRY_DELAY, MIN_RETRY_DELAY, Ownership, OwnershipState,
+    PendingCall, Plan,
+};
 use vipward_faults::fault;
 
-use crate::addresses::authority::{Authority, Lead};
-use crate::cluster::budget::Turn;
+use crate::addresses::authority::{Authority, LeaseState};
+use crate::cluster::rate_limit::CallPriority;
 use crate::cluster::shared::Cx;
+use crate::protocol::address_kind::Fencing;
 use crate::protocol::config::ClaimMode;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::{Association, CallOutcome, CallReply};
-use crate::protocol::kind::Fencing;
 use crate::protocol::output::{CloudCall, Condition, Operation, Output};
 use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Timestamp};
 
-/// After so many failures in a row there is an alarm.
-const FAILURES_ALARMED: u32 = 3;
-/// After so many, a master whom somebody else could replace hands over.
-pub(crate) const FAILURES_HANDED_OVER: u32 = 5;
+/// Number of consecutive failures that raises an alarm.
+const FAILURES_BEFORE_ALARM: u32 = 3;
+/// Number of consecutive failures after which a master resigns, if a standby can take over.
+pub(crate) const FAILURES_BEFORE_HANDOVER: u32 = 5;
 
-/// An association that the cloud refused so often to end is taken over without that: one refusal may be a race.
-const REFUSALS: u32 = 2;
+/// After the cloud has refused this often to remove an association, the address is claimed without removing it. A
+/// single refusal may be a race.
+const MAX_RELEASE_REFUSALS: u32 = 2;
 
 impl Ownership {
     /// Whether this master's claims fail so persistently that another node should try. If it has some of the VIPs,
@@ -34,7 +38,7 @@ impl Ownership {
             let pending = matches!(address.plan, Plan::Claim { .. });
             pending
                 && (address.denied
-                    || address.failures.saturating_add(reads) >= FAILURES_HANDED_OVER)
+                    || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER)
         };
         let mut addresses = self.addresses.iter().filter(|address| !address.is_announced());
         addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
@@ -75,7 +79,9 @@ impl Ownership {
     #[fault(CallUnconfirmed: permitted = enough)]
     #[fault(DiskAwaited: permitted = permitted && cx.s.disk.elected.get(of.group.index()).is_some_and(|it| *it >= term))]
     pub(super) fn drive_address(&mut self, cx: &mut Cx<'_>, of: &Authority, id: AddressId) {
-        let Some(Lead { term, cause, lease_until, confirmed, is_ending }) = of.lead else { return };
+        let Some(LeaseState { term, cause, lease_until, confirmed, is_ending }) = of.lead else {
+            return;
+        };
         let Some(address) = self.addresses.get_mut(id.index()) else { return };
         let Plan::Claim { permit, why } = address.plan else { return };
         if address.is_announced() {
@@ -83,9 +89,9 @@ impl Ownership {
         }
         let calling = address.calling.is_some();
         if is_ending || calling || cx.now < address.retry_at {
-            if permit == Ground::Votes {
+            if permit == CallAuthorization::Votes {
                 // The votes permit a call in the step that won them, and no later one.
-                address.plan = Plan::Claim { permit: Ground::Undecided, why };
+                address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
             }
             return;
         }
@@ -93,7 +99,7 @@ impl Ownership {
         let fenced = cx.s.config.claim == ClaimMode::Fenced || uncertain;
         let Some(operation) = address.next_operation(id, fenced, cx.s.config.me) else {
             // Not without a fresh look, and then decided anew; after a read that failed, its pause.
-            address.plan = Plan::Claim { permit: Ground::Undecided, why };
+            address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
             let looked = address.looked_at.is_some_and(|at| at >= address.changed_at);
             let idle = self.reading.is_empty() && self.read_failures == 0;
             if idle && !looked {
@@ -103,38 +109,40 @@ impl Ownership {
         };
         let throttle = cx.s.config.throttle;
         let tokens = address.price(&operation);
-        let turn = Turn::of(throttle, address.rank, address.failures >= FAILURES_ALARMED);
+        let turn =
+            CallPriority::of(throttle, address.rank, address.failures >= FAILURES_BEFORE_ALARM);
         let ready_at = cx.s.budget.ready_at(throttle, turn, tokens);
         if cx.now < ready_at {
             // Others may take what comes back until then: it is looked at again, and confirmed.
             address.retry_at = ready_at;
-            address.plan = Plan::Claim { permit: Ground::Undecided, why };
+            address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
             return;
         }
         let interval = cx.s.interval();
         let enough = lease_until.left(cx.now) >= interval;
         let permitted = match permit {
-            Ground::Votes => enough,
-            Ground::After(send) => confirmed > send && enough,
-            Ground::Undecided => false,
+            CallAuthorization::Votes => enough,
+            CallAuthorization::After(send) => confirmed > send && enough,
+            CallAuthorization::Undecided => false,
         };
         if !permitted {
-            if !matches!(permit, Ground::After(_)) {
+            if !matches!(permit, CallAuthorization::After(_)) {
                 // Decided here: from now on a majority must answer, at once.
-                address.plan = Plan::Claim { permit: Ground::After(cx.s.last_send), why };
+                address.plan =
+                    Plan::Claim { permit: CallAuthorization::After(cx.s.last_send), why };
                 cx.s.beat_now = true;
             }
             return;
         }
         // Each later call is decided anew.
-        address.plan = Plan::Claim { permit: Ground::Undecided, why };
+        address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
         let not_after = lease_until - interval;
         cx.s.budget.take(cx.now, throttle, tokens);
         address.prepaid = operation.begins_fenced_claim();
         let call = cx.s.new_call();
         let ordered = operation.clone();
         address.calling =
-            Some(Calling { call, operation: ordered, term, not_after, revoked: false });
+            Some(PendingCall { call, operation: ordered, term, not_after, revoked: false });
         address.remember_before();
         let kind = EventKind::CallStarted {
             call,
@@ -218,7 +226,7 @@ impl Ownership {
         cx: &mut Cx<'_>,
         of: &Authority,
         id: AddressId,
-        calling: &Calling,
+        calling: &PendingCall,
         outcome: &CallOutcome,
     ) {
         let now = cx.now;
@@ -229,7 +237,7 @@ impl Ownership {
         address.prepaid &= matches!(outcome, CallOutcome::Ok(CallReply::Disassociated));
         match outcome {
             CallOutcome::Ok(CallReply::Associated(association)) => {
-                address.known = Known::Owned(association.clone());
+                address.known = OwnershipState::Owned(association.clone());
                 let holder = Holder::Node(cx.s.config.me);
                 address.last_holder = Some(holder.clone());
                 address.observed =
@@ -250,7 +258,7 @@ impl Ownership {
                 return;
             }
             CallOutcome::Ok(CallReply::Disassociated) => {
-                address.known = Known::NotOwned(None);
+                address.known = OwnershipState::NotOwned(None);
                 address.last_holder = None;
                 address.observed = Some((None, now));
                 address.failures = 0;
@@ -259,7 +267,7 @@ impl Ownership {
             CallOutcome::Ok(CallReply::Described(_))
             | CallOutcome::Timeout
             | CallOutcome::Error { .. } => {
-                address.known = Known::Unknown;
+                address.known = OwnershipState::Unknown;
                 address.uncertain = true;
                 address.observed = None;
                 address.failed(cx, true);
@@ -281,7 +289,7 @@ impl Ownership {
         if of.lead.is_some_and(|lead| lead.term != calling.term)
             && matches!(address.plan, Plan::Settled)
         {
-            address.plan = Plan::Claim { permit: Ground::Undecided, why: "takeover" };
+            address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why: "takeover" };
         }
         let failures = address.failures;
         self.changed(cx, of, id, before, "a call ended");
@@ -295,7 +303,7 @@ impl Ownership {
         failures: u32,
         last: &CallOutcome,
     ) {
-        if failures >= FAILURES_ALARMED {
+        if failures >= FAILURES_BEFORE_ALARM {
             let what = last.detail().unwrap_or_else(|| last.as_str().into());
             cx.raise(AlarmName::ClaimFailing(of.group, id), || {
                 format!("calls for the address keep failing ({what}); see `vipward events`")
@@ -334,7 +342,7 @@ impl Address {
 
     /// Whether the cloud has refused again and again to end that association.
     fn is_kept(&self, held: &AssociationId) -> bool {
-        self.kept.as_ref().is_some_and(|(id, times)| id == held && *times >= REFUSALS)
+        self.kept.as_ref().is_some_and(|(id, times)| id == held && *times >= MAX_RELEASE_REFUSALS)
     }
 
     /// What a call costs of the budget. A fenced claim is paid for before it begins, so that no
@@ -357,7 +365,7 @@ impl Address {
     fn failed(&mut self, cx: &mut Cx<'_>, backs_off: bool) {
         self.failures = self.failures.saturating_add(1);
         let exponent = if backs_off { self.failures.min(5) } else { 0 };
-        let most = (RETRY_LEAST * (1 << exponent)).min(RETRY_MOST);
+        let most = (MIN_RETRY_DELAY * (1 << exponent)).min(MAX_RETRY_DELAY);
         let again = cx.now + cx.s.random.up_to(most);
         self.retry_at = again;
     }
@@ -365,7 +373,7 @@ impl Address {
 
 impl Plan {
     /// What is left to do about an address that was claimed.
-    #[fault(ClaimNotSettled = Self::Claim { permit: Ground::Undecided, why: "again" })]
+    #[fault(ClaimNotSettled = Self::Claim { permit: CallAuthorization::Undecided, why: "again" })]
     fn after_success() -> Self {
         Self::Settled
     }

@@ -1,4 +1,4 @@
-//! Whose vote the arbiter's is, and what follows from that: for people.
+//! Messages that explain who holds the arbiter's vote, and the consequences.
 
 use std::sync::Arc;
 

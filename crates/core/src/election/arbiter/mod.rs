@@ -1,8 +1,8 @@
-//! The record of a storage arbiter in a group: when its vote is taken, and what it gives.
+//! The storage arbiter's role in a group's election: when its vote is acquired, and what the vote allows.
 
-mod drive;
 mod explain;
 mod outcome;
 mod record;
+mod requests;
 
 pub(crate) use record::Record;

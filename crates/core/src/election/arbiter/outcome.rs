@@ -1,26 +1,26 @@
-//! What comes of a request to the arbiter's storage.
+//! Handles the results of requests to the arbiter's storage.
 
 use std::sync::Arc;
 
-use super::record::{Calling, Taken};
+use super::record::{AcquiredVote, PendingRequest};
 use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
-use crate::election::group::{Group, Renewed, Role};
+use crate::election::group::{Group, RenewedPromise, Role};
 use crate::protocol::arbiter::{ArbiterOutcome, ArbiterRecord, ArbiterVote, RecordVersion};
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::types::CallId;
 
-/// So many failures in a row are a problem; one lost answer is none.
-const FAILURES: u32 = 2;
-/// The first pause after a failure is at most this share of an answer's time-out.
-const FIRST_PAUSE: u32 = 8;
+/// Number of consecutive failures that counts as a problem. One lost response does not.
+const FAILURE_THRESHOLD: u32 = 2;
+/// The request timeout is divided by this to get the base of the exponential backoff.
+const INITIAL_BACKOFF_DIVISOR: u32 = 8;
 
 impl Group {
     /// A request of this group ended.
     #[fault(ArbiterFromAnswer: taken = taken.map(|it| {
         let until = cx.now + crate::protocol::timing::own_lease(cx.s.arbiter_lease());
-        Taken { promise: Renewed { until, ..it.promise }, ..it }
+        AcquiredVote { promise: RenewedPromise { until, ..it.promise }, ..it }
     }))]
     #[fault(ArbiterRefusalCounts: taken = {
         if let (ArbiterOutcome::Changed, Some(it)) = (&outcome, taken) {
@@ -43,12 +43,12 @@ impl Group {
         let Some(calling) = self.record.calling.take_if(|calling| calling.call == call) else {
             return;
         };
-        let Calling { sent_at, until, write, .. } = calling;
+        let PendingRequest { sent_at, until, write, .. } = calling;
         // What comes later than any answer should is looked up instead.
         let late = || ArbiterOutcome::Unknown { what: "no answer in time".into() };
         let outcome = if until <= cx.now { late() } else { outcome };
         let taken = write.as_ref().and_then(|(record, promise)| {
-            Some(Taken { nonce: record.nonce, term: record.term, promise: (*promise)? })
+            Some(AcquiredVote { nonce: record.nonce, term: record.term, promise: (*promise)? })
         });
         match (outcome, write) {
             (ArbiterOutcome::Read(Some((record, _))), _) if !self.believes(cx.s, &record) => {
@@ -98,7 +98,7 @@ impl Group {
         &mut self,
         cx: &mut Cx<'_>,
         record: (ArbiterRecord, RecordVersion),
-        taken: Option<Taken>,
+        taken: Option<AcquiredVote>,
     ) {
         let before = self.record.vote();
         // Writes that were lost were for an older version: none of them can be applied any more.
@@ -155,12 +155,12 @@ impl Group {
 
     /// The vote is this node's: for the mastership that asked for it, or for the candidacy to come.
     /// It counts from when it was asked for, whenever the answer came (rule: vote from the write).
-    fn count_arbiter(&mut self, taken: Taken) {
+    fn count_arbiter(&mut self, taken: AcquiredVote) {
         match &mut self.role {
             Role::Master(mastership) if mastership.term == taken.term => {
                 let before = mastership.arbiter.map_or_else(Default::default, |it| it.until);
                 let until = taken.promise.until.max(before);
-                mastership.arbiter = Some(Renewed { until, ..taken.promise });
+                mastership.arbiter = Some(RenewedPromise { until, ..taken.promise });
             }
             Role::None | Role::Backup | Role::Master(_) | Role::Holding(_) => {
                 self.record.taken = Some(taken);
@@ -183,7 +183,7 @@ impl Group {
         if first && reads_at_once {
             self.record.retry_at = cx.now;
         }
-        if self.record.failures >= FAILURES {
+        if self.record.failures >= FAILURE_THRESHOLD {
             cx.s.arbiter_problem = Some(what);
         }
     }
@@ -191,7 +191,8 @@ impl Group {
     /// A pause before the next request: full jitter, longer with each failure.
     fn pause(&mut self, cx: &mut Cx<'_>) {
         let longest = cx.s.arbiter_timeout();
-        let most = (longest / FIRST_PAUSE * (1 << self.record.failures.min(5))).min(longest);
+        let most =
+            (longest / INITIAL_BACKOFF_DIVISOR * (1 << self.record.failures.min(5))).min(longest);
         self.record.failures = self.record.failures.saturating_add(1);
         self.record.retry_at = cx.now + cx.s.random.up_to(most);
     }

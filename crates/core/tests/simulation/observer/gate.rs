@@ -7,7 +7,8 @@ mod probation;
 mod told;
 
 use vipward_core::{
-    Admission, BootId, Digest, Durable, Heartbeat, Input, NodeId, Reference, Request, Standing,
+    Admission, BootId, Digest, Heartbeat, Input, NodeId, PersistentState, Reference, Request,
+    Standing,
 };
 
 use crate::clock::{Moment, Nanos};
@@ -223,7 +224,12 @@ impl Observer {
     }
 
     /// A process reads its disk; `tampered` if that is not what was last written.
-    pub(crate) fn disk_read(&mut self, node: usize, disk: Option<&Durable>, tampered: bool) {
+    pub(crate) fn disk_read(
+        &mut self,
+        node: usize,
+        disk: Option<&PersistentState>,
+        tampered: bool,
+    ) {
         let read = disk.and_then(|disk| disk.reference);
         let known = &mut self.gate.on_disk[node];
         *known = if tampered { read } else { (*known).max(read) };
@@ -256,13 +262,13 @@ impl Observer {
         *answered = (*answered).max(asked);
     }
 
-    pub(crate) fn written(&mut self, node: usize, durable: &Durable) {
+    pub(crate) fn written(&mut self, node: usize, durable: &PersistentState) {
         let known = &mut self.gate.on_disk[node];
         *known = (*known).max(durable.reference);
     }
 
     /// A process starts, and has to prove itself.
-    pub(super) fn gate_born(&mut self, node: usize, disk: Option<&Durable>) {
+    pub(super) fn gate_born(&mut self, node: usize, disk: Option<&PersistentState>) {
         self.gate.boots[node].push(self.lives[node].boot);
         let config = &self.lives[node].config;
         let maintained = disk.is_some_and(|disk| disk.maintenance) && self.is_balancer(node);

@@ -1,7 +1,7 @@
 //! Who is counted: a majority of the list of voters in force, and while that is being changed of the
 //! one before as well (rule: every list counts).
 
-use vipward_core::{Config, Durable, Membership, Voters};
+use vipward_core::{Config, Membership, PersistentState, Voters};
 
 use crate::plan::{ARBITER, SEATS};
 
@@ -14,7 +14,7 @@ const MOST: usize = 16;
 
 impl Lists {
     /// As a disk has them, or else the file.
-    pub(crate) fn new(config: &Config, disk: Option<&Durable>) -> Self {
+    pub(crate) fn new(config: &Config, disk: Option<&PersistentState>) -> Self {
         let bits = |voters: &Voters| {
             let nodes = config.nodes.iter().enumerate();
             let is_in =

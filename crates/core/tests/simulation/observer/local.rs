@@ -1,6 +1,6 @@
 //! What a role means on its machine: the kernel's addresses and the operator's hooks follow it.
 
-use vipward_core::{Durable, Event, EventKind, Hook, OnIsolation, Presence, RoleName};
+use vipward_core::{Event, EventKind, Hook, OnIsolation, PersistentState, Presence, RoleName};
 
 use crate::clock::Nanos;
 use crate::kernel::Place;
@@ -28,7 +28,7 @@ pub(crate) struct Local {
 
 impl Local {
     /// Of a life that starts with this on its disk.
-    pub(super) fn new(disk: Option<&Durable>) -> Self {
+    pub(super) fn new(disk: Option<&PersistentState>) -> Self {
         let mut local = Self::default();
         let elected = disk.into_iter().flat_map(|disk| &disk.elected);
         for (floor, term) in local.floor.iter_mut().zip(elected) {

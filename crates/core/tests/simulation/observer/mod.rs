@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_core::{
-    BootId, Cause, Config, Durable, Heartbeat, Input, NodeId, Output, Request, RoleName, Standing,
-    TakeBack, TakeBackKind, VoteRequest,
+    BootId, Cause, Config, Heartbeat, Input, NodeId, Output, PersistentState, Request, RoleName,
+    Standing, TakeBack, TakeBackKind, VoteRequest,
 };
 
 use crate::clock::{Moment, Nanos};
@@ -198,7 +198,7 @@ impl Observer {
         (number, boot): (u32, BootId),
         at: Moment,
         config: &Arc<Config>,
-        disk: Option<&Durable>,
+        disk: Option<&PersistentState>,
     ) {
         let longest_promise = disk.map(|disk| disk.longest_promise).unwrap_or_default();
         let mute = config.timing.lease().max(longest_promise);

@@ -1,6 +1,8 @@
 //! What nodes say of themselves and of the reference, and what of it reaches whom.
 
-use vipward_core::{Admission, Answer, BootId, Digest, Durable, Heartbeat, NodeId, Reference};
+use vipward_core::{
+    Admission, Answer, BootId, Digest, Heartbeat, NodeId, PersistentState, Reference,
+};
 
 use crate::clock::Moment;
 use crate::observer::gate::{Said, View};
@@ -146,7 +148,7 @@ impl Observer {
         &mut self,
         node: usize,
         at: Moment,
-        durable: &Durable,
+        durable: &PersistentState,
     ) {
         self.speaks(node, at, durable.reference, false);
         self.speaks_of(node, &durable.admissions);

@@ -1,29 +1,29 @@
-//! What this node senses of its machine, and what it says of that to others (rule: decline).
+//! This machine's degradation signals, and what the node reports about them to its peers (rule: decline).
 
 use std::time::Duration;
 
 use crate::cluster::shared::Shared;
 use crate::protocol::command::{Done, OperatorResult, Refusal};
 use crate::protocol::types::{NodeId, Timestamp};
-use crate::protocol::vitals::{Decline, Declining, Permille, Vitals};
+use crate::protocol::vitals::{Degradation, DegradationSignal, Permille, Vitals};
 
-/// What is older is not known any more: it is told each ten seconds.
-const FRESH: Duration = Duration::from_secs(40);
-/// What came along with the addresses moves nothing for so long.
-const SPARED: Duration = Duration::from_secs(24 * 3600);
+/// Older measurements are treated as unknown. They are reported every ten seconds.
+const MAX_VITALS_AGE: Duration = Duration::from_secs(40);
+/// How long a signal that degraded when the addresses arrived is prevented from causing a move.
+const SUPPRESSION_PERIOD: Duration = Duration::from_secs(24 * 3600);
 
-/// What a node knows of its machine.
+/// A node's view of its machine's health.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
-pub(crate) struct Senses {
+pub(crate) struct HostHealth {
     vitals: Option<Vitals>,
     told_at: Timestamp,
     /// What turned out to be load, and until when it moves nothing.
-    spared: Vec<(Decline, Timestamp)>,
+    spared: Vec<(DegradationSignal, Timestamp)>,
     /// When this node last began to hand over for a decline, or ended it.
     pub(crate) moved_at: Option<Timestamp>,
 }
 
-impl Senses {
+impl HostHealth {
     pub(crate) fn tell(&mut self, now: Timestamp, vitals: Option<Vitals>) {
         self.vitals = vitals;
         self.told_at = now;
@@ -32,28 +32,28 @@ impl Senses {
 
     /// The newest vitals, while that is fresh.
     pub(crate) fn now(&self, now: Timestamp) -> Option<&Vitals> {
-        self.vitals.as_ref().filter(|_| now.since(self.told_at) <= FRESH)
+        self.vitals.as_ref().filter(|_| now.since(self.told_at) <= MAX_VITALS_AGE)
     }
 
-    fn is_spared(&self, signal: Decline) -> bool {
+    fn is_spared(&self, signal: DegradationSignal) -> bool {
         self.spared.iter().any(|(spared, _)| *spared == signal)
     }
 
     /// It came along with the addresses, so it is their traffic, and a move would only carry it on.
-    pub(crate) fn spare(&mut self, now: Timestamp, signal: Decline) {
+    pub(crate) fn spare(&mut self, now: Timestamp, signal: DegradationSignal) {
         if !self.is_spared(signal) {
-            self.spared.push((signal, now + SPARED));
+            self.spared.push((signal, now + SUPPRESSION_PERIOD));
         }
     }
 
     /// What turned out to be load, and is still there.
-    pub(crate) fn followed(&self, now: Timestamp) -> impl Iterator<Item = &Declining> {
+    pub(crate) fn followed(&self, now: Timestamp) -> impl Iterator<Item = &Degradation> {
         let declines = self.now(now).map_or(&[][..], |it| &it.declines);
         declines.iter().filter(|it| self.is_spared(it.signal))
     }
 
     /// The worst that is a reason to leave this machine.
-    pub(crate) fn reason_to_leave(&self, now: Timestamp) -> Option<&Declining> {
+    pub(crate) fn reason_to_leave(&self, now: Timestamp) -> Option<&Degradation> {
         let mut declines = self.now(now)?.declines.iter();
         declines.find(|it| it.moves && !self.is_spared(it.signal))
     }
@@ -84,7 +84,7 @@ impl Shared {
     }
 
     /// Answers a master whose machine declines: by this node's own newest numbers.
-    pub(crate) fn compare(&self, signal: Decline, theirs: Permille) -> OperatorResult {
+    pub(crate) fn compare(&self, signal: DegradationSignal, theirs: Permille) -> OperatorResult {
         let me = self.config.me;
         let Some(vitals) = self.senses.now(self.now) else {
             return Err(Refusal::NoBetter(me, None));

@@ -1,8 +1,8 @@
-//! How many calls may change something in the cloud, and whose turn it is (rule: call budget).
+//! Rate limiting and prioritization of mutating cloud calls (rule: call budget).
 //!
-//! EC2 throttles an account with a token bucket. A node counts its own calls in a bucket of the
-//! same size, and a large takeover leaves a part of it: for the next failover, of this node or of
-//! another one, whose calls would else be refused when they are needed most.
+//! EC2 throttles an account with a token bucket. A node counts its own calls in a bucket of the same size, and a
+//! large failover leaves a reserve in it. Otherwise the calls of the next failover, on this node or a different
+//! one, would be throttled when they are needed most.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use vipward_faults::fault;
 use crate::protocol::config::Throttle;
 use crate::protocol::types::Timestamp;
 
-/// The bucket, by the time at which it will be full again: each call puts that off.
+/// The token bucket, represented by the time at which it will be full again. Each call postpones that time.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
-pub(crate) struct Budget {
+pub(crate) struct CallBudget {
     full_at: Timestamp,
 }
 
-/// What a call leaves in the bucket, by whom it is made for.
+/// The priority of a call, which determines how many tokens it must leave in the bucket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Turn {
+pub(crate) enum CallPriority {
     /// One of the first addresses of its group, as many as the reserve has tokens: it may take the
     /// last one.
     First,
@@ -29,7 +29,7 @@ pub(crate) enum Turn {
     Failing,
 }
 
-impl Turn {
+impl CallPriority {
     /// The turn of the address that is the `rank`-th of its group.
     pub(crate) fn of(throttle: Throttle, rank: usize, keeps_failing: bool) -> Self {
         let first = u32::try_from(rank).is_ok_and(|rank| rank < throttle.reserve());
@@ -49,10 +49,15 @@ impl Turn {
     }
 }
 
-impl Budget {
+impl CallBudget {
     /// From when on `tokens` can be taken, if nobody else takes one before.
     #[fault(BudgetIgnored = Timestamp::default())]
-    pub(crate) fn ready_at(&self, throttle: Throttle, turn: Turn, tokens: u32) -> Timestamp {
+    pub(crate) fn ready_at(
+        &self,
+        throttle: Throttle,
+        turn: CallPriority,
+        tokens: u32,
+    ) -> Timestamp {
         if tokens == 0 {
             return Timestamp::default();
         }
@@ -67,7 +72,7 @@ impl Budget {
 }
 
 impl Throttle {
-    /// How long the budget delays the last of so many calls; nothing, if they are few.
+    /// How long the rate limit delays the last of this many calls; zero if there are few.
     #[must_use]
     pub fn time_for(self, calls: usize) -> Duration {
         let at_once = self.burst - self.reserve();

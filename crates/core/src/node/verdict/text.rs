@@ -1,15 +1,15 @@
-//! The words of a verdict: one sentence, and what a person does about it.
+//! The text of a verdict: a one-sentence summary, and advice for the operator.
 
 use std::sync::Arc;
 
 use crate::election::group::{Group, Role};
 use crate::election::vip_checks::built_in_remedy;
 use crate::node::Node;
-use crate::node::able::clause;
+use crate::node::successors::clause;
 use crate::protocol::event::AlarmName;
-use crate::protocol::input::{Mismatch, NOT_RUN};
+use crate::protocol::input::{CHECK_NOT_RUNNABLE, Mismatch};
 use crate::protocol::types::{Holder, NodeId, Timestamp};
-use crate::protocol::verdict::{Able, Finding, Obstacle, Outage, Risk, Service};
+use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, StandbyReadiness};
 
 /// What goes with the sentence.
 #[derive(Default)]
@@ -141,7 +141,7 @@ impl Node {
 
     /// Whether a fatal check of that node fails for want of its program, which says nothing of the balancer.
     fn is_untested(&self, group: &Group, holder: NodeId) -> bool {
-        self.failing(group.id, holder).is_some_and(|failing| failing.contains(NOT_RUN))
+        self.failing(group.id, holder).is_some_and(|failing| failing.contains(CHECK_NOT_RUNNABLE))
     }
 
     /// Seconds until flap damping allows the next failover, rounded up.
@@ -167,7 +167,7 @@ impl Node {
         &self,
         group: &Group,
         finding: &Finding,
-        able: &[Able],
+        able: &[StandbyReadiness],
         now: Timestamp,
     ) -> Advice {
         let mut advice = Advice::default();
@@ -243,7 +243,13 @@ impl Node {
         advice
     }
 
-    fn on_outage(&self, group: &Group, outage: &Outage, able: &[Able], advice: &mut Advice) {
+    fn on_outage(
+        &self,
+        group: &Group,
+        outage: &Outage,
+        able: &[StandbyReadiness],
+        advice: &mut Advice,
+    ) {
         let name = |node: &NodeId| self.s.config.name(*node);
         match outage {
             Outage::NotMoved { master, .. } => {
@@ -304,7 +310,7 @@ impl Node {
     }
 
     /// Why each of them cannot take over; who serves is no matter of that.
-    fn on_unable(&self, able: &[Able], except: Option<NodeId>, advice: &mut Advice) {
+    fn on_unable(&self, able: &[StandbyReadiness], except: Option<NodeId>, advice: &mut Advice) {
         for able in able.iter().filter(|able| Some(able.node) != except) {
             if let Some(why) = &able.why {
                 advice.because(format!("{} {why}", self.s.config.name(able.node)));
@@ -394,12 +400,12 @@ impl Node {
         self.s.config.group(group.id).map_or("?", |group| group.name.as_str())
     }
 
-    fn serves(&self, what: &str, holder: NodeId, service: Service) -> String {
+    fn serves(&self, what: &str, holder: NodeId, service: ServiceHealth) -> String {
         let name = self.s.config.name(holder);
         match service {
-            Service::Passes => format!("{name} serves {what}"),
-            Service::Unchecked => format!("{name} holds {what}; nothing checks the balancer"),
-            Service::Untold => format!("{name} holds {what}"),
+            ServiceHealth::Passes => format!("{name} serves {what}"),
+            ServiceHealth::Unchecked => format!("{name} holds {what}; nothing checks the balancer"),
+            ServiceHealth::Untold => format!("{name} holds {what}"),
         }
     }
 
@@ -444,8 +450,8 @@ impl Node {
     }
 }
 
-fn on_unchecked(service: Service, advice: &mut Advice) {
-    if service == Service::Unchecked {
+fn on_unchecked(service: ServiceHealth, advice: &mut Advice) {
+    if service == ServiceHealth::Unchecked {
         advice
             .because("no check looks at the balancer, so nobody knows whether clients are served");
         advice.try_this("add a check with `fatal = true` to the configuration (`[[checks]]`)");

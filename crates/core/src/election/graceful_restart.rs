@@ -1,18 +1,17 @@
-//! Planned restarts without a move (rule: kept place).
+//! Planned restarts without a failover (rule: kept place).
 //!
-//! A master whose daemon is stopped to come back asks the voters to keep its place, and leaves
-//! when a majority does. Until `restart_grace` ends they vote for that node alone, in whatever
-//! life: neither crash evidence nor a new boot releases the place, and the others' timers start
-//! at its end.
+//! A master whose daemon stops for a restart asks the voters to reserve its role, and exits once a quorum has done
+//! so. Until `restart_grace` ends, they vote only for that node, with any boot ID. Neither crash evidence nor a new
+//! boot ID cancels the reservation, and the other nodes' timers start when it expires.
 //!
-//! That there is one master at most does not rest on it: leases and promises go on as ever. A
-//! voter that restarts hears of the place from the others; if all forget it, the group moves.
+//! The guarantee of at most one master does not depend on this: leases and promises work as usual. A voter that
+//! restarts learns of the reservation from its peers. If all of them lose it, the group fails over.
 
 use std::time::Duration;
 
 use vipward_faults::fault;
 
-use crate::cluster::commands::Reply;
+use crate::cluster::commands::ReplyTarget;
 use crate::cluster::commands::reply;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
@@ -20,21 +19,21 @@ use crate::election::handover::Handover;
 use crate::protocol::command::Refusal;
 use crate::protocol::config::OnStop;
 use crate::protocol::event::{Event, EventKind};
-use crate::protocol::message::{Hold, Mastered, TakeBack, TakeBackKind};
+use crate::protocol::message::{MasterLease, RestartReservation, TakeBack, TakeBackKind};
 use crate::protocol::types::{BootId, Cause, NodeId, Standing, Term, Timestamp};
 
-/// The place of a master that restarts, as a voter keeps it.
+/// A voter's record of the reservation for a restarting master.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct Held {
+pub(crate) struct ReservedRole {
     pub(crate) node: NodeId,
     /// The mastership that it leaves.
     pub(crate) term: Term,
     pub(crate) until: Timestamp,
 }
 
-/// A master on its way out that means to come back.
+/// A master that is stopping in order to restart.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct Parting {
+pub(crate) struct PendingRestart {
     since: Timestamp,
     /// By node: whether it keeps the place.
     kept_by: Vec<bool>,
@@ -45,17 +44,17 @@ pub(crate) struct Parting {
 impl Group {
     /// The place that was last kept; it may be over. Void once a later election or the
     /// resignation of that mastership is known.
-    pub(crate) fn held(&self) -> Option<Held> {
+    pub(crate) fn held(&self) -> Option<ReservedRole> {
         self.voter.held.filter(|held| held.term >= self.term() && held.term > self.voter.resigned)
     }
 
     /// The place that is kept now.
-    pub(crate) fn held_now(&self, now: Timestamp) -> Option<Held> {
+    pub(crate) fn held_now(&self, now: Timestamp) -> Option<ReservedRole> {
         self.held().filter(|held| held.until > now)
     }
 
     /// The same where nobody leads.
-    pub(crate) fn kept_without_master(&self, s: &Shared) -> Option<Held> {
+    pub(crate) fn kept_without_master(&self, s: &Shared) -> Option<ReservedRole> {
         self.held_now(s.now).filter(|_| self.leader(s, s.now).is_none())
     }
 
@@ -65,13 +64,13 @@ impl Group {
     }
 
     /// What a heartbeat or an answer says of it.
-    pub(crate) fn hold_told(&self, s: &Shared) -> Option<Hold> {
+    pub(crate) fn hold_told(&self, s: &Shared) -> Option<RestartReservation> {
         if let (Role::Master(mastership), Some(_)) = (&self.role, &self.parting) {
             let (node, left) = (s.config.me, s.config.restart_grace);
-            return Some(Hold { node, term: mastership.term, left });
+            return Some(RestartReservation { node, term: mastership.term, left });
         }
         let held = self.held_now(s.now)?;
-        Some(Hold { node: held.node, term: held.term, left: held.until.left(s.now) })
+        Some(RestartReservation { node: held.node, term: held.term, left: held.until.left(s.now) })
     }
 
     /// A peer tells of a place: the master that leaves it asks to have it kept; what others keep,
@@ -81,10 +80,10 @@ impl Group {
         &mut self,
         cx: &mut Cx<'_>,
         (from, boot): (NodeId, BootId),
-        mastered: Option<Mastered>,
-        hold: Hold,
+        mastered: Option<MasterLease>,
+        hold: RestartReservation,
     ) {
-        let Hold { node, term, left } = hold;
+        let RestartReservation { node, term, left } = hold;
         let known = self.voter.held.filter(|known| known.term >= term);
         let asks = from == node && mastered.is_some_and(|mastered| mastered.term == term);
         let follows = || {
@@ -100,7 +99,7 @@ impl Group {
         }
         // No message shortens what was promised.
         let until = known.map_or(cx.now, |known| known.until).max(cx.now + left);
-        self.voter.held = Some(Held { node, term, until });
+        self.voter.held = Some(ReservedRole { node, term, until });
         if known.is_none() {
             let kind = EventKind::PlaceKept { node, left };
             cx.event(Event::group(self.id, term, kind));
@@ -108,7 +107,7 @@ impl Group {
     }
 
     /// A voter's answer to the master that leaves.
-    pub(crate) fn note_kept(&mut self, me: NodeId, from: NodeId, hold: Option<Hold>) {
+    pub(crate) fn note_kept(&mut self, me: NodeId, from: NodeId, hold: Option<RestartReservation>) {
         let Role::Master(mastership) = &self.role else { return };
         let kept = hold.is_some_and(|hold| (hold.node, hold.term) == (me, mastership.term));
         if let Some(parting) = &mut self.parting
@@ -135,7 +134,7 @@ impl Group {
             "no majority of voters is heard"
         } else {
             let kept_by = vec![false; cx.s.config.nodes.len()];
-            self.parting = Some(Parting { since: cx.now, kept_by, told: false });
+            self.parting = Some(PendingRestart { since: cx.now, kept_by, told: false });
             cx.s.beat_now = true;
             return true;
         };
@@ -228,7 +227,12 @@ impl Group {
 
     /// An operator wants this node to lead at once, though the place of another is kept: it counts
     /// as resigned, here and with every voter.
-    pub(crate) fn take_kept_place(&mut self, cx: &mut Cx<'_>, held: Held, answer_to: Reply) {
+    pub(crate) fn take_kept_place(
+        &mut self,
+        cx: &mut Cx<'_>,
+        held: ReservedRole,
+        answer_to: ReplyTarget,
+    ) {
         let me = cx.s.config.me;
         if !self.can_stand(cx.s) || self.handover.is_some() {
             reply(cx, answer_to, Err(Refusal::NoSuccessor));

@@ -1,12 +1,12 @@
-//! The rooms of the core import one way: a file may use its own room and those before it.
+//! The core's modules are layered: a file may use its own module and the ones before it.
 
 #![allow(clippy::expect_used)] // It is a test.
 
 use std::fs;
 use std::path::Path;
 
-/// What each may use is to its left.
-const ROOMS: [&str; 5] = ["protocol", "cluster", "addresses", "election", "node"];
+/// Each module may use those to its left.
+const MODULES: [&str; 5] = ["protocol", "cluster", "addresses", "election", "node"];
 
 /// Where each `crate::` path in that source leads to; comments may point anywhere.
 fn used(source: &str) -> impl Iterator<Item = &str> {
@@ -17,17 +17,17 @@ fn used(source: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn wrong_imports(folder: &Path, room: usize, wrong: &mut Vec<String>) {
-    for entry in fs::read_dir(folder).expect("a room is a folder") {
+fn wrong_imports(folder: &Path, module: usize, wrong: &mut Vec<String>) {
+    for entry in fs::read_dir(folder).expect("a module is a folder") {
         let path = entry.expect("readable").path();
         if path.is_dir() {
-            wrong_imports(&path, room, wrong);
+            wrong_imports(&path, module, wrong);
             continue;
         }
         let text = fs::read_to_string(&path).expect("source is text");
         // What a deliberate fault needs is no part of the rules.
         let later =
-            used(&text).filter(|name| !ROOMS[..=room].contains(name) && *name != "mutation");
+            used(&text).filter(|name| !MODULES[..=module].contains(name) && *name != "mutation");
         wrong.extend(later.map(|name| format!("{} uses {name}", path.display())));
     }
 }
@@ -36,18 +36,19 @@ fn wrong_imports(folder: &Path, room: usize, wrong: &mut Vec<String>) {
 fn imports_point_one_way() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut wrong = Vec::new();
-    for (index, room) in ROOMS.iter().enumerate() {
-        wrong_imports(&source.join(room), index, &mut wrong);
+    for (index, module) in MODULES.iter().enumerate() {
+        wrong_imports(&source.join(module), index, &mut wrong);
     }
-    assert!(wrong.is_empty(), "the rooms are {ROOMS:?}, in this order:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "the modules are {MODULES:?}, in this order:\n{}", wrong.join("\n"));
 }
 
 #[test]
-fn every_file_is_in_a_room() {
+fn every_file_is_in_a_module() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let outside = fs::read_dir(source).expect("readable").map(|entry| entry.expect("readable"));
     let outside = outside.map(|entry| entry.file_name().into_string().expect("a plain name"));
-    let mut outside: Vec<String> = outside.filter(|name| !ROOMS.contains(&name.as_str())).collect();
+    let mut outside: Vec<String> =
+        outside.filter(|name| !MODULES.contains(&name.as_str())).collect();
     outside.sort();
     assert_eq!(outside, ["lib.rs", "mutation.rs"]);
 }

@@ -1,15 +1,15 @@
-//! What a node's right to stand rests on: its own configuration, the reference,
-//! who answered since it has to prove itself, and for how long it was away.
+//! The state of the configuration consistency check: this node's configuration, the reference, the peers that have
+//! answered since the check began, and how long the node was away.
 
 use std::time::Duration;
 
 use vipward_faults::fault;
 
-use crate::cluster::commands::Reply;
+use crate::cluster::commands::ReplyTarget;
 use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::protocol::command::Refusal;
-use crate::protocol::input::{Differences, Inventory};
+use crate::protocol::input::{ConfigScan, Differences};
 use crate::protocol::message::Heartbeat;
 use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, NodeId, Timestamp};
@@ -27,7 +27,7 @@ pub(crate) enum Absence {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Gate {
     /// What the last scan found.
-    pub(crate) inventory: Option<Inventory>,
+    pub(crate) inventory: Option<ConfigScan>,
     /// The highest reference known.
     pub(crate) reference: Option<Reference>,
     /// By node the newest, none that is void.
@@ -62,9 +62,9 @@ pub(crate) struct Gate {
     pub(crate) pull: Pull,
     /// Commands to admit a node that wait for a majority.
     pub(crate) pending: Vec<PendingAdmission>,
-    pub(crate) leaving: Option<Leaving>,
+    pub(crate) leaving: Option<PendingMaintenance>,
     /// Who waits until the disk remembers that this node is in maintenance, or no more.
-    pub(crate) untold: Vec<(Reply, bool)>,
+    pub(crate) untold: Vec<(ReplyTarget, bool)>,
 }
 
 /// What this node's configuration was compared with, so that a sentence can name entries.
@@ -103,16 +103,16 @@ pub(crate) struct FailedPull {
 /// A command to admit a node, until a majority has recorded it.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct PendingAdmission {
-    pub(crate) reply: Reply,
+    pub(crate) reply: ReplyTarget,
     pub(crate) node: NodeId,
     pub(crate) digest: Digest,
     pub(crate) until: Timestamp,
 }
 
-/// A master on its way into maintenance: it hands over first.
+/// A master that is entering maintenance mode, and switches over first.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct Leaving {
-    pub(crate) reply: Reply,
+pub(crate) struct PendingMaintenance {
+    pub(crate) reply: ReplyTarget,
     /// By then it is out, or the command has failed.
     pub(crate) until: Timestamp,
     /// How a handover ended that did not succeed.
@@ -190,7 +190,7 @@ impl Shared {
 
     /// Whether the balancer runs what is on disk.
     pub(crate) fn is_applied(&self) -> bool {
-        !self.config.scanned || self.gate.inventory.as_ref().is_some_and(Inventory::is_applied)
+        !self.config.scanned || self.gate.inventory.as_ref().is_some_and(ConfigScan::is_applied)
     }
 
     /// Whether a quarantined node may lead when nobody else is left (rule: last resort).

@@ -1,4 +1,4 @@
-//! Heartbeats and what they carry, what is noted of silent and dead peers, and the end of a stop.
+//! Builds and sends heartbeats, records unreachable and dead peers, and completes a stop.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! A machine that declines, or has too much to do: what its groups do about it, and who hears of it.
+//! Handles a degraded or overloaded machine: the effect on its groups, and the alarms.
 
 use std::time::Duration;
 
 use super::Node;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
-use crate::election::prevention::Stuck;
+use crate::election::prevention::StayReason;
 use crate::protocol::event::{AlarmName, Severity};
 use crate::protocol::output::Output;
 use crate::protocol::types::Timestamp;
@@ -28,7 +28,7 @@ impl Node {
         let serves = |group: &&Group| matches!(group.role, Role::Master(_) | Role::Holding(_));
         let serving = self.groups.iter().filter(serves).count();
         let stuck = || self.groups.iter().filter_map(|group| group.prevention.stuck.as_ref());
-        let alone = stuck().find(|stuck| matches!(stuck, Stuck::Alone(_)));
+        let alone = stuck().find(|stuck| matches!(stuck, StayReason::Alone(_)));
         let stuck = alone.or_else(|| stuck().next());
         let moves = cx.s.senses.reason_to_leave(now).is_some();
         let follows = match (serving, stuck, cx.s.declines()) {
@@ -41,8 +41,8 @@ impl Node {
             (_, None, _) => "nothing moves for it".into(),
         };
         let who = match stuck {
-            Some(Stuck::Shared(_)) => "this machine and the other",
-            Some(Stuck::Alone(_) | Stuck::Limited(_)) | None => "this machine declines",
+            Some(StayReason::Shared(_)) => "this machine and the other",
+            Some(StayReason::Alone(_) | StayReason::Limited(_)) | None => "this machine declines",
         };
         let sentence = (!what.is_empty()).then(|| format!("{who}: {}; {follows}", what.join(", ")));
         // Where others have the same, a person at night can do no more than the nodes.

@@ -1,15 +1,14 @@
-//! What follows from a role: the cloud's addresses, those in this machine's kernel, and the operator's
+//! The effects of a role: address ownership in the cloud, addresses in this machine's kernel, and the operator's
 //! hooks.
 //!
-//! All follow from the role as a level, not from its changes: whatever was missed is made good with
-//! the next step.
+//! These are level-triggered: they depend on the current role, so the next step catches up on anything missed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vipward_faults::fault;
 
-use crate::addresses::authority::{Authority, Lead};
+use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::protocol::config::OnIsolation;
@@ -22,7 +21,7 @@ impl Group {
     /// How the election stands, for the addresses.
     fn authority(&self, s: &Shared) -> Authority {
         let lead = match &self.role {
-            Role::Master(mastership) => Some(Lead {
+            Role::Master(mastership) => Some(LeaseState {
                 term: mastership.term,
                 cause: mastership.cause,
                 lease_until: mastership.lease_until(s),

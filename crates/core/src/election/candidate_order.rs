@@ -1,4 +1,4 @@
-//! When it is a node's turn to stand: the order of candidates, and what it waits for.
+//! When a node starts an election: the order of candidates, and the conditions that it waits for.
 
 use std::time::Duration;
 
@@ -6,41 +6,41 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
-use crate::protocol::message::{Evidence, Rank};
+use crate::protocol::message::{CrashEvidence, Rank};
 use crate::protocol::types::{Cause, NodeId, Priority, Standing, Timestamp};
 
-/// Beyond the budget of moves a master must be silent for so many master-down intervals.
-pub(crate) const SILENCE_BEYOND_BUDGET: u32 = 10;
-/// How long a node that starts without any master waits for its first read of the cloud, and for
-/// the holder that the cloud shows to be heard.
-const AT_START: Duration = Duration::from_secs(1);
+/// Once `moves_per_hour` is exhausted, a master must be unreachable for this many master-down intervals.
+pub(crate) const DAMPED_TIMEOUT_FACTOR: u32 = 10;
+/// How long a node that starts without a master waits for its first cloud read, and for the reported owner to
+/// become reachable.
+const STARTUP_OWNER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a Backup waits for before it stands.
+/// What a standby waits for before it starts an election.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct Wait {
+pub(crate) struct ElectionWait {
     pub(crate) from: Timestamp,
     pub(crate) interval: Duration,
-    pub(crate) order: Order,
+    pub(crate) order: CandidateDelay,
     pub(crate) cause: Cause,
-    pub(crate) evidence: Option<Evidence>,
+    pub(crate) evidence: Option<CrashEvidence>,
 }
 
-impl Wait {
+impl ElectionWait {
     /// For a master that falls silent, from now on.
     pub(crate) fn for_silence(cx: &Cx<'_>) -> Self {
         Self {
             from: cx.now,
             interval: cx.s.lease(),
-            order: Order::Skew,
+            order: CandidateDelay::Skew,
             cause: Cause::MasterSilent,
             evidence: None,
         }
     }
 }
 
-/// How the order of candidates delays this one.
+/// How the order of candidates delays this node.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) enum Order {
+pub(crate) enum CandidateDelay {
     /// By skew.
     Skew,
     /// At a start: by skew, but the holder that the cloud shows comes first.
@@ -54,8 +54,8 @@ pub(crate) enum Order {
     First,
 }
 
-/// Who holds the addresses, at a start without any master.
-enum AtStart {
+/// The owner of the addresses at a startup without a master.
+enum StartupOwner {
     /// No read has ended yet.
     Unread,
     /// This node.
@@ -128,13 +128,13 @@ impl Group {
         s.is_live(s.now, node) && beat.is_some_and(|(_, beat)| beat.holds)
     }
 
-    #[fault(HolderHintIgnored = AtStart::Nobody)]
-    fn holder_at_start(&self, s: &Shared) -> AtStart {
+    #[fault(HolderHintIgnored = StartupOwner::Nobody)]
+    fn holder_at_start(&self, s: &Shared) -> StartupOwner {
         if !self.ownership.was_read() {
-            return AtStart::Unread;
+            return StartupOwner::Unread;
         }
         if self.ownership.holder() == Some(s.config.me) {
-            return AtStart::Me;
+            return StartupOwner::Me;
         }
         let mut peers = s.config.peers().filter(|peer| {
             s.is_live(s.now, *peer)
@@ -142,9 +142,9 @@ impl Group {
                 && self.peer_rank(s, *peer).is_some()
         });
         match peers.next().and_then(|peer| s.peer(peer)) {
-            Some(peer) => AtStart::Peer(peer.boot_since),
-            None if self.ownership.is_held() => AtStart::Unheard,
-            None => AtStart::Nobody,
+            Some(peer) => StartupOwner::Peer(peer.boot_since),
+            None if self.ownership.is_held() => StartupOwner::Unheard,
+            None => StartupOwner::Nobody,
         }
     }
 
@@ -228,27 +228,31 @@ impl Group {
         let held = self.held().filter(|held| held.until > self.wait.from);
         // The timers of the others start at its end.
         let (mut from, order, mut patience) = match held {
-            Some(held) => (held.until, Order::Skew, s.lease()),
+            Some(held) => (held.until, CandidateDelay::Skew, s.lease()),
             None => (self.wait.from, self.wait.order, self.wait.interval),
         };
         let delay = match order {
-            Order::Skew => skew(lost),
-            Order::Start => match self.holder_at_start(s) {
-                AtStart::Me => Duration::ZERO,
-                AtStart::Nobody => skew(None),
+            CandidateDelay::Skew => skew(lost),
+            CandidateDelay::Start => match self.holder_at_start(s) {
+                StartupOwner::Me => Duration::ZERO,
+                StartupOwner::Nobody => skew(None),
                 // It comes first, however much later its daemon started.
-                AtStart::Peer(since) => {
+                StartupOwner::Peer(since) => {
                     from = from.max(since);
                     interval + skew(None)
                 }
                 // Known in a moment, or heard in a moment: daemons do not start at once.
-                AtStart::Unread | AtStart::Unheard => skew(None) + AT_START.max(interval * 2),
+                StartupOwner::Unread | StartupOwner::Unheard => {
+                    skew(None) + STARTUP_OWNER_TIMEOUT.max(interval * 2)
+                }
             },
-            Order::Position { without } => interval * self.position(s, Some(without), false) / 4,
-            Order::First => Duration::ZERO,
+            CandidateDelay::Position { without } => {
+                interval * self.position(s, Some(without), false) / 4
+            }
+            CandidateDelay::First => Duration::ZERO,
         };
         if self.wait.cause == Cause::MasterSilent && self.moves_exhausted(s, s.now) {
-            patience *= SILENCE_BEYOND_BUDGET;
+            patience *= DAMPED_TIMEOUT_FACTOR;
         }
         Some(from + patience + delay)
     }

@@ -1,5 +1,4 @@
-//! The reference and what operators admitted: set here, learnt from others, forgotten
-//! (rule: reference).
+//! Sets, learns and discards the reference configuration and operator admissions (rule: reference).
 
 use super::Node;
 use crate::protocol::types::Term;
@@ -9,7 +8,7 @@ use crate::cluster::health::Check;
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
 use crate::protocol::event::{AlarmName, Event, EventKind};
-use crate::protocol::input::Inventory;
+use crate::protocol::input::ConfigScan;
 use crate::protocol::output::Output;
 use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, GroupId, NodeId, Timestamp};
@@ -158,7 +157,7 @@ impl Node {
     pub(super) fn on_manifest(
         &mut self,
         now: Timestamp,
-        inventory: Inventory,
+        inventory: ConfigScan,
         out: &mut Vec<Output>,
     ) {
         let before = self.s.gate.inventory.as_ref();

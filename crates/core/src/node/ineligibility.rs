@@ -1,21 +1,21 @@
-//! Why a node may not lead, and what would change that: sentences for people.
+//! Messages that explain why a node is not eligible to become master, and what would change that.
 
 use std::time::Duration;
 
 use super::Node;
-use super::standing::{Compared, Missing};
+use super::standing::{ComparisonResult, MissingInput};
 use crate::election::group::Group;
-use crate::node::founding::Doubt;
+use crate::node::bootstrap::BootstrapBlocker;
 use crate::protocol::input::{Differences, Mismatch};
 use crate::protocol::types::{Holder, NodeId, Standing, Timestamp};
 
-/// What a node waits for, and what ends that, if a person can do something.
-pub(super) struct Waits {
+/// What a node is waiting for, and the remedy if an operator can help.
+pub(super) struct PendingCondition {
     pub(super) why: String,
     pub(super) remedy: Option<String>,
 }
 
-impl Waits {
+impl PendingCondition {
     fn until(why: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { why: why.into(), remedy: Some(remedy.into()) }
     }
@@ -68,10 +68,10 @@ impl Node {
     }
 
     /// Why this node does not stand yet, and what helps.
-    pub(super) fn why_joining(&self, now: Timestamp) -> Waits {
+    pub(super) fn why_joining(&self, now: Timestamp) -> PendingCondition {
         let mut refusals = self.s.refusals(Duration::ZERO);
         if let Some((node, differs)) = refusals.find(|(_, differs)| *differs != Mismatch::List) {
-            return Waits::until(
+            return PendingCondition::until(
                 format!(
                     "{} answers, and refuses this node: {}",
                     self.s.config.name(node),
@@ -81,9 +81,9 @@ impl Node {
             );
         }
         if !self.s.members.agreed {
-            return self.why_unfounded(&self.doubt().unwrap_or(Doubt::Arbiter));
+            return self.why_unfounded(&self.doubt().unwrap_or(BootstrapBlocker::Arbiter));
         }
-        let alone = Waits::until(
+        let alone = PendingCondition::until(
             "no majority of voters is heard yet",
             "look at the links and the other daemons; if those are gone for good, run `vipward bootstrap`",
         );
@@ -91,41 +91,41 @@ impl Node {
             return alone;
         }
         match self.compared(now) {
-            Compared::Wait(Missing::Terms) => match self.s.arbiter_unfit() {
-                Some(unfit) => {
-                    Waits::a_moment(format!("its state directory was empty, and {unfit}"))
-                }
-                None => Waits::until(
+            ComparisonResult::Wait(MissingInput::Terms) => match self.s.arbiter_unfit() {
+                Some(unfit) => PendingCondition::a_moment(format!(
+                    "its state directory was empty, and {unfit}"
+                )),
+                None => PendingCondition::until(
                     "its state directory was empty, and it learns from the others first",
                     "start those that are down",
                 ),
             },
-            Compared::Wait(Missing::Agreement) => {
-                Waits::a_moment("it takes the list of voters over")
+            ComparisonResult::Wait(MissingInput::Agreement) => {
+                PendingCondition::a_moment("it takes the list of voters over")
             }
-            Compared::Wait(Missing::Scan) => Waits::a_moment(
+            ComparisonResult::Wait(MissingInput::Scan) => PendingCondition::a_moment(
                 "its configuration is being scanned, and compared when that is done",
             ),
-            Compared::Wait(Missing::Balancers) => Waits::a_moment(
+            ComparisonResult::Wait(MissingInput::Balancers) => PendingCondition::a_moment(
                 "its configuration is not the reference's, and there is no master: it waits for the other balancers",
             ),
-            Compared::Wait(Missing::Majority)
-            | Compared::New
-            | Compared::Equal
-            | Compared::Admitted
-            | Compared::ColdStart
-            | Compared::Different => alone,
+            ComparisonResult::Wait(MissingInput::Majority)
+            | ComparisonResult::New
+            | ComparisonResult::Equal
+            | ComparisonResult::Admitted
+            | ComparisonResult::ColdStart
+            | ComparisonResult::Different => alone,
         }
     }
 
     /// Why this node has no list of voters yet, and what to do.
-    fn why_unfounded(&self, doubt: &Doubt) -> Waits {
+    fn why_unfounded(&self, doubt: &BootstrapBlocker) -> PendingCondition {
         let s = &self.s;
         let names = |nodes: &[NodeId]| {
             nodes.iter().map(|node| s.config.name(*node)).collect::<Vec<_>>().join(", ")
         };
         match doubt {
-            Doubt::Elsewhere(node) => {
+            BootstrapBlocker::Elsewhere(node) => {
                 let name = s.config.name(*node);
                 let lives = s.peer(*node).is_some_and(|it| it.is_elsewhere(s.now, s.lease()));
                 let at = if lives {
@@ -133,7 +133,7 @@ impl Node {
                 } else {
                     "here".into()
                 };
-                Waits::until(
+                PendingCondition::until(
                     format!("{name} does not have this node in its list of nodes"),
                     format!(
                         "put it in, one node at a time, and reload {name}; only if the other nodes of that list are \
@@ -141,14 +141,14 @@ impl Node {
                     ),
                 )
             }
-            Doubt::Departed(name) => Waits::until(
+            BootstrapBlocker::Departed(name) => PendingCondition::until(
                 format!(
                     "{name}, which is not in this file any more, belongs to a cluster with another list of nodes"
                 ),
                 "change that list one node at a time until it is this one; only if its nodes are gone for good, run \
                  `vipward bootstrap` here",
             ),
-            Doubt::Unheard(nodes) => Waits::until(
+            BootstrapBlocker::Unheard(nodes) => PendingCondition::until(
                 "it starts for the first time, or lost its disk, and waits until every node has told the same list of \
                  nodes",
                 format!(
@@ -156,19 +156,19 @@ impl Node {
                     names(nodes)
                 ),
             ),
-            Doubt::Unseen(nodes) => Waits::until(
+            BootstrapBlocker::Unseen(nodes) => PendingCondition::until(
                 format!(
                     "{} does not run, and no address shows whether it serves elsewhere",
                     names(nodes)
                 ),
                 "start it, or run `vipward bootstrap` if it is gone for good",
             ),
-            Doubt::Served(holder) => {
+            BootstrapBlocker::Served(holder) => {
                 let holder = match holder {
                     Holder::Node(node) => format!("{}, which is not heard", s.config.name(*node)),
                     Holder::Outside(id) => format!("{id}, which is not in the list of nodes"),
                 };
-                Waits::until(
+                PendingCondition::until(
                     format!(
                         "an address is held by {holder}, and another cluster of this name may serve"
                     ),
@@ -176,7 +176,7 @@ impl Node {
                      machines, then run `sudo vipward bootstrap` here",
                 )
             }
-            Doubt::Stranger(name) => Waits::until(
+            BootstrapBlocker::Stranger(name) => PendingCondition::until(
                 format!(
                     "{name} speaks to this node as to a voter, and is not in its list, so another cluster of this \
                      name lives"
@@ -186,26 +186,26 @@ impl Node {
                      its daemon, and run `sudo vipward bootstrap` here if this node still waits"
                 ),
             ),
-            Doubt::Listening { .. } => {
-                Waits::a_moment("it listens for a moment whether another cluster knows it")
-            }
-            Doubt::Unread => Waits::until(
+            BootstrapBlocker::Listening { .. } => PendingCondition::a_moment(
+                "it listens for a moment whether another cluster knows it",
+            ),
+            BootstrapBlocker::Unread => PendingCondition::until(
                 "the cloud has not shown yet who holds the addresses, and another cluster of this name may serve",
                 "see `vipward check --cloud`",
             ),
-            Doubt::Watched { .. } => {
-                Waits::a_moment("it looks for a moment whether another cluster of this name serves")
-            }
-            Doubt::Unconfirmed => {
+            BootstrapBlocker::Watched { .. } => PendingCondition::a_moment(
+                "it looks for a moment whether another cluster of this name serves",
+            ),
+            BootstrapBlocker::Unconfirmed => {
                 let reporting: Vec<NodeId> = s.reporting_peers().collect();
                 let missing: Vec<NodeId> =
                     s.config.peers().filter(|peer| !s.has_same_list(*peer)).collect();
                 if missing.is_empty() {
-                    return Waits::a_moment(
+                    return PendingCondition::a_moment(
                         "it is confirming the cluster membership with its peers",
                     );
                 }
-                Waits::until(
+                PendingCondition::until(
                     format!(
                         "it has no stored state, and only {} confirmed the cluster membership, which may be obsolete",
                         names(&reporting)
@@ -216,9 +216,9 @@ impl Node {
                     ),
                 )
             }
-            Doubt::Contested(node) => {
+            BootstrapBlocker::Contested(node) => {
                 let name = s.config.name(*node);
-                Waits::until(
+                PendingCondition::until(
                     format!(
                         "{name} cannot rule out that a cluster with a different membership is running"
                     ),
@@ -226,16 +226,18 @@ impl Node {
                      node still waits, run `sudo vipward bootstrap` here",
                 )
             }
-            Doubt::Arbiter if !s.has_arbiter() => Waits::until(
+            BootstrapBlocker::Arbiter if !s.has_arbiter() => PendingCondition::until(
                 format!("it has no stored state, and {}", s.why_arbiter_untold()),
                 "restore access to the storage (`sudo vipward check --cloud` tests it); if that is impossible and \
                  [[nodes]] is current, run `sudo vipward bootstrap` here",
             ),
-            Doubt::Arbiter if !s.may_arbiter_object() => {
-                Waits::a_moment("it is confirming the cluster membership with the arbiter")
+            BootstrapBlocker::Arbiter if !s.may_arbiter_object() => PendingCondition::a_moment(
+                "it is confirming the cluster membership with the arbiter",
+            ),
+            BootstrapBlocker::Arbiter => {
+                PendingCondition::a_moment(s.why_arbiter_untold().to_string())
             }
-            Doubt::Arbiter => Waits::a_moment(s.why_arbiter_untold().to_string()),
-            Doubt::Other => Waits::a_moment(
+            BootstrapBlocker::Other => PendingCondition::a_moment(
                 "it waits until a balancer that sees every address has founded the cluster",
             ),
         }

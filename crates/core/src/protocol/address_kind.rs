@@ -1,46 +1,46 @@
-//! What is true of each kind of address: all that the core knows of clouds.
+//! The properties of each kind of address. The core knows nothing else about clouds.
 
-/// What an address is; its ids are the edge's business.
+/// The kind of an address. Its cloud IDs are left to the adapter.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum AddressKind {
-    /// An elastic IP: one association at a time, named by an id of its own.
+    /// An Elastic IP. It has one association at a time, each with its own ID.
     ElasticIp,
-    /// A secondary private address: assigned to one network interface at a time, without an id of
-    /// its own; the holder's kernel has it too.
+    /// A secondary private address. It is assigned to one network interface at a time, without an assignment ID,
+    /// and is also configured in the owner's kernel.
     SecondaryIp,
-    /// A destination in one route table: it leads to one network interface at a time, without an
-    /// id of its own. The same destination in another table is another address of the group.
+    /// A destination in one route table. It targets one network interface at a time, without an assignment ID. The
+    /// same destination in a different table is a separate address of the group.
     Route {
-        /// Whether the holder's kernel has the destination too: that of a single host, once for
-        /// all of its tables.
+        /// Whether the destination is also configured in the owner's kernel. This applies to a single-host
+        /// destination, once for all of its tables.
         in_kernel: bool,
     },
-    /// One that an operator's program moves: what it can do is as the file says.
+    /// An address moved by an operator's program, whose capabilities are declared in the configuration.
     Command {
-        /// How a call that lands late is refused.
+        /// How a delayed call is rejected.
         fencing: Fencing,
-        /// Whether the program names each hold by a mark of its own.
+        /// Whether the program gives each assignment its own ID.
         marked: bool,
     },
-    /// An address that the holder's kernel has and announces to its neighbours. No cloud is asked, and
-    /// none could tell who has it.
+    /// A layer 2 VIP, which the owner configures in its kernel and announces to its neighbours. No cloud is
+    /// involved, and none could report the owner.
     Announced,
 }
 
-/// How a cloud refuses a claim that takes effect after another node's.
+/// How a cloud rejects a delayed claim that would take effect after a different node's.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum Fencing {
-    /// It does not: the guard watch repairs what such a claim did.
+    /// The claim is not rejected. The reconciliation loop repairs its effect.
     #[default]
     None,
-    /// The observed hold is ended, and no other; then the address is claimed if it is free.
+    /// The observed assignment, and no other, is removed; then the address is claimed if it is free.
     TwoCalls,
-    /// The address is claimed if its hold is still the observed one.
+    /// The address is claimed only if its assignment is still the observed one.
     OneCall,
 }
 
-/// What is true of a kind, whatever happens.
-struct Facts {
+/// The fixed properties of a kind of address.
+struct KindProperties {
     /// Calls, by the names of the cloud's API. People look for these in the cloud's own records, so
     /// journal and metrics have them too.
     read_by: &'static str,
@@ -51,7 +51,7 @@ struct Facts {
     leaves_kernel: bool,
 }
 
-const ELASTIC_IP: Facts = Facts {
+const ELASTIC_IP: KindProperties = KindProperties {
     read_by: "DescribeAddresses",
     claimed_by: "AssociateAddress",
     released_by: "DisassociateAddress",
@@ -60,7 +60,7 @@ const ELASTIC_IP: Facts = Facts {
     leaves_kernel: false,
 };
 
-const SECONDARY_IP: Facts = Facts {
+const SECONDARY_IP: KindProperties = KindProperties {
     read_by: "DescribeNetworkInterfaces",
     claimed_by: "AssignPrivateIpAddresses",
     released_by: "UnassignPrivateIpAddresses",
@@ -70,7 +70,7 @@ const SECONDARY_IP: Facts = Facts {
 };
 
 /// Where a route leads is replaced; it is never released.
-const ROUTE: Facts = Facts {
+const ROUTE: KindProperties = KindProperties {
     read_by: "DescribeRouteTables",
     claimed_by: "ReplaceRoute",
     released_by: "DeleteRoute",
@@ -80,7 +80,7 @@ const ROUTE: Facts = Facts {
 };
 
 /// The words that the program is called with. What else it can do, the kind itself has.
-const COMMAND: Facts = Facts {
+const COMMAND: KindProperties = KindProperties {
     read_by: "observe",
     claimed_by: "claim",
     released_by: "release",
@@ -90,7 +90,7 @@ const COMMAND: Facts = Facts {
 };
 
 /// Nobody is called.
-const ANNOUNCED: Facts = Facts {
+const ANNOUNCED: KindProperties = KindProperties {
     read_by: "none",
     claimed_by: "none",
     released_by: "none",
@@ -100,9 +100,8 @@ const ANNOUNCED: Facts = Facts {
 };
 
 impl AddressKind {
-    /// Every kind that is read by a call of its own, in the order of importance: that in which
-    /// users reach them first. Clients everywhere come by elastic IPs and by what programs move,
-    /// those of the subnet by secondary addresses, those of other networks by routes.
+    /// Every kind that has its own read call, in order of importance to users. Elastic IPs and addresses moved by
+    /// programs serve clients everywhere, secondary addresses serve the subnet, and routes serve other networks.
     pub const ALL: [Self; 4] = [
         Self::ElasticIp,
         Self::Command { fencing: Fencing::None, marked: false },
@@ -110,7 +109,7 @@ impl AddressKind {
         Self::Route { in_kernel: false },
     ];
 
-    fn facts(self) -> &'static Facts {
+    fn facts(self) -> &'static KindProperties {
         match self {
             Self::ElasticIp => &ELASTIC_IP,
             Self::SecondaryIp => &SECONDARY_IP,
@@ -120,25 +119,25 @@ impl AddressKind {
         }
     }
 
-    /// The call of the cloud's API that reads who holds such addresses.
+    /// The name of the API call that reads the owners of such addresses.
     #[must_use]
     pub fn read_by(self) -> &'static str {
         self.facts().read_by
     }
 
-    /// The one that lets this node hold an address.
+    /// The name of the API call that assigns such an address to this node.
     #[must_use]
     pub fn claimed_by(self) -> &'static str {
         self.facts().claimed_by
     }
 
-    /// The one that ends a hold.
+    /// The name of the API call that removes an assignment.
     #[must_use]
     pub fn released_by(self) -> &'static str {
         self.facts().released_by
     }
 
-    /// Whether one call reads both: they differ in what the kernel has at most.
+    /// Whether one call reads both kinds, which then differ at most in their kernel configuration.
     #[must_use]
     pub fn is_read_as(self, other: Self) -> bool {
         std::mem::discriminant(&self) == std::mem::discriminant(&other)
@@ -150,8 +149,7 @@ impl AddressKind {
         matches!(self, Self::Command { .. })
     }
 
-    /// Whether each change of the holder has an id of its own, so that a read from before a change
-    /// can be told from a move.
+    /// Whether each change of owner has its own ID, so that a stale read can be distinguished from a move.
     #[must_use]
     pub fn changes_have_ids(self) -> bool {
         match self {
@@ -162,7 +160,7 @@ impl AddressKind {
         }
     }
 
-    /// How a call is made that is refused if it lands late (rule: fenced claim).
+    /// How a claim is made so that it is rejected if delayed (rule: fenced claim).
     #[must_use]
     pub fn fencing(self) -> Fencing {
         match self {
@@ -180,7 +178,7 @@ impl AddressKind {
         self.facts().leaves_kernel
     }
 
-    /// Whether the holder's kernel has the address too.
+    /// Whether the address is also configured in the owner's kernel.
     #[must_use]
     pub fn is_in_kernel(self) -> bool {
         match self {

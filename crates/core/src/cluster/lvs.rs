@@ -1,27 +1,27 @@
-//! What a node knows of the connections through LVS in its kernel and in the others'.
+//! Tracks LVS connection synchronization between this node and its peers.
 
 use std::time::Duration;
 
 use crate::cluster::shared::Shared;
 use crate::protocol::message::DirectorBeat;
-use crate::protocol::status::Followed;
+use crate::protocol::status::LvsSyncProgress;
 use crate::protocol::types::{NodeId, Timestamp};
 
-/// For so long at most a node learns connections before it preempts.
-pub(crate) const LEARNS: Duration = Duration::from_secs(600);
-/// Of fewer connections nothing is concluded: they come and go between two looks.
-const FEW: u32 = 20;
+/// Maximum time for which a node synchronizes connections before it preempts.
+pub(crate) const LVS_SYNC_TIMEOUT: Duration = Duration::from_secs(600);
+/// With fewer connections, churn between two samples makes a comparison meaningless.
+const MIN_CONNECTIONS: u32 = 20;
 
-impl Followed {
-    /// Whether clients would notice that some are missing: more than a fifth.
+impl LvsSyncProgress {
+    /// Whether so many connections are missing that clients would notice: more than a fifth.
     #[must_use]
     pub fn lags(self) -> bool {
-        self.of >= FEW && u64::from(self.known) * 5 < u64::from(self.of) * 4
+        self.of >= MIN_CONNECTIONS && u64::from(self.known) * 5 < u64::from(self.of) * 4
     }
 
     /// Whether more than a tenth is missing: an alarm does not end before.
     pub(crate) fn lags_a_little(self) -> bool {
-        self.of >= FEW && u64::from(self.known) * 10 < u64::from(self.of) * 9
+        self.of >= MIN_CONNECTIONS && u64::from(self.known) * 10 < u64::from(self.of) * 9
     }
 }
 
@@ -42,8 +42,12 @@ impl Shared {
 
     /// Of the connections that a master has, how many another node knows; `None` where the two do not
     /// tell each other.
-    pub(crate) fn followed(&self, by: NodeId, master: NodeId) -> Option<Followed> {
-        Some(Followed { known: self.connections_of(by)?, of: self.connections_of(master)?, master })
+    pub(crate) fn followed(&self, by: NodeId, master: NodeId) -> Option<LvsSyncProgress> {
+        Some(LvsSyncProgress {
+            known: self.connections_of(by)?,
+            of: self.connections_of(master)?,
+            master,
+        })
     }
 
     /// From when on `node` may take the place of this master, which it has been fit for since then: one
@@ -51,7 +55,7 @@ impl Shared {
     pub(crate) fn learns_until(&self, node: NodeId, since: Timestamp) -> Timestamp {
         let lacks =
             self.live_beat(node).and_then(|beat| beat.director).is_some_and(|it| !it.complete)
-                || self.followed(node, self.config.me).is_some_and(Followed::lags);
-        if lacks { since + LEARNS } else { since }
+                || self.followed(node, self.config.me).is_some_and(LvsSyncProgress::lags);
+        if lacks { since + LVS_SYNC_TIMEOUT } else { since }
     }
 }

@@ -1,4 +1,4 @@
-//! The guard watch: reads, what they prove, and repairs within their budget.
+//! The reconciliation loop: reads ownership, evaluates the results, and makes rate-limited repairs.
 //!
 //! rule: guard watch
 
@@ -6,44 +6,45 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    AGREEMENT, Address, Ground, Known, Ownership, Plan, READ_RETRY_MOST, RETRY_LEAST, Reading,
+    Address, CONFIRMATION_INTERVAL, CallAuthorization, MAX_READ_RETRY_DELAY, MIN_RETRY_DELAY,
+    Ownership, OwnershipState, PendingRead, Plan,
 };
 use vipward_faults::fault;
 
 use crate::addresses::authority::Authority;
 use crate::cluster::shared::{Cx, Shared};
+use crate::protocol::address_kind::AddressKind;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::{Association, CallOutcome, CallReply, Observation};
-use crate::protocol::kind::AddressKind;
 use crate::protocol::output::{CloudCall, Operation, Output};
 use crate::protocol::types::{AddressId, AssociationId, Holder, NodeId, Timestamp};
 
-/// Reads after a claim: at these times, then every [`GUARD_PACE`] for [`GUARD_WATCH`], the life
-/// of a signed request.
-pub(super) const GUARD_READS: [Duration; 4] = [
+/// The times of the reads after a claim. Further reads follow every [`VERIFY_INTERVAL`] for [`VERIFY_PERIOD`], the
+/// lifetime of a signed request.
+pub(super) const VERIFY_READ_DELAYS: [Duration; 4] = [
     Duration::from_secs(1),
     Duration::from_secs(2),
     Duration::from_secs(5),
     Duration::from_secs(10),
 ];
-const GUARD_PACE: Duration = Duration::from_secs(10);
-const GUARD_WATCH: Duration = Duration::from_secs(300);
-/// For so long after a change that was acknowledged a read may still show the state before it.
-const STALENESS: Duration = Duration::from_secs(15);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
+const VERIFY_PERIOD: Duration = Duration::from_secs(300);
+/// How long after an acknowledged change a read may still return the previous state.
+const STALE_READ_PERIOD: Duration = Duration::from_secs(15);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-/// An address that was taken away so often within an hour is taken on purpose, or by a program.
-const OFTEN: usize = 2;
+/// An address that is taken away this often within an hour is being taken deliberately, or by a program.
+const TAKEN_ALARM_THRESHOLD: usize = 2;
 
 impl Ownership {
     #[fault(NoGuardWatch if self.guarded_since.is_some() = Timestamp::NEVER)]
     fn next_read(&self, now: Timestamp, reconcile: Duration) -> Timestamp {
         let Some(since) = self.guarded_since else { return now + reconcile };
         let elapsed = now.since(since);
-        if let Some(next) = GUARD_READS.iter().find(|offset| **offset > elapsed) {
+        if let Some(next) = VERIFY_READ_DELAYS.iter().find(|offset| **offset > elapsed) {
             return since + *next;
         }
-        if elapsed < GUARD_WATCH { now + GUARD_PACE.min(reconcile) } else { now + reconcile }
+        if elapsed < VERIFY_PERIOD { now + VERIFY_INTERVAL.min(reconcile) } else { now + reconcile }
     }
 
     /// Reads the addresses, if that is due.
@@ -62,7 +63,7 @@ impl Ownership {
             let together = if kind.is_read_alone() { 1 } else { addresses.len().max(1) };
             for addresses in addresses.chunks(together) {
                 let call = cx.s.new_call();
-                self.reading.push(Reading { call, kind, began: cx.now });
+                self.reading.push(PendingRead { call, kind, began: cx.now });
                 cx.out.push(Output::Call(CloudCall {
                     id: call,
                     group: of.group,
@@ -81,7 +82,7 @@ impl Ownership {
         &self,
         cx: &mut Cx<'_>,
         of: &Authority,
-        reading: Reading,
+        reading: PendingRead,
         outcome: &CallOutcome,
         request_id: Option<&Arc<str>>,
         took: Duration,
@@ -105,7 +106,7 @@ impl Ownership {
         &mut self,
         cx: &mut Cx<'_>,
         of: &Authority,
-        reading: Reading,
+        reading: PendingRead,
         outcome: &CallOutcome,
     ) {
         let described = match outcome {
@@ -136,9 +137,9 @@ impl Ownership {
             return;
         }
         self.read_failures = self.read_failures.saturating_add(1);
-        let pause = RETRY_LEAST * (1 << self.read_failures.min(5));
-        let pause = cx.s.random.up_to(pause.min(READ_RETRY_MOST));
-        self.read_at = cx.now + RETRY_LEAST + pause;
+        let pause = MIN_RETRY_DELAY * (1 << self.read_failures.min(5));
+        let pause = cx.s.random.up_to(pause.min(MAX_READ_RETRY_DELAY));
+        self.read_at = cx.now + MIN_RETRY_DELAY + pause;
     }
 
     /// One address as a read showed it.
@@ -161,8 +162,8 @@ impl Ownership {
         cx.alarm_lasting(AlarmName::AddressTaken(of.group, id), Duration::ZERO, taken);
         let before = address.known.name();
         match address.judge(cx.now, seen.association.as_ref(), me, master) {
-            Judgement::Mine(association) => {
-                address.known = Known::Owned(association);
+            ReadConclusion::Mine(association) => {
+                address.known = OwnershipState::Owned(association);
                 address.verified_at = Some(cx.now);
                 address.suspected_at = None;
                 address.elsewhere = None;
@@ -178,15 +179,15 @@ impl Ownership {
                 self.changed(cx, of, id, before, "the cloud shows it here");
                 self.account_claim(cx);
             }
-            Judgement::Stale => {}
-            Judgement::LookAgain => {
+            ReadConclusion::Stale => {}
+            ReadConclusion::LookAgain => {
                 // However many reads hints bring meanwhile.
-                let agreed_at = address.suspected_at.unwrap_or(cx.now) + AGREEMENT;
+                let agreed_at = address.suspected_at.unwrap_or(cx.now) + CONFIRMATION_INTERVAL;
                 self.read_at = self.read_at.min(agreed_at);
             }
-            Judgement::Elsewhere => {
+            ReadConclusion::Elsewhere => {
                 let holder = seen.association.as_ref().map(|it| it.holder.clone());
-                address.known = Known::NotOwned(holder);
+                address.known = OwnershipState::NotOwned(holder);
                 address.verified_at = Some(cx.now);
                 address.suspected_at = None;
                 address.inherited = false;
@@ -240,17 +241,17 @@ impl Ownership {
             address.repairs.push_back(now);
             address.taken.push_back(now);
             address.taker = match &address.known {
-                Known::NotOwned(holder) => holder.clone(),
-                Known::Owned(_) | Known::Unknown => None,
+                OwnershipState::NotOwned(holder) => holder.clone(),
+                OwnershipState::Owned(_) | OwnershipState::Unknown => None,
             };
         }
-        address.plan = Plan::Claim { permit: Ground::Undecided, why };
+        address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
         self.drive_address(cx, of, id);
     }
 }
 
-/// What a read says of an address.
-enum Judgement {
+/// What a read shows about an address.
+enum ReadConclusion {
     Mine(AssociationId),
     /// The state from before our own claim, shown late.
     Stale,
@@ -266,7 +267,7 @@ impl Address {
         while self.taken.front().is_some_and(|at| s.now.since(*at) >= HOUR) {
             self.taken.pop_front();
         }
-        if !master || self.taken.len() < OFTEN {
+        if !master || self.taken.len() < TAKEN_ALARM_THRESHOLD {
             return None;
         }
         let by = match &self.taker {
@@ -305,65 +306,66 @@ impl Address {
         seen: Option<&Association>,
         me: NodeId,
         master: bool,
-    ) -> Judgement {
+    ) -> ReadConclusion {
         let known = self.before.contains(&seen.map(|association| association.id.clone()));
         if let Some(association) = seen
             && association.holder == Holder::Node(me)
         {
             // One of ours from before another held it may be shown late.
-            let current = matches!(&self.known, Known::Owned(id) if *id == association.id);
+            let current = matches!(&self.known, OwnershipState::Owned(id) if *id == association.id);
             if master && known && !current && !self.is_agreed(now) {
-                return Judgement::LookAgain;
+                return ReadConclusion::LookAgain;
             }
-            return Judgement::Mine(association.id.clone());
+            return ReadConclusion::Mine(association.id.clone());
         }
         // Perhaps from before the earlier life's claim.
         if master && self.inherited && !self.is_agreed(now) {
-            return Judgement::LookAgain;
+            return ReadConclusion::LookAgain;
         }
         // While it is being claimed, whatever is shown is what the next call is fenced by.
         let claiming = self.uncertain || matches!(self.plan, Plan::Claim { .. });
         let certain = !master || !self.claimed || claiming;
         if certain {
-            return Judgement::Elsewhere;
+            return ReadConclusion::Elsewhere;
         }
         // Reads are stale for a while after a change, and not for ever. rule: stale read
-        let fresh = self.acknowledged_at.is_some_and(|at| now.since(at) < STALENESS);
+        let fresh = self.acknowledged_at.is_some_and(|at| now.since(at) < STALE_READ_PERIOD);
         let ids = self.kind.changes_have_ids();
         // Where no id would tell a move from a stale read, two reads must agree.
         let doubtful = !ids;
         match seen {
-            Some(_) if ids && known && fresh => Judgement::Stale,
-            Some(_) if doubtful && !self.is_agreed(now) => Judgement::LookAgain,
+            Some(_) if ids && known && fresh => ReadConclusion::Stale,
+            Some(_) if doubtful && !self.is_agreed(now) => ReadConclusion::LookAgain,
             // Nobody held it before either.
-            None if known && !self.is_agreed(now) => Judgement::LookAgain,
-            Some(_) | None => Judgement::Elsewhere,
+            None if known && !self.is_agreed(now) => ReadConclusion::LookAgain,
+            Some(_) | None => ReadConclusion::Elsewhere,
         }
     }
 
     /// Whether a second look, some time after the first, has shown the same doubtful state.
     fn is_agreed(&mut self, now: Timestamp) -> bool {
         let since = *self.suspected_at.get_or_insert(now);
-        now.since(since) >= AGREEMENT
+        now.since(since) >= CONFIRMATION_INTERVAL
     }
 
     /// Notes that a node that does not lead was shown it at another. When to look again: the
     /// kernel lets go of a secondary address only when two reads agree, where an earlier life of
     /// this node may have claimed it just now.
     fn note_elsewhere(&mut self, now: Timestamp) -> Timestamp {
-        if !matches!(self.known, Known::NotOwned(Some(_))) || !self.kind.leaves_kernel() {
+        if !matches!(self.known, OwnershipState::NotOwned(Some(_))) || !self.kind.leaves_kernel() {
             self.elsewhere = None;
             return Timestamp::NEVER;
         }
         let first = self.elsewhere.map_or(now, |(first, _)| first);
         self.elsewhere = Some((first, now));
-        if self.is_elsewhere() { Timestamp::NEVER } else { first + AGREEMENT }
+        if self.is_elsewhere() { Timestamp::NEVER } else { first + CONFIRMATION_INTERVAL }
     }
 
     /// Whether reads some time apart agree that another has it.
     #[fault(OneReadEmptiesKernel = self.elsewhere.is_some())]
     pub(crate) fn is_elsewhere(&self) -> bool {
-        let agreed = |(first, last): (Timestamp, Timestamp)| last.since(first) >= AGREEMENT;
+        let agreed =
+            |(first, last): (Timestamp, Timestamp)| last.since(first) >= CONFIRMATION_INTERVAL;
         self.elsewhere.is_some_and(agreed)
     }
 }

@@ -1,5 +1,5 @@
-//! What a node sees to in each step, in this order, and when each has to happen if no input comes
-//! before: [`Node::step`] and [`Node::next_deadline`] both follow from these tables.
+//! The ordered tables of tasks that a node runs in each step, with their deadlines. Both [`Node::step`] and
+//! [`Node::next_deadline`] are driven by these tables.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use crate::election::group::Group;
 use crate::protocol::output::Output;
 use crate::protocol::types::Timestamp;
 
-/// Something to be seen to.
-struct Duty {
+/// A task that runs in each step.
+struct StepTask {
     /// When it is due, if nothing happens until then.
     due: fn(&Node) -> Timestamp,
     act: fn(&mut Node, Timestamp, &mut Vec<Output>),
 }
 
-impl Duty {
+impl StepTask {
     const fn at(
         due: fn(&Node) -> Timestamp,
         act: fn(&mut Node, Timestamp, &mut Vec<Output>),
@@ -32,37 +32,41 @@ impl Duty {
     }
 }
 
-/// Before an input is believed: what has run out by then stays so (rule: lapsed lease).
-const BEFORE: &[Duty] =
-    &[Duty::at(Node::leases_end_at, Node::end_leases), Duty::at(Node::lapses_at, Node::lapse)];
+/// Tasks that run before an input is applied, so that whatever has expired stays expired (rule: lapsed lease).
+const TASKS_BEFORE_INPUT: &[StepTask] = &[
+    StepTask::at(Node::leases_end_at, Node::end_leases),
+    StepTask::at(Node::lapses_at, Node::lapse),
+];
 
-/// Whatever the input was.
-const AFTER: &[Duty] = &[
+/// Tasks that run after every input.
+const TASKS_AFTER_INPUT: &[StepTask] = &[
     // It may have changed whose promises count.
-    Duty::after_each_step(|node, now, out| node.each_group(now, out, Group::expire)),
-    Duty::after_each_step(|node, now, _| node.s.leases.forget(now, node.s.lease())),
-    Duty::at(Node::probes_at, Node::note_crashes),
-    Duty::at(Node::silent_at, Node::note_silence),
-    Duty::after_each_step(|node, _, _| node.learn_terms_from_arbiter()),
-    Duty::after_each_step(|node, _, _| node.s.note_reports()),
-    Duty::after_each_step(|node, _, _| node.find_list()),
-    Duty::after_each_step(|node, _, _| node.s.foresee_voters()),
-    Duty::after_each_step(Node::heed_reference),
-    Duty::at(Node::standing_changes_at, Node::update_standing),
-    Duty::after_each_step(Node::note_drift),
-    Duty::after_each_step(Node::repair),
-    Duty::at(Node::groups_due_at, |node, now, out| node.each_group(now, out, Group::see_to_all)),
-    Duty::after_each_step(|node, now, out| node.each_group(now, out, Group::revoke_calls)),
-    Duty::after_each_step(Node::update_reference),
-    Duty::at(Node::forwards_end_at, Node::end_forwards),
-    Duty::at(Node::admissions_end_at, Node::end_admissions),
-    Duty::at(Node::drill_ends_at, Node::end_drill),
-    Duty::after_each_step(|node, _, _| node.hold_voters_back()),
-    Duty::at(Node::write_given_up_at, |node, _, out| node.persist(out)),
-    Duty::after_each_step(Node::tell_of_maintenance),
-    Duty::after_each_step(Node::send_take_backs),
-    Duty::at(Node::heartbeat_due, Node::send_heartbeats),
-    Duty::at(Node::stops_at, Node::finish_stop),
+    StepTask::after_each_step(|node, now, out| node.each_group(now, out, Group::expire)),
+    StepTask::after_each_step(|node, now, _| node.s.leases.forget(now, node.s.lease())),
+    StepTask::at(Node::probes_at, Node::note_crashes),
+    StepTask::at(Node::silent_at, Node::note_silence),
+    StepTask::after_each_step(|node, _, _| node.learn_terms_from_arbiter()),
+    StepTask::after_each_step(|node, _, _| node.s.note_reports()),
+    StepTask::after_each_step(|node, _, _| node.find_list()),
+    StepTask::after_each_step(|node, _, _| node.s.foresee_voters()),
+    StepTask::after_each_step(Node::heed_reference),
+    StepTask::at(Node::standing_changes_at, Node::update_standing),
+    StepTask::after_each_step(Node::note_drift),
+    StepTask::after_each_step(Node::repair),
+    StepTask::at(Node::groups_due_at, |node, now, out| {
+        node.each_group(now, out, Group::see_to_all)
+    }),
+    StepTask::after_each_step(|node, now, out| node.each_group(now, out, Group::revoke_calls)),
+    StepTask::after_each_step(Node::update_reference),
+    StepTask::at(Node::forwards_end_at, Node::end_forwards),
+    StepTask::at(Node::admissions_end_at, Node::end_admissions),
+    StepTask::at(Node::drill_ends_at, Node::end_drill),
+    StepTask::after_each_step(|node, _, _| node.hold_voters_back()),
+    StepTask::at(Node::write_given_up_at, |node, _, out| node.persist(out)),
+    StepTask::after_each_step(Node::tell_of_maintenance),
+    StepTask::after_each_step(Node::send_take_backs),
+    StepTask::at(Node::heartbeat_due, Node::send_heartbeats),
+    StepTask::at(Node::stops_at, Node::finish_stop),
 ];
 
 fn soonest(times: impl Iterator<Item = Timestamp>) -> Timestamp {
@@ -71,17 +75,17 @@ fn soonest(times: impl Iterator<Item = Timestamp>) -> Timestamp {
 
 impl Node {
     pub(super) fn see_to_what_ran_out(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        BEFORE.iter().for_each(|duty| (duty.act)(self, now, out));
+        TASKS_BEFORE_INPUT.iter().for_each(|duty| (duty.act)(self, now, out));
     }
 
     pub(super) fn see_to_all(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        AFTER.iter().for_each(|duty| (duty.act)(self, now, out));
+        TASKS_AFTER_INPUT.iter().for_each(|duty| (duty.act)(self, now, out));
     }
 
     /// When to call `step` with `Input::DeadlineReached`, unless another input comes first.
     #[must_use]
     pub fn next_deadline(&self) -> Timestamp {
-        soonest(BEFORE.iter().chain(AFTER).map(|duty| (duty.due)(self)))
+        soonest(TASKS_BEFORE_INPUT.iter().chain(TASKS_AFTER_INPUT).map(|duty| (duty.due)(self)))
     }
 
     pub(super) fn each_group(

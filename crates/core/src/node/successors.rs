@@ -1,30 +1,30 @@
-//! Who could take a group over, and what keeps the others from it.
+//! Determines which nodes can take over a group, and what prevents the others.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
-use super::reason::entries;
+use super::ineligibility::entries;
 use crate::election::group::Group;
 use crate::election::vip_checks::built_in_remedy;
 use crate::protocol::event::AlarmName;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
-use crate::protocol::verdict::{Able, Obstacle};
+use crate::protocol::verdict::{Obstacle, StandbyReadiness};
 
 impl Node {
     /// Every standby of the group, the next master first.
-    pub(super) fn able(&self, group: &Group, master: Option<NodeId>) -> Vec<Able> {
+    pub(super) fn able(&self, group: &Group, master: Option<NodeId>) -> Vec<StandbyReadiness> {
         let s = &self.s;
         let dead = self.assumed_dead(group, master);
-        let mut all: Vec<Able> = group
+        let mut all: Vec<StandbyReadiness> = group
             .standbys(s, master)
             .map(|node| {
                 let obstacle = group.obstacle(s, node, dead);
                 let why = obstacle.as_ref().map(|it| self.why_unable(group.id, node, it).into());
                 let remedy = obstacle.as_ref().map(|it| self.remedy(group.id, node, it).into());
-                Able { node, obstacle, why, remedy }
+                StandbyReadiness { node, obstacle, why, remedy }
             })
             .collect();
         all.sort_by_key(|able| (able.obstacle.is_some(), Reverse(group.rank(s, able.node))));
