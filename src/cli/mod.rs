@@ -7,6 +7,8 @@ mod diff;
 mod drill;
 mod events;
 mod explain;
+#[cfg(test)]
+mod fixture;
 mod frame;
 mod import;
 mod manual;

@@ -6,8 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
-use serde_json::Value;
-use vipward_admin::api::{Client, ClientError};
+use vipward_admin::api::{
+    ArbiterDocument, Client, ClientError, FailoverDocument, GroupDocument, LvsDocument,
+    PeerDocument, StatusDocument,
+};
 
 use super::ask::failed;
 use super::{Exit, Form, print, summary};
@@ -18,15 +20,24 @@ pub(super) const FAINT: Style = Style::new().dimmed();
 pub(super) const STRONG: Style = Style::new().bold();
 
 pub(super) async fn status(socket: &Path, form: Form) -> Exit {
-    let (document, status) = match ask(socket).await {
-        Ok(answer) => answer,
+    let client = Client::new(socket);
+    let document = match client.status_text().await {
+        Ok(document) => document,
         Err(error) => return failed(&error),
     };
+    let status = match client.parse_status(&document) {
+        Ok(status) => status,
+        Err(error) => {
+            // Another tool may understand the text. The exit code is a failure either way.
+            if form == Form::Json {
+                print::out(document.trim_end());
+            }
+            return failed(&error);
+        }
+    };
     let text = if form == Form::Json { document } else { page(&status, form) };
-    let masterless = |group: &Value| group["master"].is_null();
-    let groups = status["groups"].as_array();
     match print::out(text.trim_end()) {
-        Exit::Done if groups.is_some_and(|groups| groups.iter().any(masterless)) => Exit::NoMaster,
+        Exit::Done if status.groups.iter().any(|group| group.master.is_none()) => Exit::NoMaster,
         exit @ (Exit::Done
         | Exit::Failed
         | Exit::Usage
@@ -38,21 +49,22 @@ pub(super) async fn status(socket: &Path, form: Form) -> Exit {
 }
 
 /// The document as the daemon wrote it, and the same to read from.
-pub(super) async fn ask(socket: &Path) -> Result<(String, Value), ClientError> {
-    let text = Client::new(socket).status_text().await?;
-    let status = serde_json::from_str(&text).unwrap_or_default();
+pub(super) async fn ask(socket: &Path) -> Result<(String, StatusDocument), ClientError> {
+    let client = Client::new(socket);
+    let text = client.status_text().await?;
+    let status = client.parse_status(&text)?;
     Ok((text.trim_end().to_owned(), status))
 }
 
 /// A page of text; the document is shown as it came.
-pub(super) fn page(status: &Value, form: Form) -> String {
+pub(super) fn page(status: &StatusDocument, form: Form) -> String {
     let mut text = String::new();
-    if let Some(id) = status["drill"]["id"].as_str() {
-        let node = status["drill"]["node"].as_str().unwrap_or("?");
+    if let Some(drill) = &status.drill {
         // Writing to a string cannot fail.
         let _ = writeln!(
             text,
-            "{BAD}a drill runs{BAD:#} on {node}: {id}; `vipward drill stop` there ends it"
+            "{BAD}a drill runs{BAD:#} on {}: {}; `vipward drill stop` there ends it",
+            drill.node, drill.id
         );
     }
     // As above.
@@ -63,83 +75,73 @@ pub(super) fn page(status: &Value, form: Form) -> String {
     text
 }
 
-fn write_page(text: &mut String, status: &Value) -> std::fmt::Result {
-    let is = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    summary::write_verdicts(text, status["groups"].as_array().map_or(&[], Vec::as_slice))?;
+fn write_page(text: &mut String, status: &StatusDocument) -> std::fmt::Result {
+    summary::write_verdicts(text, &status.groups)?;
     writeln!(
         text,
         "{STRONG}{}{STRONG:#} in cluster {STRONG}{}{STRONG:#}: {} {FAINT}vipward {}{FAINT:#}",
-        is(&status["node"]),
-        is(&status["cluster"]),
-        is(&status["standing"]),
-        is(&status["version"])
+        status.node, status.cluster, status.standing, status.version
     )?;
-    if let Some(reason) = status["standing_reason"].as_str() {
+    if let Some(reason) = &status.standing_reason {
         writeln!(text, "  {BAD}{reason}{BAD:#}")?;
-    }
-    if status["reference"]["consistent"] == false && status["standing_reason"].is_null() {
+    } else if status.reference.as_ref().is_some_and(|it| it.consistent == Some(false)) {
         writeln!(text, "  {BAD}its configuration differs from the cluster's{BAD:#}")?;
     }
     // What needs a person comes first: a small window shows only the beginning.
-    for alarm in status["alarms"].as_array().into_iter().flatten() {
+    for alarm in &status.alarms {
         writeln!(
             text,
             "{BAD}alarm{BAD:#} {} {FAINT}since {}{FAINT:#}: {}",
-            is(&alarm["name"]),
-            is(&alarm["since"]),
-            is(&alarm["message"])
+            alarm.name, alarm.since, alarm.message
         )?;
     }
-    for remark in status["remarks"].as_array().into_iter().flatten() {
-        writeln!(text, "{FAINT}note{FAINT:#} {}", is(remark))?;
+    for remark in &status.remarks {
+        writeln!(text, "{FAINT}note{FAINT:#} {remark}")?;
     }
-    for group in status["groups"].as_array().into_iter().flatten() {
+    for group in &status.groups {
         write_group(text, group)?;
     }
-    write_lvs(text, &status["lvs"])?;
+    if let Some(lvs) = &status.lvs {
+        write_lvs(text, lvs)?;
+    }
     writeln!(text, "\n{FAINT}peers{FAINT:#}")?;
-    for peer in status["peers"].as_array().into_iter().flatten() {
+    for peer in &status.peers {
         write_peer(text, peer)?;
     }
-    let checks: Vec<&Value> = status["checks"].as_array().into_iter().flatten().collect();
-    let unlisted = |_: &&str| checks.iter().all(|check| check["state"] != "failing");
-    let built_in = status["failing"].as_str().filter(unlisted);
-    if !checks.is_empty() || built_in.is_some() {
+    let unlisted = |_: &&str| status.checks.iter().all(|check| check.state != "failing");
+    let built_in = status.failing.as_deref().filter(unlisted);
+    if !status.checks.is_empty() || built_in.is_some() {
         writeln!(text, "\n{FAINT}checks{FAINT:#}")?;
     }
     if let Some(failure) = built_in {
         writeln!(text, "  {BAD}{failure}{BAD:#}")?;
     }
-    for check in checks {
-        let state = is(&check["state"]);
-        let style = if state == "passing" { GOOD } else { BAD };
+    for check in &status.checks {
+        let style = if check.state == "passing" { GOOD } else { BAD };
         writeln!(
             text,
-            "  {:<12} {style}{state}{style:#} {FAINT}since {}{FAINT:#}{}",
-            is(&check["name"]),
-            is(&check["since"]),
-            check["reason"].as_str().map_or_else(String::new, |reason| format!(": {reason}"))
+            "  {:<12} {style}{}{style:#} {FAINT}since {}{FAINT:#}{}",
+            check.name,
+            check.state,
+            check.since,
+            check.reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"))
         )?;
     }
     // A witness has nothing to try.
-    let member = |group: &Value| group["role"] != "none";
-    let tries = status["groups"].as_array().is_some_and(|groups| groups.iter().any(member));
-    if let (true, Some(ago)) =
-        (tries && status["preflight"]["ok"] == true, status["preflight"]["checked_ms_ago"].as_u64())
-    {
+    let tries = status.groups.iter().any(|group| group.role != "none");
+    if let (true, Some(ago)) = (tries && status.preflight.ok, status.preflight.checked_ms_ago) {
         let ago = Duration::from_millis(ago).as_secs();
         writeln!(text, "\npreflight {GOOD}good{GOOD:#}, {FAINT}tried {ago} s ago{FAINT:#}")?;
     }
-    for problem in status["preflight"]["problems"].as_array().into_iter().flatten() {
-        writeln!(text, "\n{BAD}preflight{BAD:#} {}", is(problem))?;
+    for problem in &status.preflight.problems {
+        writeln!(text, "\n{BAD}preflight{BAD:#} {problem}")?;
     }
-    write_failover(text, &status["last_failover"])
+    status.last_failover.as_ref().map_or(Ok(()), |failover| write_failover(text, failover))
 }
 
-fn write_group(text: &mut String, group: &Value) -> std::fmt::Result {
-    let is = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let role = is(&group["role"]);
-    let style = match (role.as_str(), group["master"].is_null()) {
+fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
+    let role = group.role.as_str();
+    let style = match (role, group.master.is_none()) {
         (_, true) | ("holding", _) => BAD,
         ("master", _) => GOOD,
         _ => Style::new(),
@@ -147,44 +149,41 @@ fn write_group(text: &mut String, group: &Value) -> std::fmt::Result {
     write!(
         text,
         "\ngroup {STRONG}{}{STRONG:#}: {style}{}{style:#}, master {STRONG}{}{STRONG:#}, term {}",
-        is(&group["name"]),
-        if role == "none" { "not a member" } else { &role },
-        group["master"].as_str().unwrap_or("nobody"),
-        group["term"]
+        group.name,
+        if role == "none" { "not a member" } else { role },
+        group.master.as_deref().unwrap_or("nobody"),
+        group.term
     )?;
     // A witness has no priority, and only a master a lease.
-    if let (Some(effective), Some(own)) =
-        (group["effective_priority"].as_u64(), group["priority"].as_u64())
-    {
+    if let (Some(effective), Some(own)) = (group.effective_priority, group.priority) {
         let lowered = if effective == own { "" } else { ", lowered by its checks" };
         write!(text, ", priority {effective} of {own}{lowered}")?;
     }
-    match group["lease_left_ms"].as_u64() {
-        Some(left) if role == "master" => writeln!(text, ", lease {left} ms")?,
-        _ => writeln!(text)?,
+    if role == "master" {
+        write!(text, ", lease {} ms", group.lease_left_ms)?;
     }
-    if let (Some(node), Some(left)) =
-        (group["held"]["node"].as_str(), group["held"]["left_ms"].as_u64())
-    {
-        let left = Duration::from_millis(left).as_secs_f64();
+    writeln!(text)?;
+    if let Some(held) = &group.held {
+        let (node, left) = (&held.node, Duration::from_millis(held.left_ms).as_secs_f64());
         writeln!(text, "  kept for {STRONG}{node}{STRONG:#}, which restarts, for {left:.1} s yet")?;
     }
-    write_arbiter(text, &group["arbiter"])?;
-    for address in group["addresses"].as_array().into_iter().flatten() {
-        let age = address["verified_ms_ago"]
-            .as_u64()
+    if let Some(arbiter) = &group.arbiter {
+        write_arbiter(text, arbiter)?;
+    }
+    for address in &group.addresses {
+        let age = address
+            .verified_ms_ago
             .map_or_else(|| "never verified".into(), |ms| format!("verified {ms} ms ago"));
-        let id = is(&address["id"]);
-        let known =
-            address["address"].as_str().map_or_else(|| id.clone(), |it| format!("{it} {id}"));
-        match (address["holder"].as_str(), role.as_str()) {
+        let id = &address.id;
+        let label = address.address.as_ref().map_or_else(|| id.clone(), |ip| format!("{ip} {id}"));
+        match (address.holder.as_deref(), role) {
             // It never asks the cloud.
-            (None, "none") => writeln!(text, "  {known} {FAINT}not watched from here{FAINT:#}")?,
+            (None, "none") => writeln!(text, "  {label} {FAINT}not watched from here{FAINT:#}")?,
             (holder, _) => writeln!(
                 text,
-                "  {known} held by {} ({}) {FAINT}{age}{FAINT:#}",
+                "  {label} held by {} ({}) {FAINT}{age}{FAINT:#}",
                 holder.unwrap_or("nobody known"),
-                is(&address["ownership"])
+                address.ownership
             )?,
         }
     }
@@ -192,93 +191,82 @@ fn write_group(text: &mut String, group: &Value) -> std::fmt::Result {
 }
 
 /// LVS in this machine's kernel, where it is the balancer.
-fn write_lvs(text: &mut String, lvs: &Value) -> std::fmt::Result {
-    let Some(services) = lvs["services"].as_array() else { return Ok(()) };
-    write!(text, "\nlvs: {} connections", lvs["connections"])?;
-    match (lvs["synced"].as_bool(), &lvs["followed"]) {
+fn write_lvs(text: &mut String, lvs: &LvsDocument) -> std::fmt::Result {
+    write!(text, "\nlvs: {} connections", lvs.connections)?;
+    match (lvs.synced, &lvs.followed) {
         (Some(false), _) => write!(text, ", {BAD}not told to the other director{BAD:#}")?,
-        (Some(true), followed) if followed.is_object() => {
-            let master = followed["master"].as_str().unwrap_or("-");
-            write!(
-                text,
-                ", knows {} of the {} through {master}",
-                followed["known"], followed["of"]
-            )?;
+        (Some(true), Some(sync)) => {
+            write!(text, ", knows {} of the {} through {}", sync.known, sync.of, sync.master)?;
         }
-        (Some(true), _) => write!(text, ", told to the other director")?,
+        (Some(true), None) => write!(text, ", told to the other director")?,
         (None, _) => {}
     }
     writeln!(text)?;
-    for service in services {
-        let is = |key: &str| service[key].as_str().unwrap_or("-").to_owned();
-        let rate = &service["connections_per_second"];
-        writeln!(text, "  {} by {}, {rate} new a second", is("name"), is("scheduler"))?;
-        for server in service["servers"].as_array().into_iter().flatten() {
-            let address = server["address"].as_str().unwrap_or("-");
-            let (active, weight) = (&server["active"], &server["weight"]);
+    for service in &lvs.services {
+        let rate = service.connections_per_second;
+        writeln!(text, "  {} by {}, {rate} new a second", service.name, service.scheduler)?;
+        for server in &service.servers {
+            let (address, active, weight) = (&server.address, server.active, server.weight);
             writeln!(text, "    {address:<22} weight {weight}, {active} connections")?;
         }
     }
-    if let Some(remark) = lvs["remark"].as_str() {
+    if let Some(remark) = &lvs.remark {
         writeln!(text, "  {FAINT}note{FAINT:#} {remark}")?;
     }
     Ok(())
 }
 
 /// The third vote, where it is in storage.
-fn write_arbiter(text: &mut String, arbiter: &Value) -> std::fmt::Result {
-    let Some(reason) = arbiter["reason"].as_str() else { return Ok(()) };
-    let style = if arbiter["problem"].is_null() { FAINT } else { BAD };
-    writeln!(text, "  arbiter: {style}{reason}{style:#}")
+fn write_arbiter(text: &mut String, arbiter: &ArbiterDocument) -> std::fmt::Result {
+    let style = if arbiter.problem.is_none() { FAINT } else { BAD };
+    writeln!(text, "  arbiter: {style}{}{style:#}", arbiter.reason)
 }
 
-fn write_peer(text: &mut String, peer: &Value) -> std::fmt::Result {
-    let is = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let drift = match peer["consistent"].as_bool() {
+fn write_peer(text: &mut String, peer: &PeerDocument) -> std::fmt::Result {
+    let drift = match peer.consistent {
         Some(false) => ", its configuration differs",
         Some(true) | None => "",
     };
     writeln!(
         text,
         "  {STRONG}{:<12}{STRONG:#} {} {}{BAD}{drift}{BAD:#}",
-        is(&peer["name"]),
-        is(&peer["role"]),
-        peer["standing"].as_str().unwrap_or("not heard")
+        peer.name,
+        peer.role,
+        peer.standing.as_deref().unwrap_or("not heard")
     )?;
-    for link in peer["links"].as_array().into_iter().flatten() {
-        let (style, state) = if link["up"] == true { (GOOD, "up") } else { (BAD, "down") };
-        let rtt =
-            link["rtt_us"].as_f64().map_or_else(|| "-".into(), |us| format!("{:.2} ms", us / 1e3));
-        let heard = link["last_heard_ms"].as_u64();
+    for link in &peer.links {
+        let (style, state) = if link.up { (GOOD, "up") } else { (BAD, "down") };
+        let rtt = link.rtt_us.map_or_else(|| "-".into(), |us| format!("{:.2} ms", us as f64 / 1e3));
+        let heard = link.last_heard_ms;
         let heard = heard.map_or_else(|| "never heard".into(), |ms| format!("heard {ms} ms ago"));
         writeln!(
             text,
             "    {:<22} {style}{state:<4}{style:#} round trip {rtt}, {heard}",
-            is(&link["address"]),
+            link.address,
         )?;
     }
     Ok(())
 }
 
-fn write_failover(text: &mut String, failover: &Value) -> std::fmt::Result {
-    let Some(to) = failover["to"].as_str() else { return Ok(()) };
+fn write_failover(text: &mut String, failover: &FailoverDocument) -> std::fmt::Result {
     write!(
         text,
-        "\n{FAINT}last failover{FAINT:#} {}: {} to {STRONG}{to}{STRONG:#} in term {} ({})",
-        failover["at"].as_str().unwrap_or("-"),
-        failover["from"].as_str().unwrap_or("nobody"),
-        failover["term"],
-        failover["cause"].as_str().unwrap_or("cause not known here")
+        "\n{FAINT}last failover{FAINT:#} {}: {} to {STRONG}{}{STRONG:#} in term {} ({})",
+        failover.at,
+        failover.from.as_deref().unwrap_or("nobody"),
+        failover.to,
+        failover.term,
+        failover.cause.as_deref().unwrap_or("cause not known here")
     )?;
     // Only who took over knows all of them.
     let mut sign = ": ";
-    for (stage, key) in [
-        ("detect", "detect_ms"),
-        ("elect", "elect_ms"),
-        ("claim", "claim_ms"),
-        ("verify", "verify_ms"),
+    for (stage, ms) in [
+        ("detect", failover.detect_ms),
+        ("elect", failover.elect_ms),
+        ("claim", failover.claim_ms),
+        ("verify", failover.verify_ms),
     ] {
-        if let Some(ms) = failover[key].as_f64() {
+        if let Some(ms) = ms {
             write!(text, "{sign}{stage} {ms:.1} ms")?;
             sign = ", ";
         }
@@ -288,13 +276,50 @@ fn write_failover(text: &mut String, failover: &Value) -> std::fmt::Result {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
+    use vipward_test_support::compat_fixtures::earlier;
 
+    use super::super::fixture::document;
     use super::super::frame::plain;
     use super::*;
 
     fn long(status: &Value) -> String {
-        plain(&page(status, Form::Long))
+        plain(&page(&document(status), Form::Long))
+    }
+
+    fn parse(text: &str) -> Result<StatusDocument, ClientError> {
+        Client::new(Path::new("admin.sock")).parse_status(text)
+    }
+
+    #[test]
+    fn the_status_of_an_older_daemon_is_shown() {
+        for line in earlier("status.jsonl").lines() {
+            let status = parse(line).unwrap();
+            for form in [Form::Short, Form::Long] {
+                let page = plain(&page(&status, form));
+                assert!(page.starts_with(&format!("{} in cluster demo", status.node)), "{page}");
+            }
+        }
+    }
+
+    #[test]
+    fn unknown_keys_and_values_of_a_newer_daemon_are_accepted() {
+        let page = long(
+            &json!({"future": 1, "groups": [{"name": "web", "role": "observer", "future": {},
+            "verdict": {"group": "web", "level": "future", "sentence": "new", "why": [], "do": []}}]}),
+        );
+        assert!(page.contains("group web: observer"), "{page}");
+    }
+
+    #[test]
+    fn text_that_is_not_a_status_document_is_an_error() {
+        for text in ["", "<html>", "null", "{}", r#"{"groups": 1}"#] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(
+                error.starts_with("admin.sock answers what this vipward does not know: "),
+                "{error}"
+            );
+        }
     }
 
     #[test]

@@ -6,11 +6,14 @@ use std::fmt::{self, Write as _};
 use std::path::Path;
 
 use anstyle::Style;
-use serde_json::Value;
+use vipward_admin::api::{
+    AlarmDocument, CheckDocument, Client, DrainingDocument, FailoverDocument, GroupDocument,
+    PeerDocument, StatusDocument, VerdictDocument,
+};
 use vipward_core::Level;
 
 use super::ask::failed;
-use super::show::{BAD, FAINT, GOOD, STRONG, ask};
+use super::show::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print};
 
 /// So many groups that are well get a line of their own.
@@ -18,8 +21,14 @@ const WELL: usize = 3;
 
 /// `vipward status --check`: one line, and how monitoring plugins exit.
 pub(super) async fn check(socket: &Path) -> Exit {
-    let status = match ask(socket).await {
-        Ok((_, status)) => status,
+    let client = Client::new(socket);
+    let status = match client.status_text().await.map(|text| client.parse_status(&text)) {
+        Ok(Ok(status)) => status,
+        // Monitoring must read this as unknown (3), not as a warning (1).
+        Ok(Err(error)) => {
+            print::err(format_args!("UNKNOWN: {error}"));
+            return Exit::NoDaemon;
+        }
         Err(error) => return failed(&error),
     };
     let Some((level, line)) = check_line(&status) else {
@@ -35,85 +44,71 @@ pub(super) async fn check(socket: &Path) -> Exit {
 }
 
 /// The worst group's verdict in one line.
-fn check_line(status: &Value) -> Option<(Level, String)> {
-    let groups = status["groups"].as_array()?;
-    let verdicts = sorted(groups);
+fn check_line(status: &StatusDocument) -> Option<(Level, String)> {
+    let verdicts = sorted(&status.groups);
     let (level, worst) = verdicts.first()?;
     let mut line = format!("{}: ", level.title());
     if verdicts.len() > 1 {
         let wrong = verdicts.iter().filter(|(level, _)| *level != Level::Ok).count();
         line += &match wrong {
             0 => format!("{} groups, the first: ", verdicts.len()),
-            wrong => format!("{wrong} of {} groups, {}: ", verdicts.len(), text(&worst["group"])),
+            wrong => format!("{wrong} of {} groups, {}: ", verdicts.len(), worst.group),
         };
     }
-    line += text(&worst["sentence"]);
-    if *level != Level::Ok {
-        let why: Vec<&str> = all(&worst["why"]).map(text).collect();
-        if !why.is_empty() {
-            line += &format!("; {}", why.join("; "));
-        }
+    line += &worst.sentence;
+    if *level != Level::Ok && !worst.why.is_empty() {
+        line += &format!("; {}", worst.why.join("; "));
     }
     Some((*level, line))
 }
 
-pub(super) fn write(page: &mut String, status: &Value) -> fmt::Result {
-    let groups = status["groups"].as_array().map_or(&[][..], Vec::as_slice);
+pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    let groups = &status.groups;
     writeln!(
         page,
         "{STRONG}{}{STRONG:#} in cluster {STRONG}{}{STRONG:#}{FAINT}{}{FAINT:#}{}",
-        text(&status["node"]),
-        text(&status["cluster"]),
+        status.node,
+        status.cluster,
         roles(groups),
-        if text(&status["cloud"]) == "simulated" {
-            "  simulated cloud: no real address moves"
-        } else {
-            ""
-        }
+        if status.cloud == "simulated" { "  simulated cloud: no real address moves" } else { "" }
     )?;
     write_verdicts(page, groups)?;
     write_nodes(page, status, groups)?;
-    write_draining(page, &status["draining"])?;
-    write_reasons(page, &status["checks"])?;
-    write_alarms(
-        page,
-        &status["alarms"],
-        status["groups"].as_array().is_some_and(|it| it.len() > 1),
-    )?;
-    write_move(page, &status["last_failover"])
+    if let Some(draining) = &status.draining {
+        write_draining(page, draining)?;
+    }
+    write_reasons(page, &status.checks)?;
+    write_alarms(page, &status.alarms, groups.len() > 1)?;
+    status.last_failover.as_ref().map_or(Ok(()), |failover| write_move(page, failover))
 }
 
 /// What the node that was asked is in each group.
-fn roles(groups: &[Value]) -> String {
-    let role = |group: &Value| format!("{}: {}", text(&group["name"]), text(&group["role"]));
+fn roles(groups: &[GroupDocument]) -> String {
+    let role = |group: &GroupDocument| format!("{}: {}", group.name, group.role);
     match groups {
         [] => String::new(),
         few if few.len() <= WELL => {
             format!(" ({})", few.iter().map(role).collect::<Vec<_>>().join(", "))
         }
         many => {
-            let led = many.iter().filter(|group| group["role"] == "master").count();
+            let led = many.iter().filter(|group| group.role == "master").count();
             format!(" (master of {led} of {} groups)", many.len())
         }
     }
 }
 
 /// Connections of before a planned move, while they end.
-pub(super) fn write_draining(page: &mut String, draining: &Value) -> fmt::Result {
-    let (Some(connections), Some(left)) =
-        (draining["connections"].as_u64(), draining["left_s"].as_u64())
-    else {
-        return Ok(());
-    };
-    writeln!(page, "\n{}: {connections} connections left, {left} s", text(&draining["node"]))
+fn write_draining(page: &mut String, draining: &DrainingDocument) -> fmt::Result {
+    let DrainingDocument { node, connections, left_s } = draining;
+    writeln!(page, "\n{node}: {connections} connections left, {left_s} s")
 }
 
 /// Why this node's checks fail, where no verdict has said it.
-fn write_reasons(page: &mut String, checks: &Value) -> fmt::Result {
-    for check in all(checks).filter(|check| check["state"] == "failing") {
-        let name = text(&check["name"]);
-        let told = |reason: &str| page.contains(reason) && page.contains(name);
-        if let Some(reason) = check["reason"].as_str().filter(|reason| !told(reason)) {
+fn write_reasons(page: &mut String, checks: &[CheckDocument]) -> fmt::Result {
+    for check in checks.iter().filter(|check| check.state == "failing") {
+        let name = check.name.as_str();
+        let is_shown = |reason: &str| page.contains(reason) && page.contains(name);
+        if let Some(reason) = check.reason.as_deref().filter(|reason| !is_shown(reason)) {
             writeln!(page, "\n{BAD}{name} fails{BAD:#}: {reason}")?;
         }
     }
@@ -121,20 +116,18 @@ fn write_reasons(page: &mut String, checks: &Value) -> fmt::Result {
 }
 
 /// Those that the verdicts explain by name only.
-fn write_alarms(page: &mut String, alarms: &Value, several: bool) -> fmt::Result {
-    let (told, others): (Vec<&Value>, Vec<&Value>) =
-        all(alarms).partition(|alarm| alarm["explained"] == true);
-    if !told.is_empty() || !others.is_empty() {
+fn write_alarms(page: &mut String, alarms: &[AlarmDocument], several: bool) -> fmt::Result {
+    let (explained, others): (Vec<_>, Vec<_>) = alarms.iter().partition(|alarm| alarm.explained);
+    if !alarms.is_empty() {
         writeln!(page)?;
     }
-    for alarm in others {
-        let (name, message) = (text(&alarm["name"]), text(&alarm["message"]));
-        let group = alarm["group"].as_str().filter(|_| several);
+    for AlarmDocument { name, message, group, .. } in others {
+        let group = group.as_ref().filter(|_| several);
         let group = group.map_or_else(String::new, |group| format!(" of {group}"));
         writeln!(page, "{BAD}alarm{BAD:#} {name}{group}: {message}")?;
     }
     // Many groups may have the same one.
-    let names: BTreeSet<&str> = told.iter().map(|alarm| text(&alarm["name"])).collect();
+    let names: BTreeSet<&str> = explained.iter().map(|alarm| alarm.name.as_str()).collect();
     let names: Vec<&str> = names.into_iter().collect();
     match names.as_slice() {
         [] => Ok(()),
@@ -143,22 +136,20 @@ fn write_alarms(page: &mut String, alarms: &Value, several: bool) -> fmt::Result
 }
 
 /// Of each group whether its clients are served, and what to do, the worst first.
-pub(super) fn write_verdicts(page: &mut String, groups: &[Value]) -> fmt::Result {
+pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt::Result {
     let verdicts = sorted(groups);
     let well = verdicts.iter().filter(|(level, _)| *level == Level::Ok).count();
     let shown = if well > WELL { verdicts.len() - well } else { verdicts.len() };
     for (level, verdict) in verdicts.iter().take(shown) {
         let style = if *level == Level::Ok { GOOD } else { BAD };
-        let group = text(&verdict["group"]);
+        let group = &verdict.group;
         let group = if verdicts.len() > 1 { format!("{group} ") } else { String::new() };
-        let sentence = text(&verdict["sentence"]);
+        let sentence = &verdict.sentence;
         writeln!(page, "{group}{style}{}{style:#}: {STRONG}{sentence}{STRONG:#}", level.title())?;
-        let why = all(&verdict["why"]).map(|it| ("why", it));
-        let lines = why.chain(all(&verdict["do"]).map(|it| ("do", it)));
-        for (word, line) in lines.chain(Some(("safe", &verdict["safe"]))) {
-            if let Some(line) = line.as_str() {
-                writeln!(page, "  {FAINT}{word:<4}{FAINT:#}  {line}")?;
-            }
+        let why = verdict.why.iter().map(|it| ("why", it));
+        let remedy = verdict.remedy.iter().map(|it| ("do", it));
+        for (word, line) in why.chain(remedy).chain(verdict.safe.iter().map(|it| ("safe", it))) {
+            writeln!(page, "  {FAINT}{word:<4}{FAINT:#}  {line}")?;
         }
     }
     if shown < verdicts.len() {
@@ -169,13 +160,13 @@ pub(super) fn write_verdicts(page: &mut String, groups: &[Value]) -> fmt::Result
 }
 
 /// The verdicts of all groups, the worst first.
-fn sorted(groups: &[Value]) -> Vec<(Level, &Value)> {
+fn sorted(groups: &[GroupDocument]) -> Vec<(Level, &VerdictDocument)> {
     let verdicts = groups.iter().filter_map(|group| {
-        let verdict = &group["verdict"];
-        let level = Level::ALL.into_iter().find(|level| verdict["level"] == level.as_str())?;
+        let verdict = group.verdict.as_ref()?;
+        let level = Level::ALL.into_iter().find(|level| verdict.level == level.as_str())?;
         Some((level, verdict))
     });
-    let mut verdicts: Vec<(Level, &Value)> = verdicts.collect();
+    let mut verdicts: Vec<(Level, &VerdictDocument)> = verdicts.collect();
     verdicts.sort_by_key(|(level, _)| *level);
     verdicts
 }
@@ -188,11 +179,14 @@ struct Row {
 
 const HEADS: [&str; 6] = ["role", "takes over", "checks", "cloud calls", "configuration", "links"];
 
-fn write_nodes(page: &mut String, status: &Value, groups: &[Value]) -> fmt::Result {
-    let me = text(&status["node"]);
-    let peers = all(&status["peers"]);
+fn write_nodes(
+    page: &mut String,
+    status: &StatusDocument,
+    groups: &[GroupDocument],
+) -> fmt::Result {
+    let me = &status.node;
     let mut rows = vec![own_row(status, groups, me)];
-    rows.extend(peers.map(|peer| peer_row(peer, groups)));
+    rows.extend(status.peers.iter().map(|peer| peer_row(peer, groups)));
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     let width = |of: &dyn Fn(&Row) -> usize, head: &str| {
         rows.iter().map(of).max().unwrap_or_default().max(head.chars().count())
@@ -220,26 +214,26 @@ fn write_nodes(page: &mut String, status: &Value, groups: &[Value]) -> fmt::Resu
     Ok(())
 }
 
-fn own_row(status: &Value, groups: &[Value], me: &str) -> Row {
-    let checks: Vec<&Value> = all(&status["checks"]).collect();
-    let member = groups.iter().any(|group| !group["priority"].is_null());
-    let failing = checks.iter().filter(|check| check["state"] == "failing");
-    let failing: Vec<&str> = failing.map(|check| text(&check["name"])).collect();
-    let checks = match (failing.as_slice(), status["failing"].as_str()) {
+fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
+    let checks = &status.checks;
+    let member = groups.iter().any(|group| group.priority.is_some());
+    let failing = checks.iter().filter(|check| check.state == "failing");
+    let failing: Vec<&str> = failing.map(|check| check.name.as_str()).collect();
+    let checks = match (failing.as_slice(), status.failing.as_deref()) {
         ([], Some(built_in)) => failing_check(built_in),
         ([], None) if checks.is_empty() => none(),
         ([], None) => good("pass"),
         ([one], _) => bad(&format!("{one} failing")),
         (more, _) => bad(&format!("{} failing", more.len())),
     };
-    let calls = match status["preflight"]["ok"].as_bool() {
+    let calls = match status.preflight.ok {
         _ if !member => none(),
-        Some(false) => bad("REFUSED"),
-        Some(true) | None => good("permitted"),
+        false => bad("REFUSED"),
+        true => good("permitted"),
     };
-    let consistent = status["reference"]["consistent"].as_bool();
-    let (role, takes_over) = standing(groups, me, member, status["standing"].as_str());
-    let holding = groups.iter().any(|group| group["role"] == "holding");
+    let consistent = status.reference.as_ref().and_then(|reference| reference.consistent);
+    let (role, takes_over) = standing(groups, me, member, Some(&status.standing));
+    let holding = groups.iter().any(|group| group.role == "holding");
     let role = if holding { bad("holding") } else { role };
     let cells =
         [role, takes_over, checks, calls, configuration(consistent), ("this one".into(), FAINT)];
@@ -251,38 +245,35 @@ fn failing_check(failure: &str) -> (String, Style) {
     bad(&format!("{} failing", failure.split(" (").next().unwrap_or(failure)))
 }
 
-fn peer_row(peer: &Value, groups: &[Value]) -> Row {
-    let name = text(&peer["name"]);
-    let member = peer["role"] != "witness";
-    let heard = !peer["standing"].is_null();
-    let has_checks = groups.iter().any(|group| group["name"].is_string()) && member && heard;
-    let checks = match peer["failing"].as_str() {
+fn peer_row(peer: &PeerDocument, groups: &[GroupDocument]) -> Row {
+    let name = peer.name.as_str();
+    let member = peer.role != "witness";
+    let heard = peer.standing.is_some();
+    let has_checks = !groups.is_empty() && member && heard;
+    let checks = match peer.failing.as_deref() {
         Some(check) => failing_check(check),
         None if has_checks => good("pass"),
         None => none(),
     };
-    let calls = match peer["preflight_ok"].as_bool().filter(|_| member) {
+    let calls = match peer.preflight_ok.filter(|_| member) {
         None => none(),
         Some(true) => good("permitted"),
         Some(false) => bad("REFUSED"),
     };
-    let links: Vec<&Value> = all(&peer["links"]).collect();
-    let up = links.iter().filter(|link| link["up"] == true).count();
-    let trip =
-        links.iter().filter_map(|link| link["rtt_us"].as_f64()).fold(f64::INFINITY, f64::min);
-    let trip =
-        if trip.is_finite() && up > 0 { format!("  {:.1} ms", trip / 1e3) } else { String::new() };
+    let links = &peer.links;
+    let up = links.iter().filter(|link| link.up).count();
+    let trip = links.iter().filter_map(|link| link.rtt_us).min().filter(|_| up > 0);
+    let trip = trip.map_or_else(String::new, |us| format!("  {:.1} ms", us as f64 / 1e3));
     let links =
         (format!("{up} of {}{trip}", links.len()), if up == links.len() { GOOD } else { BAD });
-    let (role, takes_over) = standing(groups, name, member, peer["standing"].as_str());
-    let cells =
-        [role, takes_over, checks, calls, configuration(peer["consistent"].as_bool()), links];
+    let (role, takes_over) = standing(groups, name, member, peer.standing.as_deref());
+    let cells = [role, takes_over, checks, calls, configuration(peer.consistent), links];
     Row { name: name.to_owned(), cells }
 }
 
 /// What a node is in the groups, and whether it would take over those that it does not lead.
 fn standing(
-    groups: &[Value],
+    groups: &[GroupDocument],
     name: &str,
     member: bool,
     standing: Option<&str>,
@@ -295,8 +286,8 @@ fn standing(
     }
     let led: Vec<&str> = groups
         .iter()
-        .filter(|group| group["master"] == name)
-        .map(|group| text(&group["name"]))
+        .filter(|group| group.master.as_deref() == Some(name))
+        .map(|group| group.name.as_str())
         .collect();
     let role = match led.as_slice() {
         [] if standing == "ready" => ("standby".into(), Style::new()),
@@ -305,10 +296,9 @@ fn standing(
         [one] => good(&format!("master of {one}")),
         led => good(&format!("master of {}", led.len())),
     };
-    let able = |group: &Value| {
-        let able =
-            all(&group["verdict"]["able"]).enumerate().find(|(_, able)| able["node"] == name);
-        able.map(|(place, able)| (able["able"] == true, place))
+    let able = |group: &GroupDocument| {
+        let mut successors = group.verdict.as_ref()?.able.iter().enumerate();
+        successors.find(|(_, it)| it.node == name).map(|(rank, it)| (it.able, rank))
     };
     let others: Vec<(bool, usize)> = groups.iter().filter_map(able).collect();
     let could = others.iter().filter(|(able, _)| *able).count();
@@ -330,19 +320,19 @@ fn configuration(consistent: Option<bool>) -> (String, Style) {
     }
 }
 
-fn write_move(page: &mut String, failover: &Value) -> fmt::Result {
-    let Some(to) = failover["to"].as_str() else { return Ok(()) };
-    let at = failover["at"].as_str().and_then(|at| at.parse::<jiff::Timestamp>().ok());
+fn write_move(page: &mut String, failover: &FailoverDocument) -> fmt::Result {
+    let to = failover.to.as_str();
+    let at = failover.at.parse::<jiff::Timestamp>().ok();
     let when = at.map_or_else(String::new, |at| {
         format!(" {}, {} ago", at.strftime("%H:%M:%S UTC"), ago(at))
     });
-    let from = failover["from"].as_str().filter(|from| *from != to);
+    let from = failover.from.as_deref().filter(|from| *from != to);
     let from = from.map_or_else(String::new, |from| format!("{from} to "));
-    let cause = failover["cause"].as_str().map_or_else(String::new, |cause| format!(", {cause}"));
-    let stages = ["detect_ms", "elect_ms", "claim_ms"].map(|key| failover[key].as_f64());
+    let cause = failover.cause.as_deref().map_or_else(String::new, |cause| format!(", {cause}"));
+    let stages = [failover.detect_ms, failover.elect_ms, failover.claim_ms];
     // Until it handed over, the old master served.
     let planned = ["switchover", "resigned", "preempt", "preventive"];
-    let served = failover["cause"].as_str().is_some_and(|cause| planned.contains(&cause));
+    let served = failover.cause.as_deref().is_some_and(|cause| planned.contains(&cause));
     let took = match stages {
         [_, Some(elect), Some(claim)] if served => format!("; moved after {:.0} ms", elect + claim),
         [detect, Some(elect), Some(claim)] => {
@@ -364,14 +354,6 @@ pub(super) fn ago(at: jiff::Timestamp) -> String {
     }
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or("-")
-}
-
-fn all(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 fn good(text: &str) -> (String, Style) {
     (text.into(), GOOD)
 }
@@ -386,8 +368,9 @@ fn none() -> (String, Style) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
+    use super::super::fixture::document;
     use super::super::frame::plain;
     use super::*;
 
@@ -413,7 +396,7 @@ mod tests {
 
     fn short(status: &Value) -> String {
         let mut page = String::new();
-        write(&mut page, status).unwrap();
+        write(&mut page, &document(status)).unwrap();
         plain(&page)
     }
 
@@ -465,17 +448,18 @@ mod tests {
         let first = "lb-a in cluster web-prod (master of 10 of 10 groups)\napi DOWN: how api is\n  why   why\n  do    why\nOK: the other 9 groups\n\n";
         assert!(page.starts_with(first), "{page}");
         assert!(page.contains("lb-b     standby  9 of 10"), "{page}");
-        let line = check_line(&status(groups)).unwrap();
+        let line = check_line(&document(&status(groups))).unwrap();
         assert_eq!(line, (Level::Down, "DOWN: 1 of 10 groups, api: how api is; why".into()));
     }
 
     #[test]
     fn one_line_for_monitoring() {
-        let line =
-            |level, why: &[&str]| check_line(&status(vec![verdict("web", level, why, true)]));
+        let line = |level, why: &[&str]| {
+            check_line(&document(&status(vec![verdict("web", level, why, true)])))
+        };
         assert_eq!(line("ok", &["unchecked"]), Some((Level::Ok, "OK: how web is".into())));
         let risk = "AT RISK: how web is; lb-b fails".into();
         assert_eq!(line("at-risk", &["lb-b fails"]), Some((Level::AtRisk, risk)));
-        assert_eq!(check_line(&json!({"groups": [{"name": "web"}]})), None);
+        assert_eq!(check_line(&document(&json!({"groups": [{"name": "web"}]}))), None);
     }
 }

@@ -4,10 +4,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
-use vipward_admin::api::ClientError;
+use vipward_admin::api::{ClientError, StatusDocument};
 
 use super::ask::failed;
 use super::frame::{fit, plain};
@@ -89,7 +88,7 @@ async fn interrupted() {
 /// The last that the daemon told, and what became of it since.
 struct Shown {
     document: String,
-    status: Value,
+    status: StatusDocument,
     /// Why it does not answer, and since when.
     gone: Option<String>,
     /// When it was restarted, and for how many answers that is still shown.
@@ -97,10 +96,10 @@ struct Shown {
 }
 
 impl Shown {
-    fn take(&mut self, answer: Result<(String, Value), ClientError>) {
+    fn take(&mut self, answer: Result<(String, StatusDocument), ClientError>) {
         match answer {
             Ok((document, status)) => {
-                let restarted = status["boot"] != self.status["boot"];
+                let restarted = status.boot != self.status.boot;
                 let news = if restarted { Some((now(), NEWS)) } else { self.restarted.take() };
                 let left = news.and_then(|(at, left)| Some((at, left.checked_sub(1)?)));
                 *self = Self { document, status, gone: None, restarted: left };
@@ -180,6 +179,7 @@ fn size() -> (usize, usize) {
 mod tests {
     use serde_json::json;
 
+    use super::super::fixture;
     use super::*;
 
     #[test]
@@ -187,7 +187,7 @@ mod tests {
         let status = |boot: &str, role: &str| {
             let group = json!({"name": "web", "role": role, "term": 4, "master": "lb-a"});
             let status = json!({"node": "lb-a", "boot": boot, "groups": [group]});
-            Ok((status.to_string(), status))
+            Ok((status.to_string(), fixture::document(&status)))
         };
         let refused = || ClientError::Refused("gone".to_owned());
         let (document, first) = status("1", "master").unwrap();

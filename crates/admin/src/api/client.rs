@@ -100,8 +100,16 @@ impl Client {
     ///
     /// [`ClientError`].
     pub async fn status(&self) -> Result<StatusDocument, ClientError> {
-        let text = self.status_text().await?;
-        serde_json::from_str(&text).map_err(|error| self.strange(&error))
+        self.parse_status(&self.status_text().await?)
+    }
+
+    /// Parses the text that [`Client::status_text`] returned. Unknown keys are ignored.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the text is not a status document.
+    pub fn parse_status(&self, text: &str) -> Result<StatusDocument, ClientError> {
+        serde_json::from_str(text).map_err(|error| self.strange(&error))
     }
 
     /// Gives an order and waits for its outcome, in a sentence.

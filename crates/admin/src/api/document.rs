@@ -56,6 +56,7 @@ pub struct StatusDocument {
     /// This node's health checks.
     pub checks: Vec<CheckDocument>,
     /// This node's failing fatal checks, built-in ones included, with their reasons; null if none fails.
+    #[serde(default)]
     pub failing: Option<String>,
     /// Whether this node could make the calls of a takeover.
     pub preflight: PreflightDocument,
