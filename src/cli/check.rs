@@ -1,5 +1,5 @@
-//! `vipward check`: the text of the file anywhere; with `--cloud` what this machine, the links
-//! and the cloud make of it.
+//! `vipward check`: validates the configuration file on any machine. With `--cloud`, also checks this machine, the peer
+//! links and the cloud.
 
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt as _;
@@ -15,12 +15,12 @@ use vipward_host::consistency;
 use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
-use super::{Exit, print, refused};
+use super::{Exit, print, report_run_error};
 use crate::daemon::providers::Way;
 use crate::daemon::{self, Certificates, Identified, RunError};
 
-/// How long the cloud may take to be ready to be asked.
-const SETTLE: Duration = Duration::from_secs(10);
+/// How long to wait for a cloud client to become ready.
+const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 mod machine;
 
@@ -28,7 +28,7 @@ mod machine;
 pub(super) fn show(path: &Path, json: bool) -> Exit {
     let understood = match config::understand(path) {
         Ok(understood) => understood,
-        Err(errors) => return refused(&errors.into()),
+        Err(errors) => return report_run_error(&errors.into()),
     };
     for warning in understood.warnings() {
         err(format_args!("warning: {warning}"));
@@ -50,17 +50,17 @@ pub(super) async fn check(
 ) -> Exit {
     let config = match config::load(path) {
         Ok(config) => config,
-        Err(errors) => return refused(&errors.into()),
+        Err(errors) => return report_run_error(&errors.into()),
     };
     for warning in &config.warnings {
         err(format_args!("warning: {warning}"));
     }
     if let Some(Err(error)) = node.map(|name| config.node(name)) {
         let path = path.display();
-        return refused(&RunError::Usage(format!("error: {path}: --node: {error}")));
+        return report_run_error(&RunError::Usage(format!("error: {path}: --node: {error}")));
     }
     if let Err(why) = daemon::startable(&config) {
-        return refused(&RunError::Usage(format!("error: {}: {why}", path.display())));
+        return report_run_error(&RunError::Usage(format!("error: {}: {why}", path.display())));
     }
     let valid = print::out(format_args!(
         "{}: cluster {}, {} nodes, {}: valid",
@@ -80,7 +80,7 @@ pub(super) async fn check(
             Some(id) => move_here(&identified, id).await,
             None => with_cloud(&identified).await,
         },
-        Err(error) => refused(&error),
+        Err(error) => report_run_error(&error),
     }
 }
 
@@ -94,7 +94,7 @@ async fn move_here(identified: &Identified, id: &str) -> Exit {
         command::Line::NotTried(what) => err(format_args!("warning: not tried: {what}")),
     };
     if let Err(why) = command::try_move(&settings, id, &mut tell).await {
-        return refused(&RunError::Usage(format!("error: --try-move: {why}")));
+        return report_run_error(&RunError::Usage(format!("error: --try-move: {why}")));
     }
     findings.exit()
 }
@@ -102,15 +102,15 @@ async fn move_here(identified: &Identified, id: &str) -> Exit {
 async fn with_cloud(identified: &Identified) -> Exit {
     let Identified { config, name, me } = identified;
     let mut findings = Findings::default();
-    let certificates = judge_certificate(config, name, &mut findings);
+    let certificates = check_certificate(config, name, &mut findings);
     let daemon = Client::new(&config.admin.socket);
-    machine::look_at_signals(config, *me, &mut findings).await;
+    machine::check_signals(config, *me, &mut findings).await;
     if let (Ok(status), Ok(report)) = (daemon.status().await, daemon.check().await) {
         if let Ok((_, node)) = config.node(name) {
-            machine::look_at_ways(config, node, &mut findings).await;
+            machine::check_egress_routes(config, node, &mut findings).await;
         }
-        look_at_files(config, &mut findings);
-        return beside_daemon(config, &status, &report, findings);
+        check_files(config, &mut findings);
+        return check_with_daemon(config, &status, &report, findings);
     }
     for problem in daemon::machine_problems(config) {
         findings.problem(&problem.to_string());
@@ -128,14 +128,14 @@ async fn with_cloud(identified: &Identified) -> Exit {
             settings.tls = certificates.subscribe();
         }
         for report in transport::check_links(&settings).await {
-            judge_link(config, &report, &mut findings);
+            check_link(config, &report, &mut findings);
         }
     }
     if let Ok((_, node)) = config.node(name) {
-        machine::look_at_ways(config, node, &mut findings).await;
+        machine::check_egress_routes(config, node, &mut findings).await;
         machine::try_checks(config, *me, &mut findings).await;
     }
-    look_at_configuration(identified, &mut findings).await;
+    check_consistency(identified, &mut findings).await;
     let member =
         config.groups.iter().any(|it| it.priorities.get(me.index()).is_some_and(Option::is_some));
     if member {
@@ -170,8 +170,9 @@ impl Findings {
     }
 }
 
-/// What the daemon's next start would refuse. Other users see less of its files than it does.
-fn look_at_files(config: &Config, findings: &mut Findings) {
+/// Reports file problems that would stop the daemon's next start. Skipped for users other than root and the
+/// daemon's user, who have less access to its files.
+fn check_files(config: &Config, findings: &mut Findings) {
     let user = rustix::process::geteuid();
     let daemons = std::fs::metadata(&config.admin.socket).is_ok_and(|it| it.uid() == user.as_raw());
     if !user.is_root() && !daemons {
@@ -185,8 +186,8 @@ fn look_at_files(config: &Config, findings: &mut Findings) {
     }
 }
 
-/// The certificate of the links, if it can be used.
-fn judge_certificate(config: &Config, name: &str, findings: &mut Findings) -> Option<Certificates> {
+/// Checks the TLS certificate of the peer links, and returns it if it is usable.
+fn check_certificate(config: &Config, name: &str, findings: &mut Findings) -> Option<Certificates> {
     match Certificates::read(config, name) {
         Ok(certificates) => {
             if let Some(ends) = certificates.ends() {
@@ -201,7 +202,7 @@ fn judge_certificate(config: &Config, name: &str, findings: &mut Findings) -> Op
     }
 }
 
-fn judge_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
+fn check_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
     let peer = config.nodes.get(report.peer.index()).map_or("?", |node| node.name.as_str());
     let link = report.link.index();
     if let Some(why) = &report.in_clear {
@@ -209,7 +210,7 @@ fn judge_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
     }
     match &report.result {
         Ok(round_trip) => {
-            judge_round_trip(config, peer, link, *round_trip, findings);
+            check_round_trip(config, peer, link, *round_trip, findings);
         }
         Err(error) if error.is_silence() => {
             err(format_args!("warning: link {link} to {peer}: {error}"));
@@ -218,9 +219,9 @@ fn judge_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
     }
 }
 
-/// What of this node's configuration is compared with that of the others. This command may run as
-/// another user than the daemon: what cannot be read is a warning.
-async fn look_at_configuration(identified: &Identified, findings: &mut Findings) {
+/// Reports what the consistency check compares on this node. Unreadable files are only warnings, because this command
+/// may run as a different user from the daemon.
+async fn check_consistency(identified: &Identified, findings: &mut Findings) {
     let settings = consistency::Settings::new(&identified.config, identified.me);
     match consistency::look(&settings).await {
         Ok(look) => {
@@ -242,7 +243,7 @@ async fn try_cloud(identified: &Identified, findings: &mut Findings) {
         Ok(cloud) => cloud,
         Err(error) => return findings.problem(&error.to_string()),
     };
-    cloud.settled(SETTLE).await;
+    cloud.settled(CLOUD_READY_TIMEOUT).await;
     let problems = cloud.whole_preflight().await;
     if problems.is_empty() {
         findings.good("cloud: every call that a takeover needs is permitted");
@@ -258,7 +259,7 @@ async fn try_cloud(identified: &Identified, findings: &mut Findings) {
     };
     let Some(ec2) = cloud.ec2() else { return };
     let arbiter = Arbiter::connect(settings, ec2.sdk(), std::sync::Arc::new(()));
-    if !arbiter.settled(SETTLE).await {
+    if !arbiter.settled(CLOUD_READY_TIMEOUT).await {
         let (unfit, why) = (arbiter::UNFIT, arbiter::NO_CLIENT);
         return findings.problem(&format!("{unfit}: {why}"));
     }
@@ -268,8 +269,8 @@ async fn try_cloud(identified: &Identified, findings: &mut Findings) {
     }
 }
 
-/// Beside a running daemon: what it knows, and what its own preflight finds now.
-fn beside_daemon(
+/// Reports the status of a running daemon and the results of its preflight.
+fn check_with_daemon(
     config: &Config,
     status: &StatusDocument,
     report: &CheckReport,
@@ -280,7 +281,7 @@ fn beside_daemon(
         for (index, link) in peer.links.iter().enumerate() {
             match (link.up, link.rtt_us.map(Duration::from_micros)) {
                 (true, Some(round_trip)) => {
-                    judge_round_trip(config, &peer.name, index, round_trip, &mut findings);
+                    check_round_trip(config, &peer.name, index, round_trip, &mut findings);
                 }
                 (true, None) => findings.good(format_args!("link {index} to {}: up", peer.name)),
                 (false, _) => err(format_args!("warning: link {index} to {}: silent", peer.name)),
@@ -290,7 +291,7 @@ fn beside_daemon(
     for alarm in status.alarms.iter().filter(|alarm| alarm.name == "link-address") {
         findings.problem(&alarm.message);
     }
-    machine::tell_checks(&status.checks, &mut findings);
+    machine::report_checks(&status.checks, &mut findings);
     for remark in &status.remarks {
         err(format_args!("warning: consistency: {remark}"));
     }
@@ -307,7 +308,7 @@ fn beside_daemon(
     findings.exit()
 }
 
-fn judge_round_trip(
+fn check_round_trip(
     config: &Config,
     peer: &str,
     link: usize,
@@ -348,7 +349,7 @@ groups = [{ name = "g", priority = { a = 2, b = 1 } }]
         for (round_trip, problems) in [(149, 0), (151, 1)] {
             let mut findings = Findings::default();
             let round_trip = Duration::from_millis(round_trip);
-            judge_round_trip(&config, "b", 0, round_trip, &mut findings);
+            check_round_trip(&config, "b", 0, round_trip, &mut findings);
             assert_eq!(findings.problems, problems, "{round_trip:?}");
         }
     }

@@ -1,10 +1,10 @@
-//! `vipward diff NODE`: entry by entry, line by line.
+//! `vipward diff NODE`: shows how a peer's configuration differs from this node's, by entry and by line.
 
 use std::path::Path;
 
 use vipward_admin::api::Client;
 
-use super::{Exit, ask, print};
+use super::{Exit, operator, print};
 
 pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
     match Client::new(socket).diff(node).await {
@@ -17,6 +17,6 @@ pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
                 Exit::Failed
             }
         },
-        Err(error) => ask::failed(&error),
+        Err(error) => operator::report_client_error(&error),
     }
 }

@@ -1,4 +1,4 @@
-//! `vipward drill`: a fault made on purpose, and what is kept of it.
+//! `vipward drill`: injects a fault on this machine, and shows the reports of earlier drills.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -15,42 +15,42 @@ use vipward_config::{self as config, Config};
 use vipward_core::DrillKind;
 use vipward_sys::http::HttpTarget;
 
-use super::show::{BAD, FAINT, GOOD, STRONG};
-use super::{DEFAULT_CONFIG, Daemon, Exit, on_runtime, print};
+use super::style::{BAD, FAINT, GOOD, STRONG};
+use super::{DEFAULT_CONFIG, Exit, SocketArgs, block_on, print};
 use crate::drill::{
     self, Archive, ArchiveError, Asked, Condition, DrillError, Entry, Kept, Measured, Pace, Prober,
     Ran,
 };
 
-/// The transient unit in which a drill runs: a lost session does not end it.
-const UNIT: &str = "vipward-drill";
-/// Set inside of that.
-const INSIDE: &str = "VIPWARD_DRILL_BY";
-/// No fault lasts longer by itself.
-const LONGEST: Duration = Duration::from_secs(300);
-/// What is measured around a fault, and a little.
-const AROUND: Duration = Duration::from_secs(300);
+/// The transient systemd unit in which a drill runs, so that losing the login session does not end the drill.
+const TRANSIENT_UNIT: &str = "vipward-drill";
+/// The environment variable that names the invoking user. Set only inside [`TRANSIENT_UNIT`].
+const INVOKING_USER_VARIABLE: &str = "VIPWARD_DRILL_BY";
+/// The longest that any fault lasts without `--for`.
+const MAX_DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(300);
+/// Added to the unit's time limit: the measurements before and after the fault, plus a margin.
+const UNIT_GRACE_PERIOD: Duration = Duration::from_secs(300);
 
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(super) enum DrillCommand {
     /// Hand over as planned: the drill for every week. Cuts open connections.
-    Switchover(Fault),
+    Switchover(FaultArgs),
     /// Kill the daemon; systemd starts it again. Another node takes over, and open connections are cut.
-    Crash(Fault),
+    Crash(FaultArgs),
     /// Drop what the balancer's ports, the other nodes and the daemon send to each other, as if the machine had lost its
     /// power. Clients wait until another node leads.
-    Silence(Fault),
+    Silence(FaultArgs),
     /// Refuse connections to the balancer's ports. Clients are refused until another node leads.
-    Balancer(Fault),
+    Balancer(FaultArgs),
     /// Cut this node off from a peer, or on one link. Clients notice nothing.
-    Link(Fault),
+    Link(FaultArgs),
     /// Cut the daemon off from the cloud's API. Clients notice nothing.
-    Api(Fault),
+    Api(FaultArgs),
     /// Keep all processors busy. Clients are served more slowly.
-    Busy(Fault),
+    Busy(FaultArgs),
     /// Show all drills that this node made.
-    History(Shown),
+    History(ReportArgs),
     /// Show the report of a drill: the last one, if none is named.
     Report {
         /// Which.
@@ -62,12 +62,12 @@ pub(super) enum DrillCommand {
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
         #[command(flatten)]
-        shown: Shown,
+        shown: ReportArgs,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// End the drill that runs on this machine.
-    Stop(Shown),
+    Stop(ReportArgs),
     /// Measure what clients notice, from a machine that is no node, until interrupted.
     Watch {
         /// What clients ask.
@@ -86,13 +86,13 @@ pub(super) enum DrillCommand {
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
 }
 
 /// How a report is shown, and where it is.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Shown {
+pub(super) struct ReportArgs {
     /// Print one JSON document.
     #[arg(long)]
     json: bool,
@@ -103,7 +103,7 @@ pub(super) struct Shown {
 
 /// How a fault is made.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Fault {
+pub(super) struct FaultArgs {
     /// How long it lasts: 5s to 10min; 30s, 90s for `api`, 5min where alerts are expected.
     #[arg(long = "for", value_name = "D", value_parser = humantime::parse_duration)]
     lasts: Option<Duration>,
@@ -141,9 +141,9 @@ pub(super) struct Fault {
     #[arg(long, hide = true)]
     without_systemd: bool,
     #[command(flatten)]
-    shown: Shown,
+    shown: ReportArgs,
     #[command(flatten)]
-    daemon: Daemon,
+    daemon: SocketArgs,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -184,16 +184,14 @@ pub(super) fn run(command: DrillCommand) -> Exit {
             }
         }),
         DrillCommand::Watch { url, lasts, json } => {
-            on_runtime(watch(url, lasts, json)).unwrap_or_else(wrong)
+            block_on(watch(url, lasts, json)).unwrap_or_else(wrong)
         }
         DrillCommand::Revert { config, daemon } => {
-            with_config(&config, |config| {
-                match on_runtime(drill::revert(config, &daemon.socket())) {
-                    Ok(Ok(true)) => print::out("what a drill had left is gone"),
-                    Ok(Ok(false)) => Exit::Done,
-                    Ok(Err(error)) => wrong(error),
-                    Err(error) => wrong(error),
-                }
+            with_config(&config, |config| match block_on(drill::revert(config, &daemon.socket())) {
+                Ok(Ok(true)) => print::out("what a drill had left is gone"),
+                Ok(Ok(false)) => Exit::Done,
+                Ok(Err(error)) => wrong(error),
+                Err(error) => wrong(error),
             })
         }
     }
@@ -217,7 +215,7 @@ fn with_config(path: &Path, then: impl FnOnce(&Config) -> Exit) -> Exit {
 }
 
 /// What an option is for, if that fault does not have it.
-fn misplaced(kind: DrillKind, fault: &Fault) -> Option<&'static str> {
+fn misplaced(kind: DrillKind, fault: &FaultArgs) -> Option<&'static str> {
     let link = fault.peer.is_some() || fault.link.is_some() || fault.one_way.is_some();
     let lasting = !matches!(kind, DrillKind::Switchover | DrillKind::Crash);
     let bounds = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -234,17 +232,17 @@ fn misplaced(kind: DrillKind, fault: &Fault) -> Option<&'static str> {
     }
 }
 
-fn make(kind: DrillKind, fault: Fault) -> Exit {
+fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
     if let Some(why) = misplaced(kind, &fault) {
         return usage(why);
     }
-    let by = std::env::var(INSIDE).ok();
+    let by = std::env::var(INVOKING_USER_VARIABLE).ok();
     if by.is_none()
         && !fault.dry_run
         && !fault.without_systemd
         && rustix::process::geteuid().is_root()
     {
-        return in_a_unit(fault.lasts.unwrap_or(LONGEST));
+        return run_in_transient_unit(fault.lasts.unwrap_or(MAX_DEFAULT_FAULT_DURATION));
     }
     let user = by.unwrap_or_else(user);
     let pace = Pace::default();
@@ -268,13 +266,13 @@ fn make(kind: DrillKind, fault: Fault) -> Exit {
     };
     let socket = fault.daemon.socket();
     with_config(&fault.shown.config, |config| {
-        let ran = on_runtime(async {
+        let ran = block_on(async {
             let stop = CancellationToken::new();
             tokio::spawn(end_on_signals(stop.clone()));
             drill::run(&asked, config, &socket, stop).await
         });
         match ran {
-            Ok(ran) => told(ran, fault.shown.json),
+            Ok(ran) => print_outcome(ran, fault.shown.json),
             Err(error) => wrong(error),
         }
     })
@@ -286,8 +284,9 @@ fn user() -> String {
     sudo.or_else(|| std::env::var("USER").ok()).unwrap_or_else(|| "root".to_owned())
 }
 
-/// Runs this command again in a unit of its own, and ends as that does. Ctrl-C ends the fault, and the report follows.
-fn in_a_unit(lasts: Duration) -> Exit {
+/// Runs this command again in a transient unit and returns its exit code. Ctrl-C ends the fault; the report is still
+/// printed.
+fn run_in_transient_unit(lasts: Duration) -> Exit {
     let Ok(program) = std::env::current_exe() else {
         return wrong("this program's own path is not known");
     };
@@ -296,17 +295,17 @@ fn in_a_unit(lasts: Duration) -> Exit {
     revert.push(" drill revert");
     let mut unit = Command::new("systemd-run");
     unit.args(["--collect", "--pipe", "--wait", "--quiet", "--service-type=exec"])
-        .arg(format!("--unit={UNIT}"))
-        .arg(format!("--property=RuntimeMaxSec={}", (lasts + AROUND).as_secs()))
+        .arg(format!("--unit={TRANSIENT_UNIT}"))
+        .arg(format!("--property=RuntimeMaxSec={}", (lasts + UNIT_GRACE_PERIOD).as_secs()))
         .arg("--property")
         .arg(revert)
-        .arg(format!("--setenv={INSIDE}={}", user()))
+        .arg(format!("--setenv={INVOKING_USER_VARIABLE}={}", user()))
         .arg(program)
         .args(std::env::args_os().skip(1))
         .stdin(Stdio::null())
         // Else Ctrl-C would end who waits, and not the drill.
         .process_group(0);
-    match on_runtime(waited_for(unit)) {
+    match block_on(wait_for_unit(unit)) {
         Ok(Ok(ended)) => match ended.code() {
             Some(0) => Exit::Done,
             Some(2) => Exit::Usage,
@@ -321,7 +320,7 @@ fn in_a_unit(lasts: Duration) -> Exit {
     }
 }
 
-async fn waited_for(mut unit: Command) -> std::io::Result<ExitStatus> {
+async fn wait_for_unit(mut unit: Command) -> std::io::Result<ExitStatus> {
     let mut unit = unit.spawn()?;
     let stop = CancellationToken::new();
     tokio::spawn(end_on_signals(stop.clone()));
@@ -330,8 +329,8 @@ async fn waited_for(mut unit: Command) -> std::io::Result<ExitStatus> {
         () = stop.cancelled() => {}
     }
     print::err("the fault ends now; the report follows within two minutes");
-    let told = ["kill", "--kill-who=main", "--signal=TERM", UNIT];
-    Command::new("systemctl").args(told).status().await?;
+    let kill = ["kill", "--kill-who=main", "--signal=TERM", TRANSIENT_UNIT];
+    Command::new("systemctl").args(kill).status().await?;
     unit.wait().await
 }
 
@@ -348,14 +347,14 @@ async fn end_on_signals(stop: CancellationToken) {
     stop.cancel();
 }
 
-fn told(ran: Result<Ran, DrillError>, json: bool) -> Exit {
+fn print_outcome(ran: Result<Ran, DrillError>, json: bool) -> Exit {
     match ran {
         Ok(Ran::Idle(why)) => print::out(format_args!("{why}: nothing was done")),
         Ok(Ran::DryRun(conditions)) => {
             let shown = if json {
                 as_json(&conditions)
             } else {
-                print::out(listed(&conditions).trim_end())
+                print::out(format_conditions(&conditions).trim_end())
             };
             let fit = conditions.iter().all(|condition| condition.ok);
             if fit { shown } else { Exit::Failed }
@@ -368,7 +367,7 @@ fn told(ran: Result<Ran, DrillError>, json: bool) -> Exit {
             if report.verdict == "passed" { shown } else { Exit::Failed }
         }
         Err(DrillError::Usage(why)) => usage(why),
-        Err(DrillError::Daemon(error)) => super::ask::failed(&error),
+        Err(DrillError::Daemon(error)) => super::operator::report_client_error(&error),
         Err(DrillError::Archive(error)) => wrong(error),
     }
 }
@@ -380,7 +379,7 @@ fn as_json<T: Serialize + ?Sized>(document: &T) -> Exit {
     }
 }
 
-fn listed(conditions: &[Condition]) -> String {
+fn format_conditions(conditions: &[Condition]) -> String {
     let mut text = String::new();
     for Condition { name, ok, detail } in conditions {
         let (style, word) = if *ok { (GOOD, "ok") } else { (BAD, "NO") };
@@ -452,7 +451,7 @@ fn add_measured(
     let text = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
     let measured: Measured =
         serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
-    let added = on_runtime(drill::add_measured(config, socket, id, &measured));
+    let added = block_on(drill::add_measured(config, socket, id, &measured));
     let (_, untold) =
         added.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     if let Some(error) = untold {

@@ -1,5 +1,5 @@
-//! `vipward events`: the journal, from the daemon or, when none answers, from its file. Who
-//! follows it goes on with the daemon's next life, as `journalctl --follow` does with a service.
+//! `vipward events`: prints the journal (event log) from the daemon, or from disk if no daemon responds. Like
+//! `journalctl --follow`, `--follow` continues across daemon restarts.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -10,11 +10,11 @@ use vipward_admin::journal::{self, Entry};
 use vipward_manifest::printable;
 
 use super::Exit;
-use super::ask::{failed, is_no_daemon};
+use super::operator::{is_no_daemon, report_client_error};
 use super::print::err;
 
-/// How often a daemon that went away is tried.
-const PACE: Duration = Duration::from_millis(500);
+/// How often `--follow` tries to reconnect to the daemon.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn events(
     socket: &Path,
@@ -39,9 +39,9 @@ pub(super) async fn events(
             copy(&client, lines, query, json).await
         }
         Err(error) if is_no_daemon(&error) && !follow => {
-            from_file(config, since, json).unwrap_or_else(|| failed(&error))
+            from_file(config, since, json).unwrap_or_else(|| report_client_error(&error))
         }
-        Err(error) => failed(&error),
+        Err(error) => report_client_error(&error),
     }
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn all(socket: &Path, since: Option<&str>, json: bool) -> Exit 
             Exit::Done
         }
         Err(error) => {
-            let exit = failed(&error);
+            let exit = report_client_error(&error);
             if is_no_daemon(&error) {
                 err("`vipward events` has what this node's own journal says");
             }
@@ -86,12 +86,12 @@ async fn copy(client: &Client, mut lines: EventLines, mut query: EventQuery, jso
                 }
             }
             Ok(None) if !query.follow => return Exit::Done,
-            Err(error) if !query.follow => return failed(&error),
+            Err(error) if !query.follow => return report_client_error(&error),
             Ok(None) | Err(_) => {
                 err("warning: the daemon went away; waiting for it");
                 match reconnect(client, &query).await {
                     Ok(again) => lines = again,
-                    Err(error) => return failed(&error),
+                    Err(error) => return report_client_error(&error),
                 }
                 err("the daemon answers again");
             }
@@ -101,7 +101,7 @@ async fn copy(client: &Client, mut lines: EventLines, mut query: EventQuery, jso
 
 async fn reconnect(client: &Client, query: &EventQuery) -> Result<EventLines, ClientError> {
     loop {
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(RECONNECT_INTERVAL).await;
         match client.events(query).await {
             Err(error) if is_no_daemon(&error) => {}
             answer => return answer,

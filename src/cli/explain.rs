@@ -1,4 +1,4 @@
-//! `vipward explain`: what would follow from each failure; and with `--last` what came of one.
+//! `vipward explain`: predicts the effect of each possible failure. With `--last`, describes the last failover.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -6,15 +6,15 @@ use std::path::Path;
 use vipward_admin::api::{Client, ExplainDocument};
 use vipward_admin::journal::Move;
 
-use super::ask::failed;
-use super::show::{BAD, FAINT, GOOD, STRONG};
-use super::{Exit, print, summary};
+use super::operator::report_client_error;
+use super::style::{BAD, FAINT, GOOD, STRONG};
+use super::{Exit, print, status};
 
 pub(super) async fn explain(socket: &Path, group: Option<&str>, json: bool) -> Exit {
     match Client::new(socket).explain(group).await {
         Ok(document) if json => print::out(format_args!("{}", as_json(&document))),
         Ok(document) => print::out(page(&document).trim_end()),
-        Err(error) => failed(&error),
+        Err(error) => report_client_error(&error),
     }
 }
 
@@ -22,12 +22,12 @@ pub(super) async fn explain(socket: &Path, group: Option<&str>, json: bool) -> E
 pub(super) async fn last(socket: &Path, group: Option<&str>, json: bool) -> Exit {
     let moves = match Client::new(socket).moves().await {
         Ok(moves) => moves,
-        Err(error) => return failed(&error),
+        Err(error) => return report_client_error(&error),
     };
     let of_group = |it: &&Move| group.is_none_or(|group| it.group == group);
     match moves.iter().rfind(of_group) {
         Some(last) if json => print::out(as_json(last)),
-        Some(last) => print::out(told(last).trim_end()),
+        Some(last) => print::out(format_failover(last).trim_end()),
         None => {
             print::err(
                 "no journal tells of a move within the last day; `vipward events --all` has what was before",
@@ -71,11 +71,11 @@ fn page(document: &ExplainDocument) -> String {
     page
 }
 
-fn told(last: &Move) -> String {
+fn format_failover(last: &Move) -> String {
     let at = last.at.parse::<jiff::Timestamp>().ok();
     let when = at.map_or_else(
         || last.at.clone(),
-        |at| format!("{}, {} ago", at.strftime("%Y-%m-%d %H:%M:%S UTC"), summary::ago(at)),
+        |at| format!("{}, {} ago", at.strftime("%Y-%m-%d %H:%M:%S UTC"), status::ago(at)),
     );
     let from = last.from.as_deref().unwrap_or("nobody");
     let mut page = format!(
@@ -92,8 +92,8 @@ fn told(last: &Move) -> String {
 mod tests {
     use vipward_admin::api::{CandidateDocument, CaseDocument};
 
-    use super::super::frame::plain;
     use super::*;
+    use crate::cli::wrap::plain;
 
     #[test]
     fn what_follows_from_each_failure_is_a_table() {

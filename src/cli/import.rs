@@ -1,4 +1,4 @@
-//! `vipward import`: from keepalived.conf to vipward.toml, on files alone.
+//! `vipward import`: converts keepalived.conf to vipward.toml. Reads only files.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ pub(super) fn import(args: ImportArgs) -> Exit {
             Cloud::Announced => Provider::Announced,
         }),
     };
-    match made(&args.files, args.root, &options) {
+    match convert(&args.files, args.root, &options) {
         Ok(Import { toml, findings, gaps }) => {
             for finding in findings {
                 print::err(finding);
@@ -66,7 +66,7 @@ pub(super) fn import(args: ImportArgs) -> Exit {
     }
 }
 
-fn made(files: &[String], root: Option<PathBuf>, options: &Options) -> Result<Import, String> {
+fn convert(files: &[String], root: Option<PathBuf>, options: &Options) -> Result<Import, String> {
     // A path may have a = too, but no node's name a /.
     let named = |file: &'_ String| match file.split_once('=') {
         Some((name, path)) if !name.contains('/') => (Some(name.to_owned()), PathBuf::from(path)),

@@ -1,4 +1,4 @@
-//! Man pages and completions, made from what the command line is parsed by.
+//! Generates man pages and shell completions from the clap definitions.
 
 use std::fs;
 use std::path::Path;

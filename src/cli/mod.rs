@@ -1,23 +1,19 @@
-//! The command line: what was typed, one file for each subcommand, one exit code for each
-//! outcome.
+//! The command line: argument parsing, dispatch to the subcommand modules, and exit codes.
 
-mod ask;
 mod check;
 mod diff;
 mod drill;
 mod events;
 mod explain;
-#[cfg(test)]
-mod fixture;
-mod frame;
 mod import;
 mod manual;
+mod operator;
 mod print;
-mod show;
 mod signals;
-mod summary;
+mod status;
+mod style;
 mod tune;
-mod watch;
+mod wrap;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -108,7 +104,7 @@ enum Command {
         #[arg(long)]
         watch: bool,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Say what happens if each node, the cloud's API or the balancer fails now, and who may lead.
     Explain {
@@ -121,7 +117,7 @@ enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Show what this machine senses of itself: whether it declines, or has too much to do.
     Signals {
@@ -141,7 +137,7 @@ enum Command {
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Say which heartbeat interval this cluster bears, by how regularly its nodes hear each other.
     Tune {
@@ -149,7 +145,7 @@ enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Make a fault on purpose, on this machine, and report what clients noticed.
     ///
@@ -170,7 +166,7 @@ enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Take a node out of candidacy, handing over first if it is master; or back.
     Maintenance {
@@ -180,7 +176,7 @@ enum Command {
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Show what differs between the configurations of this node and another.
     Diff {
@@ -190,14 +186,14 @@ enum Command {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Let a node lead with the configuration that it has now, though it is not the cluster's.
     Admit {
         /// The node.
         node: String,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Say that the list of nodes in this node's file is the cluster's, whatever was before.
     ///
@@ -206,7 +202,7 @@ enum Command {
     /// while the nodes of before may still serve: both would take the address from each other.
     Bootstrap {
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Show the journal: what happened, and why.
     Events {
@@ -226,7 +222,7 @@ enum Command {
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
         #[command(flatten)]
-        daemon: Daemon,
+        daemon: SocketArgs,
     },
     /// Print a new cluster key.
     Keygen,
@@ -250,21 +246,21 @@ enum OnOff {
     Off,
 }
 
-/// Where packages put the file.
+/// Where packages install the configuration file.
 const DEFAULT_CONFIG: &str = "/etc/vipward/vipward.toml";
-/// Where the daemon is asked when the file does not say.
+/// The admin socket to use when the configuration file cannot be loaded.
 const DEFAULT_SOCKET: &str = "/run/vipward/admin.sock";
 
 /// The daemon that a command asks.
 #[derive(Clone, Debug, clap::Args)]
-struct Daemon {
+struct SocketArgs {
     /// Its admin socket; default: that of /etc/vipward/vipward.toml, else
     /// /run/vipward/admin.sock.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
 }
 
-impl Daemon {
+impl SocketArgs {
     fn socket(&self) -> PathBuf {
         self.socket.clone().unwrap_or_else(|| {
             // A file that is missing or wrong is the daemon's business, not this command's.
@@ -274,18 +270,18 @@ impl Daemon {
     }
 }
 
-/// In which form a status is shown.
+/// The output format of `vipward status`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Form {
-    /// What a person needs first.
+enum StatusFormat {
+    /// A summary.
     Short,
-    /// Everything.
+    /// All details.
     Long,
-    /// The document.
+    /// The daemon's JSON text, unchanged.
     Json,
 }
 
-/// How a command ended, for the shell.
+/// The outcome of a command, which determines the exit code.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Exit {
     Done,
@@ -293,9 +289,9 @@ enum Exit {
     Usage,
     NoDaemon,
     NoMaster,
-    /// As monitoring plugins exit: the next failure is an outage.
+    /// For monitoring plugins: the next failure would cause an outage.
     Warning,
-    /// The same: clients are not served, or this node cannot tell.
+    /// For monitoring plugins: clients are not served, or this node cannot determine whether they are.
     Critical,
 }
 
@@ -311,7 +307,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Runs the command that was typed.
+/// Parses the process's arguments, runs the subcommand and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
     let Cli { command } = Cli::parse();
@@ -319,44 +315,46 @@ pub fn main() -> ExitCode {
         Command::Run { config, node, listen_link, protocol } => {
             run(&RunOptions { config, node, listen_links: listen_link, protocol })
         }
-        Command::DemoService(args) => told(demo::serve(&args).map(|()| true)),
+        Command::DemoService(args) => exit_from_success(demo::serve(&args).map(|()| true)),
         Command::Keygen => keygen(),
-        Command::Manual { to } => told(manual::write(&to).map(|()| true)),
+        Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),
         Command::Schema => print::out(format_args!("{:#}", config::schema())),
-        Command::Demo(args) => told(on_runtime(demo::run(args)).and_then(|result| result)),
-        Command::SimulatedCloud(args) => {
-            told(on_runtime(simulated_cloud::run(args)).and_then(|result| result).map(|()| true))
+        Command::Demo(args) => {
+            exit_from_success(block_on(demo::run(args)).and_then(|result| result))
         }
+        Command::SimulatedCloud(args) => exit_from_success(
+            block_on(simulated_cloud::run(args)).and_then(|result| result).map(|()| true),
+        ),
         Command::Check { config, show: true, json, .. } => check::show(&config, json),
         Command::Check { config, cloud, node, try_move, .. } => {
             let (node, try_move) = (node.as_deref(), try_move.as_deref());
-            asked(on_runtime(check::check(&config, cloud, node, try_move)))
+            exit_or_report(block_on(check::check(&config, cloud, node, try_move)))
         }
         Command::Import(args) => import::import(args),
         Command::Status { check: true, daemon, .. } => {
-            asked(on_runtime(summary::check(&daemon.socket())))
+            exit_or_report(block_on(status::check(&daemon.socket())))
         }
         Command::Status { json, long, watch, daemon, .. } => {
             let socket = daemon.socket();
             let form = match (json, long) {
-                (true, _) => Form::Json,
-                (false, true) => Form::Long,
-                (false, false) => Form::Short,
+                (true, _) => StatusFormat::Json,
+                (false, true) => StatusFormat::Long,
+                (false, false) => StatusFormat::Short,
             };
-            asked(match watch {
-                true => on_runtime(watch::watch(&socket, json)),
-                false => on_runtime(show::status(&socket, form)),
+            exit_or_report(match watch {
+                true => block_on(status::watch(&socket, json)),
+                false => block_on(status::status(&socket, form)),
             })
         }
         Command::Explain { group, last, json, daemon } => {
             let (socket, group) = (daemon.socket(), group.as_deref());
-            asked(match last {
-                true => on_runtime(explain::last(&socket, group, json)),
-                false => on_runtime(explain::explain(&socket, group, json)),
+            exit_or_report(match last {
+                true => block_on(explain::last(&socket, group, json)),
+                false => block_on(explain::explain(&socket, group, json)),
             })
         }
         Command::Signals { replay: Some(what), set, peer, config, .. } => {
-            signals::replay_recorded(&signals::Replay {
+            signals::replay_recorded(&signals::ReplayOptions {
                 what: &what,
                 peer: peer.as_deref(),
                 changes: &set,
@@ -364,34 +362,37 @@ pub fn main() -> ExitCode {
             })
         }
         Command::Signals { json, daemon, .. } => {
-            asked(on_runtime(signals::signals(&daemon.socket(), json)))
+            exit_or_report(block_on(signals::signals(&daemon.socket(), json)))
         }
-        Command::Tune { json, daemon } => asked(on_runtime(tune::tune(&daemon.socket(), json))),
+        Command::Tune { json, daemon } => {
+            exit_or_report(block_on(tune::tune(&daemon.socket(), json)))
+        }
         Command::Drill { what } => drill::run(what),
         Command::Switchover { group, to, force, daemon } => {
-            ordered(&daemon, Order::Switchover(SwitchoverOrder { group, to, force }))
+            send_command(&daemon, Order::Switchover(SwitchoverOrder { group, to, force }))
         }
         Command::Maintenance { state, node, daemon } => {
             let on = state == OnOff::On;
-            ordered(&daemon, Order::Maintenance(MaintenanceOrder { node, on }))
+            send_command(&daemon, Order::Maintenance(MaintenanceOrder { node, on }))
         }
         Command::Diff { node, json, daemon } => {
-            asked(on_runtime(diff::diff(&daemon.socket(), &node, json)))
+            exit_or_report(block_on(diff::diff(&daemon.socket(), &node, json)))
         }
-        Command::Admit { node, daemon } => ordered(&daemon, Order::Admit(AdmitOrder { node })),
-        Command::Bootstrap { daemon } => ordered(&daemon, Order::Bootstrap(BootstrapOrder {})),
+        Command::Admit { node, daemon } => send_command(&daemon, Order::Admit(AdmitOrder { node })),
+        Command::Bootstrap { daemon } => send_command(&daemon, Order::Bootstrap(BootstrapOrder {})),
         Command::Events { all: true, since, json, daemon, .. } => {
-            asked(on_runtime(events::all(&daemon.socket(), since.as_deref(), json)))
+            exit_or_report(block_on(events::all(&daemon.socket(), since.as_deref(), json)))
         }
-        Command::Events { follow, since, json, config, daemon, .. } => asked(on_runtime(
+        Command::Events { follow, since, json, config, daemon, .. } => exit_or_report(block_on(
             events::events(&daemon.socket(), &config, follow, since.as_deref(), json),
         )),
     }
     .into()
 }
 
-fn ordered(daemon: &Daemon, order: Order) -> Exit {
-    asked(on_runtime(ask::order(&daemon.socket(), order)))
+/// Sends an operator command to the daemon and waits for the result.
+fn send_command(daemon: &SocketArgs, order: Order) -> Exit {
+    exit_or_report(block_on(operator::order(&daemon.socket(), order)))
 }
 
 fn protocol(text: &str) -> Result<Protocol, String> {
@@ -403,12 +404,12 @@ fn protocol(text: &str) -> Result<Protocol, String> {
 fn run(options: &RunOptions) -> Exit {
     match daemon::run(options) {
         Ok(()) => Exit::Done,
-        Err(error) => refused(&error),
+        Err(error) => report_run_error(&error),
     }
 }
 
-/// Tells why the daemon does not run, and how the shell is told.
-fn refused(error: &RunError) -> Exit {
+/// Prints why the daemon cannot run, and returns the matching exit code.
+fn report_run_error(error: &RunError) -> Exit {
     let text = error.to_string();
     for line in text.lines() {
         let prefix = if line.starts_with("error") { "" } else { "error: " };
@@ -438,7 +439,8 @@ fn keygen() -> Exit {
     }
 }
 
-fn on_runtime<T>(task: impl Future<Output = T>) -> anyhow::Result<T> {
+/// Runs `task` to completion on a new Tokio runtime.
+fn block_on<T>(task: impl Future<Output = T>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -449,8 +451,8 @@ fn on_runtime<T>(task: impl Future<Output = T>) -> anyhow::Result<T> {
     Ok(done)
 }
 
-/// An outcome that is good, bad, or an error with one sentence.
-fn told(outcome: anyhow::Result<bool>) -> Exit {
+/// Maps success (`true`), failure (`false`) or an error to an exit code. Prints the error.
+fn exit_from_success(outcome: anyhow::Result<bool>) -> Exit {
     match outcome {
         Ok(true) => Exit::Done,
         Ok(false) => Exit::Failed,
@@ -461,6 +463,7 @@ fn told(outcome: anyhow::Result<bool>) -> Exit {
     }
 }
 
-fn asked(outcome: anyhow::Result<Exit>) -> Exit {
-    outcome.unwrap_or_else(|error| told(Err(error)))
+/// Returns the command's exit code, or prints the error and fails.
+fn exit_or_report(outcome: anyhow::Result<Exit>) -> Exit {
+    outcome.unwrap_or_else(|error| exit_from_success(Err(error)))
 }

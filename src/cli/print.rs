@@ -1,5 +1,5 @@
-//! What a command says. Nobody may read it (`vipward schema | head -1`), and the disk that it goes
-//! to may be full: neither is a reason to panic, as `println!` would.
+//! Command output. Unlike `println!`, these functions do not panic on a closed pipe (`vipward schema | head -1`) or a
+//! full disk.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! `vipward signals`: what this machine senses of itself, and what the rules would have made of recorded days.
+//! `vipward signals`: shows the host metrics used for proactive failover, or replays the rules on recorded samples.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,28 +13,28 @@ use vipward_host::prevention::{
     read_recording, replay,
 };
 
-use super::ask::failed;
-use super::show::{BAD, FAINT, GOOD, STRONG};
+use super::operator::report_client_error;
+use super::style::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print};
 
-/// So many columns before the peers'.
-const HEAD: &str = "signal           kind        now   limit";
+/// The table's columns to the left of the peer columns.
+const TABLE_HEADER: &str = "signal           kind        now   limit";
 
 pub(super) async fn signals(socket: &Path, json: bool) -> Exit {
     let document = match Client::new(socket).signals().await {
         Ok(document) => document,
-        Err(error) => return failed(&error),
+        Err(error) => return report_client_error(&error),
     };
     if json {
         return match serde_json::to_string(&document) {
             Ok(text) => print::out(text),
-            Err(error) => wrong(format_args!("the document cannot be written: {error}")),
+            Err(error) => report_error(format_args!("the document cannot be written: {error}")),
         };
     }
     print::out(table(&document).trim_end())
 }
 
-fn wrong(what: impl std::fmt::Display) -> Exit {
+fn report_error(what: impl std::fmt::Display) -> Exit {
     print::err(format_args!("error: {what}"));
     Exit::Failed
 }
@@ -56,18 +56,22 @@ fn table(document: &SignalsDocument) -> String {
     let mut peers: Vec<&str> = peers.into_iter().map(String::as_str).collect();
     peers.sort_unstable();
     peers.dedup();
-    let _ = write!(text, "{FAINT}{HEAD}");
+    let _ = write!(text, "{FAINT}{TABLE_HEADER}");
     for peer in &peers {
         let _ = write!(text, "  {peer:>8}");
     }
     let _ = writeln!(text, "  state{FAINT:#}");
     for signal in signals {
-        let now = shown(signal, signal.value);
+        let now = format_value(signal, signal.value);
         let limit = signal.limit.map_or_else(|| "-".to_owned(), percent);
         let _ = write!(text, "{:<16} {:<7} {now:>7} {limit:>7}", signal.name, signal.kind);
         for peer in &peers {
             let width = peer.len().max(8);
-            let _ = write!(text, "  {:>width$}", shown(signal, signal.peers.get(*peer).copied()));
+            let _ = write!(
+                text,
+                "  {:>width$}",
+                format_value(signal, signal.peers.get(*peer).copied())
+            );
         }
         let style = match signal.state.as_str() {
             "raised" => BAD,
@@ -86,7 +90,7 @@ fn table(document: &SignalsDocument) -> String {
     text
 }
 
-fn shown(signal: &SignalDocument, value: Option<f64>) -> String {
+fn format_value(signal: &SignalDocument, value: Option<f64>) -> String {
     match value {
         None => "-".to_owned(),
         Some(value) if signal.counted => format!("{value:.0}"),
@@ -94,65 +98,65 @@ fn shown(signal: &SignalDocument, value: Option<f64>) -> String {
     }
 }
 
-/// What is to be replayed, and by which rules.
-pub(super) struct Replay<'a> {
-    /// Since when this node's own recording counts, or a file.
+/// The recording and the rules for `signals --replay`.
+pub(super) struct ReplayOptions<'a> {
+    /// A recording file, or the start time within this node's own recording.
     pub(super) what: &'a str,
-    /// Another node's recording, for the comparison.
+    /// A peer's recording to compare with.
     pub(super) peer: Option<&'a Path>,
-    /// Rules that differ from those of the file.
+    /// Overrides of the configured rules.
     pub(super) changes: &'a [String],
     /// The configuration file.
     pub(super) config: &'a Path,
 }
 
 /// Speaks to no daemon.
-pub(super) fn replay_recorded(asked: &Replay<'_>) -> Exit {
-    let config = if asked.config.exists() {
-        match config::load(asked.config) {
+pub(super) fn replay_recorded(options: &ReplayOptions<'_>) -> Exit {
+    let config = if options.config.exists() {
+        match config::load(options.config) {
             Ok(config) => Some(config),
-            Err(errors) => return wrong(errors),
+            Err(errors) => return report_error(errors),
         }
     } else {
         None
     };
     let mut rules =
         config.as_ref().map_or_else(Rules::default, |config| config.prevention.rules.clone());
-    for change in asked.changes {
+    for change in options.changes {
         if let Err(why) = change_rule(&mut rules, change) {
             print::err(format_args!("error: --set {change}: {why}"));
             return Exit::Usage;
         }
     }
-    let file = PathBuf::from(asked.what);
+    let file = PathBuf::from(options.what);
     let (path, since) = if file.exists() {
         (file, Timestamp::MIN)
     } else {
         let Some(config) = &config else {
-            return wrong(format_args!(
+            return report_error(format_args!(
                 "{} is no recording, and there is no {} that tells where this node's is",
-                asked.what,
-                asked.config.display()
+                options.what,
+                options.config.display()
             ));
         };
-        match parse_since(asked.what) {
+        match parse_since(options.what) {
             Ok(since) => (config.state.directory.join(RECORDING), since),
-            Err(error) => return wrong(format_args!("--replay: {error}")),
+            Err(error) => return report_error(format_args!("--replay: {error}")),
         }
     };
     let own = match read_recording(&path, since) {
-        Ok(own) => usable(own),
-        Err(error) => return wrong(error),
+        Ok(own) => valid_samples(own),
+        Err(error) => return report_error(error),
     };
-    let peer = match asked.peer.map(|peer| read_recording(peer, Timestamp::MIN)).transpose() {
-        Ok(peer) => peer.map(usable),
-        Err(error) => return wrong(error),
+    let peer = match options.peer.map(|peer| read_recording(peer, Timestamp::MIN)).transpose() {
+        Ok(peer) => peer.map(valid_samples),
+        Err(error) => return report_error(error),
     };
-    print::out(told(&own, &replay(&rules, &own, peer.as_deref())).trim_end())
+    print::out(format_replay(&own, &replay(&rules, &own, peer.as_deref())).trim_end())
 }
 
-/// Its samples; says how many lines are none.
-fn usable(recording: Recording) -> Vec<Recorded> {
+/// Returns the samples of a recording, and warns about lines that could not be parsed.
+fn valid_samples(recording: Recording) -> Vec<Recorded> {
     if let Some(error) = recording.first_odd {
         print::err(format_args!(
             "warning: lines left out: {}; the first is {error}",
@@ -162,7 +166,7 @@ fn usable(recording: Recording) -> Vec<Recorded> {
     recording.samples
 }
 
-fn told(own: &[Recorded], found: &[Found]) -> String {
+fn format_replay(own: &[Recorded], found: &[Found]) -> String {
     let (Some((first, _)), Some((last, _))) = (own.first(), own.last()) else {
         return "nothing was recorded in that time".to_owned();
     };
@@ -223,7 +227,7 @@ fn change_rule(rules: &mut Rules, change: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::frame::plain;
+    use crate::cli::wrap::plain;
 
     #[test]
     fn a_change_of_a_rule_is_read_or_refused_with_an_example() {
@@ -233,7 +237,7 @@ mod tests {
         assert_eq!(rules.of(memory).level(), Some(0.85));
         change_rule(&mut rules, "memory=off").unwrap();
         assert!(!rules.of(memory).watched);
-        for wrong in [
+        for report_error in [
             "memory",
             "memory.level=2",
             "memory.size=1",
@@ -241,7 +245,7 @@ mod tests {
             "cpu.move=true",
             "listen.level=5%",
         ] {
-            assert!(change_rule(&mut rules, wrong).is_err(), "{wrong}");
+            assert!(change_rule(&mut rules, report_error).is_err(), "{report_error}");
         }
     }
 

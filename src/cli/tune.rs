@@ -1,4 +1,4 @@
-//! `vipward tune`: which heartbeat interval the cluster bears.
+//! `vipward tune`: recommends a heartbeat interval based on measured jitter and loss.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use vipward_admin::api::{ChoiceDocument, Client, HeardDocument, TuningDocument};
 use vipward_host::prevention::minutes;
 
-use super::ask::failed;
-use super::show::{BAD, FAINT, GOOD, STRONG};
+use super::operator::report_client_error;
+use super::style::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print};
 
-/// What was heard in less time says little of the nights.
-const SHORT: Duration = Duration::from_secs(24 * 3_600);
+/// A shorter measurement gets a warning, because it may miss nightly load.
+const MIN_OBSERVATION_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) async fn tune(socket: &Path, json: bool) -> Exit {
     match Client::new(socket).tuning().await {
@@ -20,7 +20,7 @@ pub(super) async fn tune(socket: &Path, json: bool) -> Exit {
             print::out(serde_json::to_string_pretty(&document).unwrap_or_default())
         }
         Ok(document) => print::out(page(&document).trim_end()),
-        Err(error) => failed(&error),
+        Err(error) => report_client_error(&error),
     }
 }
 
@@ -67,7 +67,7 @@ fn page(document: &TuningDocument) -> String {
             "{node} did not tell what it heard: it is down, or of an earlier version"
         );
     }
-    if Duration::from_secs(*seconds) < SHORT {
+    if Duration::from_secs(*seconds) < MIN_OBSERVATION_PERIOD {
         let _ = writeln!(
             text,
             "{BAD}That was heard in {listened}: ask again after a day, nights and backups included.{BAD:#}"

@@ -1,4 +1,4 @@
-//! What `vipward check --cloud` finds on this machine: its health checks, and the ways that its packets take.
+//! The local part of `vipward check --cloud`: health checks, host metrics and egress routes.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -30,8 +30,8 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
     }
 }
 
-/// What the daemon found when it ran them.
-pub(super) fn tell_checks(checks: &[CheckDocument], findings: &mut Findings) {
+/// Reports the health check results of a running daemon.
+pub(super) fn report_checks(checks: &[CheckDocument], findings: &mut Findings) {
     for CheckDocument { name, state, reason, runs, .. } in checks {
         match (reason, runs) {
             (None, _) => findings.good(format_args!("check {name}: {state}")),
@@ -41,8 +41,8 @@ pub(super) fn tell_checks(checks: &[CheckDocument], findings: &mut Findings) {
     }
 }
 
-/// Whether this machine tells what `[prevention]` names.
-pub(super) async fn look_at_signals(config: &Config, me: NodeId, findings: &mut Findings) {
+/// Checks that this machine provides the metrics that `[prevention]` names.
+pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Findings) {
     if !vipward_host::prevention::is_enabled(config, me) {
         return;
     }
@@ -64,8 +64,8 @@ pub(super) async fn look_at_signals(config: &Config, me: NodeId, findings: &mut 
     }
 }
 
-/// Whether the answers from each address leave by the interface that has it, which clouds insist on.
-pub(super) async fn look_at_ways(config: &Config, me: &Node, findings: &mut Findings) {
+/// Checks that replies from each address leave through the interface that has the address, as clouds require.
+pub(super) async fn check_egress_routes(config: &Config, me: &Node, findings: &mut Findings) {
     let ipv4 = |at: &SocketAddr| if let IpAddr::V4(ip) = at.ip() { Some(ip) } else { None };
     let mut addresses: Vec<Ipv4Addr> = me.own_links().iter().filter_map(ipv4).collect();
     let moving = config.groups.iter().flat_map(|group| &group.addresses);

@@ -1,4 +1,4 @@
-//! `vipward status --watch`: the page, kept up to date, also while the daemon is restarted.
+//! `vipward status --watch`: refreshes the status continuously, including across daemon restarts.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
@@ -8,29 +8,30 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 use vipward_admin::api::{ClientError, StatusDocument};
 
-use super::ask::failed;
-use super::frame::{fit, plain};
-use super::show::{BAD, FAINT, ask, page};
-use super::{Exit, Form, print};
+use super::{fetch, page};
+use crate::cli::operator::report_client_error;
+use crate::cli::style::{BAD, FAINT};
+use crate::cli::wrap::{fit, plain};
+use crate::cli::{Exit, StatusFormat, print};
 
-/// How often the daemon is asked.
-const PACE: Duration = Duration::from_secs(1);
-/// So many answers long it is said that the daemon was restarted.
-const NEWS: u32 = 15;
-/// The size of a terminal that does not tell its own.
-const USUAL: (usize, usize) = (80, 24);
+/// How often the status is fetched.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// For how many refreshes the notice of a daemon restart stays on screen.
+const RESTART_NOTICE_REFRESHES: u32 = 15;
+/// Columns and rows of a terminal that does not report its size.
+const DEFAULT_TERMINAL_SIZE: (usize, usize) = (80, 24);
 
 /// Shows the status until interrupted. A daemon that does not answer at all is an error; one that
 /// stops answering is waited for.
-pub(super) async fn watch(socket: &Path, json: bool) -> Exit {
-    let mut shown = match ask(socket).await {
-        Ok((document, status)) => Shown { document, status, gone: None, restarted: None },
-        Err(error) => return failed(&error),
+pub(in crate::cli) async fn watch(socket: &Path, json: bool) -> Exit {
+    let mut shown = match fetch(socket).await {
+        Ok((document, status)) => WatchState { document, status, gone: None, restarted: None },
+        Err(error) => return report_client_error(&error),
     };
     let terminal = !json && io::stdout().is_terminal() && !is_dumb();
     let screen = terminal.then(Screen::enter);
     let pace = async {
-        let mut pace = interval(PACE);
+        let mut pace = interval(REFRESH_INTERVAL);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             pace.tick().await;
@@ -38,14 +39,14 @@ pub(super) async fn watch(socket: &Path, json: bool) -> Exit {
                 (Some(screen), _) => screen.draw(&shown.frame()),
                 (None, _) if shown.gone.is_some() => Ok(()),
                 (None, true) => line(&shown.document),
-                (None, false) => line(&page(&shown.status, Form::Long)),
+                (None, false) => line(&page(&shown.status, StatusFormat::Long)),
             };
             if written.is_err() {
                 return; // Nobody reads on.
             }
-            let answer = ask(socket).await;
+            let answer = fetch(socket).await;
             let was_gone = shown.gone.is_some();
-            shown.take(answer);
+            shown.update(answer);
             if let (None, false, Some(gone)) = (&screen, was_gone, &shown.gone) {
                 print::err(format_args!("warning: {gone}; waiting for it"));
             }
@@ -85,8 +86,8 @@ async fn interrupted() {
     }
 }
 
-/// The last that the daemon told, and what became of it since.
-struct Shown {
+/// The last status received, and whether the daemon has since become unreachable or restarted.
+struct WatchState {
     document: String,
     status: StatusDocument,
     /// Why it does not answer, and since when.
@@ -95,12 +96,16 @@ struct Shown {
     restarted: Option<(String, u32)>,
 }
 
-impl Shown {
-    fn take(&mut self, answer: Result<(String, StatusDocument), ClientError>) {
+impl WatchState {
+    fn update(&mut self, answer: Result<(String, StatusDocument), ClientError>) {
         match answer {
             Ok((document, status)) => {
                 let restarted = status.boot != self.status.boot;
-                let news = if restarted { Some((now(), NEWS)) } else { self.restarted.take() };
+                let news = if restarted {
+                    Some((now(), RESTART_NOTICE_REFRESHES))
+                } else {
+                    self.restarted.take()
+                };
                 let left = news.and_then(|(at, left)| Some((at, left.checked_sub(1)?)));
                 *self = Self { document, status, gone: None, restarted: left };
             }
@@ -112,7 +117,7 @@ impl Shown {
     }
 
     fn frame(&self) -> String {
-        let page = page(&self.status, Form::Long);
+        let page = page(&self.status, StatusFormat::Long);
         match (&self.gone, &self.restarted) {
             (Some(gone), _) => {
                 let old = plain(&page);
@@ -171,7 +176,7 @@ fn write(bytes: &[u8]) -> io::Result<()> {
 fn size() -> (usize, usize) {
     match rustix::termios::tcgetwinsize(io::stdout()) {
         Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
-        Ok(_) | Err(_) => USUAL,
+        Ok(_) | Err(_) => DEFAULT_TERMINAL_SIZE,
     }
 }
 
@@ -191,23 +196,23 @@ mod tests {
         };
         let refused = || ClientError::Refused("gone".to_owned());
         let (document, first) = status("1", "master").unwrap();
-        let mut shown = Shown { document, status: first, gone: None, restarted: None };
+        let mut shown = WatchState { document, status: first, gone: None, restarted: None };
         let frame = plain(&shown.frame());
         assert!(frame.starts_with("lb-a in cluster"), "{frame}");
         // When it does not answer, its last status is kept, and since when is not forgotten.
-        shown.take(Err(refused()));
+        shown.update(Err(refused()));
         let gone = shown.gone.clone();
-        shown.take(Err(refused()));
+        shown.update(Err(refused()));
         assert_eq!(shown.gone, gone);
         let frame = plain(&shown.frame());
         assert!(frame.starts_with("since ") && frame.contains("group web: master"), "{frame}");
         // When it answers again in another life, that is said for a while.
-        shown.take(status("2", "backup"));
+        shown.update(status("2", "backup"));
         let frame = plain(&shown.frame());
         assert!(frame.starts_with("the daemon was restarted; it answers since "), "{frame}");
         assert!(frame.contains("group web: backup"), "{frame}");
-        for _ in 0..NEWS {
-            shown.take(status("2", "backup"));
+        for _ in 0..RESTART_NOTICE_REFRESHES {
+            shown.update(status("2", "backup"));
         }
         assert!(plain(&shown.frame()).starts_with("lb-a in cluster"));
     }

@@ -1,5 +1,5 @@
-//! What operators order: `switchover`, `maintenance`, `admit`, `bootstrap`. Each asks the daemon and
-//! waits for the outcome.
+//! Operator commands (`switchover`, `maintenance`, `admit`, `bootstrap`), each of which waits for the daemon's result,
+//! and the reporting of admin client errors.
 
 use std::path::Path;
 
@@ -10,12 +10,12 @@ use super::{Exit, print};
 pub(super) async fn order(socket: &Path, order: Order) -> Exit {
     match Client::new(socket).order(&order).await {
         Ok(sentence) => print::out(sentence),
-        Err(error) => failed(&error),
+        Err(error) => report_client_error(&error),
     }
 }
 
-/// Tells why the daemon could not be asked, or what it refused.
-pub(super) fn failed(error: &ClientError) -> Exit {
+/// Prints why the daemon was unreachable or refused a request, and returns the matching exit code.
+pub(super) fn report_client_error(error: &ClientError) -> Exit {
     print::err(format_args!("error: {error}"));
     if is_no_daemon(error) { Exit::NoDaemon } else { Exit::Failed }
 }

@@ -1,7 +1,6 @@
-//! Text that fits into a window: long lines are broken between words, and what does not fit at
-//! all is counted.
+//! Fits text into a terminal window: wraps long lines between words, and replaces excess lines with their count.
 
-use super::show::FAINT;
+use super::style::FAINT;
 
 /// Text without its colours.
 pub(super) fn plain(text: &str) -> String {

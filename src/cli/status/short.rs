@@ -1,5 +1,5 @@
-//! What a person sees first of a cluster: whether clients are served and what to do, a row for each node, and the
-//! last move.
+//! The default output of `vipward status`: health and suggested actions, a row per node, and the last failover. Also
+//! the one-line output of `status --check`.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -12,15 +12,15 @@ use vipward_admin::api::{
 };
 use vipward_core::Level;
 
-use super::ask::failed;
-use super::show::{BAD, FAINT, GOOD, STRONG};
-use super::{Exit, print};
+use crate::cli::operator::report_client_error;
+use crate::cli::style::{BAD, FAINT, GOOD, STRONG};
+use crate::cli::{Exit, print};
 
-/// So many groups that are well get a line of their own.
-const WELL: usize = 3;
+/// Above this number, roles and healthy groups are counted instead of listed.
+const MAX_LISTED_GROUPS: usize = 3;
 
 /// `vipward status --check`: one line, and how monitoring plugins exit.
-pub(super) async fn check(socket: &Path) -> Exit {
+pub(in crate::cli) async fn check(socket: &Path) -> Exit {
     let client = Client::new(socket);
     let status = match client.status_text().await.map(|text| client.parse_status(&text)) {
         Ok(Ok(status)) => status,
@@ -29,7 +29,7 @@ pub(super) async fn check(socket: &Path) -> Exit {
             print::err(format_args!("UNKNOWN: {error}"));
             return Exit::NoDaemon;
         }
-        Err(error) => return failed(&error),
+        Err(error) => return report_client_error(&error),
     };
     let Some((level, line)) = check_line(&status) else {
         print::err("UNKNOWN: this daemon is older than the command, and judges nothing");
@@ -87,7 +87,7 @@ fn roles(groups: &[GroupDocument]) -> String {
     let role = |group: &GroupDocument| format!("{}: {}", group.name, group.role);
     match groups {
         [] => String::new(),
-        few if few.len() <= WELL => {
+        few if few.len() <= MAX_LISTED_GROUPS => {
             format!(" ({})", few.iter().map(role).collect::<Vec<_>>().join(", "))
         }
         many => {
@@ -138,8 +138,8 @@ fn write_alarms(page: &mut String, alarms: &[AlarmDocument], several: bool) -> f
 /// Of each group whether its clients are served, and what to do, the worst first.
 pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt::Result {
     let verdicts = sorted(groups);
-    let well = verdicts.iter().filter(|(level, _)| *level == Level::Ok).count();
-    let shown = if well > WELL { verdicts.len() - well } else { verdicts.len() };
+    let healthy = verdicts.iter().filter(|(level, _)| *level == Level::Ok).count();
+    let shown = if healthy > MAX_LISTED_GROUPS { verdicts.len() - healthy } else { verdicts.len() };
     for (level, verdict) in verdicts.iter().take(shown) {
         let style = if *level == Level::Ok { GOOD } else { BAD };
         let group = &verdict.group;
@@ -154,7 +154,7 @@ pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt
     }
     if shown < verdicts.len() {
         let more = if shown > 0 { "the other " } else { "all " };
-        writeln!(page, "{GOOD}{}{GOOD:#}: {more}{well} groups", Level::Ok.title())?;
+        writeln!(page, "{GOOD}{}{GOOD:#}: {more}{healthy} groups", Level::Ok.title())?;
     }
     if verdicts.is_empty() { Ok(()) } else { writeln!(page) }
 }
@@ -171,13 +171,15 @@ fn sorted(groups: &[GroupDocument]) -> Vec<(Level, &VerdictDocument)> {
     verdicts
 }
 
-/// What a node is, in the words of the table; the second of each pair tells how it is.
+/// One node in the table. Each cell has its text and a style that shows good or bad.
 struct Row {
     name: String,
     cells: [(String, Style); 6],
 }
 
-const HEADS: [&str; 6] = ["role", "takes over", "checks", "cloud calls", "configuration", "links"];
+/// The headers of [`Row::cells`].
+const COLUMN_HEADERS: [&str; 6] =
+    ["role", "takes over", "checks", "cloud calls", "configuration", "links"];
 
 fn write_nodes(
     page: &mut String,
@@ -192,7 +194,7 @@ fn write_nodes(
         rows.iter().map(of).max().unwrap_or_default().max(head.chars().count())
     };
     let name = width(&|row| row.name.chars().count(), "");
-    let widths: Vec<usize> = HEADS
+    let widths: Vec<usize> = COLUMN_HEADERS
         .iter()
         .enumerate()
         .map(|(index, head)| {
@@ -200,7 +202,7 @@ fn write_nodes(
         })
         .collect();
     let mut heads = " ".repeat(name);
-    for (head, width) in HEADS.iter().zip(&widths) {
+    for (head, width) in COLUMN_HEADERS.iter().zip(&widths) {
         write!(heads, "  {head:<width$}")?;
     }
     writeln!(page, "{FAINT}{}{FAINT:#}", heads.trim_end())?;
@@ -344,7 +346,7 @@ fn write_move(page: &mut String, failover: &FailoverDocument) -> fmt::Result {
 }
 
 /// How long ago that was, in its two largest units.
-pub(super) fn ago(at: jiff::Timestamp) -> String {
+pub(in crate::cli) fn ago(at: jiff::Timestamp) -> String {
     let seconds = jiff::Timestamp::now().duration_since(at).as_secs().max(0);
     match seconds {
         0..60 => format!("{seconds} s"),
@@ -371,8 +373,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::super::fixture::document;
-    use super::super::frame::plain;
     use super::*;
+    use crate::cli::wrap::plain;
 
     fn verdict(group: &str, level: &str, why: &[&str], able: bool) -> Value {
         json!({"name": group, "role": "master", "master": "lb-a", "priority": 200, "verdict": {"group": group, "level": level,
@@ -385,10 +387,10 @@ mod tests {
             json!({"name": name, "role": role, "standing": "ready", "consistent": true, "failing": failing,
                 "preflight_ok": true, "links": [{"up": true, "rtt_us": 600}, {"up": true, "rtt_us": 700}]})
         };
-        let well = groups.iter().all(|group| group["verdict"]["level"] == "ok");
+        let healthy = groups.iter().all(|group| group["verdict"]["level"] == "ok");
         json!({"cluster": "web-prod", "node": "lb-a", "standing": "ready", "groups": groups,
             "reference": {"consistent": true}, "checks": [{"state": "passing"}], "preflight": {"ok": true},
-            "peers": [peer("lb-b", "balancer", (!well).then_some("nginx (status 503)")), peer("witness", "witness", None)],
+            "peers": [peer("lb-b", "balancer", (!healthy).then_some("nginx (status 503)")), peer("witness", "witness", None)],
             "alarms": [{"name": "no-standby", "message": "x", "explained": true}, {"name": "clock", "message": "lb-b is 3 s ahead"}],
             "last_failover": {"to": "lb-a", "from": "lb-b", "cause": "master-crashed", "at": "2026-01-01T00:00:00Z",
                 "detect_ms": 2.0, "elect_ms": 1.0, "claim_ms": 66.0}})
@@ -442,8 +444,8 @@ mod tests {
 
     #[test]
     fn many_groups_that_are_well_take_one_line() {
-        let well = (0..9).map(|group| verdict(&format!("g{group}"), "ok", &[], true));
-        let groups: Vec<Value> = well.chain([verdict("api", "down", &["why"], false)]).collect();
+        let healthy = (0..9).map(|group| verdict(&format!("g{group}"), "ok", &[], true));
+        let groups: Vec<Value> = healthy.chain([verdict("api", "down", &["why"], false)]).collect();
         let page = short(&status(groups.clone()));
         let first = "lb-a in cluster web-prod (master of 10 of 10 groups)\napi DOWN: how api is\n  why   why\n  do    why\nOK: the other 9 groups\n\n";
         assert!(page.starts_with(first), "{page}");

@@ -1,82 +1,18 @@
-//! `vipward status`: the document for tools, and all of it as a page of text. What a person sees first is in
-//! `summary`.
+//! `vipward status --long`: the whole status document as text.
 
 use std::fmt::Write as _;
-use std::path::Path;
 use std::time::Duration;
 
-use anstyle::{AnsiColor, Style};
+use anstyle::Style;
 use vipward_admin::api::{
-    ArbiterDocument, Client, ClientError, FailoverDocument, GroupDocument, LvsDocument,
-    PeerDocument, StatusDocument,
+    ArbiterDocument, FailoverDocument, GroupDocument, LvsDocument, PeerDocument, StatusDocument,
 };
 
-use super::ask::failed;
-use super::{Exit, Form, print, summary};
+use super::short;
+use crate::cli::style::{BAD, FAINT, GOOD, STRONG};
 
-pub(super) const GOOD: Style = AnsiColor::Green.on_default();
-pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();
-pub(super) const FAINT: Style = Style::new().dimmed();
-pub(super) const STRONG: Style = Style::new().bold();
-
-pub(super) async fn status(socket: &Path, form: Form) -> Exit {
-    let client = Client::new(socket);
-    let document = match client.status_text().await {
-        Ok(document) => document,
-        Err(error) => return failed(&error),
-    };
-    let status = match client.parse_status(&document) {
-        Ok(status) => status,
-        Err(error) => {
-            // Another tool may understand the text. The exit code is a failure either way.
-            if form == Form::Json {
-                print::out(document.trim_end());
-            }
-            return failed(&error);
-        }
-    };
-    let text = if form == Form::Json { document } else { page(&status, form) };
-    match print::out(text.trim_end()) {
-        Exit::Done if status.groups.iter().any(|group| group.master.is_none()) => Exit::NoMaster,
-        exit @ (Exit::Done
-        | Exit::Failed
-        | Exit::Usage
-        | Exit::NoDaemon
-        | Exit::NoMaster
-        | Exit::Warning
-        | Exit::Critical) => exit,
-    }
-}
-
-/// The document as the daemon wrote it, and the same to read from.
-pub(super) async fn ask(socket: &Path) -> Result<(String, StatusDocument), ClientError> {
-    let client = Client::new(socket);
-    let text = client.status_text().await?;
-    let status = client.parse_status(&text)?;
-    Ok((text.trim_end().to_owned(), status))
-}
-
-/// A page of text; the document is shown as it came.
-pub(super) fn page(status: &StatusDocument, form: Form) -> String {
-    let mut text = String::new();
-    if let Some(drill) = &status.drill {
-        // Writing to a string cannot fail.
-        let _ = writeln!(
-            text,
-            "{BAD}a drill runs{BAD:#} on {}: {}; `vipward drill stop` there ends it",
-            drill.node, drill.id
-        );
-    }
-    // As above.
-    let _ = match form {
-        Form::Short => summary::write(&mut text, status),
-        Form::Long | Form::Json => write_page(&mut text, status),
-    };
-    text
-}
-
-fn write_page(text: &mut String, status: &StatusDocument) -> std::fmt::Result {
-    summary::write_verdicts(text, &status.groups)?;
+pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Result {
+    short::write_verdicts(text, &status.groups)?;
     writeln!(
         text,
         "{STRONG}{}{STRONG:#} in cluster {STRONG}{}{STRONG:#}: {} {FAINT}vipward {}{FAINT:#}",
@@ -276,15 +212,20 @@ fn write_failover(text: &mut String, failover: &FailoverDocument) -> std::fmt::R
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use serde_json::{Value, json};
+    use vipward_admin::api::{Client, ClientError};
     use vipward_test_support::compat_fixtures::earlier;
 
     use super::super::fixture::document;
-    use super::super::frame::plain;
+    use super::super::page;
     use super::*;
+    use crate::cli::StatusFormat;
+    use crate::cli::wrap::plain;
 
     fn long(status: &Value) -> String {
-        plain(&page(&document(status), Form::Long))
+        plain(&page(&document(status), StatusFormat::Long))
     }
 
     fn parse(text: &str) -> Result<StatusDocument, ClientError> {
@@ -295,7 +236,7 @@ mod tests {
     fn the_status_of_an_older_daemon_is_shown() {
         for line in earlier("status.jsonl").lines() {
             let status = parse(line).unwrap();
-            for form in [Form::Short, Form::Long] {
+            for form in [StatusFormat::Short, StatusFormat::Long] {
                 let page = plain(&page(&status, form));
                 assert!(page.starts_with(&format!("{} in cluster demo", status.node)), "{page}");
             }
