@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use vipward_admin::api::{CheckReport, Client, Severity, StatusDocument};
+use vipward_admin::api::{CheckReport, Client, FindingSeverity, StatusDocument};
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{Mover, command};
 use vipward_config::{self as config, Config};
@@ -300,9 +300,9 @@ fn check_with_daemon(
     }
     for finding in &report.findings {
         match finding.severity {
-            Severity::Ok => findings.good(format_args!("cloud: {}", finding.message)),
-            Severity::Warning => err(format_args!("warning: cloud: {}", finding.message)),
-            Severity::Error => findings.problem(&format!("cloud: {}", finding.message)),
+            FindingSeverity::Ok => findings.good(format_args!("cloud: {}", finding.message)),
+            FindingSeverity::Warning => err(format_args!("warning: cloud: {}", finding.message)),
+            FindingSeverity::Error => findings.problem(&format!("cloud: {}", finding.message)),
         }
     }
     findings.exit()

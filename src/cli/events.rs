@@ -81,7 +81,7 @@ async fn copy(client: &Client, mut lines: EventLines, mut query: EventQuery, jso
                     return Exit::Done; // Nobody reads on.
                 }
                 if let Some(entry) = Entry::parse(&line) {
-                    let after = Some(entry.mark().to_string());
+                    let after = Some(entry.cursor().to_string());
                     query = EventQuery { since: None, after, ..query };
                 }
             }

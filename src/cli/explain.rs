@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use vipward_admin::api::{Client, ExplainDocument};
-use vipward_admin::journal::Move;
+use vipward_admin::journal::FailoverSummary;
 
 use super::operator::report_client_error;
 use super::style::{BAD, FAINT, GOOD, STRONG};
@@ -24,7 +24,7 @@ pub(super) async fn last(socket: &Path, group: Option<&str>, json: bool) -> Exit
         Ok(moves) => moves,
         Err(error) => return report_client_error(&error),
     };
-    let of_group = |it: &&Move| group.is_none_or(|group| it.group == group);
+    let of_group = |it: &&FailoverSummary| group.is_none_or(|group| it.group == group);
     match moves.iter().rfind(of_group) {
         Some(last) if json => print::out(as_json(last)),
         Some(last) => print::out(format_failover(last).trim_end()),
@@ -71,7 +71,7 @@ fn page(document: &ExplainDocument) -> String {
     page
 }
 
-fn format_failover(last: &Move) -> String {
+fn format_failover(last: &FailoverSummary) -> String {
     let at = last.at.parse::<jiff::Timestamp>().ok();
     let when = at.map_or_else(
         || last.at.clone(),
@@ -90,15 +90,17 @@ fn format_failover(last: &Move) -> String {
 
 #[cfg(test)]
 mod tests {
-    use vipward_admin::api::{CandidateDocument, CaseDocument};
+    use vipward_admin::api::{CandidateDocument, FailureCaseDocument};
 
     use super::*;
     use crate::cli::wrap::plain;
 
     #[test]
     fn what_follows_from_each_failure_is_a_table() {
-        let case =
-            |fails: &str, then: &str| CaseDocument { fails: fails.into(), then: then.into() };
+        let case = |fails: &str, then: &str| FailureCaseDocument {
+            fails: fails.into(),
+            then: then.into(),
+        };
         let document = ExplainDocument {
             group: "web".into(),
             sentence: "lb-a serves 198.51.100.10; lb-b can take over".into(),

@@ -20,7 +20,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use vipward_admin::api::{AdmitOrder, BootstrapOrder, MaintenanceOrder, Order, SwitchoverOrder};
+use vipward_admin::api::{
+    AdmitCommand, BootstrapCommand, MaintenanceCommand, OperatorCommand, SwitchoverCommand,
+};
 use vipward_config as config;
 use vipward_sim_cloud as simulated_cloud;
 use vipward_sim_cloud::SimulatedCloudArgs;
@@ -368,18 +370,23 @@ pub fn main() -> ExitCode {
             exit_or_report(block_on(tune::tune(&daemon.socket(), json)))
         }
         Command::Drill { what } => drill::run(what),
-        Command::Switchover { group, to, force, daemon } => {
-            send_command(&daemon, Order::Switchover(SwitchoverOrder { group, to, force }))
-        }
+        Command::Switchover { group, to, force, daemon } => send_command(
+            &daemon,
+            OperatorCommand::Switchover(SwitchoverCommand { group, to, force }),
+        ),
         Command::Maintenance { state, node, daemon } => {
             let on = state == OnOff::On;
-            send_command(&daemon, Order::Maintenance(MaintenanceOrder { node, on }))
+            send_command(&daemon, OperatorCommand::Maintenance(MaintenanceCommand { node, on }))
         }
         Command::Diff { node, json, daemon } => {
             exit_or_report(block_on(diff::diff(&daemon.socket(), &node, json)))
         }
-        Command::Admit { node, daemon } => send_command(&daemon, Order::Admit(AdmitOrder { node })),
-        Command::Bootstrap { daemon } => send_command(&daemon, Order::Bootstrap(BootstrapOrder {})),
+        Command::Admit { node, daemon } => {
+            send_command(&daemon, OperatorCommand::Admit(AdmitCommand { node }))
+        }
+        Command::Bootstrap { daemon } => {
+            send_command(&daemon, OperatorCommand::Bootstrap(BootstrapCommand {}))
+        }
         Command::Events { all: true, since, json, daemon, .. } => {
             exit_or_report(block_on(events::all(&daemon.socket(), since.as_deref(), json)))
         }
@@ -391,7 +398,7 @@ pub fn main() -> ExitCode {
 }
 
 /// Sends an operator command to the daemon and waits for the result.
-fn send_command(daemon: &SocketArgs, order: Order) -> Exit {
+fn send_command(daemon: &SocketArgs, order: OperatorCommand) -> Exit {
     exit_or_report(block_on(operator::order(&daemon.socket(), order)))
 }
 

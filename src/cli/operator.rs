@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use vipward_admin::api::{Client, ClientError, Order};
+use vipward_admin::api::{Client, ClientError, OperatorCommand};
 
 use super::{Exit, print};
 
-pub(super) async fn order(socket: &Path, order: Order) -> Exit {
+pub(super) async fn order(socket: &Path, order: OperatorCommand) -> Exit {
     match Client::new(socket).order(&order).await {
         Ok(sentence) => print::out(sentence),
         Err(error) => report_client_error(&error),

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use vipward_admin::api::{ChoiceDocument, Client, HeardDocument, TuningDocument};
+use vipward_admin::api::{Client, HeartbeatStatsDocument, TimingDocument, TuningDocument};
 use vipward_host::prevention::minutes;
 
 use super::operator::report_client_error;
@@ -39,7 +39,7 @@ fn page(document: &TuningDocument) -> String {
         ),
         _ => format!("{GOOD}{interval} is right for this cluster.{GOOD:#}"),
     };
-    let columns = |text: &mut String, name: &str, of: &dyn Fn(&ChoiceDocument) -> String| {
+    let columns = |text: &mut String, name: &str, of: &dyn Fn(&TimingDocument) -> String| {
         let _ = write!(text, "\n{name:<28}{:<12}", of(now)); // Writing to a string cannot fail.
         if changes {
             let _ = write!(text, "{STRONG}{}{STRONG:#}", of(better));
@@ -91,8 +91,8 @@ fn table_head() -> String {
     )
 }
 
-fn row(heard: &HeardDocument) -> String {
-    let HeardDocument { node, peer, seconds, heartbeats, lost, late, gone } = heard;
+fn row(heard: &HeartbeatStatsDocument) -> String {
+    let HeartbeatStatsDocument { node, peer, seconds, heartbeats, lost, late, gone } = heard;
     let latest = late.last_key_value().map_or(0, |(ms, _)| *ms);
     let away = match gone {
         0 => String::new(),

@@ -1,4 +1,4 @@
-//! Everything that reports on a running daemon: the admin API, the journal and telemetry.
+//! The interfaces for observing and operating a running daemon: the admin API, the journal (event log) and telemetry.
 
 pub mod api;
 pub mod journal;

@@ -1,66 +1,66 @@
-//! What the core's ids are called: the names that journal, metrics and status show.
+//! Maps the core's numeric IDs to the names shown in the journal, metrics and status.
 //!
-//! Ids are places in configured lists; people and dashboards know names. One `Names` goes with
-//! one configuration, and a reload makes a new one.
+//! An ID is an index into a configured list, so each [`Names`] belongs to one configuration. A reload creates a new
+//! one.
 
 use vipward_core::{AddressId, BootId, CheckId, GroupId, Holder, LinkId, NodeId};
 
-/// The names of one configuration, in the order of the core's ids.
+/// The names in one configuration, indexed by the core's IDs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Names {
-    /// The cluster.
+    /// The cluster name.
     pub cluster: String,
     /// The daemon's version.
     pub version: String,
-    /// This node.
+    /// This node's ID.
     pub me: NodeId,
-    /// The life of this process.
+    /// The boot ID of this process.
     pub boot: BootId,
-    /// By `NodeId`.
+    /// The nodes, indexed by `NodeId`.
     pub nodes: Vec<NodeNames>,
-    /// By `GroupId`.
+    /// The groups, indexed by `GroupId`.
     pub groups: Vec<GroupNames>,
-    /// By `CheckId`.
+    /// The health check names, indexed by `CheckId`.
     pub checks: Vec<String>,
 }
 
-/// One node.
+/// The name and link addresses of one node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct NodeNames {
-    /// Its name.
+    /// The node name.
     pub name: String,
-    /// Whether it only votes.
+    /// Whether the node is a witness, which only votes.
     pub witness: bool,
-    /// Where it listens, by link: `IP:port`. None: it was taken out of the file.
+    /// The node's `IP:port` on each link. Empty if the node was removed from the configuration.
     pub links: Vec<String>,
 }
 
-/// One group.
+/// The names of one group and its addresses.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct GroupNames {
-    /// Its name.
+    /// The group name.
     pub name: String,
-    /// By `AddressId`.
+    /// The group's addresses, indexed by `AddressId`.
     pub addresses: Vec<AddressNames>,
 }
 
-/// One address.
+/// The kind and ID of one virtual IP.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct AddressNames {
-    /// The kind as in the configuration, such as `elastic-ip`.
+    /// The configured kind, such as `elastic-ip`.
     pub kind: &'static str,
-    /// Its id as in the configuration, such as `eipalloc-0abc`.
+    /// The configured ID, such as `eipalloc-0abc`.
     pub id: String,
 }
 
-/// Shown for an id that the configuration does not have: a record of before a reload.
-const GONE: &str = "?";
+/// Shown for an ID that is not in the configuration, as in a record from before a reload.
+const UNKNOWN: &str = "?";
 
 impl Names {
     /// A node's name.
     #[must_use]
     pub fn node(&self, node: NodeId) -> &str {
-        self.nodes.get(node.index()).map_or(GONE, |node| &node.name)
+        self.nodes.get(node.index()).map_or(UNKNOWN, |node| &node.name)
     }
 
     /// This node's name.
@@ -69,33 +69,33 @@ impl Names {
         self.node(self.me)
     }
 
-    /// Whether a node only votes.
+    /// Whether `node` is a witness.
     #[must_use]
     pub fn is_witness(&self, node: NodeId) -> bool {
         self.nodes.get(node.index()).is_some_and(|node| node.witness)
     }
 
-    /// Where a peer listens on a link. Where it has fewer links than this node, its last is used.
+    /// The address of `peer` on `link`. A peer with fewer links than this node uses its last address for the rest.
     #[must_use]
     pub fn link(&self, peer: NodeId, link: LinkId) -> &str {
         let links = self.nodes.get(peer.index()).map_or(&[][..], |node| &node.links);
-        links.get(link.index()).or(links.last()).map_or(GONE, String::as_str)
+        links.get(link.index()).or(links.last()).map_or(UNKNOWN, String::as_str)
     }
 
     /// A group's name.
     #[must_use]
     pub fn group(&self, group: GroupId) -> &str {
-        self.groups.get(group.index()).map_or(GONE, |group| &group.name)
+        self.groups.get(group.index()).map_or(UNKNOWN, |group| &group.name)
     }
 
-    /// The group of that name.
+    /// Looks up a group by name.
     #[must_use]
     pub fn group_named(&self, name: &str) -> Option<GroupId> {
         let index = self.groups.iter().position(|group| group.name == name)?;
         u8::try_from(index).ok().map(GroupId)
     }
 
-    /// The node of that name in the file.
+    /// Looks up a node by name, ignoring nodes that were removed from the configuration.
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<NodeId> {
         let is = |node: &NodeNames| node.name == name && !node.links.is_empty();
@@ -103,16 +103,16 @@ impl Names {
         u8::try_from(index).ok().map(NodeId)
     }
 
-    /// An address's id in the cloud.
+    /// The configured ID of an address.
     #[must_use]
     pub fn address(&self, group: GroupId, address: AddressId) -> &str {
-        self.address_names(group, address).map_or(GONE, |address| &address.id)
+        self.address_names(group, address).map_or(UNKNOWN, |address| &address.id)
     }
 
     /// An address's kind.
     #[must_use]
     pub fn address_kind(&self, group: GroupId, address: AddressId) -> &'static str {
-        self.address_names(group, address).map_or(GONE, |address| address.kind)
+        self.address_names(group, address).map_or(UNKNOWN, |address| address.kind)
     }
 
     fn address_names(&self, group: GroupId, address: AddressId) -> Option<&AddressNames> {
@@ -122,10 +122,10 @@ impl Names {
     /// A check's name.
     #[must_use]
     pub fn check(&self, check: CheckId) -> &str {
-        self.checks.get(check.index()).map_or(GONE, String::as_str)
+        self.checks.get(check.index()).map_or(UNKNOWN, String::as_str)
     }
 
-    /// A node's name, or the id of an instance or interface outside the cluster.
+    /// The holder's node name, or the ID of an instance or network interface outside the cluster.
     #[must_use]
     pub fn holder<'a>(&'a self, holder: &'a Holder) -> &'a str {
         match holder {

@@ -1,14 +1,14 @@
-//! Who is at the other end of a connection: of the operators' socket, the user who gives an order.
+//! Identifies the client of a connection. On the admin socket, this is the user who issues a command.
 
 use std::time::Duration;
 
 use tokio::net::unix::UCred;
 use tokio::time::timeout;
 
-/// Names are worth no longer wait.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// What the kernel says of a process that nobody logged in for.
-const NOBODY: u32 = u32::MAX;
+/// How long to wait for the user name lookup before falling back to the numeric UID.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
+/// The `loginuid` of a process outside any login session.
+const UNSET_LOGIN_UID: u32 = u32::MAX;
 
 /// Who connected.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ impl Caller {
             let login = login.and_then(|text| text.trim().parse().ok());
             named(&users, uid, login)
         };
-        timeout(PATIENCE, asked).await.unwrap_or_else(|_| named("", uid, None))
+        timeout(LOOKUP_TIMEOUT, asked).await.unwrap_or_else(|_| named("", uid, None))
     }
 }
 
@@ -54,7 +54,7 @@ fn named(users: &str, uid: u32, login: Option<u32>) -> String {
         });
         found.unwrap_or_else(|| format!("uid {uid}"))
     };
-    match login.filter(|login| *login != uid && *login != NOBODY) {
+    match login.filter(|login| *login != uid && *login != UNSET_LOGIN_UID) {
         Some(login) => format!("{} as {}", name(login), name(uid)),
         None => name(uid),
     }
@@ -70,7 +70,7 @@ mod tests {
             "root:x:0:0:root:/root:/bin/bash\nalice:x:1000:1000::/home/alice:/bin/sh\nbroken\n";
         assert_eq!(named(users, 1000, None), "alice");
         assert_eq!(named(users, 0, Some(1000)), "alice as root");
-        assert_eq!(named(users, 0, Some(NOBODY)), "root");
+        assert_eq!(named(users, 0, Some(UNSET_LOGIN_UID)), "root");
         assert_eq!(named(users, 0, Some(0)), "root");
         assert_eq!(named(users, 77, Some(1000)), "alice as uid 77");
     }

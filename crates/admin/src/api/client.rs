@@ -1,4 +1,4 @@
-//! The other end of the operators' socket, for the command line.
+//! The client of the admin socket, used by the command line.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,44 +15,44 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
-use super::handle::{DIFF, JOURNALS, ORDER};
-use super::routes::Outcome;
+use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT};
+use super::routes::MessageBody;
 use super::{
-    CheckReport, EventQuery, ExplainDocument, Order, SignalsDocument, StatusDocument,
+    CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument, StatusDocument,
     TuningDocument,
 };
-use crate::journal::Move;
+use crate::journal::FailoverSummary;
 
-/// How long the daemon may take to answer a question.
-const ANSWER: Duration = Duration::from_secs(5);
-/// A stream that is silent for this long is dead: the daemon sends something more often.
-const SILENCE: Duration = Duration::from_secs(30);
-/// The longest answer, and the longest line of a stream.
-const LONGEST: usize = 64 << 20;
+/// How long the daemon may take to respond to a simple request.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A stream that is idle for this long is dead, because the daemon sends keep-alives more often.
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The size limit of a response, and of one line of a stream.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// Why a question got no answer.
+/// Why a request to the daemon failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody answers at the socket.
+    /// No daemon responds on the socket.
     #[error(
         "no daemon answers at {path}: {why}; is `vipward run` running here? --socket names another"
     )]
     NoDaemon {
-        /// The socket.
+        /// The socket path.
         path: PathBuf,
-        /// What was met.
+        /// The underlying failure.
         why: String,
     },
-    /// The socket may not be opened.
+    /// The user lacks permission to open the socket.
     #[error("{0} may not be opened: run as root, or as a member of the socket's group")]
     Forbidden(PathBuf),
-    /// The daemon says no.
+    /// The daemon refused the request, or its response could not be parsed.
     #[error("{0}")]
     Refused(String),
 }
 
 impl ClientError {
-    /// The program's exit code.
+    /// The process exit code for this error.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -62,7 +62,7 @@ impl ClientError {
     }
 }
 
-/// Asks the daemon behind one socket.
+/// A client of one daemon's admin socket.
 #[derive(Clone, Debug)]
 pub struct Client {
     socket: PathBuf,
@@ -78,23 +78,23 @@ impl Drop for Driver {
 }
 
 impl Client {
-    /// A client of the daemon at `socket`. Connects anew for each question.
+    /// Creates a client for the daemon at `socket`. Each request opens a new connection.
     #[must_use]
     pub fn new(socket: &Path) -> Self {
         Self { socket: socket.to_owned() }
     }
 
-    /// The status as the daemon wrote it: a newer daemon may say more than this client knows.
+    /// Fetches the status as unparsed JSON, which keeps the keys that only a newer daemon knows.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
     pub async fn status_text(&self) -> Result<String, ClientError> {
         let bytes = self.get("/v1/status").await?;
-        String::from_utf8(bytes.into()).map_err(|error| self.strange(&error))
+        String::from_utf8(bytes.into()).map_err(|error| self.unexpected(&error))
     }
 
-    /// The status.
+    /// Fetches and parses the status.
     ///
     /// # Errors
     ///
@@ -109,30 +109,31 @@ impl Client {
     ///
     /// [`ClientError::Refused`] if the text is not a status document.
     pub fn parse_status(&self, text: &str) -> Result<StatusDocument, ClientError> {
-        serde_json::from_str(text).map_err(|error| self.strange(&error))
+        serde_json::from_str(text).map_err(|error| self.unexpected(&error))
     }
 
-    /// Gives an order and waits for its outcome, in a sentence.
+    /// Sends an operator command, waits for it to finish and returns the result message.
     ///
     /// # Errors
     ///
     /// [`ClientError`]; `Refused` has the reason.
-    pub async fn order(&self, order: &Order) -> Result<String, ClientError> {
+    pub async fn order(&self, order: &OperatorCommand) -> Result<String, ClientError> {
         let (path, body) = match order {
-            Order::Switchover(order) => ("/v1/switchover", serde_json::to_vec(order)),
-            Order::Maintenance(order) => ("/v1/maintenance", serde_json::to_vec(order)),
-            Order::Admit(order) => ("/v1/admit", serde_json::to_vec(order)),
-            Order::Bootstrap(order) => ("/v1/bootstrap", serde_json::to_vec(order)),
-            Order::Drill(order) => ("/v1/drill", serde_json::to_vec(order)),
+            OperatorCommand::Switchover(order) => ("/v1/switchover", serde_json::to_vec(order)),
+            OperatorCommand::Maintenance(order) => ("/v1/maintenance", serde_json::to_vec(order)),
+            OperatorCommand::Admit(order) => ("/v1/admit", serde_json::to_vec(order)),
+            OperatorCommand::Bootstrap(order) => ("/v1/bootstrap", serde_json::to_vec(order)),
+            OperatorCommand::Drill(order) => ("/v1/drill", serde_json::to_vec(order)),
         };
-        let body = body.map_err(|error| self.strange(&error))?;
-        let bytes = self.whole(Method::POST, path, body, ORDER + ANSWER).await?;
-        let outcome: Outcome =
-            serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))?;
+        let body = body.map_err(|error| self.unexpected(&error))?;
+        let bytes =
+            self.request(Method::POST, path, body, COMMAND_TIMEOUT + RESPONSE_TIMEOUT).await?;
+        let outcome: MessageBody =
+            serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))?;
         Ok(outcome.message)
     }
 
-    /// What differs between the daemon's configuration and that of another node.
+    /// Compares the daemon's configuration with that of `node`.
     ///
     /// # Errors
     ///
@@ -140,87 +141,92 @@ impl Client {
     pub async fn diff(&self, node: &str) -> Result<DiffDocument, ClientError> {
         let name: String = form_urlencoded::byte_serialize(node.as_bytes()).collect();
         let path = format!("/v1/diff/{}", name.replace('+', "%20"));
-        let bytes = self.whole(Method::GET, &path, Vec::new(), DIFF + ANSWER).await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))
+        let bytes =
+            self.request(Method::GET, &path, Vec::new(), DIFF_TIMEOUT + RESPONSE_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// What would follow from each failure in a group, or in the one that is worst off.
+    /// Fetches the predicted effect of each failure in `group`, by default the least healthy group.
     ///
     /// # Errors
     ///
     /// [`ClientError`]; `Refused` if there is no such group.
     pub async fn explain(&self, group: Option<&str>) -> Result<ExplainDocument, ClientError> {
-        let path = asked("/v1/explain", "group", group);
+        let path = with_query("/v1/explain", "group", group);
         let bytes = self.get(&path).await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// The journals of all nodes as one, line by line.
+    /// Fetches the merged journals of all nodes, one record per line.
     ///
     /// # Errors
     ///
-    /// [`ClientError`]; `Refused` if `since` makes no sense.
+    /// [`ClientError`]; `Refused` if `since` is invalid.
     pub async fn journals(&self, since: Option<&str>) -> Result<String, ClientError> {
-        let path = asked("/v1/journals", "since", since);
-        let bytes = self.whole(Method::GET, &path, Vec::new(), JOURNALS + ANSWER).await?;
-        String::from_utf8(bytes.into()).map_err(|error| self.strange(&error))
+        let path = with_query("/v1/journals", "since", since);
+        let bytes = self
+            .request(Method::GET, &path, Vec::new(), JOURNALS_TIMEOUT + RESPONSE_TIMEOUT)
+            .await?;
+        String::from_utf8(bytes.into()).map_err(|error| self.unexpected(&error))
     }
 
-    /// The moves of the last day.
+    /// Fetches the failovers and switchovers of the last day.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
-    pub async fn moves(&self) -> Result<Vec<Move>, ClientError> {
-        let bytes = self.whole(Method::GET, "/v1/moves", Vec::new(), JOURNALS + ANSWER).await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))
+    pub async fn moves(&self) -> Result<Vec<FailoverSummary>, ClientError> {
+        let bytes = self
+            .request(Method::GET, "/v1/moves", Vec::new(), JOURNALS_TIMEOUT + RESPONSE_TIMEOUT)
+            .await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// What the daemon's machine senses of itself.
+    /// Fetches the host metrics used for proactive failover.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
     pub async fn signals(&self) -> Result<SignalsDocument, ClientError> {
         let bytes = self.get("/v1/signals").await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// Which heartbeat interval the cluster bears.
+    /// Fetches the recommended heartbeat interval.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
     pub async fn tuning(&self) -> Result<TuningDocument, ClientError> {
         let bytes = self.get("/v1/tuning").await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// Lets the daemon run its preflight.
+    /// Makes the daemon run its preflight, and returns the findings.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
     pub async fn check(&self) -> Result<CheckReport, ClientError> {
-        let bytes = self.whole(Method::GET, "/v1/check", Vec::new(), ORDER).await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.strange(&error))
+        let bytes = self.request(Method::GET, "/v1/check", Vec::new(), COMMAND_TIMEOUT).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
-    /// The Prometheus text.
+    /// Fetches the metrics in the Prometheus text format.
     ///
     /// # Errors
     ///
     /// [`ClientError`].
     pub async fn metrics(&self) -> Result<String, ClientError> {
         let bytes = self.get("/metrics").await?;
-        String::from_utf8(bytes.into()).map_err(|error| self.strange(&error))
+        String::from_utf8(bytes.into()).map_err(|error| self.unexpected(&error))
     }
 
-    /// The journal's lines.
+    /// Streams the journal lines that match `query`.
     ///
     /// # Errors
     ///
-    /// [`ClientError`]; `Refused` if the query makes no sense.
+    /// [`ClientError`]; `Refused` if the query is invalid.
     pub async fn events(&self, query: &EventQuery) -> Result<EventLines, ClientError> {
         let mut path = form_urlencoded::Serializer::new("/v1/events?".to_owned());
         path.append_pair("follow", if query.follow { "true" } else { "false" });
@@ -231,7 +237,7 @@ impl Client {
             path.append_pair("after", after);
         }
         let path = path.finish().replace("?&", "?");
-        let (answer, driver) = self.send(Method::GET, &path, Vec::new(), ANSWER).await?;
+        let (answer, driver) = self.send(Method::GET, &path, Vec::new(), RESPONSE_TIMEOUT).await?;
         let client = self.clone();
         Ok(EventLines {
             client,
@@ -242,25 +248,25 @@ impl Client {
     }
 
     async fn get(&self, path: &str) -> Result<Bytes, ClientError> {
-        self.whole(Method::GET, path, Vec::new(), ANSWER).await
+        self.request(Method::GET, path, Vec::new(), RESPONSE_TIMEOUT).await
     }
 
-    async fn whole(
+    async fn request(
         &self,
         method: Method,
         path: &str,
         body: Vec<u8>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, ClientError> {
-        let (answer, _driver) = self.send(method, path, body, patience).await?;
+        let (answer, _driver) = self.send(method, path, body, time_limit).await?;
         self.read(answer.into_body()).await
     }
 
     async fn read(&self, body: Incoming) -> Result<Bytes, ClientError> {
-        match timeout(ANSWER, Limited::new(body, LONGEST).collect()).await {
+        match timeout(RESPONSE_TIMEOUT, Limited::new(body, MAX_RESPONSE_BYTES).collect()).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
-            Ok(Err(error)) => Err(self.silent(error)),
-            Err(_) => Err(self.silent("its answer breaks off")),
+            Ok(Err(error)) => Err(self.no_daemon(error)),
+            Err(_) => Err(self.no_daemon("its answer breaks off")),
         }
     }
 
@@ -270,18 +276,18 @@ impl Client {
         method: Method,
         path: &str,
         body: Vec<u8>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(Response<Incoming>, Driver), ClientError> {
-        let stream = match timeout(ANSWER, UnixStream::connect(&self.socket)).await {
+        let stream = match timeout(RESPONSE_TIMEOUT, UnixStream::connect(&self.socket)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
                 return Err(ClientError::Forbidden(self.socket.clone()));
             }
-            Ok(Err(error)) => return Err(self.silent(error)),
-            Err(_) => return Err(self.silent("no connection in time")),
+            Ok(Err(error)) => return Err(self.no_daemon(error)),
+            Err(_) => return Err(self.no_daemon("no connection in time")),
         };
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-        let (mut requests, connection) = handshake.await.map_err(|error| self.silent(error))?;
+        let (mut requests, connection) = handshake.await.map_err(|error| self.no_daemon(error))?;
         let driver = Driver(tokio::spawn(async move {
             // Whatever ends it shows in the answer.
             let _ = connection.await;
@@ -292,10 +298,10 @@ impl Client {
             .header(HOST, "vipward")
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
-            .map_err(|error| self.strange(&error))?;
-        let answer = match timeout(patience, requests.send_request(request)).await {
-            Ok(answer) => answer.map_err(|error| self.silent(error))?,
-            Err(_) => return Err(self.silent("no answer in time")),
+            .map_err(|error| self.unexpected(&error))?;
+        let answer = match timeout(time_limit, requests.send_request(request)).await {
+            Ok(answer) => answer.map_err(|error| self.no_daemon(error))?,
+            Err(_) => return Err(self.no_daemon("no answer in time")),
         };
         if answer.status() == StatusCode::OK {
             return Ok((answer, driver));
@@ -306,35 +312,39 @@ impl Client {
     }
 
     fn refused(&self, status: StatusCode, body: &[u8]) -> ClientError {
-        let said = match serde_json::from_slice::<Outcome>(body) {
+        let message = match serde_json::from_slice::<MessageBody>(body) {
             Ok(outcome) => outcome.message,
             Err(_) => String::from_utf8_lossy(body).trim().to_owned(),
         };
         match status {
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => self.silent(said),
-            _ if said.is_empty() => ClientError::Refused(format!("the daemon answered {status}")),
-            _ => ClientError::Refused(said),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
+                self.no_daemon(message)
+            }
+            _ if message.is_empty() => {
+                ClientError::Refused(format!("the daemon answered {status}"))
+            }
+            _ => ClientError::Refused(message),
         }
     }
 
-    fn silent(&self, why: impl ToString) -> ClientError {
+    fn no_daemon(&self, why: impl ToString) -> ClientError {
         ClientError::NoDaemon { path: self.socket.clone(), why: why.to_string() }
     }
 
-    fn strange(&self, why: &dyn std::error::Error) -> ClientError {
+    fn unexpected(&self, why: &dyn std::error::Error) -> ClientError {
         let socket = self.socket.display();
         ClientError::Refused(format!("{socket} answers what this vipward does not know: {why}"))
     }
 }
 
-/// A path with one thing said in its query, if anything.
-fn asked(path: &str, key: &str, value: Option<&str>) -> String {
+/// Appends one query parameter to `path`, if it has a value.
+fn with_query(path: &str, key: &str, value: Option<&str>) -> String {
     let Some(value) = value else { return path.to_owned() };
     let mut query = form_urlencoded::Serializer::new(String::new());
     format!("{path}?{}", query.append_pair(key, value).finish())
 }
 
-/// Lines of the journal, one by one.
+/// A stream of journal lines from the daemon.
 pub struct EventLines {
     client: Client,
     body: Incoming,
@@ -358,19 +368,19 @@ impl EventLines {
                     return Ok(Some(String::from_utf8_lossy(&line).into_owned()));
                 }
             }
-            if self.buffer.len() > LONGEST {
-                return Err(self.client.silent("a line without end"));
+            if self.buffer.len() > MAX_RESPONSE_BYTES {
+                return Err(self.client.no_daemon("a line without end"));
             }
-            match timeout(SILENCE, self.body.frame()).await {
+            match timeout(STREAM_IDLE_TIMEOUT, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
                     if let Ok(data) = frame.into_data() {
                         self.buffer.extend_from_slice(&data);
                     }
                 }
                 // Whatever ended it, the daemon is not there any more.
-                Ok(Some(Err(_))) => return Err(self.client.silent("it went away")),
+                Ok(Some(Err(_))) => return Err(self.client.no_daemon("it went away")),
                 Ok(None) => return Ok(None),
-                Err(_) => return Err(self.client.silent("its stream is silent")),
+                Err(_) => return Err(self.client.no_daemon("its stream is silent")),
             }
         }
     }

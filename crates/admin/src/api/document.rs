@@ -1,4 +1,7 @@
-//! The document of `status --json`: its keys are kept, and each is always present.
+//! The JSON document of `vipward status --json`. Its keys are a stable interface, and all are always written.
+//!
+//! The command line also parses the documents of older and newer daemons. A new field therefore needs
+//! `#[serde(default)]`, and enumerated values are strings so that unknown ones parse.
 
 mod lvs;
 #[cfg(test)]
@@ -16,287 +19,284 @@ use vipward_core::{
 
 use crate::names::Names;
 
-/// A master without a majority gives the addresses up (`on_isolation`).
+/// The `on_isolation` value with which a master that loses quorum releases its addresses.
 pub(super) const RELEASE: &str = "release";
 
-/// What a node says of itself.
+/// The status of a node, and its view of the cluster.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StatusDocument {
-    /// The cluster's name.
+    /// The cluster name.
     pub cluster: String,
     /// This node's name.
     pub node: String,
-    /// vipward's version.
+    /// The daemon's version.
     pub version: String,
-    /// The life of its process: another after each start.
+    /// The boot ID of the daemon process, which changes at every start.
     #[serde(default)]
     pub boot: String,
-    /// Of the group that is worst off: whether clients are served, and what to do. Null of a daemon that is older
-    /// than the command.
+    /// The health status of the least healthy group; null if the daemon is too old to report it.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
-    /// This node's right to lead: `joining`, `probation`, `ready`, `quarantined` or `maintenance`.
+    /// This node's eligibility to become master: `joining`, `probation`, `ready`, `quarantined` or `maintenance`.
     pub standing: String,
-    /// Why it may not lead, or only behind others, and what would change that; null when there is
-    /// nothing to say.
+    /// Why this node is ineligible or ranked behind others, and how to change that; otherwise null.
     pub standing_reason: Option<String>,
-    /// How long this node still votes for nobody, because it restarted.
+    /// The remaining voting delay after a restart, in milliseconds.
     #[serde(default)]
     pub muted_ms: u64,
     /// The digest of this node's configuration.
     pub digest: String,
-    /// What a node's configuration must be before it may lead; null while none is known.
+    /// The reference configuration, which a node must match to become master; null while unknown.
     #[serde(default)]
     pub reference: Option<ReferenceDocument>,
-    /// The groups, in the order of the file.
+    /// The groups, in configuration order.
     pub groups: Vec<GroupDocument>,
-    /// Every other node, in the order of the file.
+    /// All other nodes, in configuration order.
     pub peers: Vec<PeerDocument>,
     /// This node's health checks.
     pub checks: Vec<CheckDocument>,
     /// This node's failing fatal checks, built-in ones included, with their reasons; null if none fails.
     #[serde(default)]
     pub failing: Option<String>,
-    /// Whether this node could make the calls of a takeover.
+    /// Whether this node can make the API calls that a failover requires.
     pub preflight: PreflightDocument,
-    /// What needs a person now.
+    /// The active alarms.
     pub alarms: Vec<AlarmDocument>,
-    /// Whose addresses move: `aws` or `simulated`.
+    /// The cloud in which addresses move: `aws` or `simulated`.
     #[serde(default)]
     pub cloud: String,
-    /// What is no alarm, but worth knowing of `[consistency]`: a pattern that matches nothing.
+    /// Notes about `[consistency]` that are not alarms, such as a pattern that matches no file.
     #[serde(default)]
     pub remarks: Vec<String>,
-    /// What LVS in this machine's kernel does; null where `[lvs]` is not this node's.
+    /// The state of LVS in this node's kernel; null if `[lvs]` does not apply to this node.
     #[serde(default)]
     pub lvs: Option<LvsDocument>,
-    /// The drill that is open; null if there is none.
+    /// The active drill; null if there is none.
     #[serde(default)]
-    pub drill: Option<OpenDrillDocument>,
-    /// Connections of before a planned move, which the other node still has; null if there are none.
+    pub drill: Option<ActiveDrillDocument>,
+    /// Connections that are still draining on the previous master after a switchover; null if there are none.
     #[serde(default)]
     pub draining: Option<DrainingDocument>,
-    /// The last takeover that this node saw; null if it saw none since it started.
+    /// The last failover or switchover that this node observed; null if there was none since it started.
     pub last_failover: Option<FailoverDocument>,
 }
 
-/// Connections that outlive a planned move.
+/// Connections that are draining after a switchover.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DrainingDocument {
-    /// Which node has them.
+    /// The node that has the draining connections.
     pub node: String,
-    /// How many.
+    /// The number of draining connections.
     pub connections: u32,
-    /// How many seconds they may go on.
+    /// The remaining drain time, in seconds.
     pub left_s: u64,
 }
 
-/// A drill that is open.
+/// A drill in progress.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct OpenDrillDocument {
-    /// What it goes by.
+pub struct ActiveDrillDocument {
+    /// The drill ID.
     pub id: String,
-    /// What is done.
+    /// The kind of fault that the drill injects.
     pub fault: String,
-    /// To which node.
+    /// The node on which the fault is injected.
     pub node: String,
 }
 
-/// What this node makes of what it knows of a group.
+/// The health status of a group, as assessed by this node.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct VerdictDocument {
-    /// The group's name.
+    /// The group name.
     pub group: String,
-    /// `down`: clients are not served; `at-risk`: a failover is impossible or delayed, or the master's cloud calls
-    /// fail; `cut-off`: this node hears no majority; `refused`: the others refuse what it says; `ok`.
+    /// `down`: clients are not served; `at-risk`: a failover is impossible or delayed, or the master's cloud API calls
+    /// fail; `cut-off`: this node has no quorum; `refused`: the other nodes reject this node's messages; or `ok`.
     pub level: String,
-    /// The same for a person.
+    /// The health status in one sentence.
     pub sentence: String,
-    /// The reasons, one sentence each.
+    /// The reasons for the health status, one sentence each.
     pub why: Vec<String>,
-    /// What helps, the most urgent first.
+    /// Suggested actions, most urgent first.
     #[serde(rename = "do")]
     pub remedy: Vec<String>,
-    /// What may be left alone, and what must be; null where there is nothing to say.
+    /// What needs no action, and what must not be touched; null if there is no such advice.
     pub safe: Option<String>,
-    /// Every balancer of the group but its master, the next one first.
-    pub able: Vec<AbleDocument>,
+    /// The group's load balancers except the master, in order of succession.
+    pub able: Vec<SuccessorDocument>,
 }
 
-/// Whether a node could take a group over.
+/// Whether a node can take over a group.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct AbleDocument {
-    /// Its name.
+pub struct SuccessorDocument {
+    /// The node name.
     pub node: String,
-    /// Whether it could.
+    /// Whether the node can take over.
     pub able: bool,
-    /// Why not, as it goes on after its name; null if it could.
+    /// Why the node cannot take over, as a phrase that follows its name; null if it can.
     pub why: Option<String>,
-    /// What helps; null if it could.
+    /// How to make the node able to take over; null if it already is.
     #[serde(rename = "do")]
     pub remedy: Option<String>,
 }
 
-/// What a node's configuration must be before it may lead.
+/// The reference configuration, which a node must match to become master.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReferenceDocument {
-    /// Its digest.
+    /// The digest of the reference configuration.
     pub digest: String,
-    /// Term and count, as `42.1`; the highest counts.
+    /// The reference's version as term and counter, such as `42.1`. The highest version applies.
     pub version: String,
-    /// Whether this node's configuration is the same; null while that is not known.
+    /// Whether this node's configuration matches the reference; null while unknown.
     pub consistent: Option<bool>,
 }
 
-/// One group.
+/// The state of one group.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GroupDocument {
-    /// Its name.
+    /// The group name.
     pub name: String,
-    /// This node's role: `master`, `backup`, `candidate`, `holding`, or `none` for one that never
-    /// leads the group.
+    /// This node's role: `master`, `backup` (standby), `candidate`, `holding` (former master without quorum), or `none`
+    /// if it can never be the group's master.
     pub role: String,
-    /// The highest term known to have been elected.
+    /// The highest term in which a master is known to have been elected.
     pub term: u64,
-    /// The master's name; null while none is known.
+    /// The master's name; null while no master is known.
     pub master: Option<String>,
-    /// How long this node's own lease lasts; 0 off the master.
+    /// The remaining time of this node's lease, in milliseconds; 0 unless it is master.
     pub lease_left_ms: u64,
-    /// This node's priority in the file; null where it has none, as a witness.
+    /// This node's configured priority; null if it has none, as on a witness.
     pub priority: Option<u8>,
-    /// The same, less the weights of checks that fail.
+    /// This node's priority minus the weights of its failing checks.
     pub effective_priority: Option<u8>,
-    /// Whether a majority of voters is heard.
+    /// Whether a majority of voters is reachable.
     #[serde(default)]
     pub quorum: bool,
-    /// The master that restarts and whose place is kept; null when there is none.
+    /// The reservation of the master role for a restarting master; null if there is none.
     #[serde(default)]
-    pub held: Option<HeldDocument>,
-    /// What this node does with the addresses when it leads and loses its majority: `hold` or
-    /// `release`.
+    pub held: Option<ReservationDocument>,
+    /// What this node does with the addresses if it loses quorum as master: `hold` or `release`.
     #[serde(default)]
     pub on_isolation: String,
-    /// The third vote in storage; null where there is none.
+    /// The state of the arbiter, the tiebreaker in cloud storage; null if there is none.
     #[serde(default)]
     pub arbiter: Option<ArbiterDocument>,
-    /// Whether its clients are served, and what to do; null as above.
+    /// The group's health status; null if the daemon is too old to report it.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
-    /// What moves with the mastership.
+    /// The virtual IPs and routes that follow the master.
     pub addresses: Vec<AddressDocument>,
 }
 
-/// The third vote of two balancers, in storage.
+/// The arbiter: a tiebreaker in cloud storage for a cluster of two load balancers.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ArbiterDocument {
-    /// `free` or `held`, as last read: it is not read while the balancers hear each other. Null: it
-    /// was never read.
+    /// The arbiter's vote as last read, `free` or `held`; null if never read. It is not read while the load balancers
+    /// can reach each other.
     pub vote: Option<String>,
-    /// By whom it is held.
+    /// The node that holds the arbiter's vote.
     pub holder: Option<String>,
-    /// How long this node's lease may still rest on it; 0 while it does not.
+    /// For how many more milliseconds this node's lease can rely on the arbiter's vote; 0 while it does not.
     pub lease_left_ms: u64,
-    /// Why it cannot be asked; null if it can.
+    /// Why the arbiter is unavailable; null if it is available.
     pub problem: Option<String>,
-    /// Whose vote it is and what follows from that, in one sentence.
+    /// Which node has the arbiter's vote and with what effect, in one sentence.
     pub reason: String,
 }
 
-/// The place of a master that restarts.
+/// The master role, reserved for a master that is restarting.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct HeldDocument {
-    /// For whom it is kept.
+pub struct ReservationDocument {
+    /// The node for which the master role is reserved.
     pub node: String,
-    /// How long yet: then another may lead.
+    /// Milliseconds until the reservation expires and a different node may become master.
     pub left_ms: u64,
 }
 
-/// One address.
+/// One virtual IP or route.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AddressDocument {
-    /// `elastic-ip`, `secondary-ip`, `route`, `announced` or `command`.
+    /// The address kind: `elastic-ip`, `secondary-ip`, `route`, `announced` or `command`.
     pub kind: String,
-    /// Its allocation id, its IP address, `ROUTE_TABLE_DESTINATION`, or the `id` of the file.
+    /// The allocation ID, the IP address, `ROUTE_TABLE_DESTINATION`, or the configured `id`.
     pub id: String,
-    /// Its IP address; null until it was read, and for a route to a network or a prefix list.
+    /// The IP address; null until it has been read, and for a route to a network or a prefix list.
     pub address: Option<String>,
-    /// What the cloud shows: `owned` by this node, `not-owned`, or `unknown`.
+    /// Ownership according to the cloud: `owned` by this node, `not-owned` or `unknown`.
     pub ownership: String,
-    /// The node that has it, or the id of an instance or interface outside the cluster; null if
-    /// nobody has it, or that is not known.
+    /// The node that has the address, or the ID of an instance or network interface outside the cluster; null if the
+    /// address is unassigned or its holder is unknown.
     pub holder: Option<String>,
-    /// How long ago the cloud said so; null if it never did.
+    /// Milliseconds since the cloud last confirmed the ownership; null if it never has.
     pub verified_ms_ago: Option<u64>,
-    /// What this machine's kernel has of it, `present` or `absent`; null where it is not asked.
+    /// Whether the address is configured on this node's interface: `present` or `absent`; null if not checked.
     pub kernel: Option<String>,
 }
 
-/// One peer.
+/// The state of one peer.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PeerDocument {
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// `balancer` or `witness`.
+    /// The peer's role: `balancer` or `witness`.
     pub role: String,
-    /// Its standing; null while it is not heard.
+    /// The peer's eligibility to become master; null while it is unreachable.
     pub standing: Option<String>,
-    /// The digest of its configuration; null while it is not heard.
+    /// The digest of the peer's configuration; null while it is unreachable.
     pub digest: Option<String>,
-    /// Whether its configuration is the reference's; null while that is not known.
+    /// Whether the peer's configuration matches the reference; null while unknown.
     #[serde(default)]
     pub consistent: Option<bool>,
-    /// Which of its fatal checks fail, and why; null: none does, or it is not heard.
+    /// The peer's failing fatal checks, with their reasons; null if none fails or the peer is unreachable.
     #[serde(default)]
     pub failing: Option<String>,
-    /// Whether it could make the calls of a takeover; null while it is not heard.
+    /// Whether the peer can make the API calls that a failover requires; null while it is unreachable.
     #[serde(default)]
     pub preflight_ok: Option<bool>,
-    /// If not, why.
+    /// Why the peer's preflight fails, if it does.
     #[serde(default)]
     pub preflight_reason: Option<String>,
-    /// The links to it.
+    /// The links to the peer.
     pub links: Vec<LinkDocument>,
 }
 
-/// One link to a peer.
+/// The state of one link to a peer.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LinkDocument {
-    /// Where the peer listens.
+    /// The peer's address on this link.
     pub address: String,
-    /// Whether the peer is heard there.
+    /// Whether the peer is reachable on this link.
     pub up: bool,
-    /// The last round trip, in microseconds; null before the first.
+    /// The last round-trip time, in microseconds; null before the first measurement.
     pub rtt_us: Option<u64>,
-    /// How long ago it was last heard; null if it never was.
+    /// Milliseconds since the last message on this link; null if none was received.
     pub last_heard_ms: Option<u64>,
 }
 
-/// One health check.
+/// The state of one health check.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CheckDocument {
-    /// Its name.
+    /// The check's name.
     pub name: String,
-    /// `passing`, `failing`, or `unknown` until it has run often enough to tell.
+    /// `passing`, `failing`, or `unknown` until the check has run often enough.
     pub state: String,
-    /// Since when.
+    /// When the check entered its current state.
     pub since: String,
-    /// Why its last run failed; null if it passed.
+    /// Why the check's last run failed; null if it passed.
     #[serde(default)]
     pub reason: Option<String>,
-    /// False: its program cannot be started, so that it never passes.
+    /// False if the check's program cannot be started, so that the check never passes.
     #[serde(default = "yes")]
     pub runs: bool,
 }
@@ -305,95 +305,97 @@ fn yes() -> bool {
     true
 }
 
-/// Whether this node could take over.
+/// Whether this node can make the API calls that a failover requires.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PreflightDocument {
-    /// Whether it could; true where there is nothing to try.
+    /// Whether the preflight passes; true if there is nothing to test.
     pub ok: bool,
-    /// How long ago that was tried; null before the first time.
+    /// Milliseconds since the last preflight; null before the first.
     pub checked_ms_ago: Option<u64>,
-    /// What is in the way, one sentence each, with its remedy.
+    /// The preflight's problems, one sentence each, with the fix.
     pub problems: Vec<String>,
 }
 
-/// Something that needs a person.
+/// An active alarm.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AlarmDocument {
-    /// Its name, as in `vipward_alarm`.
+    /// The alarm name, as in the metric `vipward_alarm`.
     pub name: String,
-    /// Since when.
+    /// When the alarm was raised.
     pub since: String,
-    /// What is wrong, in one sentence.
+    /// The problem, in one sentence.
     pub message: String,
-    /// Who has to hear of it: `page` somebody, a `ticket`, or a `note`.
+    /// The alarm's urgency: `page`, `ticket` or `note`.
     #[serde(default)]
     pub severity: String,
-    /// Whether the verdicts say the same.
+    /// Whether a group's health status (`verdict`) already describes the problem.
     #[serde(default)]
     pub explained: bool,
-    /// The group that it is about, if one.
+    /// The affected group; null if the alarm is not about one group.
     #[serde(default)]
     pub group: Option<String>,
 }
 
-/// The last takeover.
+/// The last failover or switchover.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FailoverDocument {
-    /// The group's name.
+    /// The group name.
     pub group: String,
-    /// The term that was won.
+    /// The term that the new master won.
     pub term: u64,
-    /// The master before; null if none was known.
+    /// The previous master; null if none was known.
     pub from: Option<String>,
-    /// The master since.
+    /// The new master.
     pub to: String,
-    /// Why; null if this node did not learn it.
+    /// The cause of the failover; null if unknown to this node.
     pub cause: Option<String>,
-    /// From the last message heard of the old master to the candidacy. This and the next three are
-    /// null where this node did not see it.
+    /// Milliseconds from the last message of the old master to the start of the election; null if this node did not
+    /// observe it.
     pub detect_ms: Option<f64>,
-    /// From the candidacy to the majority.
+    /// Milliseconds from the start of the election to a majority of votes; null if this node did not observe it.
     pub elect_ms: Option<f64>,
-    /// From the majority to the cloud's answer for the last address.
+    /// Milliseconds from the majority of votes to the cloud API's response for the last address; null if this node did
+    /// not observe it.
     pub claim_ms: Option<f64>,
-    /// From there to the read that confirmed it.
+    /// Milliseconds from the cloud API's last response to the read that confirmed the change; null if this node did not
+    /// observe it.
     pub verify_ms: Option<f64>,
-    /// When it was won.
+    /// When the election was won.
     pub at: String,
 }
 
-/// What the core does not know and the document shows.
-pub struct Surroundings<'a> {
-    /// The names of the configuration that the status was made under.
+/// The data for a [`StatusDocument`] that does not come from the core.
+pub struct StatusContext<'a> {
+    /// The names of the configuration that was active when the status was taken.
     pub names: &'a Names,
-    /// The wall time at the moment of the status: ages become times of day by it.
+    /// The wall-clock time of the status, used to convert ages to timestamps.
     pub wall: jiff::Timestamp,
-    /// The last round trip measured on a link.
+    /// Returns the last round-trip time measured on a link.
     pub round_trip: &'a dyn Fn(NodeId, LinkId) -> Option<Duration>,
-    /// Why a check's last run failed, if it did.
+    /// Returns why a check's last run failed, if it did.
     pub check_reason: &'a dyn Fn(CheckId) -> Option<String>,
-    /// Whether a check can be run at all.
+    /// Returns whether a check can be started.
     pub check_runs: &'a dyn Fn(CheckId) -> bool,
-    /// How long ago the preflight ran; `None` before the first.
+    /// The time since the last preflight; `None` before the first.
     pub preflight_checked_ago: Option<Duration>,
-    /// Whether no address of a real cloud moves.
+    /// Whether the cloud is simulated.
     pub is_simulated: bool,
-    /// What the last scan of the configuration had to say, beside its problems.
+    /// Notes from the last configuration scan that are not problems.
     pub remarks: &'a [String],
-    /// What LVS does, where it is guarded.
+    /// The state of LVS, if vipward monitors it on this node.
     pub lvs: Option<LvsDocument>,
-    /// Connections that outlive a planned move.
+    /// Connections that are draining after a switchover.
     pub draining: Option<DrainingDocument>,
 }
 
 impl StatusDocument {
-    /// Translates the core's account of itself.
+    /// Converts the core's status.
     #[must_use]
-    pub fn new(status: &Status, around: &Surroundings<'_>) -> Self {
-        let Surroundings { names, .. } = around;
+    pub fn new(status: &Status, around: &StatusContext<'_>) -> Self {
+        let StatusContext { names, .. } = around;
         let time = |at| around.time_of_day(status.at.since(at));
         let checks = status.checks.iter().zip(&names.checks).zip((0..=u8::MAX).map(CheckId));
         let mut alarms: Vec<_> = status.alarms.iter().collect();
@@ -452,14 +454,14 @@ impl StatusDocument {
             cloud: if around.is_simulated { "simulated" } else { "aws" }.to_owned(),
             remarks: around.remarks.to_vec(),
             lvs: around.lvs.clone().map(|lvs| LvsDocument {
-                followed: status.followed.map(|it| FollowedDocument {
+                followed: status.followed.map(|it| LvsSyncDocument {
                     known: it.known,
                     of: it.of,
                     master: around.name(it.master),
                 }),
                 ..lvs
             }),
-            drill: status.drill.map(|drill| OpenDrillDocument {
+            drill: status.drill.map(|drill| ActiveDrillDocument {
                 id: vipward_config::drill_id(drill.asked_at, drill.kind),
                 fault: drill.kind.as_str().to_owned(),
                 node: names.node(drill.node).to_owned(),
@@ -472,13 +474,13 @@ impl StatusDocument {
         }
     }
 
-    /// The group of that name.
+    /// Looks up a group by name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&GroupDocument> {
         self.groups.iter().find(|group| group.name == name)
     }
 
-    /// Whether this node could take over now; of a witness, whether it can vote.
+    /// Whether this node can take over now or, for a witness, whether it can vote.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let witness = self.groups.iter().all(|group| group.priority.is_none());
@@ -489,7 +491,7 @@ impl StatusDocument {
     }
 }
 
-impl Surroundings<'_> {
+impl StatusContext<'_> {
     fn time_of_day(&self, ago: Duration) -> String {
         let at = self.wall.checked_sub(jiff::SignedDuration::try_from(ago).unwrap_or_default());
         format!("{:.3}", at.unwrap_or(self.wall))
@@ -511,9 +513,10 @@ impl Surroundings<'_> {
             effective_priority: group.effective_priority.map(Priority::into),
             quorum: group.quorum,
             arbiter: group.arbiter.as_ref().map(arbiter),
-            held: group
-                .held
-                .map(|(node, left)| HeldDocument { node: self.name(node), left_ms: millis(left) }),
+            held: group.held.map(|(node, left)| ReservationDocument {
+                node: self.name(node),
+                left_ms: millis(left),
+            }),
             on_isolation: match group.on_isolation {
                 OnIsolation::Hold => "hold".to_owned(),
                 OnIsolation::Release => RELEASE.to_owned(),
@@ -526,7 +529,7 @@ impl Surroundings<'_> {
     fn verdict(&self, verdict: &Verdict) -> VerdictDocument {
         let all = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
         let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
-        let able = |able: &Able| AbleDocument {
+        let able = |able: &Able| SuccessorDocument {
             node: self.name(able.node),
             able: able.obstacle.is_none(),
             why: text(&able.why),

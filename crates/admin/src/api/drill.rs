@@ -1,46 +1,46 @@
-//! What `vipward drill` tells the voters, one by one.
+//! The requests with which `vipward drill` announces each step of a drill to each voter.
 
 use serde::{Deserialize, Serialize};
 
-/// How far a drill is, for one voter.
+/// One step of a drill, addressed to one voter.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrillRequest {
-    /// Whom.
+    /// The voter's name.
     pub to: String,
-    /// When the drill was asked for, in seconds since 1970.
+    /// When the drill was requested, in seconds since the Unix epoch.
     pub asked_at: u64,
-    /// What is done.
+    /// The kind of fault.
     pub fault: String,
-    /// To which node.
+    /// The node on which the fault is injected.
     pub node: String,
-    /// Who measures.
+    /// The node that measures the client outage, if any.
     pub observer: Option<String>,
-    /// How long it is open at most.
+    /// The maximum time for which the drill stays active, in milliseconds.
     pub lasts_ms: u64,
-    /// How far it is.
+    /// The step to take.
     pub step: DrillStepDocument,
 }
 
-/// How far a drill is.
+/// A step of a drill.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum DrillStepDocument {
-    /// Would it be refused?
+    /// Check whether the voter would refuse the drill.
     Ask,
-    /// It is open.
+    /// The drill becomes active.
     Open,
-    /// The fault comes.
+    /// The fault is about to be injected.
     Strike,
-    /// All is as before.
+    /// The fault has been removed.
     End,
-    /// It is over.
+    /// The drill is finished.
     Close {
-        /// In a word.
+        /// The result in one word.
         verdict: String,
-        /// The hash of its report.
+        /// The hash of the drill report.
         report: String,
-        /// How long clients were not served at most.
+        /// The upper bound of the client outage, in milliseconds.
         outage_ms: Option<u64>,
     },
 }

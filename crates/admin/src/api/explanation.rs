@@ -1,61 +1,61 @@
-//! The document of `explain --json`: its keys are kept.
+//! The JSON document of `vipward explain --json`. Its keys are a stable interface.
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{Explanation, Priority};
 
 use crate::names::Names;
 
-/// What would follow from each failure in a group, and who may lead it.
+/// The predicted effect of each failure in a group, and the nodes that can become its master.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ExplainDocument {
-    /// The group's name.
+    /// The group name.
     pub group: String,
-    /// How it is now.
+    /// The group's current health, in one sentence.
     pub sentence: String,
-    /// Each thing that may fail, and what comes of that; empty while nobody leads.
-    pub cases: Vec<CaseDocument>,
-    /// Every balancer of the group, in the order in which they would lead.
+    /// Each possible failure and its effect; empty while the group has no master.
+    pub cases: Vec<FailureCaseDocument>,
+    /// The group's load balancers, in order of preference as master.
     pub candidates: Vec<CandidateDocument>,
-    /// How the group comes back to its best node after a failover.
+    /// How the group fails back to its preferred node after a failover.
     pub back: String,
-    /// That the heartbeat interval is several times too long or too short, if it is.
+    /// A warning if the heartbeat interval is several times too long or too short; otherwise null.
     #[serde(default)]
     pub interval: Option<String>,
 }
 
-/// Something that may fail.
+/// A possible failure and its effect.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct CaseDocument {
-    /// What fails.
+pub struct FailureCaseDocument {
+    /// The component that fails.
     pub fails: String,
-    /// What happens then.
+    /// The effect of the failure.
     pub then: String,
 }
 
-/// A balancer of the group.
+/// A load balancer of the group, and its eligibility as master.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CandidateDocument {
-    /// Its name.
+    /// The node name.
     pub node: String,
-    /// Its priority in the file.
+    /// The node's configured priority.
     pub priority: Option<u8>,
-    /// Whether it leads, or could.
+    /// Whether the node is master or is eligible to become master.
     pub able: bool,
-    /// The same in words, with what unblocks it.
+    /// The node's eligibility as text, with the fix for any obstacle.
     pub says: String,
 }
 
 impl ExplainDocument {
-    /// Translates the core's explanation.
+    /// Converts the core's explanation. `interval` is the warning about the heartbeat interval, if any.
     #[must_use]
     pub fn new(explanation: &Explanation, names: &Names, interval: Option<String>) -> Self {
         let Explanation { group, sentence, cases, candidates, back } = explanation;
         let cases = cases
             .iter()
-            .map(|case| CaseDocument { fails: case.fails.clone(), then: case.then.clone() });
+            .map(|case| FailureCaseDocument { fails: case.fails.clone(), then: case.then.clone() });
         let candidates = candidates.iter().map(|candidate| CandidateDocument {
             node: names.node(candidate.node).to_owned(),
             priority: candidate.priority.map(Priority::into),

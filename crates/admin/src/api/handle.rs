@@ -1,4 +1,4 @@
-//! The way from a route to the runtime: questions with their reply channels.
+//! The requests that the routes send to the daemon, with their reply channels and timeouts.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,288 +11,303 @@ use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
 use super::{DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, TuningDocument};
-use crate::journal::Move;
+use crate::journal::{FailoverSummary, SinceError};
 
-/// The core's loop answers in microseconds; if it takes this long, it does not turn.
-const STATUS: Duration = Duration::from_secs(1);
-/// The longest that a handover may take, all its own deadlines together, and a little.
-pub(super) const ORDER: Duration = Duration::from_secs(120);
-/// A manifest and the contents that differ have deadlines of their own.
-pub(super) const DIFF: Duration = Duration::from_secs(100);
-/// Each node's journal has a deadline of its own, and they are read at once.
-pub(super) const JOURNALS: Duration = Duration::from_secs(20);
-/// The other nodes are asked as well.
-const SIGNALS: Duration = Duration::from_secs(4);
-/// A preflight's calls have deadlines of their own.
-const CHECK: Duration = Duration::from_secs(60);
+/// The event loop replies in microseconds; after this long it is considered hung.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The sum of all timeouts of a switchover, plus a margin.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// An outer limit: fetching the manifest and the differing contents has its own timeouts.
+pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(100);
+/// An outer limit: the journals are read in parallel, each with its own timeout.
+pub(super) const JOURNALS_TIMEOUT: Duration = Duration::from_secs(20);
+/// For requests that may also query the other nodes.
+const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+/// An outer limit: the preflight's API calls have their own timeouts.
+const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A question to the runtime. A reply channel that is dropped means: no answer.
+/// A request from the API to the daemon. The daemon drops the reply channel if it has no reply.
 #[derive(Debug)]
-pub enum Ask {
-    /// The node's account of itself, made by the core's loop now.
+pub enum AdminRequest {
+    /// Get the node's current status from the event loop.
     Status {
-        /// Where to answer.
+        /// Receives the status.
         reply: oneshot::Sender<StatusDocument>,
     },
-    /// An operator's order, answered when its outcome is known: a sentence either way.
-    Order {
-        /// What is ordered.
-        order: Order,
-        /// Who orders it: the socket's user.
+    /// Run an operator command, and reply when its outcome is known.
+    Command {
+        /// The command.
+        order: OperatorCommand,
+        /// The user who issued the command on the socket.
         by: String,
-        /// Where to answer.
+        /// Receives the success or failure message.
         reply: oneshot::Sender<Result<String, String>>,
     },
-    /// What differs between this node's configuration and another's.
+    /// Compare this node's configuration with a peer's.
     Diff {
-        /// The other.
+        /// The peer's name.
         node: String,
-        /// Where to answer; an error is a sentence.
+        /// Receives the differences, or an error message.
         reply: oneshot::Sender<Result<DiffDocument, String>>,
     },
-    /// What would follow from each failure.
+    /// Predict the effect of each possible failure.
     Explain {
-        /// In which group; `None`: the one that is worst off.
+        /// The group name; `None` selects the least healthy group.
         group: Option<String>,
-        /// Where to answer; an error is a sentence.
+        /// Receives the explanation, or an error message.
         reply: oneshot::Sender<Result<ExplainDocument, String>>,
     },
-    /// The journals of all nodes as one.
+    /// Get the merged journals of all nodes.
     Journals {
-        /// From when on: RFC 3339, or a duration before now.
+        /// The start time: RFC 3339, or a duration before now.
         since: Option<String>,
-        /// Where to answer, line by line; an error is a sentence about the query.
+        /// Receives the lines, or an error message about the query.
         reply: oneshot::Sender<Result<Vec<String>, String>>,
     },
-    /// The moves of the last day.
+    /// Get the failovers and switchovers of the last day.
     Moves {
-        /// Where to answer.
-        reply: oneshot::Sender<Arc<Vec<Move>>>,
+        /// Receives the failovers.
+        reply: oneshot::Sender<Arc<Vec<FailoverSummary>>>,
     },
-    /// The drills of this node, the oldest first.
+    /// Get this node's drill reports, oldest first.
     Drills {
-        /// Where to answer.
+        /// Receives the reports as JSON.
         reply: oneshot::Sender<Box<RawValue>>,
     },
-    /// What this machine senses of itself, and its peers of theirs.
+    /// Get the host metrics of this node and its peers.
     Signals {
-        /// Where to answer.
+        /// Receives the metrics.
         reply: oneshot::Sender<SignalsDocument>,
     },
-    /// Which heartbeat interval the cluster bears.
+    /// Get the recommended heartbeat interval.
     Tuning {
-        /// Where to answer.
+        /// Receives the recommendation.
         reply: oneshot::Sender<TuningDocument>,
     },
-    /// The preflight of `check --cloud`, run by the daemon itself.
+    /// Run the preflight of `check --cloud` inside the daemon.
     Check {
-        /// Where to answer.
+        /// Receives the findings.
         reply: oneshot::Sender<CheckReport>,
     },
 }
 
-/// What operators order.
+/// A command from an operator that changes the cluster's state.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Order {
-    /// A planned handover.
-    Switchover(SwitchoverOrder),
-    /// A node out of candidacy, or back.
-    Maintenance(MaintenanceOrder),
-    /// A node past the gate.
-    Admit(AdmitOrder),
-    /// The list of nodes, whatever was before.
-    Bootstrap(BootstrapOrder),
-    /// How far a drill is.
+pub enum OperatorCommand {
+    /// Start a planned switchover.
+    Switchover(SwitchoverCommand),
+    /// Enable or disable maintenance mode.
+    Maintenance(MaintenanceCommand),
+    /// Override the configuration consistency check for a node.
+    Admit(AdmitCommand),
+    /// Replace the cluster membership with this node's configured list.
+    Bootstrap(BootstrapCommand),
+    /// Announce a drill step to one voter.
     Drill(DrillRequest),
 }
 
 /// `vipward maintenance on|off [--node NODE]`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct MaintenanceOrder {
-    /// Whose; that of the daemon asked if absent.
+pub struct MaintenanceCommand {
+    /// The node name; by default the node that receives the command.
     #[serde(default)]
     pub node: Option<String>,
-    /// Out of candidacy, or back.
+    /// Whether to enable maintenance mode, in which the node cannot become master.
     pub on: bool,
 }
 
 /// `vipward admit NODE`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct AdmitOrder {
-    /// Who may lead with the configuration that it has now.
+pub struct AdmitCommand {
+    /// The node that may become master with its current configuration.
     pub node: String,
 }
 
 /// `vipward bootstrap`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct BootstrapOrder {}
+pub struct BootstrapCommand {}
 
 /// `vipward switchover GROUP [--to NODE] [--force]`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct SwitchoverOrder {
-    /// The group's name.
+pub struct SwitchoverCommand {
+    /// The group name.
     pub group: String,
-    /// The successor's name; the best candidate if absent.
+    /// The new master's name; by default the best candidate.
     #[serde(default)]
     pub to: Option<String>,
-    /// Overrides drift and preflight.
+    /// Whether to proceed despite configuration drift or a failed preflight.
     #[serde(default)]
     pub force: bool,
 }
 
-/// What a preflight found.
+/// The result of a preflight.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CheckReport {
-    /// One sentence each.
-    pub findings: Vec<Finding>,
+    /// The individual results.
+    pub findings: Vec<CheckFinding>,
 }
 
-/// One thing found.
+/// One result of a preflight.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Finding {
-    /// How bad it is.
-    pub severity: Severity,
-    /// What it is about and what to do.
+pub struct CheckFinding {
+    /// How serious the finding is.
+    pub severity: FindingSeverity,
+    /// One sentence that describes the finding and any fix.
     pub message: String,
 }
 
-/// How bad a finding is.
+/// How serious a [`CheckFinding`] is.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Severity {
-    /// As it should be.
+pub enum FindingSeverity {
+    /// No problem.
     Ok,
-    /// Worth knowing.
+    /// Worth attention, but does not fail the check.
     Warning,
-    /// This node could not do its work.
+    /// This node would be unable to work.
     Error,
 }
 
-/// Which records of the journal are wanted.
+/// Selects journal records: the query of `/v1/events`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct EventQuery {
-    /// From when on: RFC 3339, or a duration before now.
+    /// The start time: RFC 3339, or a duration before now.
     pub since: Option<String>,
-    /// After which line, by its id: where a reader that was cut off goes on.
+    /// The ID of the last line received, for resuming after a disconnect.
     pub after: Option<String>,
-    /// Whether to go on with what happens.
+    /// Whether to keep streaming new records.
     #[serde(default)]
     pub follow: bool,
 }
 
-/// Lines of the journal, each after its id.
+/// A stream of journal lines as `(ID, line)` pairs.
 pub type EventReceiver = mpsc::Receiver<(String, Arc<str>)>;
 
-/// Gives the journal's lines; an error is a sentence about the query.
-pub type EventSource = Arc<dyn Fn(&EventQuery) -> Result<EventReceiver, String> + Send + Sync>;
+/// Opens a stream of the journal lines that match a query.
+pub type EventSource =
+    Arc<dyn Fn(&EventQuery) -> Result<EventReceiver, EventQueryError> + Send + Sync>;
 
-/// Gives the Prometheus text.
+/// Why an [`EventQuery`] is invalid. The text is the body of the HTTP response.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct EventQueryError(pub(super) String);
+
+impl From<SinceError> for EventQueryError {
+    fn from(error: SinceError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// Renders the metrics in the Prometheus text format.
 pub type MetricsSource =
     Arc<dyn Fn() -> Pin<Box<dyn Future<Output = String> + Send>> + Send + Sync>;
 
-/// What the routes know of the daemon.
+/// The routes' access to the daemon.
 #[derive(Clone)]
-pub struct Handle {
-    /// To the runtime, which answers each question or drops it. Bounded.
-    pub asks: mpsc::Sender<Ask>,
-    /// The journal.
+pub struct DaemonHandle {
+    /// A bounded channel to the daemon, which replies to each request or drops it.
+    pub requests: mpsc::Sender<AdminRequest>,
+    /// The source of journal lines.
     pub events: EventSource,
-    /// The metrics.
+    /// The source of metrics.
     pub metrics: MetricsSource,
-    /// The status as it is now, for those who watch: a document of JSON.
+    /// The current status as JSON, for the subscribers of `/v1/live`.
     pub live: watch::Sender<Arc<str>>,
-    /// Told when somebody begins to watch.
-    pub watched: Arc<Notify>,
+    /// Notified when a client subscribes to `live`.
+    pub subscriber_added: Arc<Notify>,
 }
 
-impl Handle {
-    /// The status, unless the core's loop does not turn.
-    pub async fn status(&self) -> Option<StatusDocument> {
-        self.ask(STATUS, |reply| Ask::Status { reply }).await
+impl DaemonHandle {
+    /// Returns the status, or `None` if the event loop does not reply.
+    pub(super) async fn status(&self) -> Option<StatusDocument> {
+        self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Status { reply }).await
     }
 
-    /// Passes an order on and waits for its outcome: a sentence either way.
+    /// Runs an operator command and returns its result message.
     ///
     /// # Errors
     ///
-    /// The sentence that says why it was not carried out.
-    pub async fn order(&self, order: Order, by: String) -> Result<String, String> {
-        let outcome = self.ask(ORDER, |reply| Ask::Order { order, by, reply }).await;
+    /// A message that explains why the command failed.
+    pub(super) async fn order(&self, order: OperatorCommand, by: String) -> Result<String, String> {
+        let outcome =
+            self.ask(COMMAND_TIMEOUT, |reply| AdminRequest::Command { order, by, reply }).await;
         outcome.unwrap_or_else(|| {
             Err("the outcome is not known: the daemon did not tell it; see `vipward status`"
                 .to_owned())
         })
     }
 
-    /// Compares this node's configuration with another's.
+    /// Compares this node's configuration with that of `node`.
     ///
     /// # Errors
     ///
-    /// The sentence that says why they could not be compared.
-    pub async fn diff(&self, node: String) -> Result<DiffDocument, String> {
-        let outcome = self.ask(DIFF, |reply| Ask::Diff { node, reply }).await;
+    /// A message that explains why the comparison failed.
+    pub(super) async fn diff(&self, node: String) -> Result<DiffDocument, String> {
+        let outcome = self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Diff { node, reply }).await;
         outcome.unwrap_or_else(|| Err("the daemon did not compare them in time".to_owned()))
     }
 
-    /// Tells what would follow from each failure.
+    /// Predicts the effect of each possible failure.
     ///
     /// # Errors
     ///
-    /// A sentence about the group.
-    pub async fn explain(&self, group: Option<String>) -> Result<ExplainDocument, String> {
-        let outcome = self.ask(STATUS, |reply| Ask::Explain { group, reply }).await;
+    /// A message if the group is unknown or the daemon does not reply.
+    pub(super) async fn explain(&self, group: Option<String>) -> Result<ExplainDocument, String> {
+        let outcome =
+            self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Explain { group, reply }).await;
         outcome.unwrap_or_else(|| Err("the daemon's loop does not answer".to_owned()))
     }
 
-    /// The journals of all nodes as one.
+    /// Returns the merged journals of all nodes.
     ///
     /// # Errors
     ///
-    /// A sentence about `since`.
-    pub async fn journals(&self, since: Option<String>) -> Result<Vec<String>, String> {
-        let outcome = self.ask(JOURNALS, |reply| Ask::Journals { since, reply }).await;
+    /// A message if `since` is invalid or reading times out.
+    pub(super) async fn journals(&self, since: Option<String>) -> Result<Vec<String>, String> {
+        let outcome =
+            self.ask(JOURNALS_TIMEOUT, |reply| AdminRequest::Journals { since, reply }).await;
         outcome.unwrap_or_else(|| Err("the journals were not read in time".to_owned()))
     }
 
-    /// The moves of the last day.
-    pub async fn moves(&self) -> Option<Arc<Vec<Move>>> {
-        self.ask(JOURNALS, |reply| Ask::Moves { reply }).await
+    /// Returns the failovers and switchovers of the last day.
+    pub(super) async fn moves(&self) -> Option<Arc<Vec<FailoverSummary>>> {
+        self.ask(JOURNALS_TIMEOUT, |reply| AdminRequest::Moves { reply }).await
     }
 
-    /// The drills of this node.
-    pub async fn drills(&self) -> Option<Box<RawValue>> {
-        self.ask(SIGNALS, |reply| Ask::Drills { reply }).await
+    /// Returns this node's drill reports.
+    pub(super) async fn drills(&self) -> Option<Box<RawValue>> {
+        self.ask(PEER_QUERY_TIMEOUT, |reply| AdminRequest::Drills { reply }).await
     }
 
-    /// What this machine senses of itself.
-    pub async fn signals(&self) -> Option<SignalsDocument> {
-        self.ask(SIGNALS, |reply| Ask::Signals { reply }).await
+    /// Returns the host metrics.
+    pub(super) async fn signals(&self) -> Option<SignalsDocument> {
+        self.ask(PEER_QUERY_TIMEOUT, |reply| AdminRequest::Signals { reply }).await
     }
 
-    /// Which heartbeat interval the cluster bears.
-    pub async fn tuning(&self) -> Option<TuningDocument> {
-        self.ask(SIGNALS, |reply| Ask::Tuning { reply }).await
+    /// Returns the recommended heartbeat interval.
+    pub(super) async fn tuning(&self) -> Option<TuningDocument> {
+        self.ask(PEER_QUERY_TIMEOUT, |reply| AdminRequest::Tuning { reply }).await
     }
 
     /// Runs the preflight.
-    pub async fn check(&self) -> Option<CheckReport> {
-        self.ask(CHECK, |reply| Ask::Check { reply }).await
+    pub(super) async fn check(&self) -> Option<CheckReport> {
+        self.ask(PREFLIGHT_TIMEOUT, |reply| AdminRequest::Check { reply }).await
     }
 
     async fn ask<T>(
         &self,
-        patience: Duration,
-        question: impl FnOnce(oneshot::Sender<T>) -> Ask,
+        time_limit: Duration,
+        question: impl FnOnce(oneshot::Sender<T>) -> AdminRequest,
     ) -> Option<T> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
-            self.asks.send(question(reply)).await.ok()?;
+            self.requests.send(question(reply)).await.ok()?;
             answer.await.ok()
         };
-        timeout(patience, asked).await.ok().flatten()
+        timeout(time_limit, asked).await.ok().flatten()
     }
 }

@@ -1,4 +1,4 @@
-//! Sockets: how they are made, and how many may use them for how long.
+//! Binds the admin socket and the read-only port, and serves their connections with limits and timeouts.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -22,51 +22,52 @@ use tokio_util::sync::CancellationToken;
 use vipward_sys::socket;
 
 use super::caller::Caller;
-use super::seats::{Room, Seat, Seats};
+use super::connection_limit::{Admission, ConnectionLimiter, ConnectionSlot};
 
-/// So many wait in the kernel for their turn.
+/// The length of the kernel's accept queue.
 const BACKLOG: u32 = 128;
-/// How long a request's head may take, and a kept connection be silent.
-const HEAD: Duration = Duration::from_secs(10);
-/// How long a new connection may take to ask something.
-const FIRST: Duration = Duration::from_secs(2);
-/// How often crowding is told.
-const TOLD: Duration = Duration::from_secs(60);
-/// The longest head.
-const LONGEST_HEAD: usize = 16 << 10;
-/// How long a client may leave data unacknowledged before the kernel gives it up.
-const UNACKNOWLEDGED_MS: u32 = 10_000;
-/// After a failed accept (no file descriptors, say).
-const PAUSE: Duration = Duration::from_millis(100);
+/// The timeout for reading request headers, and for an idle keep-alive connection.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a new connection may take to send its first request.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The minimum time between warnings about the connection limit.
+const LIMIT_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The size limit of a request's headers.
+const MAX_HEADER_BYTES: usize = 16 << 10;
+/// How long sent data may stay unacknowledged before the kernel closes the connection.
+const TCP_USER_TIMEOUT_MS: u32 = 10_000;
+/// The delay after a failed `accept`, such as for lack of file descriptors. Also the timeout for probing an existing
+/// socket.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A socket that cannot be had.
+/// Why the admin socket or the read-only port cannot be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// Another daemon answers there.
+    /// A different daemon is listening on the socket path.
     #[error("admin.socket {0} is in use: a vipward runs here already, or set another path")]
     InUse(PathBuf),
-    /// Something else lies there.
+    /// The socket path exists and is not a socket.
     #[error("admin.socket {0} is there and no socket; remove it, or set another path")]
-    NoSocket(PathBuf),
-    /// It cannot be made.
+    NotASocket(PathBuf),
+    /// The Unix socket cannot be created.
     #[error("admin.socket {path} cannot be made: {source}; check the directory's permissions")]
     Unix {
-        /// The path.
+        /// The socket path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The port cannot be had.
+    /// The TCP port cannot be bound.
     #[error("admin.listen {address} cannot be used: {source}; free the port, or set another")]
     Tcp {
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// The operators' socket. Its file is removed with it.
+/// The bound admin socket. Dropping it removes the socket file.
 #[derive(Debug)]
 pub struct OperatorSocket {
     listener: UnixListener,
@@ -88,12 +89,11 @@ fn inode(path: &Path) -> Option<u64> {
     Some(fs::symlink_metadata(path).ok()?.ino())
 }
 
-/// Makes the operators' socket, for its owner and group only. One that nobody answers on is
-/// replaced.
+/// Creates the admin socket, accessible only to its owner and group. Replaces a stale socket.
 ///
 /// # Errors
 ///
-/// [`AdminError`], a sentence with the remedy.
+/// [`AdminError`] if the path is in use or the socket cannot be created.
 pub async fn bind_unix(path: &Path) -> Result<OperatorSocket, AdminError> {
     let failed = |source| AdminError::Unix { path: path.to_owned(), source };
     if let Some(parent) = path.parent() {
@@ -101,10 +101,12 @@ pub async fn bind_unix(path: &Path) -> Result<OperatorSocket, AdminError> {
     }
     match fs::symlink_metadata(path) {
         Ok(there) if !there.file_type().is_socket() => {
-            return Err(AdminError::NoSocket(path.to_owned()));
+            return Err(AdminError::NotASocket(path.to_owned()));
         }
         Ok(_) => {
-            let answer = tokio::time::timeout(PAUSE, tokio::net::UnixStream::connect(path)).await;
+            let answer =
+                tokio::time::timeout(ACCEPT_RETRY_DELAY, tokio::net::UnixStream::connect(path))
+                    .await;
             // A full queue of connections is a daemon too.
             if !matches!(&answer, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
             {
@@ -132,11 +134,11 @@ pub async fn bind_unix(path: &Path) -> Result<OperatorSocket, AdminError> {
     Ok(OperatorSocket { listener, path: path.to_owned(), inode: inode(path) })
 }
 
-/// Takes the port of `admin.listen`.
+/// Binds the read-only port, `admin.listen`.
 ///
 /// # Errors
 ///
-/// [`AdminError::Tcp`], a sentence with the remedy.
+/// [`AdminError::Tcp`] if the address cannot be bound.
 pub async fn bind_tcp(address: SocketAddr) -> Result<TcpListener, AdminError> {
     socket::listen(address, BACKLOG).map_err(|source| AdminError::Tcp { address, source })
 }
@@ -164,7 +166,7 @@ impl Listener {
                 let (stream, from) = listener.accept().await?;
                 // Neither is needed to answer.
                 let _ = set_tcp_nodelay(&stream, true);
-                let _ = set_tcp_user_timeout(&stream, UNACKNOWLEDGED_MS);
+                let _ = set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS);
                 let source = from.ip().to_canonical();
                 let near = source.is_loopback()
                     || stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == source);
@@ -174,12 +176,13 @@ impl Listener {
     }
 }
 
-/// Answers operators until `stop` is cancelled.
+/// Serves the admin socket until `stop` is cancelled.
 pub async fn serve_unix(socket: OperatorSocket, routes: Router, stop: CancellationToken) {
     serve(Listener::Unix(socket), routes, stop, &|| {}).await;
 }
 
-/// Answers everybody until `stop` is cancelled. `crowded` is called for each connection that had to go for another.
+/// Serves the read-only port until `stop` is cancelled. Calls `crowded` for each connection that is evicted or rejected
+/// at the connection limit.
 pub async fn serve_tcp(
     listener: TcpListener,
     routes: Router,
@@ -195,8 +198,8 @@ async fn serve(
     stop: CancellationToken,
     crowded: &(dyn Fn() + Send + Sync),
 ) {
-    let seats = Arc::new(Seats::default());
-    let mut told: Option<Instant> = None;
+    let limiter = Arc::new(ConnectionLimiter::default());
+    let mut last_warning: Option<Instant> = None;
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -208,15 +211,17 @@ async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "no connection can be taken");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let room = seats.take(from);
-        if !matches!(room, Room::Free(_)) {
+        let admission = limiter.take(from);
+        if !matches!(admission, Admission::Free(_)) {
             crowded();
-            if told.is_none_or(|told| told.elapsed() >= TOLD) {
-                told = Some(Instant::now());
+            if last_warning
+                .is_none_or(|last_warning| last_warning.elapsed() >= LIMIT_WARNING_INTERVAL)
+            {
+                last_warning = Some(Instant::now());
                 let from = from.map_or_else(|| "admin.socket".to_owned(), |from| from.to_string());
                 tracing::warn!(
                     from,
@@ -225,33 +230,37 @@ async fn serve(
                 );
             }
         }
-        let (Room::Free(seat) | Room::Made(seat)) = room else { continue };
-        connections.spawn(attend(stream, routes.clone().layer(Extension(caller)), Arc::new(seat)));
+        let (Admission::Free(slot) | Admission::Evicted(slot)) = admission else { continue };
+        connections.spawn(serve_connection(
+            stream,
+            routes.clone().layer(Extension(caller)),
+            Arc::new(slot),
+        ));
     }
     connections.shutdown().await;
 }
 
-/// Answers one connection until it ends, or has to go.
-async fn attend(stream: Box<dyn Stream>, routes: Router, seat: Arc<Seat>) {
-    let (service, seated) = (TowerToHyperService::new(routes), Arc::clone(&seat));
+/// Serves one connection until it closes, times out or is evicted.
+async fn serve_connection(stream: Box<dyn Stream>, routes: Router, slot: Arc<ConnectionSlot>) {
+    let (service, service_slot) = (TowerToHyperService::new(routes), Arc::clone(&slot));
     let service = service_fn(move |request| {
-        let (answering, answer) = (seated.answer(), service.call(request));
+        let (answering, answer) = (service_slot.answer(), service.call(request));
         async move { answer.await.map(|answer| answer.map(|body| answering.with(body))) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD)
-        .max_buf_size(LONGEST_HEAD)
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_HEADER_BYTES)
         .serve_connection(TokioIo::new(stream), service);
     let silent = async {
-        tokio::time::sleep(FIRST).await;
-        if seat.has_asked() {
+        tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
+        if slot.has_request() {
             std::future::pending::<()>().await;
         }
     };
     tokio::select! {
         _ = connection => {} // A client that breaks off is its own affair.
-        () = seat.hung_up() => {}
+        () = slot.evicted() => {}
         () = silent => {}
     }
 }

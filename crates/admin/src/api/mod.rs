@@ -1,41 +1,43 @@
-//! What people and tools ask a running daemon, and how they are answered.
+//! The admin HTTP API: its server, its client and its JSON documents.
 //!
 //! ```text
-//!  operators ──> unix socket ──┐                        ┌──> the core's loop (status, orders)
-//!                              ├──> routes ──> Handle ──┼──> the journal    (events)
-//!  everybody ──> admin.listen ─┘   (read-only)          └──> the metrics
+//!  operators ──> unix socket ──┐                              ┌──> event loop (status, commands)
+//!                              ├──> routes ──> DaemonHandle ──┼──> journal    (events)
+//!  anyone ─────> admin.listen ─┘                              └──> metrics
+//!                (read-only)
 //! ```
 //!
-//! Nothing here decides. Every question has a deadline, and the numbers of connections, streams
-//! and bytes are bounded, so a careless client costs nobody but itself.
+//! The API makes no decisions. Every request has a timeout, and connections, streams and message sizes are limited,
+//! so a misbehaving client affects only itself.
 
+mod allowed_hosts;
 mod caller;
 mod client;
+mod connection_limit;
 mod document;
 mod drill;
 mod explanation;
 mod handle;
-mod hosts;
 mod listen;
-mod public;
+mod redact;
 mod routes;
-mod seats;
 mod signals;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod tuning;
 
+pub use allowed_hosts::AllowedHosts;
 pub use client::{Client, ClientError, EventLines};
 pub use document::*;
 pub use drill::{DrillRequest, DrillStepDocument};
 pub use explanation::*;
 pub use handle::{
-    AdmitOrder, Ask, BootstrapOrder, CheckReport, EventQuery, EventReceiver, EventSource, Finding,
-    Handle, MaintenanceOrder, MetricsSource, Order, Severity, SwitchoverOrder,
+    AdminRequest, AdmitCommand, BootstrapCommand, CheckFinding, CheckReport, DaemonHandle,
+    EventQuery, EventQueryError, EventReceiver, EventSource, FindingSeverity, MaintenanceCommand,
+    MetricsSource, OperatorCommand, SwitchoverCommand,
 };
-pub use hosts::Hosts;
 pub use listen::{AdminError, OperatorSocket, bind_tcp, bind_unix, serve_tcp, serve_unix};
 pub use routes::{operator_routes, public_routes};
 pub use signals::{SignalDocument, SignalsDocument};
-pub use tuning::{ChoiceDocument, HeardDocument, TuningDocument};
+pub use tuning::{HeartbeatStatsDocument, TimingDocument, TuningDocument};

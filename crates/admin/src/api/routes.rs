@@ -1,4 +1,4 @@
-//! The routes: a path, a question, an answer.
+//! The HTTP routes of the admin socket and the read-only port.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use vipward_core::RoleName;
 
+use super::allowed_hosts::AllowedHosts;
 use super::caller::Caller;
 use super::document::RELEASE;
-use super::handle::{JOURNALS, ORDER};
-use super::hosts::Hosts;
+use super::handle::{COMMAND_TIMEOUT, JOURNALS_TIMEOUT};
 use super::stream::{EventBody, Framing};
 use super::{
-    AdmitOrder, BootstrapOrder, CheckReport, DrillRequest, EventQuery, Handle, MaintenanceOrder,
-    Order, StatusDocument, SwitchoverOrder,
+    AdmitCommand, BootstrapCommand, CheckReport, DaemonHandle, DrillRequest, EventQuery,
+    MaintenanceCommand, OperatorCommand, StatusDocument, SwitchoverCommand,
 };
 
-/// A request has no more than this to say.
-const BODY: usize = 64 << 10;
-/// Streams at a time: a page has two while its journal is open.
-const STREAMS: usize = 32;
-/// How long reading a request and starting its answer may take.
-const DEADLINE: Duration = Duration::from_secs(5);
+/// The size limit of a request body.
+const MAX_BODY_BYTES: usize = 64 << 10;
+/// The limit on concurrent streams. The web status page uses two while it shows the journal.
+const MAX_STREAMS: usize = 32;
+/// The time allowed for reading a request and starting the response, on top of the slowest handler's timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The id of the last event that a reader of server-sent events has.
 const LAST_EVENT_ID: &str = "last-event-id";
@@ -47,20 +47,20 @@ const PAGE_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; \
 /// What the routes share.
 #[derive(Clone)]
 struct RouteState {
-    handle: Handle,
+    handle: DaemonHandle,
     framing: Framing,
     streams: Arc<Semaphore>,
 }
 
-/// The answer to an order: a sentence.
+/// A JSON response with one message: the result of a command, or an error.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Outcome {
+pub(super) struct MessageBody {
     pub(super) message: String,
 }
 
-/// `admin.listen`: read-only, for people and tools. Health checks are answered by whatever name they ask; all
-/// that tells more, by the node's own names.
-pub fn public_routes(handle: Handle, hosts: Hosts) -> Router {
+/// The read-only routes of `admin.listen`. Health check routes accept any host name; the others reveal more, and accept
+/// only `hosts`.
+pub fn public_routes(handle: DaemonHandle, hosts: AllowedHosts) -> Router {
     let hosts = Arc::new(hosts);
     let routes = Router::new()
         .route("/", get(page))
@@ -79,18 +79,18 @@ pub fn public_routes(handle: Handle, hosts: Hosts) -> Router {
                 let near = matches!(caller, Some(Caller::Machine { near: true }));
                 match hosts.admit(request.uri(), request.headers(), near) {
                     Ok(()) => next.run(request).await,
-                    Err(other) => misnamed(&other),
+                    Err(other) => unknown_host(&other),
                 }
             }
         }))
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/v1/groups/{name}/master", get(master));
-    finish(routes, handle, Framing::Events, JOURNALS + DEADLINE)
+    finish(routes, handle, Framing::Events, JOURNALS_TIMEOUT + REQUEST_TIMEOUT)
 }
 
-/// `admin.socket`: for operators; whoever may open it may do all this.
-pub fn operator_routes(handle: Handle) -> Router {
+/// The routes of `admin.socket`. Anyone who can open the socket may use them, except that drills require root.
+pub fn operator_routes(handle: DaemonHandle) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status))
         .route("/v1/switchover", post(switchover))
@@ -108,18 +108,18 @@ pub fn operator_routes(handle: Handle) -> Router {
         .route("/v1/journals", get(journals))
         .route("/v1/events", get(events))
         .route("/metrics", get(metrics));
-    finish(routes, handle, Framing::Lines, ORDER + DEADLINE)
+    finish(routes, handle, Framing::Lines, COMMAND_TIMEOUT + REQUEST_TIMEOUT)
 }
 
 fn finish(
     routes: Router<RouteState>,
-    handle: Handle,
+    handle: DaemonHandle,
     framing: Framing,
     deadline: Duration,
 ) -> Router {
-    let streams = Arc::new(Semaphore::new(STREAMS));
+    let streams = Arc::new(Semaphore::new(MAX_STREAMS));
     routes
-        .layer(DefaultBodyLimit::max(BODY))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn(move |request: Request, next: Next| async move {
             let late = (StatusCode::GATEWAY_TIMEOUT, "no answer in time\n");
             timeout(deadline, next.run(request)).await.unwrap_or_else(|_| late.into_response())
@@ -127,8 +127,8 @@ fn finish(
         .with_state(RouteState { handle, framing, streams })
 }
 
-/// Said to who asks by another's name.
-fn misnamed(name: &str) -> Response {
+/// The response to a request for a host name that is not allowed.
+fn unknown_host(name: &str) -> Response {
     let why = format!(
         "{name:?} is no name of this node: ask by IP address, or list in [admin] hosts every DNS name by which \
          anybody asks it, and restart the daemon\n"
@@ -136,15 +136,15 @@ fn misnamed(name: &str) -> Response {
     (StatusCode::FORBIDDEN, why).into_response()
 }
 
-/// Said when the core's loop does not turn.
-fn silent() -> Response {
+/// The response when the event loop does not reply.
+fn unresponsive() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "the daemon's loop does not answer\n").into_response()
 }
 
 async fn healthz(State(shared): State<RouteState>) -> Response {
     match shared.handle.status().await {
         Some(_) => "ok\n".into_response(),
-        None => silent(),
+        None => unresponsive(),
     }
 }
 
@@ -165,20 +165,20 @@ async fn readyz(State(shared): State<RouteState>) -> Response {
             }
             (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response()
         }
-        None => silent(),
+        None => unresponsive(),
     }
 }
 
 async fn status(State(shared): State<RouteState>) -> Response {
     match shared.handle.status().await {
         Some(status) => Json(status).into_response(),
-        None => silent(),
+        None => unresponsive(),
     }
 }
 
 async fn master(State(shared): State<RouteState>, Path(name): Path<String>) -> Response {
     let asked = Instant::now();
-    let Some(status) = shared.handle.status().await else { return silent() };
+    let Some(status) = shared.handle.status().await else { return unresponsive() };
     let Some(group) = status.group(&name) else {
         return (StatusCode::NOT_FOUND, "no such group\n").into_response();
     };
@@ -200,33 +200,33 @@ async fn master(State(shared): State<RouteState>, Path(name): Path<String>) -> R
 async fn switchover(
     State(shared): State<RouteState>,
     Extension(caller): Extension<Caller>,
-    Json(order): Json<SwitchoverOrder>,
+    Json(order): Json<SwitchoverCommand>,
 ) -> Response {
-    carried_out(&shared, caller, Order::Switchover(order)).await
+    execute(&shared, caller, OperatorCommand::Switchover(order)).await
 }
 
 async fn maintenance(
     State(shared): State<RouteState>,
     Extension(caller): Extension<Caller>,
-    Json(order): Json<MaintenanceOrder>,
+    Json(order): Json<MaintenanceCommand>,
 ) -> Response {
-    carried_out(&shared, caller, Order::Maintenance(order)).await
+    execute(&shared, caller, OperatorCommand::Maintenance(order)).await
 }
 
 async fn admit(
     State(shared): State<RouteState>,
     Extension(caller): Extension<Caller>,
-    Json(order): Json<AdmitOrder>,
+    Json(order): Json<AdmitCommand>,
 ) -> Response {
-    carried_out(&shared, caller, Order::Admit(order)).await
+    execute(&shared, caller, OperatorCommand::Admit(order)).await
 }
 
 async fn bootstrap(
     State(shared): State<RouteState>,
     Extension(caller): Extension<Caller>,
-    Json(order): Json<BootstrapOrder>,
+    Json(order): Json<BootstrapCommand>,
 ) -> Response {
-    carried_out(&shared, caller, Order::Bootstrap(order)).await
+    execute(&shared, caller, OperatorCommand::Bootstrap(order)).await
 }
 
 async fn drill(
@@ -236,65 +236,65 @@ async fn drill(
 ) -> Response {
     if !caller.is_root() {
         let message = "only root makes a drill: run it with sudo".to_owned();
-        return (StatusCode::FORBIDDEN, Json(Outcome { message })).into_response();
+        return (StatusCode::FORBIDDEN, Json(MessageBody { message })).into_response();
     }
-    carried_out(&shared, caller, Order::Drill(request)).await
+    execute(&shared, caller, OperatorCommand::Drill(request)).await
 }
 
 async fn drills(State(shared): State<RouteState>) -> Response {
-    shared.handle.drills().await.map_or_else(silent, |drills| Json(drills).into_response())
+    shared.handle.drills().await.map_or_else(unresponsive, |drills| Json(drills).into_response())
 }
 
-async fn carried_out(shared: &RouteState, caller: Caller, order: Order) -> Response {
+async fn execute(shared: &RouteState, caller: Caller, order: OperatorCommand) -> Response {
     match shared.handle.order(order, caller.name().await).await {
-        Ok(message) => Json(Outcome { message }).into_response(),
-        Err(message) => (StatusCode::CONFLICT, Json(Outcome { message })).into_response(),
+        Ok(message) => Json(MessageBody { message }).into_response(),
+        Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
     }
 }
 
 async fn diff(State(shared): State<RouteState>, Path(node): Path<String>) -> Response {
     match shared.handle.diff(node).await {
         Ok(document) => Json(document).into_response(),
-        Err(message) => (StatusCode::CONFLICT, Json(Outcome { message })).into_response(),
+        Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
     }
 }
 
-/// Of which group, or since when.
+/// The query parameters of `/v1/explain` and `/v1/journals`.
 #[derive(Debug, Deserialize)]
-struct Asked {
+struct QueryParams {
     group: Option<String>,
     since: Option<String>,
 }
 
-async fn explain(State(shared): State<RouteState>, Query(asked): Query<Asked>) -> Response {
+async fn explain(State(shared): State<RouteState>, Query(asked): Query<QueryParams>) -> Response {
     match shared.handle.explain(asked.group).await {
         Ok(document) => Json(document).into_response(),
-        Err(message) => (StatusCode::NOT_FOUND, Json(Outcome { message })).into_response(),
+        Err(message) => (StatusCode::NOT_FOUND, Json(MessageBody { message })).into_response(),
     }
 }
 
-async fn journals(State(shared): State<RouteState>, Query(asked): Query<Asked>) -> Response {
+async fn journals(State(shared): State<RouteState>, Query(asked): Query<QueryParams>) -> Response {
     match shared.handle.journals(asked.since).await {
         Ok(lines) => {
             let text = lines.into_iter().map(|line| line + "\n").collect::<String>();
             ([(header::CONTENT_TYPE, "application/x-ndjson")], text).into_response()
         }
-        Err(message) => (StatusCode::BAD_REQUEST, Json(Outcome { message })).into_response(),
+        Err(message) => (StatusCode::BAD_REQUEST, Json(MessageBody { message })).into_response(),
     }
 }
 
 async fn signals(State(shared): State<RouteState>) -> Response {
-    shared.handle.signals().await.map_or_else(silent, |signals| Json(signals).into_response())
+    shared.handle.signals().await.map_or_else(unresponsive, |signals| Json(signals).into_response())
 }
 
 async fn tuning(State(shared): State<RouteState>) -> Response {
-    shared.handle.tuning().await.map_or_else(silent, |tuning| Json(tuning).into_response())
+    shared.handle.tuning().await.map_or_else(unresponsive, |tuning| Json(tuning).into_response())
 }
 
 async fn moves(State(shared): State<RouteState>) -> Response {
     match shared.handle.moves().await {
         Some(moves) => Json(moves.as_ref()).into_response(),
-        None => silent(),
+        None => unresponsive(),
     }
 }
 
@@ -304,7 +304,7 @@ async fn live(State(shared): State<RouteState>) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, "too many streams\n").into_response();
     };
     let documents = shared.handle.live.subscribe();
-    shared.handle.watched.notify_one();
+    shared.handle.subscriber_added.notify_one();
     let events =
         futures_util::stream::unfold((documents, permit), |(mut documents, permit)| async {
             documents.changed().await.ok()?;
@@ -317,7 +317,7 @@ async fn live(State(shared): State<RouteState>) -> Response {
 async fn check(State(shared): State<RouteState>) -> Response {
     match shared.handle.check().await {
         Some(report) => Json::<CheckReport>(report).into_response(),
-        None => silent(),
+        None => unresponsive(),
     }
 }
 
@@ -346,7 +346,7 @@ async fn events(
             let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "no-store")];
             (headers, body).into_response()
         }
-        Err(why) => (StatusCode::BAD_REQUEST, why + "\n").into_response(),
+        Err(error) => (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
     }
 }
 

@@ -1,43 +1,44 @@
-//! The document of `signals --json`.
+//! The JSON document of `vipward signals --json`.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// What a machine senses of itself.
+/// The host metrics that a node monitors for proactive failover.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SignalsDocument {
-    /// Whose.
+    /// The node name.
     pub node: String,
-    /// What a decline does: `act`, `watch`, or `off`, and on a witness nothing is looked at.
+    /// The response to degradation: `act` (switch over), `watch` (only report) or `off`. A witness monitors nothing.
     pub mode: String,
-    /// Every signal.
+    /// All signals.
     pub signals: Vec<SignalDocument>,
 }
 
-/// One signal.
+/// One monitored host metric.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SignalDocument {
-    /// Its name.
+    /// The signal name.
     pub name: String,
-    /// `decline`: another machine may be better off; `load`: whoever has the addresses has it.
+    /// `decline`: the host is degraded, and a different one may be healthier; `load`: caused by traffic, so it follows
+    /// the addresses.
     pub kind: String,
-    /// `well`, `raised`, `unavailable` where this machine does not tell it, or `off`.
+    /// `well` (healthy), `raised`, `unavailable` (this machine does not provide the metric) or `off`.
     pub state: String,
-    /// A share from 0 to 1, or how often it happened in the last minute; null while that is not known.
+    /// A ratio from 0 to 1, or the number of events in the last minute; null while unknown.
     pub value: Option<f64>,
-    /// Whether it is counted, and no share.
+    /// Whether `value` is an event count rather than a ratio.
     pub counted: bool,
-    /// From which share on it is raised; null where it is counted.
+    /// The ratio at which the signal is raised; null for event counts.
     pub limit: Option<f64>,
-    /// Whether it is a reason to hand over.
+    /// Whether the signal can trigger a switchover.
     pub moves: bool,
-    /// Since when it is beyond its limit; null while it is well.
+    /// When the signal exceeded its limit; null while it is healthy.
     pub since: Option<String>,
-    /// In how many seconds it is full, if that is why it is raised.
+    /// Seconds until the resource is exhausted, if that forecast raised the signal.
     pub full_in_s: Option<u64>,
-    /// The same of the other balancers that tell it, by name.
+    /// The signal's value on each other load balancer that reports it, by node name.
     pub peers: BTreeMap<String, f64>,
 }

@@ -1,4 +1,4 @@
-//! A body that is a stream of the journal's lines.
+//! An HTTP response body that streams journal lines.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -11,10 +11,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::EventReceiver;
-use super::public::for_everybody;
+use super::redact::redact;
 
-/// How often a silent stream shows that it lives, and so notices that its client does not.
-const ALIVE: Duration = Duration::from_secs(10);
+/// How often an idle stream sends a keep-alive, which also detects a dead client.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How lines are told apart.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -39,7 +39,7 @@ impl EventBody {
         framing: Framing,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        let mut alive = interval(ALIVE);
+        let mut alive = interval(KEEPALIVE_INTERVAL);
         alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { lines, framing, alive, _permit: permit }
     }
@@ -57,7 +57,7 @@ impl Body for EventBody {
             (Poll::Ready(None), _) => return Poll::Ready(None),
             (Poll::Ready(Some((_, line))), Framing::Lines) => format!("{line}\n"),
             (Poll::Ready(Some((id, line))), Framing::Events) => {
-                format!("id: {id}\ndata: {}\n\n", for_everybody(&line))
+                format!("id: {id}\ndata: {}\n\n", redact(&line))
             }
             (Poll::Pending, framing) => {
                 if self.alive.poll_tick(context).is_pending() {

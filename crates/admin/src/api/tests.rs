@@ -13,63 +13,63 @@ use vipward_core::{RoleName, Status};
 use super::document::tests::{document, status};
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A runtime that answers with `status`, or with nothing.
-fn handle(status: Option<Status>) -> Handle {
-    let (asks, mut asked) = mpsc::channel(8);
+fn handle(status: Option<Status>) -> DaemonHandle {
+    let (requests, mut asked) = mpsc::channel(8);
     tokio::spawn(async move {
         let mut unanswered = Vec::new();
         while let Some(ask) = asked.recv().await {
             match (ask, &status) {
-                (Ask::Status { reply }, Some(status)) => {
+                (AdminRequest::Status { reply }, Some(status)) => {
                     let _ = reply.send(document(status));
                 }
-                (Ask::Order { order, by, reply }, _) => {
+                (AdminRequest::Command { order, by, reply }, _) => {
                     assert!(!by.is_empty());
                     let outcome = match order {
-                        Order::Switchover(order) => match order.to.as_deref() {
+                        OperatorCommand::Switchover(order) => match order.to.as_deref() {
                             Some("lb-b") => Ok("lb-b leads web".to_owned()),
                             Some(_) | None => Err("no eligible successor".to_owned()),
                         },
-                        Order::Maintenance(order) => Ok(format!("{order:?}")),
-                        Order::Admit(order) => Ok(format!("{order:?}")),
-                        Order::Bootstrap(order) => Ok(format!("{order:?}")),
-                        Order::Drill(order) => Ok(format!("{order:?}")),
+                        OperatorCommand::Maintenance(order) => Ok(format!("{order:?}")),
+                        OperatorCommand::Admit(order) => Ok(format!("{order:?}")),
+                        OperatorCommand::Bootstrap(order) => Ok(format!("{order:?}")),
+                        OperatorCommand::Drill(order) => Ok(format!("{order:?}")),
                     };
                     let _ = reply.send(outcome);
                 }
-                (Ask::Diff { node, reply }, _) => {
+                (AdminRequest::Diff { node, reply }, _) => {
                     let _ = reply.send(Err(format!("{node} is not heard")));
                 }
-                (Ask::Explain { group, reply }, _) => {
+                (AdminRequest::Explain { group, reply }, _) => {
                     let group = group.unwrap_or_default();
                     let _ = reply.send(Err(format!("no group is named {group:?}")));
                 }
-                (Ask::Journals { since, reply }, _) => {
+                (AdminRequest::Journals { since, reply }, _) => {
                     let _ = reply.send(Ok(vec![format!("{since:?}")]));
                 }
-                (Ask::Moves { reply }, _) => {
+                (AdminRequest::Moves { reply }, _) => {
                     let _ = reply.send(Arc::default());
                 }
-                (Ask::Drills { reply }, _) => {
+                (AdminRequest::Drills { reply }, _) => {
                     let _ = reply.send(serde_json::value::to_raw_value(&[(); 0]).unwrap());
                 }
-                (Ask::Signals { reply }, _) => {
+                (AdminRequest::Signals { reply }, _) => {
                     let (node, mode) = ("lb-a".to_owned(), "watch".to_owned());
                     let _ = reply.send(SignalsDocument { node, mode, signals: Vec::new() });
                 }
-                (Ask::Tuning { .. }, _) => {} // Not answered: its loop does not turn.
-                (Ask::Check { reply }, _) => {
+                (AdminRequest::Tuning { .. }, _) => {} // Not answered: its loop does not turn.
+                (AdminRequest::Check { reply }, _) => {
                     let _ = reply.send(CheckReport::default());
                 }
-                (ask @ Ask::Status { .. }, None) => unanswered.push(ask),
+                (ask @ AdminRequest::Status { .. }, None) => unanswered.push(ask),
             }
         }
     });
     let events: EventSource = Arc::new(|query| {
         if query.since.as_deref() == Some("yesterday") {
-            return Err("yesterday is no time".to_owned());
+            return Err(EventQueryError("yesterday is no time".to_owned()));
         }
         let (lines, reader) = mpsc::channel(8);
         let after = query.after.as_deref().and_then(|id| id.strip_prefix('n')?.parse().ok());
@@ -94,11 +94,11 @@ fn handle(status: Option<Status>) -> Handle {
         }
     });
     let metrics: MetricsSource = Arc::new(|| Box::pin(async { "vipward_term 1\n".to_owned() }));
-    Handle { asks, events, metrics, live, watched: Arc::default() }
+    DaemonHandle { requests, events, metrics, live, subscriber_added: Arc::default() }
 }
 
-fn hosts() -> Hosts {
-    Hosts::new(&["lb-a"], &[])
+fn hosts() -> AllowedHosts {
+    AllowedHosts::new(&["lb-a"], &[])
 }
 
 /// A public server; asks it once and returns the whole answer.
@@ -122,7 +122,7 @@ async fn ask_as(host: &str, status: Option<Status>, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
     let all = stream.read_to_end(&mut answer);
-    tokio::time::timeout(PATIENCE, all).await.unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, all).await.unwrap().unwrap();
     stop.cancel();
     server.await.unwrap();
     String::from_utf8(answer).unwrap()
@@ -242,16 +242,16 @@ async fn silent_connections_take_no_answer_away() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut answer = [0; 15];
-    tokio::time::timeout(PATIENCE, stream.read_exact(&mut answer)).await.unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut answer)).await.unwrap().unwrap();
     assert_eq!(&answer, b"HTTP/1.1 200 OK");
     assert!(closed.load(std::sync::atomic::Ordering::Relaxed) >= 230);
     // Whoever has asked may be silent for longer than who has not.
     let mut last = silent.pop().unwrap();
-    let end = tokio::time::timeout(PATIENCE, last.read(&mut answer)).await.unwrap();
+    let end = tokio::time::timeout(TEST_TIMEOUT, last.read(&mut answer)).await.unwrap();
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut rest = vec![0; 400];
-    let read = tokio::time::timeout(PATIENCE, stream.read(&mut rest)).await.unwrap().unwrap();
+    let read = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut rest)).await.unwrap().unwrap();
     assert!(read > 0);
     stop.cancel();
 }
@@ -286,7 +286,8 @@ async fn until(address: SocketAddr, header: &str, wanted: &str) -> String {
     let mut text = String::new();
     while !text.contains(wanted) {
         let mut bytes = [0; 1024];
-        let read = tokio::time::timeout(PATIENCE, stream.read(&mut bytes)).await.unwrap().unwrap();
+        let read =
+            tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut bytes)).await.unwrap().unwrap();
         assert!(read > 0, "{text}");
         text.push_str(std::str::from_utf8(&bytes[..read]).unwrap());
     }
@@ -320,7 +321,7 @@ async fn readers_of_events_that_do_not_read_cost_little_and_hold_nobody_up() {
     let listener = bind_tcp("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let address = listener.local_addr().unwrap();
     let stop = CancellationToken::new();
-    let handle = Handle { events, ..handle(Some(status())) };
+    let handle = DaemonHandle { events, ..handle(Some(status())) };
     tokio::spawn(serve_tcp(listener, public_routes(handle, hosts()), stop.clone(), || {}));
     let ask = || async {
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -345,7 +346,7 @@ async fn readers_of_events_that_do_not_read_cost_little_and_hold_nobody_up() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, quiet).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, quiet).await.unwrap();
     // then the daemon keeps little of it: the kernel's buffers are the most.
     assert!(taken.lock().unwrap().iter().all(|lines| *lines < 16_000), "{taken:?}");
     // Who reads is served as ever; who comes beyond the limit is refused; the rest goes on.
@@ -353,7 +354,7 @@ async fn readers_of_events_that_do_not_read_cost_little_and_hold_nobody_up() {
     let mut bytes = vec![0; 1 << 20];
     let mut read = 0;
     while read < 20 << 20 {
-        read += tokio::time::timeout(PATIENCE, busy.read(&mut bytes)).await.unwrap().unwrap();
+        read += tokio::time::timeout(TEST_TIMEOUT, busy.read(&mut bytes)).await.unwrap().unwrap();
     }
     let mut refused = ask().await;
     let length = refused.read(&mut bytes).await.unwrap();
@@ -366,7 +367,7 @@ async fn readers_of_events_that_do_not_read_cost_little_and_hold_nobody_up() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, room).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, room).await.unwrap();
     stop.cancel();
 }
 
@@ -391,15 +392,18 @@ async fn operators_ask_and_order() {
     assert_eq!(client.metrics().await.unwrap(), "vipward_term 1\n");
     let switchover = |to: &str| {
         let (group, to) = ("web".to_owned(), Some(to.to_owned()));
-        Order::Switchover(SwitchoverOrder { group, to, force: false })
+        OperatorCommand::Switchover(SwitchoverCommand { group, to, force: false })
     };
     assert_eq!(client.order(&switchover("lb-b")).await.unwrap(), "lb-b leads web");
     let refused = client.order(&switchover("lb-c")).await.unwrap_err();
     assert_eq!((refused.to_string().as_str(), refused.exit_code()), ("no eligible successor", 1));
     for order in [
-        Order::Maintenance(MaintenanceOrder { node: Some("lb-b".to_owned()), on: true }),
-        Order::Admit(AdmitOrder { node: "lb-b".to_owned() }),
-        Order::Bootstrap(BootstrapOrder {}),
+        OperatorCommand::Maintenance(MaintenanceCommand {
+            node: Some("lb-b".to_owned()),
+            on: true,
+        }),
+        OperatorCommand::Admit(AdmitCommand { node: "lb-b".to_owned() }),
+        OperatorCommand::Bootstrap(BootstrapCommand {}),
     ] {
         let told = client.order(&order).await.unwrap();
         assert!(format!("{order:?}").contains(&told), "{told}");
@@ -422,7 +426,7 @@ async fn operators_ask_and_order() {
     let _ = lines.next().await.unwrap();
     let _ = lines.next().await.unwrap();
     stop.cancel();
-    let gone = tokio::time::timeout(PATIENCE, lines.next()).await.unwrap().unwrap_err();
+    let gone = tokio::time::timeout(TEST_TIMEOUT, lines.next()).await.unwrap().unwrap_err();
     assert_eq!(gone.exit_code(), 3);
 }
 
@@ -450,7 +454,7 @@ async fn a_socket_replaces_no_file_and_goes_with_its_daemon() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("admin.sock");
     std::fs::write(&path, "precious").unwrap();
-    assert!(matches!(bind_unix(&path).await, Err(AdminError::NoSocket(_))));
+    assert!(matches!(bind_unix(&path).await, Err(AdminError::NotASocket(_))));
     std::fs::remove_file(&path).unwrap();
     let socket = bind_unix(&path).await.unwrap();
     drop(socket);
@@ -466,8 +470,8 @@ async fn what_is_too_much_is_refused() {
     let path = dir.path().join("admin.sock");
     let stop = CancellationToken::new();
     let client = operators(&path, Some(status()), &stop).await;
-    let order = SwitchoverOrder { group: "x".repeat(100_000), to: None, force: false };
-    let order = Order::Switchover(order);
+    let order = SwitchoverCommand { group: "x".repeat(100_000), to: None, force: false };
+    let order = OperatorCommand::Switchover(order);
     assert_eq!(client.order(&order).await.unwrap_err().exit_code(), 1);
     // So many streams, and no more; the rest goes on.
     let query = EventQuery { follow: true, ..EventQuery::default() };

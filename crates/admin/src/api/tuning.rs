@@ -1,58 +1,58 @@
-//! The document of `tune --json`.
+//! The JSON document of `vipward tune --json`.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Which heartbeat interval the cluster bears.
+/// The recommended heartbeat interval, and the measurements behind it.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TuningDocument {
-    /// `keep` what is in force, be `faster`, or `steadier`: it believes in deaths that are none.
+    /// `keep` the current timing, make it `faster`, or make it `steadier` because it causes false positives.
     pub advice: String,
-    /// What is in force.
-    pub now: ChoiceDocument,
-    /// What is advised; the same as `now` where that is to be kept.
-    pub better: ChoiceDocument,
-    /// For how many seconds the nodes have listened to each other at least.
+    /// The current timing.
+    pub now: TimingDocument,
+    /// The recommended timing; equal to `now` if the advice is `keep`.
+    pub better: TimingDocument,
+    /// The shortest observation time of any pair of nodes, in seconds.
     pub seconds: u64,
-    /// What each node heard of each other one.
-    pub heard: Vec<HeardDocument>,
-    /// The nodes that did not tell what they heard.
+    /// Heartbeat statistics for each node and each of its peers.
+    pub heard: Vec<HeartbeatStatsDocument>,
+    /// The nodes that did not report statistics.
     pub untold: Vec<String>,
 }
 
-/// An interval, and what follows from it.
+/// A heartbeat timing and its effects.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ChoiceDocument {
-    /// `timing.heartbeat_interval`.
+pub struct TimingDocument {
+    /// `timing.heartbeat_interval`, in milliseconds.
     pub heartbeat_interval_ms: u64,
     /// `timing.misses`.
     pub misses: u32,
-    /// For how long nobody serves at most when a host falls silent; the cloud's call comes on top.
+    /// The longest outage when a host stops responding, in milliseconds, excluding the cloud API call.
     pub silent_death_ms: u64,
-    /// How often one node would have taken silence for a death while it was listened to: what was late, and what is
-    /// lost by chance. A move takes a majority that does.
+    /// Expected false positives at one node during the observation time, from late and randomly lost heartbeats. A
+    /// failover requires a false positive at a majority of nodes.
     pub wrong: f64,
 }
 
-/// What one node heard of another.
+/// Statistics of the heartbeats that one node received from one peer.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct HeardDocument {
-    /// Who listened.
+pub struct HeartbeatStatsDocument {
+    /// The receiving node.
     pub node: String,
-    /// To whom.
+    /// The sending node.
     pub peer: String,
-    /// For how many seconds.
+    /// The observation time, in seconds.
     pub seconds: u64,
-    /// How many heartbeats came.
+    /// The number of heartbeats received.
     pub heartbeats: u64,
-    /// How many were lost on all links, one at a time.
+    /// The number of isolated heartbeats that were lost on all links.
     pub lost: u64,
-    /// How many were late by up to so many milliseconds.
+    /// A histogram of heartbeat delays: counts by upper bound in milliseconds.
     pub late: BTreeMap<u32, u64>,
-    /// How often the peer was gone for seconds.
+    /// How many times the peer was unreachable for seconds.
     pub gone: u64,
 }

@@ -1,4 +1,4 @@
-//! The journal as a stream: what is on disk, then what happens.
+//! Streams the journal: first the records on disk, then new records as they are written.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,49 +7,49 @@ use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, broadcast, mpsc};
 
-use super::mark::{After, Mark};
+use super::cursor::{CursorFilter, JournalCursor};
 use super::read::{Entry, ReadError, SinceError, parse_since, read};
 use super::record::Stamp;
-use super::{Journal, Live, Record};
+use super::{Journal, LiveLine, Record};
 
-/// What a reader wants.
+/// Selects the records that [`Journal::stream`] returns.
 #[derive(Clone, Debug, Default)]
-pub struct Query {
-    /// From when on: a time or a duration. Without it: everything, or with `follow` nothing,
-    /// that is on disk.
+pub struct JournalQuery {
+    /// The start: a time, or a duration before now. Without it or `after`, the stream has all records on disk, or none
+    /// of them if `follow` is set.
     pub since: Option<String>,
-    /// After which record: where a reader that was cut off goes on.
-    pub after: Option<Mark>,
-    /// Whether to go on with what happens.
+    /// The last record received, for resuming after a disconnect.
+    pub after: Option<JournalCursor>,
+    /// Whether to keep streaming new records.
     pub follow: bool,
 }
 
-/// A line, after the text of the [`Mark`] where its reader is with it.
-pub type Sent = (String, Arc<str>);
+/// The text of a record's [`JournalCursor`], and the record's line.
+pub type StreamedLine = (String, Arc<str>);
 
-/// So many may read what is on disk at once, each on a thread.
-static READERS: Semaphore = Semaphore::const_new(16);
-/// Lines that wait for a slow reader.
-const AHEAD: usize = 64;
-/// How long a reader may be slower than the journal before it is dropped.
-const SLOW_READER: Duration = Duration::from_secs(30);
-/// How long to wait for the disk before reading what it has.
-const FLUSH: Duration = Duration::from_secs(1);
+/// Limits concurrent readers of the files, each of which uses a thread.
+static READER_PERMITS: Semaphore = Semaphore::const_new(16);
+/// The number of lines buffered for a slow reader.
+const READER_CAPACITY: usize = 64;
+/// How long a reader's buffer may stay full before the reader is dropped.
+const SLOW_READER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for pending writes before reading the files.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Journal {
-    /// Lines as asked for, each once and in order. The channel closes at the
-    /// end, or when the reader is too slow. Needs a tokio runtime.
+    /// Streams the lines that match `query`, each once and in order. The channel closes at the end, or if the reader is
+    /// too slow. Requires a Tokio runtime.
     ///
     /// # Errors
     ///
     /// [`SinceError`] if `since` is not understood.
-    pub fn stream(&self, query: &Query) -> Result<mpsc::Receiver<Sent>, SinceError> {
+    pub fn stream(&self, query: &JournalQuery) -> Result<mpsc::Receiver<StreamedLine>, SinceError> {
         let since = query.since.as_deref().map(parse_since).transpose()?;
         // Subscribed first: what happens while the disk is read comes after it.
         let (live, written) = self.subscribe();
         let history = since.is_some() || query.after.is_some() || !query.follow;
         let (after, follow) = (query.after.clone(), query.follow);
-        let (lines, reader) = mpsc::channel(AHEAD);
+        let (lines, reader) = mpsc::channel(READER_CAPACITY);
         let journal = self.clone();
         tokio::spawn(async move {
             let newest = match history {
@@ -68,27 +68,27 @@ impl Journal {
     async fn send_history(
         &self,
         since: Option<super::Since>,
-        after: Option<Mark>,
-        lines: &mpsc::Sender<Sent>,
+        after: Option<JournalCursor>,
+        lines: &mpsc::Sender<StreamedLine>,
     ) -> Option<u64> {
         let permit = tokio::select! {
-            permit = READERS.acquire() => permit.ok()?,
+            permit = READER_PERMITS.acquire() => permit.ok()?,
             () = lines.closed() => return None,
         };
-        let (entries, mut found) = mpsc::channel::<Entry>(AHEAD);
+        let (entries, mut found) = mpsc::channel::<Entry>(READER_CAPACITY);
         // What the reader has of this life need not be on disk.
-        let has = after.as_ref().filter(|mark| mark.boot == self.inner.boot);
-        let newest = Arc::new(AtomicU64::new(has.map_or(0, |mark| mark.seq)));
+        let has = after.as_ref().filter(|cursor| cursor.boot == self.inner.boot);
+        let newest = Arc::new(AtomicU64::new(has.map_or(0, |cursor| cursor.seq)));
         let (journal, last_found) = (self.clone(), Arc::clone(&newest));
         // A thread of its own: a stuck disk holds up this reader and nothing else.
         let reading =
             std::thread::Builder::new().name("journal-read".to_owned()).spawn(move || {
                 let _permit = permit;
-                let _ = journal.flush(FLUSH);
+                let _ = journal.flush(FLUSH_TIMEOUT);
                 let directory = &journal.inner.settings.directory;
                 match read(directory, None) {
                     Ok(records) => {
-                        let mut after = After::new(directory, after);
+                        let mut after = CursorFilter::new(directory, after);
                         let wanted = |entry: &Entry| {
                             last_found.fetch_max(entry.seq, Ordering::Relaxed);
                             after.is_new(entry) && since.is_none_or(|since| entry.at >= since)
@@ -108,7 +108,7 @@ impl Journal {
                 () = lines.closed() => None,
             };
             let Some(entry) = next else { break };
-            if !send(lines, (entry.mark().to_string(), entry.line.into())).await {
+            if !send(lines, (entry.cursor().to_string(), entry.line.into())).await {
                 return None;
             }
         }
@@ -117,9 +117,9 @@ impl Journal {
 
     async fn send_live(
         &self,
-        mut live: broadcast::Receiver<Live>,
+        mut live: broadcast::Receiver<LiveLine>,
         mut last: u64,
-        lines: &mpsc::Sender<Sent>,
+        lines: &mpsc::Sender<StreamedLine>,
     ) {
         loop {
             let next = tokio::select! {
@@ -127,15 +127,15 @@ impl Journal {
                 () = lines.closed() => return,
             };
             match next {
-                Ok(Live { seq, .. }) if seq <= last => {}
-                Ok(Live { seq, line }) => {
+                Ok(LiveLine { seq, .. }) if seq <= last => {}
+                Ok(LiveLine { seq, line }) => {
                     // What is neither on disk nor came live: the reader lagged, or the disk did.
                     let missed = seq - last - 1;
                     if missed > 0 && !send(lines, self.gap(missed, seq - 1)).await {
                         return;
                     }
                     last = seq;
-                    if !send(lines, (self.mark(seq), line)).await {
+                    if !send(lines, (self.cursor(seq), line)).await {
                         return;
                     }
                 }
@@ -145,17 +145,17 @@ impl Journal {
         }
     }
 
-    fn gap(&self, lost: u64, seq: u64) -> Sent {
+    fn gap(&self, lost: u64, seq: u64) -> StreamedLine {
         let stamp = Stamp { seq, node: &self.inner.settings.node, boot: &self.inner.boot };
-        (self.mark(seq), Record::gap(lost).line(&stamp).into())
+        (self.cursor(seq), Record::gap(lost).line(&stamp).into())
     }
 
-    fn mark(&self, seq: u64) -> String {
-        Mark { seq, boot: self.inner.boot.clone() }.to_string()
+    fn cursor(&self, seq: u64) -> String {
+        JournalCursor { seq, boot: self.inner.boot.clone() }.to_string()
     }
 }
 
 /// Whether the reader took it in time.
-async fn send(lines: &mpsc::Sender<Sent>, line: Sent) -> bool {
-    lines.send_timeout(line, SLOW_READER).await.is_ok()
+async fn send(lines: &mpsc::Sender<StreamedLine>, line: StreamedLine) -> bool {
+    lines.send_timeout(line, SLOW_READER_TIMEOUT).await.is_ok()
 }

@@ -1,4 +1,4 @@
-//! Reading the journal's files, for people and when no daemon answers.
+//! Reads the journal files. Works without a running daemon.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
@@ -12,19 +12,19 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use vipward_sys::duration;
 
-use super::Mark;
+use super::JournalCursor;
 
-/// The file that grows.
-pub(super) const CURRENT: &str = "journal.jsonl";
-/// The file before it.
-pub(super) const PREVIOUS: &str = "journal.jsonl.1";
+/// The file that is being appended to.
+pub(super) const CURRENT_FILE: &str = "journal.jsonl";
+/// The rotated file.
+pub(super) const PREVIOUS_FILE: &str = "journal.jsonl.1";
 
-/// No line is longer; what is, is not ours.
-const LONGEST_LINE: usize = 1 << 20;
-/// How much of a file's end is read for its last number.
-const TAIL: u64 = 256 << 10;
+/// The length limit of a line. vipward writes no longer ones.
+const MAX_LINE_BYTES: usize = 1 << 20;
+/// How much of the end of a file is read to find the last sequence number.
+const TAIL_BYTES: u64 = 256 << 10;
 
-/// From when on records are wanted.
+/// The time of the earliest record to read.
 pub type Since = Timestamp;
 
 /// A `--since` that is neither a time nor a duration.
@@ -35,7 +35,7 @@ pub type Since = Timestamp;
 )]
 pub struct SinceError(String);
 
-/// The journal cannot be read.
+/// A journal file cannot be opened, or none exists.
 #[derive(Debug, thiserror::Error)]
 #[error("the journal {path} cannot be read: {source}; check [state] directory and permissions")]
 pub struct ReadError {
@@ -43,7 +43,7 @@ pub struct ReadError {
     source: io::Error,
 }
 
-/// A point in time as people write it, or so long before now.
+/// Parses a `--since` value: a time, a day, or a duration before now. A time without a zone is in UTC.
 ///
 /// # Errors
 ///
@@ -82,21 +82,21 @@ fn time_of_day(text: &str, now: Timestamp) -> Option<Timestamp> {
     Some(meant)
 }
 
-/// One record as read.
+/// A record that was read from a journal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its number.
+    /// The sequence number.
     pub seq: u64,
-    /// When.
+    /// The time of the event.
     pub at: Timestamp,
-    /// The life of the daemon that wrote it.
+    /// The boot ID of the process that wrote the record.
     pub boot: String,
-    /// The line as written, without its end.
+    /// The JSON line, without the newline.
     pub line: String,
 }
 
 impl Entry {
-    /// Takes a line apart; `None` if it is not a record.
+    /// Parses a line. Returns `None` if it is not a record.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         #[derive(Deserialize)]
@@ -110,34 +110,33 @@ impl Entry {
         Some(Self { seq, at: at.parse().ok()?, boot, line: line.to_owned() })
     }
 
-    /// Where a reader is that has it.
+    /// The position of a reader that has received this record.
     #[must_use]
-    pub fn mark(&self) -> Mark {
-        Mark { seq: self.seq, boot: self.boot.clone() }
+    pub fn cursor(&self) -> JournalCursor {
+        JournalCursor { seq: self.seq, boot: self.boot.clone() }
     }
 
-    /// The record's fields.
+    /// Parses all fields of the record.
     #[must_use]
     pub fn fields(&self) -> Map<String, Value> {
         serde_json::from_str(&self.line).unwrap_or_default()
     }
 }
 
-/// The records on disk, oldest first. Lines that are no records are passed over: a crash may
-/// have torn one.
+/// Reads the records on disk, oldest first. Skips invalid lines, such as one truncated by a crash.
 ///
 /// # Errors
 ///
-/// [`ReadError`] if a file is there and cannot be opened, or if there is none at all.
+/// [`ReadError`] if a file exists but cannot be opened, or if no file exists.
 pub fn read(
     directory: &Path,
     since: Option<Since>,
 ) -> Result<impl Iterator<Item = Entry> + use<>, ReadError> {
     // Opened before the first is read, so that a rotation meanwhile loses nothing.
-    let current = open(&directory.join(CURRENT))?;
-    let previous = open(&directory.join(PREVIOUS))?;
+    let current = open(&directory.join(CURRENT_FILE))?;
+    let previous = open(&directory.join(PREVIOUS_FILE))?;
     if current.is_none() && previous.is_none() {
-        let path = directory.join(CURRENT);
+        let path = directory.join(CURRENT_FILE);
         return Err(ReadError { path, source: io::ErrorKind::NotFound.into() });
     }
     // Both names lead to one file if it was renamed between the two.
@@ -148,7 +147,7 @@ pub fn read(
     Ok(entries.filter(move |entry| since.is_none_or(|since| entry.at >= since)))
 }
 
-/// Whether the last that the journal says of its node's standing is that an operator took it out of candidacy.
+/// Whether the last `standing-changed` record in the journal put the node into maintenance mode.
 #[must_use]
 pub fn ends_in_maintenance(directory: &Path) -> bool {
     let Ok(entries) = read(directory, None) else { return false };
@@ -183,7 +182,7 @@ fn lines(file: File) -> impl Iterator<Item = String> {
     let mut reader = BufReader::new(file);
     std::iter::from_fn(move || {
         let mut line = Vec::new();
-        let limit = LONGEST_LINE as u64;
+        let limit = MAX_LINE_BYTES as u64;
         match io::Read::take(&mut reader, limit).read_until(b'\n', &mut line) {
             Ok(0) | Err(_) => None,
             Ok(_) => Some(String::from_utf8_lossy(line.trim_ascii_end()).into_owned()),
@@ -193,10 +192,10 @@ fn lines(file: File) -> impl Iterator<Item = String> {
 
 /// The number of the last record on disk.
 pub(super) fn last_seq(directory: &Path) -> Option<u64> {
-    [CURRENT, PREVIOUS].iter().find_map(|name| {
+    [CURRENT_FILE, PREVIOUS_FILE].iter().find_map(|name| {
         let mut file = open(&directory.join(name)).ok()??;
         let length = file.metadata().ok()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(TAIL))).ok()?;
+        file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES))).ok()?;
         lines(file).filter_map(|line| Entry::parse(&line)).map(|entry| entry.seq).max()
     })
 }

@@ -1,4 +1,4 @@
-//! One record, and the journal's words for each of the core's events.
+//! Journal records, and the conversion of the core's events to records.
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -9,7 +9,7 @@ use vipward_core::{
 
 use crate::names::Names;
 
-/// Something that happened, before it is numbered and dated.
+/// An event to be written. [`Journal::write`](super::Journal::write) adds the sequence number and timestamp.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     event: &'static str,
@@ -47,7 +47,7 @@ struct Line<'a> {
 }
 
 impl Record {
-    /// A record of an event that concerns no group.
+    /// Creates a record with the given event name and no group.
     #[must_use]
     pub fn new(event: &'static str) -> Self {
         Self { event, group: None, term: None, cause: None, fields: Map::new(), at: None }
@@ -58,14 +58,14 @@ impl Record {
         self.event
     }
 
-    /// Dates it: wall time is for people, never for decisions.
+    /// Sets the time of the event. Wall-clock time is only displayed, and never used for decisions.
     #[must_use]
     pub fn happened_at(mut self, at: std::time::SystemTime) -> Self {
         self.at = jiff::Timestamp::try_from(at).ok();
         self
     }
 
-    /// Adds a field; null is left out.
+    /// Adds a field, unless the value is null.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
         let value = value.into();
@@ -75,14 +75,14 @@ impl Record {
         self
     }
 
-    /// The same, unless it has that field.
+    /// Adds a field, unless the record already has it.
     #[must_use]
     pub fn with_default(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.fields.entry(key.to_owned()).or_insert_with(|| value.into());
         self
     }
 
-    /// Names the group that it concerns.
+    /// Sets the group that the record concerns.
     #[must_use]
     pub fn of_group(mut self, group: &str) -> Self {
         self.group = Some(group.to_owned());
@@ -95,25 +95,25 @@ impl Record {
         Self::new("started").with("version", version).with("pid", std::process::id())
     }
 
-    /// The daemon stops, and why.
+    /// The daemon is stopping for the given reason.
     #[must_use]
     pub fn stopped(reason: &str) -> Self {
         Self::new("stopped").with("reason", reason)
     }
 
-    /// An edge, not the core, needs a person.
+    /// An alarm was raised. I/O adapters use this for alarms that the core does not raise.
     #[must_use]
     pub fn alarm_raised(name: &str, message: &str) -> Self {
         Self::new("alarm-raised").with("name", name).with("message", message)
     }
 
-    /// That is over.
+    /// An alarm was cleared.
     #[must_use]
     pub fn alarm_cleared(name: &str) -> Self {
         Self::new("alarm-cleared").with("name", name)
     }
 
-    /// What the core reports, in the journal's words.
+    /// Converts an event of the core.
     #[must_use]
     pub fn from_event(event: &Event, names: &Names) -> Self {
         let mut record = describe(event, names);
@@ -123,9 +123,9 @@ impl Record {
         record
     }
 
-    /// A record of an edge about what the core ordered it for.
+    /// Creates an I/O adapter's record, with the group, term and cause for which the core requested the work.
     #[must_use]
-    pub fn about(
+    pub fn with_context(
         group: Option<GroupId>,
         term: Option<Term>,
         cause: Option<Cause>,
@@ -140,20 +140,20 @@ impl Record {
         }
     }
 
-    /// Stands in for the journal of a node that does not tell it: a line.
+    /// Returns a `journal-untold` line: the placeholder for a node whose journal could not be fetched.
     #[must_use]
-    pub fn untold(node: &str, why: &str) -> String {
+    pub fn unavailable_line(node: &str, why: &str) -> String {
         let stamp = Stamp { seq: 0, node, boot: "" };
         Self::new("journal-untold").with("reason", why).line(&stamp)
     }
 
-    /// An operator ordered something, as `by`.
+    /// The user `by` issued an operator command.
     #[must_use]
-    pub fn ordered(order: &'static str, by: &str) -> Self {
+    pub fn operator_command(order: &'static str, by: &str) -> Self {
         Self::new("ordered").with("order", order).with("by", by)
     }
 
-    /// Stands in for records that were lost.
+    /// A placeholder for `lost` missing records.
     #[must_use]
     pub fn gap(lost: u64) -> Self {
         Self::new("journal-gap").with("lost", lost)

@@ -8,15 +8,15 @@ use vipward_core::{
     Timestamp,
 };
 
-use super::read::{CURRENT, PREVIOUS};
+use super::read::{CURRENT_FILE, PREVIOUS_FILE};
 use super::*;
 use crate::names::tests::names;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn open(directory: &Path, size: u64) -> Journal {
     let directory = directory.to_owned();
-    Journal::open(Settings { directory, size, node: "lb-a".to_owned(), boot: BootId(7) })
+    Journal::open(JournalSettings { directory, size, node: "lb-a".to_owned(), boot: BootId(7) })
 }
 
 fn entries(directory: &Path) -> Vec<Entry> {
@@ -100,7 +100,7 @@ fn every_event_has_the_contracts_name_and_fields() {
         let event = Event { group: Some(GroupId(0)), term: Some(Term(42)), cause: None, kind };
         journal.write(Record::from_event(&event, &names()));
     }
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let lines: Vec<Value> = entries(dir.path())
         .iter()
         .map(|entry| serde_json::from_str(&entry.line).unwrap())
@@ -144,7 +144,7 @@ fn what_has_no_meaning_is_absent() {
     let dir = tempfile::tempdir().unwrap();
     let journal = open(dir.path(), 1 << 20);
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let fields = entries(dir.path())[0].fields();
     let keys: Vec<_> = fields.keys().map(String::as_str).collect();
     assert_eq!(keys, ["at", "boot", "event", "node", "reason", "seq"]);
@@ -156,15 +156,15 @@ fn numbers_continue_over_restarts_and_torn_lines() {
     let journal = open(dir.path(), 1 << 20);
     journal.write(Record::started("0.1.0"));
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
-    let path = dir.path().join(CURRENT);
+    assert!(journal.flush(TEST_TIMEOUT));
+    let path = dir.path().join(CURRENT_FILE);
     let mut text = std::fs::read_to_string(&path).unwrap();
     text.push_str("{\"seq\":3,\"at\":\"20");
     std::fs::write(&path, text).unwrap();
 
     let journal = open(dir.path(), 1 << 20);
     journal.write(Record::started("0.1.0"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let seqs: Vec<_> = entries(dir.path()).iter().map(|entry| entry.seq).collect();
     assert_eq!(seqs, [1, 2, 3]);
 }
@@ -175,10 +175,10 @@ fn rotation_keeps_the_size_and_the_order() {
     let journal = open(dir.path(), 4096);
     for _ in 0..100 {
         journal.write(Record::stopped("a reason of some length"));
-        assert!(journal.flush(PATIENCE));
+        assert!(journal.flush(TEST_TIMEOUT));
     }
     let size = |name| std::fs::metadata(dir.path().join(name)).unwrap().len();
-    assert!(size(CURRENT) <= 2048 && size(PREVIOUS) <= 2048);
+    assert!(size(CURRENT_FILE) <= 2048 && size(PREVIOUS_FILE) <= 2048);
     let seqs: Vec<_> = entries(dir.path()).iter().map(|entry| entry.seq).collect();
     assert_eq!(*seqs.last().unwrap(), 100);
     assert!(seqs.len() > 15 && seqs.windows(2).all(|pair| pair[1] == pair[0] + 1));
@@ -192,10 +192,10 @@ fn a_disk_that_fails_costs_lines_and_names_them_later() {
     for _ in 0..3 {
         journal.write(Record::started("0.1.0"));
     }
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     std::fs::create_dir(&state).unwrap();
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let entries = entries(&state);
     let fields = entries[0].fields();
     assert_eq!((&fields["event"], &fields["lost"]), (&json!("journal-gap"), &json!(3)));
@@ -205,15 +205,15 @@ fn a_disk_that_fails_costs_lines_and_names_them_later() {
 #[test]
 fn a_full_disk_costs_lines_and_names_them_later() {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join(CURRENT);
+    let path = dir.path().join(CURRENT_FILE);
     std::os::unix::fs::symlink("/dev/full", &path).unwrap();
     let journal = open(dir.path(), 1 << 20);
     journal.write(Record::started("0.1.0"));
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     std::fs::remove_file(&path).unwrap();
     journal.write(Record::started("0.1.0"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let events: Vec<_> =
         entries(dir.path()).iter().map(|entry| entry.fields()["event"].clone()).collect();
     assert_eq!(events, ["journal-gap", "started"]);
@@ -229,8 +229,8 @@ fn a_queue_that_overflows_is_a_gap() {
     journal.write(Record::started("0.1.0"));
     journal.inner.queue.lock().unwrap().sender = held;
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
-    assert_eq!(journal.lost(), 2);
+    assert!(journal.flush(TEST_TIMEOUT));
+    assert_eq!(journal.lost_records(), 2);
     let entries = entries(dir.path());
     assert_eq!(entries[0].fields()["lost"], json!(2));
     assert_eq!(entries.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [2, 3]);
@@ -252,7 +252,7 @@ fn since_leaves_out_what_was_before() {
     let line = |seq, at| format!("{{\"seq\":{seq},\"at\":\"{at}\",\"event\":\"started\"}}\n");
     let text =
         line(1, "2026-01-01T00:00:00.000Z") + "nonsense\n" + &line(2, "2026-01-02T00:00:00.000Z");
-    std::fs::write(dir.path().join(CURRENT), text).unwrap();
+    std::fs::write(dir.path().join(CURRENT_FILE), text).unwrap();
     let since = parse_since("2026-01-01T12:00:00Z").unwrap();
     let seqs: Vec<_> = read(dir.path(), Some(since)).unwrap().map(|entry| entry.seq).collect();
     assert_eq!(seqs, [2]);
@@ -272,24 +272,26 @@ async fn a_follower_gets_each_line_once() {
     for _ in 0..50 {
         journal.write(Record::started("0.1.0"));
     }
-    let query = Query { since: Some("1h".to_owned()), follow: true, ..Query::default() };
+    let query =
+        JournalQuery { since: Some("1h".to_owned()), follow: true, ..JournalQuery::default() };
     let mut lines = journal.stream(&query).unwrap();
     for _ in 0..50 {
         journal.write(Record::started("0.1.0"));
     }
     for seq in 1..=100 {
-        let (mark, line) = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
-        assert_eq!(Entry::parse(&line).unwrap().mark().to_string(), mark);
-        assert_eq!(mark.parse::<Mark>().unwrap().seq, seq);
+        let (cursor, line) =
+            tokio::time::timeout(TEST_TIMEOUT, lines.recv()).await.unwrap().unwrap();
+        assert_eq!(Entry::parse(&line).unwrap().cursor().to_string(), cursor);
+        assert_eq!(cursor.parse::<JournalCursor>().unwrap().seq, seq);
     }
     // Without following, the stream ends.
-    let mut lines = journal.stream(&Query::default()).unwrap();
+    let mut lines = journal.stream(&JournalQuery::default()).unwrap();
     let mut count = 0;
-    while tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().is_some() {
+    while tokio::time::timeout(TEST_TIMEOUT, lines.recv()).await.unwrap().is_some() {
         count += 1;
     }
     assert_eq!(count, 100);
-    let wrong = Query { since: Some("x".to_owned()), ..Query::default() };
+    let wrong = JournalQuery { since: Some("x".to_owned()), ..JournalQuery::default() };
     assert!(journal.stream(&wrong).is_err());
 }
 
@@ -297,15 +299,16 @@ async fn a_follower_gets_each_line_once() {
 async fn a_slow_follower_is_told_what_it_missed() {
     let dir = tempfile::tempdir().unwrap();
     let journal = open(dir.path(), 1 << 20);
-    let mut lines = journal.stream(&Query { follow: true, ..Query::default() }).unwrap();
+    let mut lines =
+        journal.stream(&JournalQuery { follow: true, ..JournalQuery::default() }).unwrap();
     tokio::task::yield_now().await;
-    let sent = (FOLLOWER_LAG + AHEAD_AND_MORE) as u64;
+    let sent = (FOLLOWER_CAPACITY + AHEAD_AND_MORE) as u64;
     for _ in 0..sent {
         journal.write(Record::started("0.1.0"));
     }
     let (mut seen, mut lost) = (0, 0);
     while seen + lost < sent {
-        let (_, line) = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
+        let (_, line) = tokio::time::timeout(TEST_TIMEOUT, lines.recv()).await.unwrap().unwrap();
         match Entry::parse(&line).unwrap().fields().get("lost").and_then(Value::as_u64) {
             Some(missed) => lost += missed,
             None => seen += 1,
@@ -318,13 +321,14 @@ async fn a_slow_follower_is_told_what_it_missed() {
 const AHEAD_AND_MORE: usize = 500;
 
 /// Numbers of what a stream has, until one is reached.
-async fn numbers(journal: &Journal, query: &Query, until: u64) -> Vec<u64> {
+async fn numbers(journal: &Journal, query: &JournalQuery, until: u64) -> Vec<u64> {
     let mut lines = journal.stream(query).unwrap();
     let mut numbers = Vec::new();
     while numbers.last().is_none_or(|last| *last < until) {
-        let (mark, line) = tokio::time::timeout(PATIENCE, lines.recv()).await.unwrap().unwrap();
-        assert_eq!(Entry::parse(&line).unwrap().mark().to_string(), mark);
-        numbers.push(mark.parse::<Mark>().unwrap().seq);
+        let (cursor, line) =
+            tokio::time::timeout(TEST_TIMEOUT, lines.recv()).await.unwrap().unwrap();
+        assert_eq!(Entry::parse(&line).unwrap().cursor().to_string(), cursor);
+        numbers.push(cursor.parse::<JournalCursor>().unwrap().seq);
     }
     numbers
 }
@@ -335,19 +339,19 @@ async fn a_reader_that_was_cut_off_goes_on_where_it_was() {
     let journal = open(dir.path(), 4096);
     for _ in 0..20 {
         journal.write(Record::stopped("a reason of some length"));
-        assert!(journal.flush(PATIENCE)); // So that some of it is in the file before.
+        assert!(journal.flush(TEST_TIMEOUT)); // So that some of it is in the file before.
     }
-    assert!(std::fs::metadata(dir.path().join(PREVIOUS)).is_ok());
+    assert!(std::fs::metadata(dir.path().join(PREVIOUS_FILE)).is_ok());
     let query = |seq, boot: u128| {
-        let mark: Mark = format!("{seq}-{}", BootId(boot)).parse().unwrap();
-        Query { after: Some(mark), follow: true, since: None }
+        let cursor: JournalCursor = format!("{seq}-{}", BootId(boot)).parse().unwrap();
+        JournalQuery { after: Some(cursor), follow: true, since: None }
     };
     assert_eq!(numbers(&journal, &query(17, 7), 20).await, [18, 19, 20]);
     // In the next life of the daemon, too; and what is new comes after it.
     drop(journal);
     let next_life = |directory: &Path| {
         let (directory, node) = (directory.to_owned(), "lb-a".to_owned());
-        Journal::open(Settings { directory, size: 4096, node, boot: BootId(8) })
+        Journal::open(JournalSettings { directory, size: 4096, node, boot: BootId(8) })
     };
     let journal = next_life(dir.path());
     let following = tokio::spawn({
@@ -367,11 +371,11 @@ async fn a_reader_that_was_cut_off_goes_on_where_it_was() {
 
 #[test]
 fn a_place_in_the_journal_is_a_number_and_a_life() {
-    let mark = Mark { seq: 7, boot: "ab".to_owned() };
-    assert_eq!(mark.to_string(), "7-ab");
-    assert_eq!("7-ab".parse::<Mark>().unwrap(), mark);
+    let cursor = JournalCursor { seq: 7, boot: "ab".to_owned() };
+    assert_eq!(cursor.to_string(), "7-ab");
+    assert_eq!("7-ab".parse::<JournalCursor>().unwrap(), cursor);
     for wrong in ["", "7", "x-ab", "-ab"] {
-        assert!(wrong.parse::<Mark>().is_err(), "{wrong}");
+        assert!(wrong.parse::<JournalCursor>().is_err(), "{wrong}");
     }
 }
 
@@ -383,14 +387,15 @@ async fn a_rotation_disturbs_neither_a_follower_nor_who_reads_the_files() {
         for _ in 0..count {
             journal.write(Record::stopped("a reason of some length"));
         }
-        assert!(journal.flush(PATIENCE));
+        assert!(journal.flush(TEST_TIMEOUT));
     };
     write(10);
     // Given who reads the files, and has begun,
     let mut reading = read(dir.path(), None).unwrap();
     assert_eq!(reading.next().unwrap().seq, 1);
     // and who follows,
-    let query = Query { since: Some("1h".to_owned()), follow: true, ..Query::default() };
+    let query =
+        JournalQuery { since: Some("1h".to_owned()), follow: true, ..JournalQuery::default() };
     let following = tokio::spawn({
         let journal = journal.clone();
         async move { numbers(&journal, &query, 200).await }
@@ -413,7 +418,7 @@ async fn a_rotation_disturbs_neither_a_follower_nor_who_reads_the_files() {
     let wanted: Vec<u64> =
         all.iter().filter(|entry| entry.at >= all[3].at).map(|entry| entry.seq).collect();
     assert_eq!(since, wanted);
-    let previous = std::fs::read_to_string(dir.path().join(PREVIOUS)).unwrap();
+    let previous = std::fs::read_to_string(dir.path().join(PREVIOUS_FILE)).unwrap();
     let in_previous = previous.lines().filter_map(Entry::parse).any(|it| it.seq == since[0]);
     assert!(in_previous, "{} is in the file before", since[0]);
 }
@@ -424,7 +429,7 @@ async fn a_disk_that_hangs_holds_nobody_up_and_what_it_cost_is_told_exactly() {
     // Given a disk that hangs,
     let (release, hung) = mpsc::sync_channel::<()>(0);
     let journal = Journal::start(
-        Settings {
+        JournalSettings {
             directory: dir.path().to_owned(),
             size: 64 << 20,
             node: "lb-a".to_owned(),
@@ -436,8 +441,9 @@ async fn a_disk_that_hangs_holds_nobody_up_and_what_it_cost_is_told_exactly() {
         },
     );
     // when far more is written than its queue takes, and a follower looks on,
-    let mut live = journal.stream(&Query { follow: true, ..Query::default() }).unwrap();
-    let all = QUEUE as u64 + 1_000;
+    let mut live =
+        journal.stream(&JournalQuery { follow: true, ..JournalQuery::default() }).unwrap();
+    let all = QUEUE_CAPACITY as u64 + 1_000;
     let began = tokio::time::Instant::now();
     for _ in 0..all {
         journal.write(Record::started("0.1.0"));
@@ -445,18 +451,18 @@ async fn a_disk_that_hangs_holds_nobody_up_and_what_it_cost_is_told_exactly() {
     assert!(!journal.flush(Duration::from_millis(20)));
     // then writing waits for nothing, and the follower has its first line,
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    let first = tokio::time::timeout(PATIENCE, live.recv()).await.unwrap().unwrap();
+    let first = tokio::time::timeout(TEST_TIMEOUT, live.recv()).await.unwrap().unwrap();
     assert!(first.0.ends_with(&BootId(7).to_string()), "{first:?}");
-    assert_eq!(journal.lost(), 1_000);
+    assert_eq!(journal.lost_records(), 1_000);
     // and when the disk is back, the journal says how many lines it has not.
     drop(release);
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let entries = entries(dir.path());
     let lost: Vec<_> = entries.iter().filter_map(|it| it.fields().get("lost")?.as_u64()).collect();
     assert_eq!(lost, [1_000]);
-    assert_eq!(entries.len(), QUEUE + 2);
+    assert_eq!(entries.len(), QUEUE_CAPACITY + 2);
     let last_two: Vec<_> = entries.iter().rev().take(2).map(|entry| entry.seq).collect();
     assert_eq!(last_two, [all + 1, all]);
 }
@@ -465,19 +471,19 @@ async fn a_disk_that_hangs_holds_nobody_up_and_what_it_cost_is_told_exactly() {
 fn a_directory_that_takes_no_rotation_costs_lines_and_never_more_room() {
     let dir = tempfile::tempdir().unwrap();
     // Given a directory in which the full file cannot be put aside,
-    let obstacle = dir.path().join(PREVIOUS);
+    let obstacle = dir.path().join(PREVIOUS_FILE);
     std::fs::create_dir_all(obstacle.join("x")).unwrap();
     let journal = open(dir.path(), 4096);
     for _ in 0..100 {
         journal.write(Record::stopped("a reason of some length"));
     }
-    assert!(journal.flush(PATIENCE));
-    let current = dir.path().join(CURRENT);
+    assert!(journal.flush(TEST_TIMEOUT));
+    let current = dir.path().join(CURRENT_FILE);
     assert!(std::fs::metadata(&current).unwrap().len() <= 2048);
     // when it takes it again, then nothing of before is gone, and the rest is counted.
     std::fs::remove_dir_all(obstacle).unwrap();
     journal.write(Record::stopped("SIGTERM"));
-    assert!(journal.flush(PATIENCE));
+    assert!(journal.flush(TEST_TIMEOUT));
     let entries = entries(dir.path());
     let mut expected = 1;
     for entry in &entries {
@@ -528,7 +534,7 @@ fn fuzz_journals() {
         if let Some(entry) = Entry::parse(&line) {
             let mut entries = known.clone();
             entries.push(entry);
-            let _ = moves(&entries);
+            let _ = summarize_failovers(&entries);
         }
     });
 }

@@ -1,4 +1,4 @@
-//! The thread that owns the file.
+//! The thread that appends to the journal file, and rotates and syncs it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
-use super::read::{CURRENT, PREVIOUS};
+use super::read::{CURRENT_FILE, PREVIOUS_FILE};
 use super::record::Stamp;
-use super::{Lost, Record, Settings};
+use super::{JournalSettings, LostRecords, Record};
 
-/// How often to tell of lost records, and to sync, when nothing is written.
-const IDLE: Duration = Duration::from_secs(1);
+/// After this much idle time, the writer syncs the file and tries to report lost records.
+const IDLE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the thread is told.
 pub(super) enum Item {
     /// Write a line, after a gap for those that found the queue full.
-    Line { after: Option<Lost>, seq: u64, line: Arc<str> },
+    Line { after: Option<LostRecords>, seq: u64, line: Arc<str> },
     /// Say when all before is on disk.
     Flush(SyncSender<()>),
 }
@@ -29,21 +29,21 @@ pub(super) struct Writer {
     boot: String,
     /// Half of the journal: one file.
     limit: u64,
-    file: Option<Open>,
+    file: Option<OpenFile>,
     /// Records that could not be written, since the last that could.
-    lost: Option<Lost>,
+    lost: Option<LostRecords>,
     failing: bool,
     unsynced: bool,
 }
 
-/// The current file and the length of its whole lines.
-struct Open {
+/// The current file, and the length of its complete lines.
+struct OpenFile {
     file: File,
     length: u64,
 }
 
 impl Writer {
-    pub(super) fn new(settings: &Settings, boot: &str) -> Self {
+    pub(super) fn new(settings: &JournalSettings, boot: &str) -> Self {
         Self {
             directory: settings.directory.clone(),
             node: settings.node.clone(),
@@ -59,15 +59,15 @@ impl Writer {
     pub(super) fn run(mut self, items: &Receiver<Item>) {
         loop {
             let item = if self.unsynced || self.lost.is_some() {
-                items.recv_timeout(IDLE)
+                items.recv_timeout(IDLE_SYNC_INTERVAL)
             } else {
                 items.recv().map_err(RecvTimeoutError::from)
             };
             match item {
                 Ok(Item::Line { after, seq, line }) => {
-                    if let Some(Lost { count, last_seq }) = after {
+                    if let Some(LostRecords { count, last_seq }) = after {
                         let before = self.lost.map_or(0, |lost| lost.count);
-                        self.lost = Some(Lost { count: before + count, last_seq });
+                        self.lost = Some(LostRecords { count: before + count, last_seq });
                     }
                     self.write(seq, &line);
                 }
@@ -91,7 +91,7 @@ impl Writer {
         match self.write_gap().and_then(|()| self.append(line)) {
             Ok(()) => self.recovered(),
             Err(error) => {
-                self.lost = Lost::add(self.lost, seq);
+                self.lost = LostRecords::add(self.lost, seq);
                 if !self.failing {
                     self.failing = true;
                     let directory = self.directory.display();
@@ -111,7 +111,7 @@ impl Writer {
 
     /// Names the records lost so far, under the number of the last of them.
     fn write_gap(&mut self) -> io::Result<()> {
-        let Some(Lost { count, last_seq }) = self.lost else { return Ok(()) };
+        let Some(LostRecords { count, last_seq }) = self.lost else { return Ok(()) };
         let stamp = Stamp { seq: last_seq, node: &self.node, boot: &self.boot };
         let line = Record::gap(count).line(&stamp);
         self.append(&line)?;
@@ -127,7 +127,7 @@ impl Writer {
         };
         let added = line.len() as u64 + 1;
         if open.length > 0 && open.length + added > self.limit {
-            fs::rename(self.directory.join(CURRENT), self.directory.join(PREVIOUS))?;
+            fs::rename(self.directory.join(CURRENT_FILE), self.directory.join(PREVIOUS_FILE))?;
             open = self.open()?;
         }
         let mut bytes = Vec::with_capacity(line.len() + 1);
@@ -144,8 +144,8 @@ impl Writer {
         Ok(())
     }
 
-    fn open(&self) -> io::Result<Open> {
-        let path = self.directory.join(CURRENT);
+    fn open(&self) -> io::Result<OpenFile> {
+        let path = self.directory.join(CURRENT_FILE);
         let mut file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path)?;
         let mut length = file.seek(SeekFrom::End(0))?;
@@ -159,7 +159,7 @@ impl Writer {
                 length += 1;
             }
         }
-        Ok(Open { file, length })
+        Ok(OpenFile { file, length })
     }
 
     fn sync(&mut self) {

@@ -1,4 +1,4 @@
-//! Every metric's name, with its help. Names are kept: dashboards rest on them.
+//! The name and help text of every metric. The names are a stable interface, because dashboards depend on them.
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter};

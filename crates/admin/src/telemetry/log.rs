@@ -1,4 +1,4 @@
-//! Log lines go through a bounded queue to a thread, because a log sink can hang for minutes.
+//! A bounded queue and a writer thread for log lines, because a log sink can block for minutes.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Lines that may wait.
-const QUEUE: usize = 4096;
+/// The number of lines that can wait for the sink.
+const QUEUE_CAPACITY: usize = 4096;
 
-/// How often a full queue is looked at again.
-const POLL: Duration = Duration::from_millis(5);
+/// How often a flush retries while the queue is full.
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 enum Item {
     Line(Vec<u8>),
@@ -29,7 +29,7 @@ pub(super) struct LogQueue {
 impl LogQueue {
     /// Starts the thread that writes to `sink`.
     pub(super) fn start(sink: impl Write + Send + 'static) -> io::Result<Self> {
-        let (sender, items) = mpsc::sync_channel(QUEUE);
+        let (sender, items) = mpsc::sync_channel(QUEUE_CAPACITY);
         let dropped = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&dropped);
         let thread = std::thread::Builder::new().name("log".to_owned());
@@ -41,17 +41,17 @@ impl LogQueue {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Waits until what was logged so far is written, at most `patience`.
-    pub(super) fn flush(&self, patience: Duration) {
+    /// Waits for at most `timeout` until all queued lines are written.
+    pub(super) fn flush(&self, timeout: Duration) {
         let (done, flushed) = mpsc::sync_channel(1);
-        let mut left = patience;
+        let mut left = timeout;
         // A full queue is given the same patience.
         while self.sender.try_send(Item::Flush(done.clone())).is_err() {
             if left.is_zero() {
                 return;
             }
-            std::thread::sleep(POLL);
-            left = left.saturating_sub(POLL);
+            std::thread::sleep(FLUSH_POLL_INTERVAL);
+            left = left.saturating_sub(FLUSH_POLL_INTERVAL);
         }
         // A sink that hangs keeps its lines.
         let _ = flushed.recv_timeout(left);
@@ -59,7 +59,7 @@ impl LogQueue {
 }
 
 fn write_all(mut sink: impl Write, items: &Receiver<Item>, dropped: &AtomicU64) {
-    let mut told = 0;
+    let mut reported = 0;
     while let Ok(item) = items.recv() {
         // A sink that fails (a closed pipe) has nobody to be told to.
         match item {
@@ -72,9 +72,10 @@ fn write_all(mut sink: impl Write, items: &Receiver<Item>, dropped: &AtomicU64) 
             }
         }
         let lost = dropped.load(Ordering::Relaxed);
-        if lost > told {
-            let _ = writeln!(sink, "{{\"level\":\"WARN\",\"log_lines_dropped\":{}}}", lost - told);
-            told = lost;
+        if lost > reported {
+            let _ =
+                writeln!(sink, "{{\"level\":\"WARN\",\"log_lines_dropped\":{}}}", lost - reported);
+            reported = lost;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is measured, and with which labels; the names are in `instruments`.
+//! Records metric values and their labels. The metric names are defined in `instruments`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use vipward_core::{
 
 use super::instruments::Instruments;
 use super::otlp::resource;
-use super::{Settings, TelemetryError};
+use super::{TelemetryError, TelemetrySettings};
 use crate::names::Names;
 
 /// Every standing, for the gauge that is 1 at one of them.
@@ -28,24 +28,24 @@ const STANDINGS: [Standing; 5] = [
     Standing::Maintenance,
 ];
 
-/// What a service of LVS does at the moment.
+/// The current load of an LVS virtual service.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Balanced {
+pub struct LvsServiceLoad {
     /// Established connections.
     pub connections: u64,
-    /// New ones.
+    /// New connections per second.
     pub connections_per_second: u64,
-    /// From clients.
+    /// Bytes per second from clients.
     pub bytes_in_per_second: u64,
-    /// To clients.
+    /// Bytes per second to clients.
     pub bytes_out_per_second: u64,
-    /// Servers that get new connections.
+    /// The number of real servers that receive new connections.
     pub servers: u64,
-    /// Servers that get none.
+    /// The number of real servers that receive no new connections.
     pub drained: u64,
 }
 
-/// The metrics. Cheap to clone.
+/// A handle for recording and rendering metrics. Cheap to clone.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Registry,
@@ -56,7 +56,7 @@ pub struct Metrics {
 impl Metrics {
     /// The metrics, shown by [`Metrics::render`] and sent by `exporter` if there is one.
     pub(super) fn new(
-        settings: &Settings,
+        settings: &TelemetrySettings,
         exporter: Option<PeriodicReader<MetricExporter>>,
     ) -> Result<Self, TelemetryError> {
         let registry = Registry::new();
@@ -79,23 +79,23 @@ impl Metrics {
         Ok(Self { registry, provider, instruments })
     }
 
-    /// Metrics that are only shown, for tools and tests.
+    /// Creates metrics without an OTLP exporter, for tools and tests.
     ///
     /// # Errors
     ///
     /// [`TelemetryError::Metrics`] if the registry refuses them.
-    pub fn local(settings: &Settings) -> Result<Self, TelemetryError> {
+    pub fn local(settings: &TelemetrySettings) -> Result<Self, TelemetryError> {
         Self::new(settings, None)
     }
 
-    /// The Prometheus text.
+    /// Renders all metrics in the Prometheus text format.
     #[must_use]
     pub fn render(&self) -> String {
         TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
     }
 
-    /// Counts what the core reports: failovers and their stages. Cloud calls are counted where
-    /// they are made, by [`Metrics::cloud_call`]: the core does not report a read that succeeds.
+    /// Counts failovers, their stages and proactive failover decisions. Cloud API calls are counted by
+    /// [`Metrics::cloud_call`] instead, because the core does not report successful reads.
     pub fn observe_event(&self, event: &Event, names: &Names) {
         match &event.kind {
             EventKind::FailoverFinished(failover) => self.failover(failover, names),
@@ -152,7 +152,7 @@ impl Metrics {
         }
     }
 
-    /// Sets every gauge that the core's account of itself determines.
+    /// Sets all gauges that derive from the core's status.
     pub fn observe_status(&self, status: &Status, names: &Names) {
         let all = &self.instruments;
         for group in &status.groups {
@@ -253,34 +253,34 @@ impl Metrics {
         self.instruments.gauges.config_drift.record(age.as_secs_f64(), &labels);
     }
 
-    /// A heartbeat was answered.
+    /// Records the round-trip time of an answered heartbeat.
     pub fn round_trip(&self, names: &Names, peer: NodeId, link: LinkId, took: Duration) {
         let labels = link_labels(names, peer, link);
         self.instruments.histograms.heartbeat_rtt.record(took.as_secs_f64(), &labels);
     }
 
-    /// A heartbeat was not answered in time.
+    /// Counts a heartbeat that was not answered in time.
     pub fn heartbeat_lost(&self, names: &Names, peer: NodeId, link: LinkId) {
         self.instruments.counters.heartbeats_lost.add(1, &link_labels(names, peer, link));
     }
 
-    /// A message was refused, for one of the reasons of `transport`.
-    pub fn rejected(&self, reason: &'static str) {
+    /// Counts an incoming message that the transport rejected.
+    pub fn message_rejected(&self, reason: &'static str) {
         self.instruments.counters.messages_rejected.add(1, &[label("reason", reason)]);
     }
 
-    /// A connection to `admin.listen` had to go for another.
+    /// Counts a connection to `admin.listen` that was closed at the connection limit.
     pub fn admin_crowded(&self) {
         self.instruments.counters.admin_crowded.add(1, &[]);
     }
 
-    /// A peer refused a message of this node.
-    pub fn refused(&self, names: &Names, peer: NodeId, reason: &'static str) {
+    /// Counts a message from this node that a peer rejected.
+    pub fn refused_by_peer(&self, names: &Names, peer: NodeId, reason: &'static str) {
         let labels = [label("peer", names.node(peer)), label("reason", reason)];
         self.instruments.counters.messages_refused.add(1, &labels);
     }
 
-    /// A cloud call ended.
+    /// Records the outcome and duration of a cloud API call.
     pub fn cloud_call(&self, operation: &'static str, outcome: &'static str, took: Duration) {
         let labels = [label("operation", operation), label("outcome", outcome)];
         self.instruments.counters.cloud_calls.add(1, &labels);
@@ -288,14 +288,14 @@ impl Metrics {
         self.instruments.histograms.cloud_call.record(took.as_secs_f64(), &labels);
     }
 
-    /// A hook's command ended, or was dropped.
+    /// Counts a hook command that finished or was dropped.
     pub fn hook(&self, hook: &'static str, outcome: &'static str) {
         let labels = [label("hook", hook), label("outcome", outcome)];
         self.instruments.counters.hooks.add(1, &labels);
     }
 
-    /// What a service of LVS does.
-    pub fn balanced(&self, service: &str, load: &Balanced) {
+    /// Records the load of an LVS virtual service.
+    pub fn lvs_service(&self, service: &str, load: &LvsServiceLoad) {
         let gauges = &self.instruments.gauges;
         let labels = [label("service", service)];
         gauges.lvs_connections.record(load.connections, &labels);
@@ -312,12 +312,12 @@ impl Metrics {
         }
     }
 
-    /// Whether a drill is open.
+    /// Records whether a drill is active.
     pub fn drill_running(&self, open: bool) {
         self.instruments.gauges.drill_running.record(u64::from(open), &[]);
     }
 
-    /// A drill is over.
+    /// Records the result, time and client outage of a finished drill.
     pub fn drill(&self, kind: DrillKind, verdict: DrillVerdict, at: u64, outage: Option<Duration>) {
         let gauges = &self.instruments.gauges;
         let fault = label("fault", kind.as_str());
@@ -327,32 +327,32 @@ impl Metrics {
         }
     }
 
-    /// What this machine senses of itself.
+    /// Records the value of a host metric, and whether its signal is raised.
     pub fn signal(&self, signal: &'static str, value: f64, raised: bool) {
         let labels = [label("signal", signal)];
         self.instruments.gauges.signal.record(value, &labels);
         self.instruments.gauges.signal_state.record(u64::from(raised), &labels);
     }
 
-    /// The core's loop came so much later than it should have.
+    /// Records how late the event loop woke up.
     pub fn loop_stall(&self, late: Duration) {
         self.instruments.histograms.loop_stall.record(late.as_secs_f64(), &[]);
     }
 
-    /// The credentials are good for so long.
+    /// Records the time until the cloud credentials expire.
     pub fn credentials_expiry(&self, left: Duration) {
         self.instruments.gauges.credentials_expiry.record(left.as_secs_f64(), &[]);
     }
 
-    /// The certificate of the links is good for so long.
+    /// Records the time until the TLS certificate of the peer links expires.
     pub fn certificate_expiry(&self, left: Duration) {
         self.instruments.gauges.certificate_expiry.record(left.as_secs_f64(), &[]);
     }
 
     /// Sends what is left and stops.
-    pub(super) fn shutdown(&self, patience: Duration) {
+    pub(super) fn shutdown(&self, timeout: Duration) {
         // Whoever stops has no other place to tell of it.
-        let _ = self.provider.shutdown_with_timeout(patience);
+        let _ = self.provider.shutdown_with_timeout(timeout);
     }
 }
 

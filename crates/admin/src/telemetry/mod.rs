@@ -1,4 +1,4 @@
-//! Logs, traces and metrics. None of them can slow the daemon down.
+//! Logs, traces and metrics. None of them blocks the daemon.
 //!
 //! ```text
 //!  tracing ─────> bounded queue ──> thread ──> stderr          (full: dropped and counted)
@@ -18,66 +18,57 @@ mod traces;
 use std::time::Duration;
 
 use log::LogQueue;
-pub use metrics::{Balanced, Metrics};
+pub use metrics::{LvsServiceLoad, Metrics};
 use otlp::Otlp;
 pub use traces::Traces;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
+use vipward_config::LogFormat;
 
-/// What is told, and to whom.
+/// The log format and level, and the destination of exported telemetry.
 #[derive(Clone, Debug)]
-pub struct Settings {
-    /// How a log line looks.
+pub struct TelemetrySettings {
+    /// The format of log lines.
     pub log: LogFormat,
-    /// The least important level logged, such as `info`; or directives as in `RUST_LOG`, which
-    /// comes first if it is set.
+    /// The minimum log level, such as `info`, or filter directives in `RUST_LOG` syntax. `RUST_LOG` overrides it.
     pub level: String,
-    /// Where traces and metrics go by OTLP over gRPC; nowhere if absent.
+    /// The OTLP/gRPC endpoint for traces and metrics. `None` disables the export.
     pub otlp_endpoint: Option<String>,
-    /// The cluster, the node and the version, for the collector.
+    /// The cluster name, exported as `service.namespace`.
     pub cluster: String,
-    /// See `cluster`.
+    /// The node name, exported as `service.instance.id`.
     pub node: String,
-    /// See `cluster`.
+    /// The daemon's version, exported as `service.version`.
     pub version: String,
 }
 
-/// How a log line looks.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum LogFormat {
-    /// One JSON object a line.
-    Json,
-    /// For people.
-    Text,
-}
-
-/// Telemetry cannot be set up.
+/// Why telemetry cannot be initialized.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The level.
+    /// The log level is invalid: the value and the reason.
     #[error(
         "telemetry.level {0:?} is neither a level (error, warn, info, debug, trace) nor directives: {1}"
     )]
     Level(String, String),
-    /// The endpoint.
+    /// The OTLP endpoint is unusable: the value and the reason.
     #[error(
         "telemetry.otlp_endpoint {0:?} cannot be used: {1}; it must be a URL like http://127.0.0.1:4317"
     )]
     Endpoint(String, String),
-    /// The metrics registry.
+    /// The metrics registry cannot be created.
     #[error("the metrics cannot be set up: {0}")]
     Metrics(String),
-    /// No thread.
+    /// A background thread cannot be started.
     #[error("no thread for telemetry: {0}")]
     Thread(#[from] std::io::Error),
-    /// Set up already.
+    /// A global logger is already installed.
     #[error("logging is set up already")]
-    Twice,
+    AlreadyInitialized,
 }
 
-/// What is to be flushed at the end.
+/// The running log queue, metrics and exporters. Call [`Telemetry::shutdown`] to flush them before exit.
 pub struct Telemetry {
     metrics: Metrics,
     traces: Traces,
@@ -85,12 +76,12 @@ pub struct Telemetry {
     otlp: Option<Otlp>,
 }
 
-/// Sets up logging for the whole process, and the exporters.
+/// Installs the global logger and starts the exporters.
 ///
 /// # Errors
 ///
-/// [`TelemetryError`], a sentence naming the key. A collector that does not answer is no error.
-pub fn init(settings: &Settings) -> Result<Telemetry, TelemetryError> {
+/// [`TelemetryError`] if a setting is invalid or setup fails. An unreachable collector is not an error.
+pub fn init(settings: &TelemetrySettings) -> Result<Telemetry, TelemetryError> {
     let log = LogQueue::start(std::io::stderr())?;
     let otlp = settings.otlp_endpoint.as_deref();
     let otlp = otlp.map(|endpoint| Otlp::start(endpoint, settings)).transpose()?;
@@ -98,23 +89,23 @@ pub fn init(settings: &Settings) -> Result<Telemetry, TelemetryError> {
     let ansi = std::io::IsTerminal::is_terminal(&std::io::stderr());
     let traces = Traces::new(otlp.as_ref().map(Otlp::tracer), &settings.cluster);
     let subscriber = tracing_subscriber::registry().with(log_layer(settings, ansi, log.clone())?);
-    subscriber.try_init().map_err(|_| TelemetryError::Twice)?;
+    subscriber.try_init().map_err(|_| TelemetryError::AlreadyInitialized)?;
     Ok(Telemetry { metrics, traces, log, otlp })
 }
 
-/// Whether it could be set up, as far as the settings tell.
+/// Validates the settings without initializing anything.
 ///
 /// # Errors
 ///
-/// [`TelemetryError`], as [`init`] would say.
-pub fn check(settings: &Settings) -> Result<(), TelemetryError> {
+/// The [`TelemetryError`] for an invalid level or endpoint.
+pub fn check(settings: &TelemetrySettings) -> Result<(), TelemetryError> {
     filter(&settings.level, None)?;
     settings.otlp_endpoint.as_deref().map_or(Ok(()), otlp::check)
 }
 
 /// The layer that writes log lines.
 fn log_layer<S>(
-    settings: &Settings,
+    settings: &TelemetrySettings,
     ansi: bool,
     log: LogQueue,
 ) -> Result<Box<dyn Layer<S> + Send + Sync>, TelemetryError>
@@ -129,7 +120,7 @@ where
     })
 }
 
-/// A bare level is ours; libraries speak up from `warn` on.
+/// Builds the log filter. A plain level applies to vipward; libraries log nothing below `warn`.
 fn filter(level: &str, environment: Option<String>) -> Result<EnvFilter, TelemetryError> {
     let directives = match environment.filter(|directives| !directives.is_empty()) {
         Some(directives) => directives,
@@ -154,29 +145,29 @@ impl Telemetry {
         &self.metrics
     }
 
-    /// Whether metrics and traces are sent anywhere.
+    /// Whether metrics and traces are exported to an OTLP collector.
     #[must_use]
     pub fn has_collector(&self) -> bool {
         self.otlp.is_some()
     }
 
-    /// What makes traces.
+    /// The trace recorder.
     #[must_use]
     pub fn traces(&self) -> &Traces {
         &self.traces
     }
 
-    /// Log lines dropped because nobody took them.
+    /// The number of log lines dropped because the log queue was full.
     #[must_use]
     pub fn log_lines_dropped(&self) -> u64 {
         self.log.dropped()
     }
 
-    /// Sends what is left, for at most `patience`. Blocks.
-    pub fn shutdown(self, patience: Duration) {
+    /// Flushes the exporters and the log. Blocks, with `timeout` as the limit for each.
+    pub fn shutdown(self, timeout: Duration) {
         if let Some(otlp) = self.otlp {
-            otlp.shutdown(&self.metrics, patience);
+            otlp.shutdown(&self.metrics, timeout);
         }
-        self.log.flush(patience);
+        self.log.flush(timeout);
     }
 }

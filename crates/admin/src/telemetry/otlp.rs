@@ -1,5 +1,5 @@
-//! Export to an OpenTelemetry collector: batches, bounded queues, deadlines. A dead collector
-//! costs what it would have got.
+//! Exports to an OpenTelemetry collector, with batching, bounded queues and timeouts. If the collector is down, only
+//! the exported data is lost.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use super::traces::DerivedIds;
-use super::{Metrics, Settings, TelemetryError};
+use super::{Metrics, TelemetryError, TelemetrySettings};
 
-/// How long one export may take.
-const EXPORT: Duration = Duration::from_secs(5);
-/// How often metrics are sent.
-const INTERVAL: Duration = Duration::from_secs(10);
-/// Spans that may wait for the collector.
-const SPANS: usize = 2048;
+/// The timeout of one export.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often metrics are exported.
+const METRICS_EXPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of spans that can wait for the collector.
+const SPAN_QUEUE_CAPACITY: usize = 2048;
 
 /// The exporters.
 pub(super) struct Otlp {
@@ -36,7 +36,7 @@ pub(super) struct Otlp {
 }
 
 /// Who sends: the same for traces and metrics. `OTEL_RESOURCE_ATTRIBUTES` adds to it, and goes before it.
-pub(super) fn resource(settings: &Settings) -> Resource {
+pub(super) fn resource(settings: &TelemetrySettings) -> Resource {
     Resource::builder_empty()
         .with_attributes([
             KeyValue::new("service.name", "vipward"),
@@ -62,7 +62,10 @@ pub(super) fn check(endpoint: &str) -> Result<(), TelemetryError> {
 }
 
 impl Otlp {
-    pub(super) fn start(endpoint: &str, settings: &Settings) -> Result<Self, TelemetryError> {
+    pub(super) fn start(
+        endpoint: &str,
+        settings: &TelemetrySettings,
+    ) -> Result<Self, TelemetryError> {
         // A thread that stays, for names to be resolved on: without one Tokio panics where the kernel
         // gives no more.
         let forever = Duration::from_secs(u32::MAX.into());
@@ -80,10 +83,10 @@ impl Otlp {
         let exporter = SpanExporter::builder()
             .with_tonic()
             .with_endpoint(endpoint)
-            .with_timeout(EXPORT)
+            .with_timeout(EXPORT_TIMEOUT)
             .build()
             .map_err(|error| refused(endpoint, &error))?;
-        let batch = BatchConfigBuilder::default().with_max_queue_size(SPANS).build();
+        let batch = BatchConfigBuilder::default().with_max_queue_size(SPAN_QUEUE_CAPACITY).build();
         let spans = BatchSpanProcessor::builder(exporter).with_batch_config(batch).build();
         let tracers = SdkTracerProvider::builder()
             .with_span_processor(spans)
@@ -100,10 +103,10 @@ impl Otlp {
         let exporter = MetricExporter::builder()
             .with_tonic()
             .with_endpoint(&self.endpoint)
-            .with_timeout(EXPORT)
+            .with_timeout(EXPORT_TIMEOUT)
             .build()
             .map_err(|error| refused(&self.endpoint, &error))?;
-        Ok(PeriodicReader::builder(exporter).with_interval(INTERVAL).build())
+        Ok(PeriodicReader::builder(exporter).with_interval(METRICS_EXPORT_INTERVAL).build())
     }
 
     /// What sends the spans.
@@ -111,8 +114,8 @@ impl Otlp {
         self.tracers.tracer("vipward")
     }
 
-    /// Sends what is left, for at most `patience`.
-    pub(super) fn shutdown(self, metrics: &Metrics, patience: Duration) {
+    /// Exports the remaining spans and metrics, waiting at most `timeout` for each.
+    pub(super) fn shutdown(self, metrics: &Metrics, timeout: Duration) {
         let metrics = metrics.clone();
         let (done, ended) = std::sync::mpsc::sync_channel(2);
         let traces_done = done.clone();
@@ -120,16 +123,16 @@ impl Otlp {
         // Side by side, and on threads of their own: their own deadlines may be longer.
         let threads = [
             std::thread::Builder::new().name("otlp-end".to_owned()).spawn(move || {
-                let _ = tracers.shutdown_with_timeout(patience);
+                let _ = tracers.shutdown_with_timeout(timeout);
                 let _ = traces_done.send(());
             }),
             std::thread::Builder::new().name("otlp-end".to_owned()).spawn(move || {
-                metrics.shutdown(patience);
+                metrics.shutdown(timeout);
                 let _ = done.send(());
             }),
         ];
         for _ in threads.iter().flatten() {
-            let _ = ended.recv_timeout(patience);
+            let _ = ended.recv_timeout(timeout);
         }
     }
 }

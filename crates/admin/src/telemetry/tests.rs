@@ -16,8 +16,8 @@ use vipward_test_support::compat_fixtures::{earlier, on_the_page};
 use super::*;
 use crate::names::tests::names;
 
-fn settings() -> Settings {
-    Settings {
+fn settings() -> TelemetrySettings {
+    TelemetrySettings {
         log: LogFormat::Json,
         level: "info".to_owned(),
         otlp_endpoint: None,
@@ -127,7 +127,7 @@ fn observed() -> Metrics {
     }
     metrics.round_trip(&names, NodeId(1), LinkId(0), Duration::from_micros(310));
     metrics.heartbeat_lost(&names, NodeId(1), LinkId(1));
-    metrics.rejected("replay");
+    metrics.message_rejected("replay");
     metrics.cloud_call("AssociateAddress", "ok", Duration::from_millis(212));
     metrics.loop_stall(Duration::from_micros(40));
     metrics.credentials_expiry(Duration::from_secs(3600));
@@ -234,10 +234,12 @@ fn whole() -> String {
     let metrics = observed();
     let followed = Some(Followed { known: 150, of: 200, master: NodeId(1) });
     metrics.observe_status(&Status { followed, ..status() }, &names());
-    metrics
-        .balanced("tcp 10.0.0.50:80", &Balanced { servers: 3, drained: 1, ..Balanced::default() });
+    metrics.lvs_service(
+        "tcp 10.0.0.50:80",
+        &LvsServiceLoad { servers: 3, drained: 1, ..LvsServiceLoad::default() },
+    );
     metrics.hook("on_master", "ok");
-    metrics.refused(&names(), NodeId(1), "bad-mac");
+    metrics.refused_by_peer(&names(), NodeId(1), "bad-mac");
     metrics.certificate_expiry(Duration::from_secs(3600));
     metrics.render()
 }
@@ -358,14 +360,14 @@ fn a_stuck_sink_blocks_nobody_and_lines_are_whole() {
 async fn a_collector_that_never_answers_costs_a_deadline() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", silent.local_addr().unwrap());
-    let settings = Settings { otlp_endpoint: Some(endpoint.clone()), ..settings() };
+    let settings = TelemetrySettings { otlp_endpoint: Some(endpoint.clone()), ..settings() };
     let otlp = Otlp::start(&endpoint, &settings).unwrap();
     let metrics = Metrics::new(&settings, Some(otlp.metrics().unwrap())).unwrap();
     let traces = Traces::new(Some(otlp.tracer()), &settings.cluster);
     for _ in 0..10_000 {
         traces.storage_failed("PutObject", "timeout", Duration::ZERO);
     }
-    metrics.rejected("replay");
+    metrics.message_rejected("replay");
     let (mut stream, _) = silent.accept().await.unwrap();
     let started = tokio::time::Instant::now();
     tokio::task::spawn_blocking(move || otlp.shutdown(&metrics, Duration::from_millis(200)))
@@ -395,7 +397,7 @@ async fn what_is_said_of_a_collector_ahead_is_what_a_start_says() {
         "unix:/run/otel.sock",
         "not a url",
     ] {
-        let settings = Settings { otlp_endpoint: Some(endpoint.to_owned()), ..settings() };
+        let settings = TelemetrySettings { otlp_endpoint: Some(endpoint.to_owned()), ..settings() };
         let started = super::otlp::Otlp::start(endpoint, &settings).is_ok();
         assert_eq!(super::check(&settings).is_ok(), started, "{endpoint}");
     }

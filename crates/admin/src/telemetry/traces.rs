@@ -1,5 +1,5 @@
-//! Traces: one for each mastership, over all nodes. Each derives its id from the cluster, the group and the term, so
-//! that nothing has to be sent for it. They are made of what has happened already, off the failover path.
+//! Distributed traces, one per group and term. Every node derives the trace ID from the cluster, group and term, so no
+//! trace context is transmitted. Spans are built after the fact, outside the failover path.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use vipward_core::{Cause, Event, EventKind, Failover, GroupId, Term};
 
 use crate::names::Names;
 
-/// Where spans go; nowhere without a collector.
+/// Records spans. Does nothing if no collector is configured.
 #[derive(Clone)]
 pub struct Traces {
     tracer: Option<SdkTracer>,
@@ -30,12 +30,12 @@ struct Ids {
     root: SpanId,
 }
 
-/// From when to when.
-type Time = (SystemTime, SystemTime);
+/// The start and end of a span.
+type TimeRange = (SystemTime, SystemTime);
 
 thread_local! {
-    /// The ids of the span that this thread is about to begin, if they are given.
-    static GIVEN: Cell<Option<Ids>> = const { Cell::new(None) };
+    /// The derived IDs for the span that this thread is about to start, if any.
+    static NEXT_SPAN_IDS: Cell<Option<Ids>> = const { Cell::new(None) };
 }
 
 /// Gives a span the ids that were derived for it, and any other one random ones.
@@ -44,11 +44,11 @@ pub(super) struct DerivedIds(RandomIdGenerator);
 
 impl IdGenerator for DerivedIds {
     fn new_trace_id(&self) -> TraceId {
-        GIVEN.get().map_or_else(|| self.0.new_trace_id(), |ids| ids.trace)
+        NEXT_SPAN_IDS.get().map_or_else(|| self.0.new_trace_id(), |ids| ids.trace)
     }
 
     fn new_span_id(&self) -> SpanId {
-        GIVEN.get().map_or_else(|| self.0.new_span_id(), |ids| ids.root)
+        NEXT_SPAN_IDS.get().map_or_else(|| self.0.new_span_id(), |ids| ids.root)
     }
 }
 
@@ -57,7 +57,7 @@ impl Traces {
         Self { tracer, cluster: cluster.into() }
     }
 
-    /// What the core reports: failovers with their stages, calls to the cloud, votes.
+    /// Records spans for an event of the core: a failover with its stages, a cloud API call or a vote.
     pub fn observe_event(&self, at: SystemTime, event: &Event, names: &Names) {
         if self.tracer.is_none() {
             return;
@@ -95,7 +95,7 @@ impl Traces {
         }
     }
 
-    /// A hook of a mastership that has ended just now.
+    /// Records a hook that has just finished, in the trace of its group and term.
     pub fn hook(
         &self,
         of: (Option<GroupId>, Option<Term>),
@@ -114,7 +114,7 @@ impl Traces {
         self.child(ids, span("hook", SpanKind::Internal, about), (before(now, took), now), error);
     }
 
-    /// A request to the arbiter's storage that failed: a trace of its own.
+    /// Records a failed request to the arbiter's storage as a separate trace.
     pub fn storage_failed(&self, operation: &'static str, outcome: &'static str, took: Duration) {
         let about = vec![KeyValue::new("operation", operation), KeyValue::new("outcome", outcome)];
         let now = now();
@@ -137,9 +137,9 @@ impl Traces {
         ];
         about.extend(from.map(|from| KeyValue::new("from", names.node(from).to_owned())));
         let start = before(at, whole);
-        GIVEN.set(Some(ids));
+        NEXT_SPAN_IDS.set(Some(ids));
         self.emit(&Context::new(), span("failover", SpanKind::Internal, about), (start, at), None);
-        GIVEN.set(None);
+        NEXT_SPAN_IDS.set(None);
         let mut start = start;
         for (stage, took) in stages {
             let Some(took) = took else { continue };
@@ -169,13 +169,19 @@ impl Traces {
         Ids { trace: TraceId::from_bytes(trace), root: SpanId::from_bytes(root) }
     }
 
-    fn child(&self, ids: Ids, span: SpanBuilder, time: Time, error: Option<&str>) {
+    fn child(&self, ids: Ids, span: SpanBuilder, time: TimeRange, error: Option<&str>) {
         let state = TraceState::default();
         let parent = SpanContext::new(ids.trace, ids.root, TraceFlags::SAMPLED, true, state);
         self.emit(&Context::new().with_remote_span_context(parent), span, time, error);
     }
 
-    fn emit(&self, parent: &Context, span: SpanBuilder, (from, to): Time, error: Option<&str>) {
+    fn emit(
+        &self,
+        parent: &Context,
+        span: SpanBuilder,
+        (from, to): TimeRange,
+        error: Option<&str>,
+    ) {
         let Some(tracer) = &self.tracer else { return };
         let mut span = tracer.build_with_context(span.with_start_time(from), parent);
         if let Some(error) = error {

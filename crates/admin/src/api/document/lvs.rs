@@ -1,63 +1,63 @@
-//! What LVS does, in the document of `status --json`.
+//! The LVS section of the status document.
 
 use serde::{Deserialize, Serialize};
 
-/// What LVS does.
+/// The state of LVS (IPVS) in this node's kernel.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LvsDocument {
-    /// Established connections that it knows.
+    /// The number of established connections in the LVS table.
     pub connections: u32,
-    /// Whether the directors tell each other of theirs; null: they are not meant to.
+    /// Whether connection synchronization between the directors is running; null if it is not configured.
     pub synced: Option<bool>,
-    /// At a standby: how many of the master's connections it knows; null elsewhere, and without `sync`.
-    pub followed: Option<FollowedDocument>,
-    /// Why the table is not compared with `lvs.file`, if so.
+    /// On a standby, how many of the master's connections are synchronized; null on other nodes and without `sync`.
+    pub followed: Option<LvsSyncDocument>,
+    /// Why the LVS table is not compared with `lvs.file`; otherwise null.
     pub remark: Option<String>,
-    /// Its services.
-    pub services: Vec<BalancedDocument>,
+    /// The virtual services.
+    pub services: Vec<LvsServiceDocument>,
 }
 
-/// Of a master's connections, how many a standby knows.
+/// How many of the master's LVS connections a standby has.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct FollowedDocument {
-    /// So many.
+pub struct LvsSyncDocument {
+    /// The number of the master's connections that this standby has.
     pub known: u32,
-    /// Of so many.
+    /// The number of connections on the master.
     pub of: u32,
-    /// Whose they are.
+    /// The master's name.
     pub master: String,
 }
 
-/// A service of LVS.
+/// An LVS virtual service.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct BalancedDocument {
-    /// What clients reach: `tcp 10.0.0.50:80`, or `mark 1`.
+pub struct LvsServiceDocument {
+    /// The service's address or firewall mark, such as `tcp 10.0.0.50:80` or `mark 1`.
     pub name: String,
-    /// How a server is chosen.
+    /// The scheduler that selects a real server.
     pub scheduler: String,
-    /// New connections in a second.
+    /// New connections per second.
     pub connections_per_second: u64,
-    /// From clients, in a second.
+    /// Bytes per second from clients.
     pub bytes_in_per_second: u64,
-    /// To clients, in a second; 0 where answers do not pass here.
+    /// Bytes per second to clients; 0 if replies bypass the director.
     pub bytes_out_per_second: u64,
-    /// The servers behind it.
-    pub servers: Vec<ServerDocument>,
+    /// The service's real servers.
+    pub servers: Vec<LvsServerDocument>,
 }
 
-/// A server behind a service of LVS.
+/// A real server of an LVS service.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ServerDocument {
-    /// Where it is.
+pub struct LvsServerDocument {
+    /// The real server's address.
     pub address: String,
-    /// Its share; 0: it gets no new connections.
+    /// The real server's weight; at 0 it receives no new connections.
     pub weight: u32,
-    /// Established connections.
+    /// The number of established connections.
     pub active: u32,
-    /// Others that are remembered.
+    /// The number of tracked connections in other states.
     pub inactive: u32,
 }

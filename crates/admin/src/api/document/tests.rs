@@ -9,7 +9,7 @@ use vipward_test_support::compat_fixtures::{earlier, keys_of, lost, on_the_page}
 
 use super::*;
 use crate::api::{ExplainDocument, SignalsDocument, TuningDocument};
-use crate::journal::Move;
+use crate::journal::FailoverSummary;
 use crate::names::tests::names;
 
 /// A master at 100 s on its clock.
@@ -131,7 +131,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
     let preflight_checked_ago = Some(Duration::from_millis(20_411));
     let names = names();
     let check_reason = |_| Some("status 503".to_owned());
-    let around = Surroundings {
+    let around = StatusContext {
         names: &names,
         wall,
         round_trip: &round_trip,
@@ -146,13 +146,13 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
             synced: Some(true),
             followed: None,
             remark: None,
-            services: vec![BalancedDocument {
+            services: vec![LvsServiceDocument {
                 name: "tcp 10.0.0.50:80".to_owned(),
                 scheduler: "mh".to_owned(),
                 connections_per_second: 7,
                 bytes_in_per_second: 800,
                 bytes_out_per_second: 0,
-                servers: vec![ServerDocument {
+                servers: vec![LvsServerDocument {
                     address: "10.0.1.11:80".to_owned(),
                     weight: 1,
                     active: 180,
@@ -232,7 +232,7 @@ fn ready_means_that_it_could_take_over() {
 fn the_page_of_interfaces_has_every_key() {
     on_the_page("status", &keys_of::<StatusDocument>());
     on_the_page("explanation", &keys_of::<ExplainDocument>());
-    on_the_page("moves", &keys_of::<Move>());
+    on_the_page("moves", &keys_of::<FailoverSummary>());
     on_the_page("signals", &keys_of::<SignalsDocument>());
     on_the_page("tuning", &keys_of::<TuningDocument>());
 }

@@ -1,18 +1,18 @@
-//! The journals of several nodes as one.
+//! Truncates journals for transfer, and merges the journals of several nodes.
 
 use std::collections::VecDeque;
 
 use super::Entry;
 
-/// The last of these lines that take no more than so many bytes together, one after another.
+/// Returns the last lines that fit in `max_bytes`, each followed by a newline.
 #[must_use]
-pub fn newest(lines: impl Iterator<Item = String>, most: usize) -> Vec<u8> {
+pub fn tail_lines(lines: impl Iterator<Item = String>, max_bytes: usize) -> Vec<u8> {
     let mut kept = VecDeque::new();
     let mut length = 0;
     for line in lines {
         length += line.len() + 1;
         kept.push_back(line);
-        while length > most {
+        while length > max_bytes {
             let Some(oldest) = kept.pop_front() else { break };
             length -= oldest.len() + 1;
         }
@@ -25,9 +25,9 @@ pub fn newest(lines: impl Iterator<Item = String>, most: usize) -> Vec<u8> {
     text
 }
 
-/// The records of several journals in the order in which they happened, as far as the nodes' clocks agree.
+/// Merges several journals by timestamp. The order is only as accurate as the nodes' clocks.
 #[must_use]
-pub fn in_order(journals: &[Vec<u8>]) -> Vec<Entry> {
+pub fn merge_by_time(journals: &[Vec<u8>]) -> Vec<Entry> {
     let texts = journals.iter().map(|text| String::from_utf8_lossy(text));
     let mut entries: Vec<Entry> =
         texts.flat_map(|text| text.lines().filter_map(Entry::parse).collect::<Vec<_>>()).collect();
@@ -50,16 +50,16 @@ mod tests {
     fn journals_become_one_in_order_of_time_and_torn_lines_are_left_out() {
         let a = format!("{}\n{}\n{}\n", line(1, 1, "a"), line(2, 5, "a"), line(3, 5, "a"));
         let b = format!("{}\n{{\"seq\":8,\"at\n", line(7, 3, "b"));
-        let all = in_order(&[a.into_bytes(), b.into_bytes()]);
+        let all = merge_by_time(&[a.into_bytes(), b.into_bytes()]);
         assert_eq!(all.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 7, 2, 3]);
     }
 
     #[test]
     fn of_too_much_the_newest_is_kept() {
         let lines = || ["one", "two", "three"].into_iter().map(str::to_owned);
-        assert_eq!(newest(lines(), 100), b"one\ntwo\nthree\n");
-        assert_eq!(newest(lines(), 10), b"two\nthree\n");
-        assert_eq!(newest(lines(), 9), b"three\n");
-        assert_eq!(newest(lines(), 3), b"");
+        assert_eq!(tail_lines(lines(), 100), b"one\ntwo\nthree\n");
+        assert_eq!(tail_lines(lines(), 10), b"two\nthree\n");
+        assert_eq!(tail_lines(lines(), 9), b"three\n");
+        assert_eq!(tail_lines(lines(), 3), b"");
     }
 }

@@ -1,5 +1,5 @@
-//! To which names the read-only port answers. A web page in a browser may have its own name lead here, and
-//! would then read whatever is answered to that name.
+//! Restricts the host names that the read-only port serves, to prevent DNS rebinding: a web page could otherwise point
+//! its own name at this node and read the responses.
 
 use std::net::IpAddr;
 
@@ -7,17 +7,17 @@ use axum::http::header::HOST;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Uri};
 
-/// The names of this node.
+/// The host names by which this node may be addressed.
 #[derive(Clone, Debug)]
-pub struct Hosts {
+pub struct AllowedHosts {
     names: Vec<String>,
     /// Whether other machines have to use one of them too.
     everywhere: bool,
 }
 
-impl Hosts {
-    /// This node's own names, and those of the configuration: with these, no request by another name is
-    /// answered, wherever it comes from.
+impl AllowedHosts {
+    /// Allows this node's `own` names and the `configured` ones. If any are configured, requests from all machines are
+    /// checked; otherwise only requests from this machine.
     #[must_use]
     pub fn new(own: &[&str], configured: &[String]) -> Self {
         let own = own.iter().map(|name| (*name).to_owned());
@@ -55,7 +55,7 @@ impl Hosts {
 mod tests {
     use super::*;
 
-    fn answers(hosts: &Hosts, named: &str, near: bool) -> bool {
+    fn answers(hosts: &AllowedHosts, named: &str, near: bool) -> bool {
         let headers = HeaderMap::from_iter([(HOST, named.parse().unwrap())]);
         let by_header = hosts.admit(&"/v1/status".parse().unwrap(), &headers, near).is_ok();
         if let Ok(uri) = format!("http://{named}/v1/status").parse::<Uri>() {
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn on_this_machine_to_its_own_names() {
-        let hosts = Hosts::new(&["lb-a", "ip-10-0-1-10.ec2.internal"], &[]);
+        let hosts = AllowedHosts::new(&["lb-a", "ip-10-0-1-10.ec2.internal"], &[]);
         for own in [
             "127.0.0.1:7401",
             "10.0.1.10",
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn everywhere_to_the_configured_names_only() {
-        let hosts = Hosts::new(&["lb-a"], &["lb-a.prod.example".into()]);
+        let hosts = AllowedHosts::new(&["lb-a"], &["lb-a.prod.example".into()]);
         for near in [true, false] {
             for own in ["lb-a", "lb-a.prod.example:7401", "10.0.1.10:7401"] {
                 assert!(answers(&hosts, own, near), "{own}");

@@ -1,12 +1,12 @@
-//! What the read-only port leaves out of the journal: how a hook was called, and what it printed. Either may have a
-//! secret, and is for operators.
+//! Removes hook arguments and hook output from the journal lines served on the read-only port. Both may contain
+//! secrets, so only operators see them.
 
 use std::borrow::Cow;
 
 use serde_json::{Map, Value};
 
-/// A line of the journal, as everybody may read it.
-pub(super) fn for_everybody(line: &str) -> Cow<'_, str> {
+/// Returns the public form of a journal line.
+pub(super) fn redact(line: &str) -> Cow<'_, str> {
     // Within a text its quotes would be escaped.
     if !line.contains(r#""event":"hook-finished""#) {
         return line.into();
@@ -32,7 +32,7 @@ mod tests {
     fn a_hooks_arguments_and_output_are_left_out() {
         let line = json!({"seq": 7, "event": "hook-finished", "hook": "on_master", "outcome": "failed",
             "command": "/usr/local/bin/tell --token 's e c r e t'", "output": "token=s e c r e t"});
-        let told = for_everybody(&line.to_string()).into_owned();
+        let told = redact(&line.to_string()).into_owned();
         assert!(!told.contains("s e c r e t"), "{told}");
         let told: Value = serde_json::from_str(&told).unwrap();
         assert_eq!(
@@ -45,6 +45,6 @@ mod tests {
     #[test]
     fn all_else_is_as_it_was_written() {
         let line = r#"{"seq":7,"event":"stopped","reason":"\"event\":\"hook-finished\""}"#;
-        assert_eq!(for_everybody(line), line);
+        assert_eq!(redact(line), line);
     }
 }

@@ -1,4 +1,4 @@
-//! Failovers, as the journals of all nodes tell them: for a line of time, and for a person who asks what happened.
+//! Reconstructs failovers from the merged journals of all nodes, for the timeline and for `vipward explain --last`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,46 +8,46 @@ use serde_json::{Map, Value};
 
 use super::Entry;
 
-/// A group came to another node, or to the same one anew.
+/// A failover or switchover: a group elected a new master, or the same master again.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Move {
-    /// The group.
+pub struct FailoverSummary {
+    /// The group name.
     pub group: String,
-    /// The term that was won.
+    /// The term that the new master won.
     pub term: u64,
-    /// When.
+    /// When the election was first recorded.
     pub at: String,
-    /// The master before; null if none was known.
+    /// The previous master; null if none was known.
     pub from: Option<String>,
-    /// The master since.
+    /// The new master.
     pub to: String,
-    /// Why; null if nobody tells.
+    /// The cause of the failover; null if no journal records it.
     pub cause: Option<String>,
-    /// Who ordered it; null if nobody did.
+    /// The user whose command caused the switchover; otherwise null.
     pub by: Option<String>,
-    /// How long each stage took.
+    /// The duration of each stage.
     #[serde(flatten)]
-    pub stages: Stages,
-    /// The same in a few sentences.
+    pub stages: FailoverStages,
+    /// A description of the failover in a few sentences.
     pub story: Vec<String>,
 }
 
-/// The stages of a move; null where only the new master's journal would tell.
+/// The durations of a failover's stages. Only the new master's journal records them; without it they are null.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Stages {
-    /// From the last message heard of the old master to the candidacy.
+pub struct FailoverStages {
+    /// Milliseconds from the last message of the old master to the start of the election; null if unknown.
     pub detect_ms: Option<f64>,
-    /// From the candidacy to the majority.
+    /// Milliseconds from the start of the election to a majority of votes; null if unknown.
     pub elect_ms: Option<f64>,
-    /// From the majority to the cloud's answer for the last address.
+    /// Milliseconds from the majority of votes to the cloud API's response for the last address; null if unknown.
     pub claim_ms: Option<f64>,
-    /// From there to the read that confirmed it.
+    /// Milliseconds from the cloud API's last response to the read that confirmed the change; null if unknown.
     pub verify_ms: Option<f64>,
 }
 
-impl Stages {
+impl FailoverStages {
     fn read(fields: &Map<String, Value>) -> Self {
         let stage = |key: &str| fields.get(key).and_then(Value::as_f64);
         Self {
@@ -64,28 +64,28 @@ impl Stages {
     }
 }
 
-/// An order may take so long to become an election.
-const ORDERED: Duration = Duration::from_secs(150);
+/// The longest time between an operator command and an election that is attributed to it.
+const MAX_COMMAND_DELAY: Duration = Duration::from_secs(150);
 
-/// Whether a record of that kind shows a move.
-pub(super) fn is_of_a_move(event: &str) -> bool {
+/// Whether the event records an election or the end of a failover.
+pub(super) fn is_failover_event(event: &str) -> bool {
     matches!(event, "failover-finished" | "master-elected")
 }
 
-/// Whether a line of the journal is one that [`moves`] reads.
-pub(super) fn tells_of_moves(line: &str) -> bool {
+/// Whether [`summarize_failovers`] needs this journal line.
+pub(super) fn is_failover_line(line: &str) -> bool {
     // Within a text its quotes would be escaped.
     let is = |event| line.contains(&format!("\"event\":\"{event}\""));
     ["failover-finished", "master-elected", "vote-granted", "ordered"].into_iter().any(is)
 }
 
-/// Every move that the records tell of, the oldest first.
+/// Returns all failovers and switchovers in `entries`, oldest first.
 #[must_use]
-pub fn moves(entries: &[Entry]) -> Vec<Move> {
-    let told: Vec<(&Entry, Map<String, Value>)> =
+pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
+    let records: Vec<(&Entry, Map<String, Value>)> =
         entries.iter().map(|entry| (entry, entry.fields())).collect();
-    let mut moves: BTreeMap<(String, u64), Move> = BTreeMap::new();
-    for (entry, fields) in &told {
+    let mut moves: BTreeMap<(String, u64), FailoverSummary> = BTreeMap::new();
+    for (entry, fields) in &records {
         let text = |key: &str| fields.get(key).and_then(Value::as_str).map(str::to_owned);
         let finished = text("event").as_deref() == Some("failover-finished");
         if !finished && text("event").as_deref() != Some("master-elected") {
@@ -93,7 +93,7 @@ pub fn moves(entries: &[Entry]) -> Vec<Move> {
         }
         let (Some(group), Some(to)) = (text("group"), text("to")) else { continue };
         let Some(term) = fields.get("term").and_then(Value::as_u64) else { continue };
-        let known = moves.entry((group.clone(), term)).or_insert_with(|| Move {
+        let failover = moves.entry((group.clone(), term)).or_insert_with(|| FailoverSummary {
             group,
             term,
             at: entry.at.to_string(),
@@ -101,61 +101,69 @@ pub fn moves(entries: &[Entry]) -> Vec<Move> {
             to,
             cause: None,
             by: None,
-            stages: Stages::default(),
+            stages: FailoverStages::default(),
             story: Vec::new(),
         });
-        known.from = known.from.take().or(text("from"));
-        known.cause = known.cause.take().or(text("cause"));
+        failover.from = failover.from.take().or(text("from"));
+        failover.cause = failover.cause.take().or(text("cause"));
         if finished {
-            known.stages = Stages::read(fields);
+            failover.stages = FailoverStages::read(fields);
         }
     }
-    let mut moves: Vec<Move> = moves.into_values().collect();
+    let mut moves: Vec<FailoverSummary> = moves.into_values().collect();
     moves.sort_by(|a, b| a.at.cmp(&b.at));
     // Who never had the addresses ends no outage, and begins none.
     let mut had: BTreeMap<String, bool> = BTreeMap::new();
-    for known in &mut moves {
-        known.by = ordered_by(known, &told);
-        let has = known.stages.claim_ms.is_some() || !speaks_since(known, &told);
-        let served = had.insert(known.group.clone(), has);
-        known.story = story(known, served.unwrap_or(true), &told);
+    for failover in &mut moves {
+        failover.by = ordered_by(failover, &records);
+        let has = failover.stages.claim_ms.is_some() || !has_later_records(failover, &records);
+        let served = had.insert(failover.group.clone(), has);
+        failover.story = describe(failover, served.unwrap_or(true), &records);
     }
     moves
 }
 
-/// Whether the new master's own journal is among them: nobody else tells that it has the addresses.
-fn speaks_since(known: &Move, told: &[(&Entry, Map<String, Value>)]) -> bool {
-    let Ok(at) = known.at.parse::<jiff::Timestamp>() else { return false };
-    told.iter().any(|(entry, fields)| {
+/// Whether the new master has records after the election. Only its own journal shows that it claimed the addresses.
+fn has_later_records(failover: &FailoverSummary, records: &[(&Entry, Map<String, Value>)]) -> bool {
+    let Ok(at) = failover.at.parse::<jiff::Timestamp>() else { return false };
+    records.iter().any(|(entry, fields)| {
         let text = |key: &str| fields.get(key).and_then(Value::as_str);
-        entry.at > at && text("node") == Some(&known.to) && text("event") != Some("journal-untold")
+        entry.at > at
+            && text("node") == Some(&failover.to)
+            && text("event") != Some("journal-untold")
     })
 }
 
-fn ordered_by(known: &Move, told: &[(&Entry, Map<String, Value>)]) -> Option<String> {
-    if !matches!(known.cause.as_deref(), Some("switchover" | "resigned")) {
+fn ordered_by(
+    failover: &FailoverSummary,
+    records: &[(&Entry, Map<String, Value>)],
+) -> Option<String> {
+    if !matches!(failover.cause.as_deref(), Some("switchover" | "resigned")) {
         return None;
     }
-    let at: jiff::Timestamp = known.at.parse().ok()?;
+    let at: jiff::Timestamp = failover.at.parse().ok()?;
     let is = |fields: &Map<String, Value>, key: &str, value: &str| {
         fields.get(key).and_then(Value::as_str) == Some(value)
     };
-    let orders = told.iter().rev().filter(|(entry, fields)| {
+    let orders = records.iter().rev().filter(|(entry, fields)| {
         let before = at.duration_since(entry.at).as_millis();
-        (0..=i128::try_from(ORDERED.as_millis()).unwrap_or(i128::MAX)).contains(&before)
+        (0..=i128::try_from(MAX_COMMAND_DELAY.as_millis()).unwrap_or(i128::MAX)).contains(&before)
             && is(fields, "event", "ordered")
-            && (is(fields, "group", &known.group) || !fields.contains_key("group"))
+            && (is(fields, "group", &failover.group) || !fields.contains_key("group"))
     });
     let by = orders.filter_map(|(_, fields)| fields.get("by")?.as_str()).next();
     by.map(str::to_owned)
 }
 
-/// What happened, in a few sentences.
-#[must_use]
-pub fn story(known: &Move, served: bool, told: &[(&Entry, Map<String, Value>)]) -> Vec<String> {
-    let Move { group, term, to, stages, .. } = known;
-    let from = known.from.as_deref().unwrap_or("the master before");
-    let why = match known.cause.as_deref() {
+/// Describes a failover in a few sentences.
+fn describe(
+    failover: &FailoverSummary,
+    served: bool,
+    records: &[(&Entry, Map<String, Value>)],
+) -> Vec<String> {
+    let FailoverSummary { group, term, to, stages, .. } = failover;
+    let from = failover.from.as_deref().unwrap_or("the master before");
+    let why = match failover.cause.as_deref() {
         Some("master-crashed") => {
             format!("The process of {from} died: its connections were refused.")
         }
@@ -165,7 +173,7 @@ pub fn story(known: &Move, served: bool, told: &[(&Entry, Map<String, Value>)]) 
             )
         }
         Some("check-failed") => format!("A fatal check failed on {from}, and {to} was better."),
-        Some("switchover") => match &known.by {
+        Some("switchover") => match &failover.by {
             Some(by) => format!("{by} ordered a switchover."),
             None => "An operator ordered a switchover.".into(),
         },
@@ -176,7 +184,7 @@ pub fn story(known: &Move, served: bool, told: &[(&Entry, Map<String, Value>)]) 
             format!("{to} has the higher priority and was well for long enough (preempt = true).")
         }
         Some("preventive") => format!("{from} could not make its cloud calls, and {to} could."),
-        Some("startup") if known.from.as_deref() == Some(to.as_str()) => {
+        Some("startup") if failover.from.as_deref() == Some(to.as_str()) => {
             format!("The daemon of {to} had restarted; the addresses stayed where they were.")
         }
         Some("startup") => "The cluster started, and had no master yet.".into(),
@@ -185,7 +193,7 @@ pub fn story(known: &Move, served: bool, told: &[(&Entry, Map<String, Value>)]) 
         None => "No journal tells the cause.".into(),
     };
     let mut story = vec![why];
-    let mut voters: Vec<&str> = told
+    let mut voters: Vec<&str> = records
         .iter()
         .filter(|(_, fields)| {
             let is =
@@ -200,9 +208,9 @@ pub fn story(known: &Move, served: bool, told: &[(&Entry, Map<String, Value>)]) 
         .collect();
     voters.sort_unstable();
     voters.dedup();
-    let planned = matches!(known.cause.as_deref(), Some("switchover" | "resigned" | "startup"));
+    let planned = matches!(failover.cause.as_deref(), Some("switchover" | "resigned" | "startup"));
     // The master was heard until then, and its balancer had failed before.
-    let failed = known.cause.as_deref() == Some("check-failed");
+    let failed = failover.cause.as_deref() == Some("check-failed");
     let stood = stages
         .detect_ms
         .filter(|_| !planned && !failed)
@@ -214,7 +222,7 @@ pub fn story(known: &Move, served: bool, told: &[(&Entry, Map<String, Value>)]) 
     };
     let took = stages.elect_ms.map_or_else(String::new, |ms| format!(" within {}", millis(ms)));
     story.push(format!("{to} stood for election{stood}, and won term {term}{votes}{took}."));
-    if known.from.as_deref() == Some(to.as_str()) {
+    if failover.from.as_deref() == Some(to.as_str()) {
         return story; // Nothing moved.
     }
     if let Some(claim) = stages.claim_ms {
@@ -279,8 +287,8 @@ mod tests {
             ),
         ];
         // A node that is asked for its part of the story tells all of that.
-        assert!(entries.iter().all(|entry| tells_of_moves(&entry.line)));
-        let moves = moves(&entries);
+        assert!(entries.iter().all(|entry| is_failover_line(&entry.line)));
+        let moves = summarize_failovers(&entries);
         assert_eq!(moves.len(), 1);
         assert_eq!((moves[0].from.as_deref(), moves[0].to.as_str()), (Some("lb-a"), "lb-b"));
         assert_eq!(
@@ -307,7 +315,7 @@ mod tests {
             (untold, "Clients were without web for at most 3.0 ms."),
         ] {
             let entries = [entry(1, first.clone()), entry(2, of_b), entry(3, second.clone())];
-            let moves = moves(&entries);
+            let moves = summarize_failovers(&entries);
             assert_eq!(moves[1].story.last().unwrap(), last);
         }
     }
@@ -329,7 +337,7 @@ mod tests {
                 "to": "lb-b", "cause": "switchover"}),
             ),
         ];
-        let moves = moves(&entries);
+        let moves = summarize_failovers(&entries);
         assert_eq!(moves[0].by.as_deref(), Some("alice"));
         assert_eq!(
             moves[0].story,
