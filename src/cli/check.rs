@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use vipward_admin::api::{CheckReport, Client, FindingSeverity, StatusDocument};
 use vipward_aws::arbiter::{self, Arbiter};
-use vipward_cloud::{Mover, command};
+use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config};
 use vipward_core::BootId;
 use vipward_host::consistency;
@@ -89,9 +89,9 @@ async fn move_here(identified: &Identified, id: &str) -> Exit {
     let settings = daemon::cloud_settings(&identified.config, identified.me).programs;
     let mut findings = Findings::default();
     let mut tell = |line| match line {
-        command::Line::Holds(what) => findings.good(what),
-        command::Line::Fails(what) => findings.problem(&what),
-        command::Line::NotTried(what) => err(format_args!("warning: not tried: {what}")),
+        command::ContractCheck::Passed(what) => findings.good(what),
+        command::ContractCheck::Failed(what) => findings.problem(&what),
+        command::ContractCheck::Skipped(what) => err(format_args!("warning: not tried: {what}")),
     };
     if let Err(why) = command::try_move(&settings, id, &mut tell).await {
         return report_run_error(&RunError::Usage(format!("error: --try-move: {why}")));
@@ -205,14 +205,14 @@ fn check_certificate(config: &Config, name: &str, findings: &mut Findings) -> Op
 fn check_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
     let peer = config.nodes.get(report.peer.index()).map_or("?", |node| node.name.as_str());
     let link = report.link.index();
-    if let Some(why) = &report.in_clear {
+    if let Some(why) = &report.plaintext_reason {
         err(format_args!("warning: link {link} without TLS: {peer} {why}"));
     }
     match &report.result {
         Ok(round_trip) => {
             check_round_trip(config, peer, link, *round_trip, findings);
         }
-        Err(error) if error.is_silence() => {
+        Err(error) if error.is_unreachable() => {
             err(format_args!("warning: link {link} to {peer}: {error}"));
         }
         Err(error) => findings.problem(&format!("link {link} to {peer}: {error}")),
@@ -243,7 +243,7 @@ async fn try_cloud(identified: &Identified, findings: &mut Findings) {
         Ok(cloud) => cloud,
         Err(error) => return findings.problem(&error.to_string()),
     };
-    cloud.settled(CLOUD_READY_TIMEOUT).await;
+    cloud.wait_ready(CLOUD_READY_TIMEOUT).await;
     let problems = cloud.whole_preflight().await;
     if problems.is_empty() {
         findings.good("cloud: every call that a takeover needs is permitted");
@@ -258,14 +258,14 @@ async fn try_cloud(identified: &Identified, findings: &mut Findings) {
         return;
     };
     let Some(ec2) = cloud.ec2() else { return };
-    let arbiter = Arbiter::connect(settings, ec2.sdk(), std::sync::Arc::new(()));
-    if !arbiter.settled(CLOUD_READY_TIMEOUT).await {
-        let (unfit, why) = (arbiter::UNFIT, arbiter::NO_CLIENT);
+    let arbiter = Arbiter::connect(settings, ec2.sdk_config(), std::sync::Arc::new(()));
+    if !arbiter.wait_ready(CLOUD_READY_TIMEOUT).await {
+        let (unfit, why) = (arbiter::UNUSABLE_PREFIX, arbiter::NO_REGION_MESSAGE);
         return findings.problem(&format!("{unfit}: {why}"));
     }
     match arbiter.preflight().await {
-        Some(problem) => findings.problem(&format!("{}: {problem}", arbiter::UNFIT)),
-        None => findings.good(arbiter::FIT),
+        Some(problem) => findings.problem(&format!("{}: {problem}", arbiter::UNUSABLE_PREFIX)),
+        None => findings.good(arbiter::USABLE_MESSAGE),
     }
 }
 

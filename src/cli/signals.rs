@@ -183,7 +183,7 @@ fn format_replay(own: &[Recorded], found: &[Found]) -> String {
             }
             (Follows::Spent, _) => "stays: it has moved twice that day, or a moment ago".into(),
             (Follows::Told, Signal::Load(_)) => "an alarm: load moves nothing".into(),
-            (Follows::Told, Signal::Decline(_)) => "an alarm: it is no reason to move".into(),
+            (Follows::Told, Signal::Degradation(_)) => "an alarm: it is no reason to move".into(),
         };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{FAINT}{at:.0}{FAINT:#}  {STRONG}{what}{STRONG:#}  {follows}");

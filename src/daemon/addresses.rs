@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use vipward_config as config;
-use vipward_core::{Input, Surrounding};
+use vipward_core::{Input, ProblemSource};
 
 use super::identity::{Identified, own_addresses};
 
@@ -36,7 +36,7 @@ pub(super) async fn watch(identified: Identified, inputs: mpsc::Sender<Input>) {
         problems.iter().for_each(|problem| tracing::warn!("{problem}"));
         told.clone_from(&problems);
         if inputs
-            .send(Input::Problems { with: Surrounding::LinkAddresses, problems })
+            .send(Input::Problems { with: ProblemSource::LinkAddresses, problems })
             .await
             .is_err()
         {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use vipward_admin::api::{
-    self, CheckReport, EventQuery, EventSource, ExplainDocument, Finding, Handle, MetricsSource,
-    Severity, StatusDocument, Surroundings,
+    self, CheckFinding, CheckReport, DaemonHandle, EventQuery, EventSource, ExplainDocument,
+    FindingSeverity, MetricsSource, StatusContext, StatusDocument,
 };
-use vipward_admin::journal::{Journal, Query, parse_since};
+use vipward_admin::journal::{Journal, JournalQuery, parse_since};
 use vipward_admin::names::Names;
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_aws::ec2::Ec2;
-use vipward_cloud::Mover;
+use vipward_cloud::AddressProvider;
 use vipward_core::{NodeId, Status, Timestamp};
 use vipward_host::checks::Reasons;
 use vipward_host::consistency::Consistency;
@@ -99,14 +99,14 @@ impl Runtime {
         let known = self.consistency.known();
         Some(StatusDocument::new(
             &status,
-            &Surroundings {
+            &StatusContext {
                 names: &names,
                 wall: jiff::Timestamp::now(),
                 round_trip: &|peer, link| self.stats.last_round_trip(peer, link),
                 check_reason: &|check| self.reasons.of(check),
                 check_runs: &|check| self.reasons.runs(check),
                 preflight_checked_ago: preflight_at.map(|at| clock::now().since(at)),
-                is_simulated: self.cloud.mover().ec2().is_some_and(Ec2::is_simulated),
+                is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
                 lvs: self.lvs.borrow().as_deref().map(balanced::document),
                 draining: seamless::document(&self.kept),
@@ -172,78 +172,83 @@ impl Runtime {
     async fn check(&self) -> CheckReport {
         if !self.member {
             let message = "a witness makes no calls".to_owned();
-            return CheckReport { findings: vec![Finding { severity: Severity::Ok, message }] };
+            return CheckReport {
+                findings: vec![CheckFinding { severity: FindingSeverity::Ok, message }],
+            };
         }
-        let problems = self.cloud.mover().preflight().await;
+        let problems = self.cloud.provider().preflight().await;
         if !problems.is_empty() {
-            self.cloud.doubt_preflight(); // The daemon must not go on believing in the last one.
+            self.cloud.request_preflight(); // The daemon must not go on believing in the last one.
         }
-        let mut findings: Vec<Finding> = problems
+        let mut findings: Vec<CheckFinding> = problems
             .into_iter()
-            .map(|message| Finding { severity: Severity::Error, message })
+            .map(|message| CheckFinding { severity: FindingSeverity::Error, message })
             .collect();
         if findings.is_empty() {
             let message = "every call that a takeover needs is permitted".to_owned();
-            findings.push(Finding { severity: Severity::Ok, message });
+            findings.push(CheckFinding { severity: FindingSeverity::Ok, message });
         }
-        let found = self.cloud.mover().discover().await.into_iter();
-        findings.extend(found.map(|message| Finding { severity: Severity::Ok, message }));
+        let found = self.cloud.provider().discover().await.into_iter();
+        findings
+            .extend(found.map(|message| CheckFinding { severity: FindingSeverity::Ok, message }));
         if let Some(arbiter) = &self.arbiter {
-            let tried = match arbiter.settled(ANSWER).await {
+            let tried = match arbiter.wait_ready(ANSWER).await {
                 true => arbiter.preflight().await,
-                false => Some(arbiter::NO_CLIENT.into()),
+                false => Some(arbiter::NO_REGION_MESSAGE.into()),
             };
             let (severity, message) = match tried {
-                Some(problem) => (Severity::Error, format!("{}: {problem}", arbiter::UNFIT)),
-                None => (Severity::Ok, arbiter::FIT.to_owned()),
+                Some(problem) => {
+                    (FindingSeverity::Error, format!("{}: {problem}", arbiter::UNUSABLE_PREFIX))
+                }
+                None => (FindingSeverity::Ok, arbiter::USABLE_MESSAGE.to_owned()),
             };
-            findings.push(Finding { severity, message });
+            findings.push(CheckFinding { severity, message });
         }
         findings.extend(self.status().await.and_then(|status| self.interval_finding(&status)));
         if let Some(problem) = &self.kept.borrow().problem {
             let message = format!("a planned move would break connections: {problem}");
-            findings.push(Finding { severity: Severity::Warning, message });
+            findings.push(CheckFinding { severity: FindingSeverity::Warning, message });
         }
         CheckReport { findings }
     }
 
-    async fn answer(&self, ask: api::Ask) {
+    async fn answer(&self, ask: api::AdminRequest) {
         // A reply that nobody waits for any more is no loss.
         match ask {
-            api::Ask::Status { reply } => {
+            api::AdminRequest::Status { reply } => {
                 if let Some(document) = self.document().await {
                     let _ = reply.send(document);
                 }
             }
-            api::Ask::Order { order, by, reply } => {
+            api::AdminRequest::Command { order, by, reply } => {
                 let _ = reply.send(self.order(order, &by).await);
             }
-            api::Ask::Explain { group, reply } => {
+            api::AdminRequest::Explain { group, reply } => {
                 let _ = reply.send(self.explain(group.as_deref()).await);
             }
-            api::Ask::Journals { since, reply } => {
+            api::AdminRequest::Journals { since, reply } => {
                 let _ = reply.send(self.all_journals(since.as_deref()).await);
             }
-            api::Ask::Moves { reply } => {
+            api::AdminRequest::Moves { reply } => {
                 let _ = reply.send(self.journals.moves().await);
             }
-            api::Ask::Drills { reply } => {
+            api::AdminRequest::Drills { reply } => {
                 if let Ok(reports) = serde_json::value::to_raw_value(&self.reports().await) {
                     let _ = reply.send(reports);
                 }
             }
-            api::Ask::Signals { reply } => {
+            api::AdminRequest::Signals { reply } => {
                 let _ = reply.send(self.signals().await);
             }
-            api::Ask::Tuning { reply } => {
+            api::AdminRequest::Tuning { reply } => {
                 if let Some(document) = self.tuning().await {
                     let _ = reply.send(document);
                 }
             }
-            api::Ask::Diff { node, reply } => {
+            api::AdminRequest::Diff { node, reply } => {
                 let _ = reply.send(self.diff(&node).await);
             }
-            api::Ask::Check { reply } => {
+            api::AdminRequest::Check { reply } => {
                 let _ = reply.send(self.check().await);
             }
         }
@@ -255,7 +260,7 @@ pub(super) fn handle(
     runtime: Arc<Runtime>,
     journal: Journal,
     gauges: Arc<Gauges>,
-) -> (Handle, impl Future<Output = ()> + Send) {
+) -> (DaemonHandle, impl Future<Output = ()> + Send) {
     let (asks, mut questions) = mpsc::channel(QUESTIONS);
     let live = watch::Sender::new(Arc::from(""));
     let watched = Arc::new(Notify::new());
@@ -265,8 +270,8 @@ pub(super) fn handle(
         let EventQuery { since, after, follow } = query.clone();
         // A reader with an id that is not ours gets what comes from now on.
         let after = after.and_then(|after| after.parse().ok());
-        let query = Query { since, after, follow };
-        journal.stream(&query).map_err(|error| error.to_string())
+        let query = JournalQuery { since, after, follow };
+        journal.stream(&query).map_err(Into::into)
     });
     let metrics: MetricsSource = Arc::new(move || Box::pin(Arc::clone(&gauges).render()));
     let answering = async move {
@@ -279,5 +284,5 @@ pub(super) fn handle(
     let both = async move {
         tokio::join!(answering, showing);
     };
-    (Handle { asks, events, metrics, live, watched }, both)
+    (DaemonHandle { requests: asks, events, metrics, live, subscriber_added: watched }, both)
 }

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use vipward_admin::api::{BalancedDocument, LvsDocument, ServerDocument};
-use vipward_admin::telemetry::{Balanced, Metrics};
+use vipward_admin::api::{LvsDocument, LvsServerDocument, LvsServiceDocument};
+use vipward_admin::telemetry::{LvsServiceLoad, Metrics};
 use vipward_host::lvs::{Service, View};
 
 /// For `status --json`.
 pub(super) fn document(view: &View) -> LvsDocument {
-    let server = |server: &vipward_host::lvs::Server| ServerDocument {
+    let server = |server: &vipward_host::lvs::Server| LvsServerDocument {
         address: server.at.to_string(),
         weight: server.weight,
         active: server.active,
         inactive: server.inactive,
     };
-    let service = |service: &Service| BalancedDocument {
+    let service = |service: &Service| LvsServiceDocument {
         name: service.name.to_string(),
         scheduler: service.scheduler.clone(),
         connections_per_second: service.connections_per_second,
@@ -41,14 +41,14 @@ impl Measured {
         let services = view.map_or(&[][..], |view| &view.services);
         let present = services.iter().map(|service| service.name.to_string()).collect();
         for gone in self.0.difference(&present) {
-            metrics.balanced(gone, &Balanced::default());
+            metrics.lvs_service(gone, &LvsServiceLoad::default());
         }
         for service in services {
             let up = service.servers.iter().filter(|server| server.weight > 0).count();
             let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-            metrics.balanced(
+            metrics.lvs_service(
                 &service.name.to_string(),
-                &Balanced {
+                &LvsServiceLoad {
                     connections: service
                         .servers
                         .iter()

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use vipward_admin::names::Names;
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{self as config, Config, Problem};
-use vipward_core::{Input, Surrounding};
+use vipward_core::{Input, ProblemSource};
 use vipward_transport::{Identity, IdentityError, Pem, Stats, Tls};
 
 /// How often the files are looked at.
@@ -74,7 +74,7 @@ impl Certificates {
 
     /// Until when the certificate is accepted, if there is one.
     pub(crate) fn ends(&self) -> Option<String> {
-        self.tls.borrow().identity().map(|identity| identity.ends())
+        self.tls.borrow().identity().map(|identity| identity.expiry_time())
     }
 
     /// Reads the files of a new configuration. `in_clear` are the peers that speak without TLS.
@@ -132,13 +132,13 @@ impl Certificates {
             }
             let problems = self.problems(&stats, &Arc::clone(&names.borrow()));
             if let Some(identity) = self.tls.borrow().identity() {
-                metrics.certificate_expiry(identity.left());
+                metrics.certificate_expiry(identity.time_to_expiry());
             }
             if problems != told {
                 told.clone_from(&problems);
                 let problems = problems.into_iter().map(Arc::from).collect();
                 if inputs
-                    .send(Input::Problems { with: Surrounding::Certificates, problems })
+                    .send(Input::Problems { with: ProblemSource::Certificates, problems })
                     .await
                     .is_err()
                 {
@@ -158,7 +158,7 @@ impl Certificates {
         } else {
             match load(&state.config, files, &state.name) {
                 Ok((identity, content)) => {
-                    tracing::info!(ends = identity.ends(), "the certificate was renewed");
+                    tracing::info!(ends = identity.expiry_time(), "the certificate was renewed");
                     self.tls.send_replace(policy(files, Arc::new(identity)));
                     state.used = Some(content);
                     state.refused = None;
@@ -175,14 +175,14 @@ impl Certificates {
     fn problems(&self, stats: &Stats, names: &Names) -> Vec<String> {
         let mut problems = Vec::new();
         if let Some(identity) = self.tls.borrow().clone().identity() {
-            let (left, ends) = (identity.left(), identity.ends());
+            let (left, ends) = (identity.time_to_expiry(), identity.expiry_time());
             if let Some(refused) = &self.files().refused {
                 problems.push(format!(
                     "the new files cannot be used, and the certificate of before stays, which ends \
                      {ends}: {refused}"
                 ));
             }
-            if let Some(begins) = identity.begins() {
+            if let Some(begins) = identity.future_start_time() {
                 problems.push(format!(
                     "this node's certificate begins {begins}, and peers refuse it until then; is \
                      the clock right?"
@@ -192,7 +192,7 @@ impl Certificates {
                     "this node's certificate ended {ends}: connections that are open stay, and \
                      peers refuse new ones; renew it now"
                 ));
-            } else if left < SOON.min(identity.life() / 5) {
+            } else if left < SOON.min(identity.validity_period() / 5) {
                 problems.push(format!("this node's certificate ends {ends}; renew it"));
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
-use vipward_core::{Input, Surrounding};
+use vipward_core::{Input, ProblemSource};
 
 /// From one look to the next: an alarm ends so long after the last connection that had to go.
 const PACE: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ impl Crowding {
                            let health checkers and monitoring in, and nobody else";
             let problems = if crowded { vec![problem.into()] } else { Vec::new() };
             if inputs
-                .send(Input::Problems { with: Surrounding::ReadOnlyPort, problems })
+                .send(Input::Problems { with: ProblemSource::ReadOnlyPort, problems })
                 .await
                 .is_err()
             {

@@ -9,7 +9,7 @@ use vipward_admin::api::{DrillRequest, DrillStepDocument};
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_core::{
-    Digest, Drill, DrillEnd, DrillKind, DrillOrder, DrillStep, DrillVerdict, Event, EventKind,
+    Digest, Drill, DrillCommand, DrillEnd, DrillKind, DrillStep, DrillVerdict, Event, EventKind,
 };
 
 use super::ask::Runtime;
@@ -35,7 +35,7 @@ impl Runtime {
             observer: request.observer.as_deref().map(node).transpose()?,
             lasts: Duration::from_millis(request.lasts_ms),
         };
-        let order = DrillOrder { drill, step: step(&request.step)? };
+        let order = DrillCommand { drill, step: step(&request.step)? };
         let to = node(&request.to)?;
         let (reply, outcome) = oneshot::channel();
         let stopping = || "the daemon is stopping".to_owned();

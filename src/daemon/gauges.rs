@@ -66,7 +66,7 @@ impl Gauges {
         }
         last.services.observe(runtime.lvs.borrow().as_deref(), metrics);
         signals::measure(runtime.signals.view.borrow().as_deref(), metrics);
-        if let Some(left) = runtime.cloud.mover().ec2().and_then(Ec2::credentials_expiry) {
+        if let Some(left) = runtime.cloud.provider().ec2().and_then(Ec2::credentials_expiry) {
             metrics.credentials_expiry(left);
         }
         last.at = Some(clock::now());

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, oneshot};
 use vipward_cloud as cloud;
 use vipward_core::{
-    ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillOrder, Event, EventKind, Explanation,
+    ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillCommand, Event, EventKind, Explanation,
     GroupId, Input, Node, NodeId, OperatorId, OperatorResult, Output, Permit, Status, Switchover,
     Timestamp,
 };
@@ -49,7 +49,7 @@ pub(crate) enum Command {
     /// The list in the file is the cluster's.
     Bootstrap,
     /// How far a drill is, for that voter.
-    Drill(NodeId, DrillOrder),
+    Drill(NodeId, DrillCommand),
 }
 
 impl Command {
@@ -87,7 +87,7 @@ pub(crate) struct Heart {
     operators: HashMap<OperatorId, oneshot::Sender<OperatorResult>>,
     last_operator: u64,
     /// Cloud calls that have not ended.
-    ordered: cloud::Ordered,
+    ordered: cloud::PendingCalls,
     /// What could not be handed over, in the words by which the core hears of it.
     undone: Vec<Input>,
 }
@@ -99,7 +99,7 @@ impl Heart {
             hands,
             operators: HashMap::new(),
             last_operator: 0,
-            ordered: cloud::Ordered::default(),
+            ordered: cloud::PendingCalls::default(),
             undone: Vec::new(),
         }
     }
@@ -166,7 +166,7 @@ impl Heart {
     /// One step, its orders carried out. Whether it was the last.
     fn step(&mut self, input: Input) -> bool {
         if let Input::CallFinished { call, .. } = &input
-            && !self.ordered.end(*call)
+            && !self.ordered.finish(*call)
         {
             return false; // It was revoked, and the core has heard so.
         }
@@ -207,9 +207,9 @@ impl Heart {
                 }
             }
             Output::Call(call) => {
-                if let Err(error) = self.hands.queues.calls.try_send(self.ordered.order(call)) {
+                if let Err(error) = self.hands.queues.calls.try_send(self.ordered.register(call)) {
                     let call = error.into_inner().into_call();
-                    self.ordered.end(call.id);
+                    self.ordered.finish(call.id);
                     self.undone.push(not_made(&call));
                 }
             }

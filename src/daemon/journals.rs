@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use tokio::sync::{Mutex as Turns, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use vipward_admin::journal::{self, Entry, Journal, Move, Record};
+use vipward_admin::journal::{self, Entry, FailoverSummary, Journal, Record};
 use vipward_admin::names::Names;
 use vipward_core::{self as core, NodeId};
 use vipward_sys::clock;
-use vipward_transport::{Asked, Fetcher, ManifestRefusal, ManifestRequest};
+use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
 /// So much of a journal is told: its newest lines.
 const MOST: usize = 4 << 20;
@@ -43,7 +43,7 @@ struct Read {
     at: core::Timestamp,
     /// How many this node's journal had told of.
     known: u64,
-    moves: Arc<Vec<Move>>,
+    moves: Arc<Vec<FailoverSummary>>,
 }
 
 /// A text that a peer reads part by part.
@@ -70,9 +70,9 @@ impl Journals {
     }
 
     /// Answers a peer that asks for this node's.
-    pub(crate) async fn answer(&self, request: ManifestRequest) {
-        let Asked::Journal { since_ms, offset, of_moves } = request.asked else {
-            return request.refuse(ManifestRefusal::Gone);
+    pub(crate) async fn answer(&self, request: IncomingQuery) {
+        let PeerQuery::Journal { since_ms, offset, moves_only: of_moves } = request.query else {
+            return request.refuse(QueryRefusal::Gone);
         };
         let text = match offset {
             0 => {
@@ -90,7 +90,7 @@ impl Journals {
             }
             _ => match self.kept(request.from, since_ms) {
                 Some(text) => text,
-                None => return request.refuse(ManifestRefusal::Changed),
+                None => return request.refuse(QueryRefusal::Changed),
             },
         };
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -118,7 +118,7 @@ impl Journals {
 
     async fn newest(&self, since: Timestamp, of_moves: bool) -> Vec<u8> {
         let own = self.own.clone();
-        spawn_blocking(move || own.newest(since, of_moves, MOST)).await.unwrap_or_default()
+        spawn_blocking(move || own.tail(since, of_moves, MOST)).await.unwrap_or_default()
     }
 
     /// The records of all nodes since then, in order. For a node that does not tell its own there is a record that
@@ -139,26 +139,28 @@ impl Journals {
             let told = timeout(PATIENCE, session.journal(after, of_moves)).await;
             told.map_err(|_| format!("it took longer than {PATIENCE:?}"))
                 .and_then(|told| told.map_err(|error| error.to_string()))
-                .unwrap_or_else(|why| Record::untold(&node.name, &why).into_bytes())
+                .unwrap_or_else(|why| Record::unavailable_line(&node.name, &why).into_bytes())
         });
         let (own, mut journals) =
             tokio::join!(self.newest(since, of_moves), futures_util::future::join_all(reading));
         journals.push(own);
         // Megabytes are taken apart here.
-        spawn_blocking(move || journal::in_order(&journals)).await.unwrap_or_default()
+        spawn_blocking(move || journal::merge_by_time(&journals)).await.unwrap_or_default()
     }
 
     /// The moves of the last day.
-    pub(crate) async fn moves(&self) -> Arc<Vec<Move>> {
+    pub(crate) async fn moves(&self) -> Arc<Vec<FailoverSummary>> {
         let mut known = self.moves.lock().await;
-        let told = self.own.moves();
+        let told = self.own.failover_records();
         let fresh = |read: &&Read| read.known == told && clock::now().since(read.at) < FRESH;
         if let Some(read) = known.as_ref().filter(fresh) {
             return Arc::clone(&read.moves);
         }
         let since = Timestamp::now().checked_sub(DAY).unwrap_or(Timestamp::MIN);
         let entries = self.read(since, true).await;
-        let moves = spawn_blocking(move || journal::moves(&entries)).await.unwrap_or_default();
+        let moves = spawn_blocking(move || journal::summarize_failovers(&entries))
+            .await
+            .unwrap_or_default();
         let moves = Arc::new(moves);
         *known = Some(Read { at: clock::now(), known: told, moves: Arc::clone(&moves) });
         moves

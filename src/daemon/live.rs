@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use vipward_admin::journal::{Journal, Query};
+use vipward_admin::journal::{Journal, JournalQuery};
 
 use super::ask::Runtime;
 
@@ -23,7 +23,7 @@ pub(super) async fn show(
 ) {
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let follow = Query { follow: true, ..Query::default() };
+    let follow = JournalQuery { follow: true, ..JournalQuery::default() };
     let Ok(mut happened) = journal.stream(&follow) else { return };
     loop {
         tokio::select! {

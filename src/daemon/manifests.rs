@@ -11,7 +11,7 @@ use vipward_host::consistency::{Consistency, Content, Known, Peers, Session};
 use vipward_host::prevention::View;
 use vipward_manifest::{EntryName, Hash, Manifest, Refused};
 use vipward_transport::{
-    self as transport, Asked, Fetcher, ManifestRefusal, ManifestRequest, Stats,
+    self as transport, Fetcher, IncomingQuery, PeerQuery, QueryRefusal, Stats,
 };
 
 use super::journals::Journals;
@@ -25,7 +25,7 @@ const FORGET: Duration = Duration::from_secs(10);
 pub(crate) struct OverLinks(pub(crate) Fetcher);
 
 /// One of them, over one connection.
-pub(crate) struct OverLink(transport::Session);
+pub(crate) struct OverLink(transport::FetchSession);
 
 impl Peers for OverLinks {
     type Session = OverLink;
@@ -55,14 +55,14 @@ pub(super) struct Told {
     pub(super) stats: Arc<Stats>,
     pub(super) names: watch::Receiver<Arc<Names>>,
     /// Who keeps connections alive over a move.
-    pub(super) seamless: mpsc::Sender<ManifestRequest>,
+    pub(super) seamless: mpsc::Sender<IncomingQuery>,
 }
 
 /// Answers peers, one after another: each gets a page or a part at a time.
 pub(crate) async fn serve<P: Peers>(
     consistency: Consistency<P>,
     Told { journals, signals, stats, names, seamless }: Told,
-    mut requests: mpsc::Receiver<ManifestRequest>,
+    mut requests: mpsc::Receiver<IncomingQuery>,
 ) {
     let content = Content::default();
     let mut pace = interval(FORGET);
@@ -75,22 +75,22 @@ pub(crate) async fn serve<P: Peers>(
             }
         };
         let Some(request) = request else { return };
-        if matches!(request.asked, Asked::Journal { .. }) {
+        if matches!(request.query, PeerQuery::Journal { .. }) {
             journals.answer(request).await;
             continue;
         }
-        if request.asked == Asked::Signals {
+        if request.query == PeerQuery::HostMetrics {
             let values = signals::values(signals.borrow().as_deref());
             request.chunk(u64::try_from(values.len()).unwrap_or(u64::MAX), &values);
             continue;
         }
-        if matches!(request.asked, Asked::Seam { .. }) {
+        if matches!(request.query, PeerQuery::Drain { .. }) {
             if let Err(error) = seamless.try_send(request) {
-                error.into_inner().refuse(ManifestRefusal::Busy);
+                error.into_inner().refuse(QueryRefusal::Busy);
             }
             continue;
         }
-        if request.asked == Asked::Heard {
+        if request.query == PeerQuery::HeartbeatStats {
             let heard = tuning::heard(&stats, &names.borrow());
             let heard = serde_json::to_vec(&heard).unwrap_or_default();
             request.chunk(u64::try_from(heard.len()).unwrap_or(u64::MAX), &heard);
@@ -98,13 +98,13 @@ pub(crate) async fn serve<P: Peers>(
         }
         match consistency.known() {
             Some(known) => answer(&content, &known, request).await,
-            None => request.refuse(ManifestRefusal::Unserved),
+            None => request.refuse(QueryRefusal::Unserved),
         }
     }
 }
 
-async fn answer(content: &Content, known: &Arc<Known>, request: ManifestRequest) {
-    let Asked::Chunk { name, digest, offset } = request.asked.clone() else {
+async fn answer(content: &Content, known: &Arc<Known>, request: IncomingQuery) {
+    let PeerQuery::Chunk { name, digest, offset } = request.query.clone() else {
         request.page(&known.manifest, known.digest);
         return;
     };
@@ -114,12 +114,12 @@ async fn answer(content: &Content, known: &Arc<Known>, request: ManifestRequest)
             let total = u64::try_from(whole.len()).unwrap_or(u64::MAX);
             request.chunk(total, whole.get(offset..).unwrap_or_default());
         }
-        Err(Refused::Gone) => request.refuse(ManifestRefusal::Gone),
-        Err(Refused::Changed) => request.refuse(ManifestRefusal::Changed),
-        Err(Refused::DigestOnly) => request.refuse(ManifestRefusal::DigestOnly),
+        Err(Refused::Gone) => request.refuse(QueryRefusal::Gone),
+        Err(Refused::Changed) => request.refuse(QueryRefusal::Changed),
+        Err(Refused::DigestOnly) => request.refuse(QueryRefusal::DigestOnly),
         Err(Refused::None(why)) => {
             tracing::info!(entry = name.words(), "its content cannot be told: {why}");
-            request.refuse(ManifestRefusal::Gone);
+            request.refuse(QueryRefusal::Gone);
         }
     }
 }

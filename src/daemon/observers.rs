@@ -48,11 +48,11 @@ impl transport::Observer for Told {
     }
 
     fn rejected(&self, reason: Rejection) {
-        self.metrics.rejected(reason.as_str());
+        self.metrics.message_rejected(reason.as_str());
     }
 
     fn refused(&self, peer: NodeId, reason: Rejection) {
-        self.metrics.refused(&self.names.borrow(), peer, reason.as_str());
+        self.metrics.refused_by_peer(&self.names.borrow(), peer, reason.as_str());
     }
 }
 
@@ -64,18 +64,18 @@ pub(super) struct Counted {
     pub(super) arbiter: Arc<OnceLock<Arbiter>>,
 }
 
-impl cloud::Observer for Counted {
+impl cloud::CallObserver for Counted {
     fn call(&self, operation: &'static str, outcome: &'static str, took: Duration) {
         self.metrics.cloud_call(operation, outcome, took);
         if (operation, outcome) == ("AssociateAddress", "ok")
             && let Some(arbiter) = self.arbiter.get()
         {
-            arbiter.way_out_changed();
+            arbiter.reset_connections();
         }
     }
 }
 
-impl arbiter::Observer for Counted {
+impl arbiter::ArbiterObserver for Counted {
     fn call(&self, operation: &'static str, outcome: &'static str, took: Duration) {
         self.metrics.cloud_call(operation, outcome, took);
         if outcome != "ok" {
@@ -105,7 +105,8 @@ impl hooks::Observer for HookTold {
         };
         let names = self.names.borrow();
         self.traces.hook((hook.group, hook.term), (point, outcome.as_str()), *took, &names);
-        let record = Record::about(hook.group, hook.term, hook.cause, &names, "hook-finished");
+        let record =
+            Record::with_context(hook.group, hook.term, hook.cause, &names, "hook-finished");
         self.journal.write(
             record
                 .with("hook", point)

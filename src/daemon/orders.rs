@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use vipward_admin::api::{AdmitOrder, BootstrapOrder, MaintenanceOrder, Order, SwitchoverOrder};
+use vipward_admin::api::{
+    AdmitCommand, BootstrapCommand, MaintenanceCommand, OperatorCommand, SwitchoverCommand,
+};
 use vipward_admin::journal::Record;
 use vipward_admin::names::Names;
 use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Switchover};
@@ -13,9 +15,9 @@ use super::heart::{Ask, Command};
 
 impl Runtime {
     /// Passes the order on to the core, and puts its outcome into a sentence.
-    pub(super) async fn order(&self, order: Order, by: &str) -> Result<String, String> {
+    pub(super) async fn order(&self, order: OperatorCommand, by: &str) -> Result<String, String> {
         let names = Arc::clone(&self.names.borrow());
-        if let Order::Drill(request) = &order {
+        if let OperatorCommand::Drill(request) = &order {
             return self.drill(request).await;
         }
         let (command, record) = read(&order, &names)?;
@@ -105,7 +107,7 @@ fn about(refusal: &Refusal) -> Option<Option<NodeId>> {
 
 /// An order in the core's words, and its record once it is known who gave it.
 fn read<'a>(
-    order: &'a Order,
+    order: &'a OperatorCommand,
     names: &'a Names,
 ) -> Result<(Command, impl FnOnce(&str) -> Record + use<'a>), String> {
     let node = |name: &str| {
@@ -114,7 +116,7 @@ fn read<'a>(
             .ok_or_else(|| format!("no node is named {name:?}; see `vipward status`"))
     };
     let (command, word, group, about) = match order {
-        Order::Switchover(SwitchoverOrder { group, to, force }) => {
+        OperatorCommand::Switchover(SwitchoverCommand { group, to, force }) => {
             let id = names
                 .group_named(group)
                 .ok_or_else(|| format!("no group is named {group:?}; see `vipward status`"))?;
@@ -122,26 +124,28 @@ fn read<'a>(
             let switchover = Switchover { group: id, to: successor, force: *force };
             (Command::Switchover(switchover), "switchover", Some(group), to.as_deref())
         }
-        Order::Maintenance(MaintenanceOrder { node: name, on }) => {
+        OperatorCommand::Maintenance(MaintenanceCommand { node: name, on }) => {
             let name = name.as_deref().unwrap_or(names.my_name());
             let word = if *on { "maintenance-on" } else { "maintenance-off" };
             (Command::Maintenance(node(name)?, *on), word, None, Some(name))
         }
-        Order::Admit(AdmitOrder { node: name }) => {
+        OperatorCommand::Admit(AdmitCommand { node: name }) => {
             (Command::Admit(node(name)?), "admit", None, Some(name.as_str()))
         }
-        Order::Bootstrap(BootstrapOrder {}) => (Command::Bootstrap, "bootstrap", None, None),
-        Order::Drill(_) => return Err("a drill is told step by step".to_owned()),
+        OperatorCommand::Bootstrap(BootstrapCommand {}) => {
+            (Command::Bootstrap, "bootstrap", None, None)
+        }
+        OperatorCommand::Drill(_) => return Err("a drill is told step by step".to_owned()),
     };
     let record = move |by: &str| {
-        let record = Record::ordered(word, by).with("peer", about);
+        let record = Record::operator_command(word, by).with("peer", about);
         group.map_or(record.clone(), |group| record.of_group(group))
     };
     Ok((command, record))
 }
 
-fn describe(done: Done, order: &Order, names: &Names) -> String {
-    let group = if let Order::Switchover(it) = order { it.group.as_str() } else { "" };
+fn describe(done: Done, order: &OperatorCommand, names: &Names) -> String {
+    let group = if let OperatorCommand::Switchover(it) = order { it.group.as_str() } else { "" };
     match done {
         Done::Leads(node) => {
             format!("{} leads {group} now and holds its addresses", names.node(node))

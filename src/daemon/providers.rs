@@ -5,15 +5,15 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use tokio::sync::watch;
 use vipward_aws::ec2::{self, CloudStartError, Ec2, Mac};
-use vipward_cloud::command::{self, Programs};
+use vipward_cloud::command::{self, CommandProvider};
 use vipward_cloud::fence::Fence;
-use vipward_cloud::{Answer, Caller, Mover};
+use vipward_cloud::{AddressProvider, CallExecutor, ProviderResponse};
 use vipward_core::{
     AddressId, AddressKind, AssociationId, CallOutcome, Condition, GroupId, Observation,
 };
 
 /// Executes cloud calls with the providers of the configuration.
-pub(crate) type Cloud = Caller<Way>;
+pub(crate) type Cloud = CallExecutor<Way>;
 
 /// What each cloud needs to know.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Settings {
 #[derive(Clone)]
 pub(crate) struct Way {
     ec2: Option<Ec2>,
-    programs: Programs,
+    programs: CommandProvider,
 }
 
 impl Way {
@@ -42,7 +42,7 @@ impl Way {
             Some(settings) => Some(Ec2::connect(settings).await?),
             None => None,
         };
-        Ok(Self { ec2, programs: Programs::new(settings.programs) })
+        Ok(Self { ec2, programs: CommandProvider::new(settings.programs) })
     }
 
     /// EC2, if anything needs it; what only that cloud has is asked there.
@@ -68,7 +68,7 @@ impl Way {
 
     /// What stands in the way of a takeover, each address tried: for a node that is asked once.
     pub(crate) async fn whole_preflight(&self) -> Vec<String> {
-        together(self.ec2.as_ref().map(Ec2::whole_preflight), self.programs.preflight()).await
+        together(self.ec2.as_ref().map(Ec2::full_preflight), self.programs.preflight()).await
     }
 
     /// A line for each thing found.
@@ -88,15 +88,15 @@ async fn together(
     all
 }
 
-fn nobody<T>() -> Answer<T> {
+fn nobody<T>() -> ProviderResponse<T> {
     CallOutcome::Error { what: "no cloud of the configuration has such an address".into() }.into()
 }
 
-impl Mover for Way {
-    async fn settled(&self, at_most: Duration) -> bool {
+impl AddressProvider for Way {
+    async fn wait_ready(&self, at_most: Duration) -> bool {
         match &self.ec2 {
-            Some(ec2) => ec2.settled(at_most).await,
-            None => self.programs.settled(at_most).await,
+            Some(ec2) => ec2.wait_ready(at_most).await,
+            None => self.programs.wait_ready(at_most).await,
         }
     }
 
@@ -114,7 +114,7 @@ impl Mover for Way {
         group: GroupId,
         kind: AddressKind,
         addresses: &[AddressId],
-    ) -> Answer<Vec<Observation>> {
+    ) -> ProviderResponse<Vec<Observation>> {
         match (kind, &self.ec2) {
             (AddressKind::Command { .. }, _) => self.programs.observe(group, kind, addresses).await,
             (_, Some(ec2)) => ec2.observe(group, kind, addresses).await,
@@ -128,9 +128,9 @@ impl Mover for Way {
         address: AddressId,
         only: Condition,
         fence: Fence,
-    ) -> Answer<AssociationId> {
+    ) -> ProviderResponse<AssociationId> {
         match &self.ec2 {
-            _ if self.programs.has(group, address) => {
+            _ if self.programs.manages(group, address) => {
                 self.programs.claim(group, address, only, fence).await
             }
             Some(ec2) => ec2.claim(group, address, only, fence).await,
@@ -144,9 +144,9 @@ impl Mover for Way {
         address: AddressId,
         held: &AssociationId,
         fence: Fence,
-    ) -> Answer<()> {
+    ) -> ProviderResponse<()> {
         match &self.ec2 {
-            _ if self.programs.has(group, address) => {
+            _ if self.programs.manages(group, address) => {
                 self.programs.release(group, address, held, fence).await
             }
             Some(ec2) => ec2.release(group, address, held, fence).await,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{Notify, mpsc, watch};
-use vipward_core::{ArbiterCall, Durable, GroupId, Hook};
+use vipward_core::{ArbiterCall, GroupId, Hook, PersistentState};
 use vipward_host::{consistency, kernel};
 
 use super::heart::Happened;
@@ -22,7 +22,7 @@ const EVENT_CAPACITY: usize = 4096;
 
 /// The heartbeat thread's ends of the queues.
 pub(super) struct OutputSenders {
-    pub(super) calls: mpsc::Sender<vipward_cloud::Order>,
+    pub(super) calls: mpsc::Sender<vipward_cloud::QueuedCall>,
     pub(super) arbiter: mpsc::Sender<ArbiterCall>,
     pub(super) seamless: mpsc::Sender<GroupId>,
     /// Notified when a role or an address's ownership changes.
@@ -31,7 +31,7 @@ pub(super) struct OutputSenders {
     pub(super) run_checks: watch::Sender<()>,
     pub(super) hooks: mpsc::Sender<Hook>,
     pub(super) consistency: mpsc::Sender<consistency::Order>,
-    pub(super) persist: watch::Sender<Option<Durable>>,
+    pub(super) persist: watch::Sender<Option<PersistentState>>,
     pub(super) events: mpsc::Sender<Happened>,
     /// The number of events dropped because their queue was full.
     pub(super) events_lost: Arc<AtomicU64>,
@@ -39,7 +39,7 @@ pub(super) struct OutputSenders {
 
 /// The subsystems' ends of the queues in [`OutputSenders`].
 pub(super) struct OutputReceivers {
-    pub(super) calls: mpsc::Receiver<vipward_cloud::Order>,
+    pub(super) calls: mpsc::Receiver<vipward_cloud::QueuedCall>,
     pub(super) arbiter: mpsc::Receiver<ArbiterCall>,
     pub(super) seamless: mpsc::Receiver<GroupId>,
     pub(super) state_changed: Arc<Notify>,
@@ -47,7 +47,7 @@ pub(super) struct OutputReceivers {
     pub(super) run_checks: watch::Receiver<()>,
     pub(super) hooks: mpsc::Receiver<Hook>,
     pub(super) consistency: mpsc::Receiver<consistency::Order>,
-    pub(super) persist: watch::Receiver<Option<Durable>>,
+    pub(super) persist: watch::Receiver<Option<PersistentState>>,
     pub(super) events: mpsc::Receiver<Happened>,
     pub(super) events_lost: Arc<AtomicU64>,
 }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use vipward_admin::journal::Record;
 use vipward_config as config;
-use vipward_core::{Input, OnStop, Surrounding};
+use vipward_core::{Input, OnStop, ProblemSource};
 use vipward_transport as transport;
 
 use super::ask::Runtime;
@@ -197,7 +197,7 @@ impl Reloads<'_> {
             .daemon
             .context
             .inputs
-            .send(Input::Problems { with: Surrounding::File, problems })
+            .send(Input::Problems { with: ProblemSource::File, problems })
             .await;
     }
 
@@ -227,7 +227,7 @@ impl Reloads<'_> {
         let core = translate::core(&new.config, &new.name).map_err(|error| error.to_string())?;
         let core = Arc::new(core);
         let of_core = self.subsystems.runtime.refusals(Arc::clone(&core)).await;
-        if new.config.nodes.len() > transport::PLACES {
+        if new.config.nodes.len() > transport::MAX_NODE_IDS {
             refusals.push("[[nodes]]: too many have come and gone; restart the daemon".into());
         }
         refusals.extend(of_core.ok_or("the daemon is stopping")?);
@@ -250,7 +250,7 @@ impl Reloads<'_> {
             new.me,
             self.daemon.boot,
         )));
-        self.daemon.cloud.mover().reload(translate::cloud(&new.config, new.me));
+        self.daemon.cloud.provider().reload(translate::cloud(&new.config, new.me));
         if let Some(arbiter) = &self.daemon.arbiter {
             arbiter.reload(translate::record_names(&new.config, &new.name));
         }
@@ -282,7 +282,7 @@ impl Reloads<'_> {
         let in_clear: Vec<_> = self
             .daemon
             .stats
-            .in_clear()
+            .plaintext_peers()
             .into_iter()
             .map(|peer| names.node(peer).to_owned())
             .collect();

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Notify, mpsc, watch};
 use vipward_admin::api::DrainingDocument;
-use vipward_core::SeamOrder;
+use vipward_core::DrainRequest;
 use vipward_core::{GroupId, Input, OwnershipName, RoleName};
 use vipward_host::seamless::{Address, Around, Hand, Lead, Settings, Unanswered, View};
-use vipward_transport::{Asked, Fetcher, ManifestRefusal, ManifestRequest};
+use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
 use super::ask::Runtime;
 
@@ -38,13 +38,13 @@ impl Around for OverLinks {
     async fn ask(
         &self,
         settings: &Settings,
-        order: SeamOrder,
+        order: DrainRequest,
         from: Address,
     ) -> Result<Vec<u8>, Unanswered> {
         let mut session = self.fetcher.session(settings.peer);
-        let told = session.seam(order, from.tunnel, from.service).await;
+        let told = session.drain(order, from.tunnel, from.service).await;
         told.map_err(|error| Unanswered {
-            is_down: error.problem.is_refused(),
+            is_down: error.problem.is_connection_refused(),
             why: error.to_string(),
         })
     }
@@ -62,7 +62,7 @@ impl Around for OverLinks {
 pub(super) async fn obey(
     hand: Arc<Hand<OverLinks>>,
     mut orders: mpsc::Receiver<GroupId>,
-    mut questions: mpsc::Receiver<ManifestRequest>,
+    mut questions: mpsc::Receiver<IncomingQuery>,
     inputs: mpsc::Sender<Input>,
 ) {
     loop {
@@ -83,9 +83,9 @@ pub(super) async fn obey(
     }
 }
 
-async fn answer(hand: &Hand<OverLinks>, question: ManifestRequest) {
-    let Asked::Seam { order, tunnel, service } = question.asked else {
-        return question.refuse(ManifestRefusal::Gone);
+async fn answer(hand: &Hand<OverLinks>, question: IncomingQuery) {
+    let PeerQuery::Drain { order, tunnel, service } = question.query else {
+        return question.refuse(QueryRefusal::Gone);
     };
     let answer = hand.answer(question.from, order, Address { tunnel, service }).await;
     question.chunk(u64::try_from(answer.len()).unwrap_or(u64::MAX), &answer);

@@ -117,7 +117,7 @@ impl Runtime {
         let view = self.signals.view.borrow().clone();
         let asked = peers(&names).filter(|peer| !names.is_witness(*peer)).map(|peer| async move {
             let mut session = self.signals.fetcher.session(peer);
-            let told = timeout(PATIENCE, session.signals()).await.ok()?.ok()?;
+            let told = timeout(PATIENCE, session.host_metrics()).await.ok()?.ok()?;
             Some((peer, serde_json::from_slice::<BTreeMap<String, f64>>(&told).ok()?))
         });
         let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
@@ -132,7 +132,7 @@ impl Runtime {
             SignalDocument {
                 name: signal.as_str().to_owned(),
                 kind: match signal {
-                    Signal::Decline(_) => "decline",
+                    Signal::Degradation(_) => "decline",
                     Signal::Load(_) => "load",
                 }
                 .to_owned(),

@@ -16,7 +16,7 @@ use vipward_admin::telemetry::{Telemetry, TelemetryError};
 use vipward_aws::arbiter::Arbiter;
 use vipward_aws::ec2::CloudStartError;
 use vipward_config::ConfigErrors;
-use vipward_core::{BootId, Durable, Input, Node, OperatorId};
+use vipward_core::{BootId, Input, Node, OperatorId, PersistentState};
 use vipward_host::Context;
 use vipward_host::kernel::{self, NoPermits, Permits};
 use vipward_host::state::{self, StateError};
@@ -186,8 +186,8 @@ impl Daemon {
         let way = Way::connect(translate::cloud(config, *me)).await?;
         let cloud = Cloud::new(way, Arc::clone(&counted) as _);
         let arbiter = translate::arbiter(config, name)
-            .zip(cloud.mover().ec2())
-            .map(|(settings, ec2)| Arbiter::connect(settings, ec2.sdk(), counted))
+            .zip(cloud.provider().ec2())
+            .map(|(settings, ec2)| Arbiter::connect(settings, ec2.sdk_config(), counted))
             .map(|arbiter| told.get_or_init(|| arbiter).clone());
         let (inputs, core_inputs) = mpsc::channel(INPUTS);
         let is_lost = loaded.durable.is_none() && loaded.foreign.is_none();
@@ -228,7 +228,7 @@ impl Daemon {
     async fn start_core(
         &self,
         keys: Keys,
-        durable: Option<Durable>,
+        durable: Option<PersistentState>,
         inputs: mpsc::Receiver<Input>,
         queues: OutputSenders,
     ) -> Result<Started, RunError> {

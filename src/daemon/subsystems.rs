@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use vipward_admin::api;
 use vipward_aws::arbiter;
-use vipward_cloud::{self as cloud, Mover};
+use vipward_cloud::{self as cloud, AddressProvider};
 use vipward_config::Config;
 use vipward_core::{ArbiterCall, EventKind};
 use vipward_host::{
@@ -61,7 +61,7 @@ impl Subsystems {
         spawn_cloud(daemon, outputs.calls);
         spawn_arbiter(daemon, outputs.arbiter);
         spawn_link_watchers(daemon);
-        kernel::spawn(context, config, daemon.cloud.mover().own_mac(), outputs.kernel);
+        kernel::spawn(context, config, daemon.cloud.provider().own_mac(), outputs.kernel);
         let checks = checks::spawn(context, config, outputs.run_checks);
         let peers = manifests::OverLinks(fetcher.clone());
         let consistency = consistency::spawn(context, config, peers, notifier, outputs.consistency);
@@ -154,11 +154,11 @@ impl Subsystems {
     }
 }
 
-fn spawn_cloud(daemon: &Daemon, calls: mpsc::Receiver<cloud::Order>) {
+fn spawn_cloud(daemon: &Daemon, calls: mpsc::Receiver<cloud::QueuedCall>) {
     let (cloud, inputs) = (daemon.cloud.clone(), daemon.context.inputs.clone());
     daemon.context.spawn(async move {
         // An earlier call could only fail.
-        cloud.mover().settled(CLOUD_READY_TIMEOUT).await;
+        cloud.provider().wait_ready(CLOUD_READY_TIMEOUT).await;
         cloud::run(cloud, calls, inputs, Arc::new(clock::now)).await;
     });
 }
@@ -168,7 +168,7 @@ fn spawn_arbiter(daemon: &Daemon, calls: mpsc::Receiver<ArbiterCall>) {
     let inputs = daemon.context.inputs.clone();
     daemon.context.spawn(arbiter::run_checks(arbiter.clone(), inputs.clone()));
     daemon.context.spawn(async move {
-        arbiter.settled(CLOUD_READY_TIMEOUT).await;
+        arbiter.wait_ready(CLOUD_READY_TIMEOUT).await;
         arbiter::run(arbiter, calls, inputs, Arc::new(clock::now)).await;
     });
 }
@@ -195,7 +195,7 @@ fn spawn_prevention(daemon: &Daemon) -> (prevention::Handle, watch::Sender<bool>
     let observer = signals::Told(daemon.journal.clone());
     let handle = prevention::spawn(context, config, Arc::new(heartbeats), Arc::new(observer));
     let (notices, enabled) = watch::channel(config.prevention.notices);
-    if let Some(ec2) = daemon.cloud.mover().ec2().cloned() {
+    if let Some(ec2) = daemon.cloud.provider().ec2().cloned() {
         context.spawn(signals::heed_notices(ec2, enabled, context.inputs.clone()));
     }
     (handle, notices)
@@ -231,7 +231,7 @@ fn spawn_preflight(daemon: &Daemon, runtime: &Arc<Runtime>) {
         }
     });
     context.spawn(cloud::run_preflight(cloud.clone(), results));
-    if let Some(ec2) = cloud.mover().ec2().cloned() {
+    if let Some(ec2) = cloud.provider().ec2().cloned() {
         context.spawn(ec2.watch_metadata(context.inputs.clone()));
     }
 }
@@ -248,7 +248,7 @@ async fn spawn_admin(daemon: &Daemon, runtime: &Arc<Runtime>) -> Result<(), RunE
     let operators = api::operator_routes(handle.clone());
     context.tasks.spawn(api::serve_unix(socket, operators, context.stop.clone()));
     let hostname = vipward_config::hostname();
-    let hosts = api::Hosts::new(&[&daemon.identified.name, &hostname], &config.hosts);
+    let hosts = api::AllowedHosts::new(&[&daemon.identified.name, &hostname], &config.hosts);
     let public = api::public_routes(handle, hosts);
     let crowding = Crowding::default();
     context.spawn(crowding.clone().watch(context.inputs.clone()));

@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 use vipward_admin::telemetry::Metrics;
 use vipward_core::{Input, Node};
 use vipward_host::kernel::Permits;
-use vipward_transport::{self as transport, Fetcher, ManifestRequest, Stats, Transport};
+use vipward_transport::{self as transport, Fetcher, IncomingQuery, Stats, Transport};
 
 use super::heart::{Ask, Hands, Heart};
 use super::realtime;
@@ -26,7 +26,7 @@ pub(crate) struct HeartThread {
 }
 
 /// What others than the core use of the links: to fetch manifests, and to be asked for them.
-type Links = (Fetcher, mpsc::Receiver<ManifestRequest>);
+type Links = (Fetcher, mpsc::Receiver<IncomingQuery>);
 
 /// The thread runs and the links listen.
 pub(crate) struct Started {
@@ -42,7 +42,7 @@ pub(crate) struct CoreLinks {
     /// Queries to peers.
     pub(crate) fetcher: Fetcher,
     /// Queries from peers.
-    pub(crate) requests: mpsc::Receiver<ManifestRequest>,
+    pub(crate) requests: mpsc::Receiver<IncomingQuery>,
 }
 
 impl HeartThread {
@@ -98,7 +98,7 @@ impl HeartThread {
                     return;
                 }
             };
-            let links = (transport.fetcher(), transport.serve_manifests());
+            let links = (transport.fetcher(), transport.serve_queries());
             let _ = bound.send(Ok(links)); // The daemon waits for this.
             let metrics = self.metrics;
             let hands = Hands {

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
-use vipward_admin::api::{ChoiceDocument, Finding, HeardDocument, Severity, TuningDocument};
+use vipward_admin::api::{
+    CheckFinding, FindingSeverity, HeartbeatStatsDocument, TimingDocument, TuningDocument,
+};
 use vipward_admin::names::Names;
 use vipward_core::{LinkId, NodeId, Priority, Status};
 use vipward_transport::Stats;
-use vipward_transport::tuning::{Advice, Choice, Heard, advise};
+use vipward_transport::tuning::{HeartbeatStats, TimingAdvice, TimingOption, advise};
 
 use super::ask::Runtime;
 use super::signals::peers;
@@ -22,8 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LONG_ENOUGH: Duration = Duration::from_secs(3_600);
 
 /// What this node heard, by the peers' names.
-pub(super) fn heard(stats: &Stats, names: &Names) -> BTreeMap<String, Heard> {
-    peers(names).map(|peer| (names.node(peer).to_owned(), stats.heard_so_far(peer))).collect()
+pub(super) fn heard(stats: &Stats, names: &Names) -> BTreeMap<String, HeartbeatStats> {
+    peers(names).map(|peer| (names.node(peer).to_owned(), stats.heartbeat_stats(peer))).collect()
 }
 
 impl Runtime {
@@ -33,15 +35,15 @@ impl Runtime {
         let names = Arc::clone(&self.names.borrow());
         let asked = peers(&names).map(|peer| async move {
             let mut session = self.signals.fetcher.session(peer);
-            let told = timeout(PATIENCE, session.heard()).await.ok().and_then(Result::ok);
+            let told = timeout(PATIENCE, session.heartbeat_stats()).await.ok().and_then(Result::ok);
             (peer, told.and_then(|told| serde_json::from_slice(&told).ok()))
         });
         let mut told = vec![(names.me, Some(heard(&self.stats, &names)))];
         told.extend(join_all(asked).await);
         let mut untold = Vec::new();
-        let mut all: Vec<(NodeId, String, Heard)> = Vec::new();
+        let mut all: Vec<(NodeId, String, HeartbeatStats)> = Vec::new();
         for (node, heard) in told {
-            let heard: BTreeMap<String, Heard> = heard.unwrap_or_else(|| {
+            let heard: BTreeMap<String, HeartbeatStats> = heard.unwrap_or_else(|| {
                 untold.push(names.node(node).to_owned());
                 BTreeMap::new()
             });
@@ -49,8 +51,9 @@ impl Runtime {
             let of_node = heard.into_iter().filter(|(_, heard)| heard.heartbeats > 1);
             all.extend(of_node.map(|(peer, heard)| (node, peer, heard)));
         }
-        let counts: Vec<Heard> = all.iter().map(|(_, _, heard)| heard.clone()).collect();
-        let Advice { verdict, now, better } = self.advice(&status, &names, &counts);
+        let counts: Vec<HeartbeatStats> = all.iter().map(|(_, _, heard)| heard.clone()).collect();
+        let TimingAdvice { action: verdict, now, recommended: better } =
+            self.advice(&status, &names, &counts);
         Some(TuningDocument {
             advice: verdict.as_str().to_owned(),
             now: choice(&now),
@@ -67,20 +70,20 @@ impl Runtime {
     /// What this node alone has to say of the interval in force, if that is several times too long or too short.
     pub(super) fn interval_is_off(&self, status: &Status) -> Option<String> {
         let names = Arc::clone(&self.names.borrow());
-        let counts: Vec<Heard> = heard(&self.stats, &names).into_values().collect();
+        let counts: Vec<HeartbeatStats> = heard(&self.stats, &names).into_values().collect();
         let least = counts.iter().map(|heard| heard.seconds).min()?;
         if Duration::from_secs(least) < LONG_ENOUGH {
             return None;
         }
-        self.advice(status, &names, &counts).sentence()
+        self.advice(status, &names, &counts).warning()
     }
 
-    pub(super) fn interval_finding(&self, status: &Status) -> Option<Finding> {
+    pub(super) fn interval_finding(&self, status: &Status) -> Option<CheckFinding> {
         let message = self.interval_is_off(status)?;
-        Some(Finding { severity: Severity::Warning, message })
+        Some(CheckFinding { severity: FindingSeverity::Warning, message })
     }
 
-    fn advice(&self, status: &Status, names: &Names, heard: &[Heard]) -> Advice {
+    fn advice(&self, status: &Status, names: &Names, heard: &[HeartbeatStats]) -> TimingAdvice {
         let links = |peer: NodeId| {
             let links = names.nodes.get(peer.index()).map_or(0, |node| node.links.len());
             (0..=u8::MAX)
@@ -93,17 +96,17 @@ impl Runtime {
     }
 }
 
-fn choice(choice: &Choice) -> ChoiceDocument {
+fn choice(choice: &TimingOption) -> TimingDocument {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    ChoiceDocument {
+    TimingDocument {
         heartbeat_interval_ms: millis(choice.interval),
         misses: choice.misses,
-        silent_death_ms: millis(choice.silent_death),
-        wrong: choice.wrong,
+        silent_death_ms: millis(choice.max_outage),
+        wrong: choice.false_positives,
     }
 }
 
-fn of_pair(node: &str, peer: String, heard: Heard) -> HeardDocument {
-    let Heard { seconds, heartbeats, lost, late, gone } = heard;
-    HeardDocument { node: node.to_owned(), peer, seconds, heartbeats, lost, late, gone }
+fn of_pair(node: &str, peer: String, heard: HeartbeatStats) -> HeartbeatStatsDocument {
+    let HeartbeatStats { seconds, heartbeats, lost, late, gone } = heard;
+    HeartbeatStatsDocument { node: node.to_owned(), peer, seconds, heartbeats, lost, late, gone }
 }

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_admin::api::{
-    Client, ClientError, DrillStepDocument, Order, StatusDocument, SwitchoverOrder,
+    Client, ClientError, DrillStepDocument, OperatorCommand, StatusDocument, SwitchoverCommand,
 };
 use vipward_config::drill_id;
 use vipward_config::{Config, Drills};
@@ -408,8 +408,8 @@ impl Driver<'_> {
             }
             (DrillKind::Switchover, None) => {
                 for group in &report.groups {
-                    let order = SwitchoverOrder { group: group.clone(), to: None, force: false };
-                    let outcome = self.client.order(&Order::Switchover(order)).await;
+                    let order = SwitchoverCommand { group: group.clone(), to: None, force: false };
+                    let outcome = self.client.order(&OperatorCommand::Switchover(order)).await;
                     // That nobody takes over is what a drill is to find out.
                     let problem =
                         outcome.err().map(|why| format!("{group} was not handed over: {why}"));
@@ -464,8 +464,11 @@ impl Driver<'_> {
         let mut kept = Vec::new();
         for group in moves.iter().map(|moved| &moved.group).collect::<BTreeSet<_>>() {
             let to = Some(self.status.node.clone());
-            let order =
-                Order::Switchover(SwitchoverOrder { group: group.clone(), to, force: false });
+            let order = OperatorCommand::Switchover(SwitchoverCommand {
+                group: group.clone(),
+                to,
+                force: false,
+            });
             let begun = Instant::now();
             let mut outcome = self.client.order(&order).await;
             while outcome.is_err() && begun.elapsed() < RECOVERY {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use vipward_admin::api::{
-    Client, ClientError, DrillRequest, DrillStepDocument, Order, StatusDocument,
+    Client, ClientError, DrillRequest, DrillStepDocument, OperatorCommand, StatusDocument,
 };
 use vipward_core::DrillKind;
 
@@ -37,7 +37,7 @@ impl Voters<'_> {
                 lasts_ms: u64::try_from(self.lasts.as_millis()).unwrap_or(u64::MAX),
                 step: step.clone(),
             };
-            async move { self.client.order(&Order::Drill(request)).await }
+            async move { self.client.order(&OperatorCommand::Drill(request)).await }
         });
         let answers = join_all(told).await;
         let condition = |(voter, answer): (String, Result<String, ClientError>)| {

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use vipward_core::{BootId, Input, LinkId, NodeId, Skew};
+use vipward_core::{BootId, ClockSkew, Input, LinkId, NodeId};
 
 use super::auth::Keys;
 use super::exchange::ExchangeError;
@@ -70,7 +70,7 @@ struct Peer {
     /// Until then it is spoken to without TLS, if that is allowed.
     without_tls: Option<Instant>,
     /// How its clock goes, as the core was told.
-    skew: Option<Skew>,
+    skew: Option<ClockSkew>,
 }
 
 /// The clock skew at which a report is raised, and the skew below which it is cleared.
@@ -211,8 +211,8 @@ impl Endpoint {
         let Some(known) = self.peers.get(peer.index()) else { return };
         let Some(ours) = SystemTime::now().checked_sub(took / 2) else { return };
         let skew = match theirs.duration_since(ours) {
-            Ok(ahead) => Skew::Ahead(ahead),
-            Err(behind) => Skew::Behind(behind.duration()),
+            Ok(ahead) => ClockSkew::Ahead(ahead),
+            Err(behind) => ClockSkew::Behind(behind.duration()),
         };
         let mut known = lock(known);
         let reported = known.skew;
@@ -220,8 +220,8 @@ impl Endpoint {
         let skew = Some(skew).filter(|skew| skew.by() >= reported.map_or(from, |_| until));
         let same = match (reported, skew) {
             (None, None) => true,
-            (Some(Skew::Ahead(reported)), Some(Skew::Ahead(now)))
-            | (Some(Skew::Behind(reported)), Some(Skew::Behind(now))) => {
+            (Some(ClockSkew::Ahead(reported)), Some(ClockSkew::Ahead(now)))
+            | (Some(ClockSkew::Behind(reported)), Some(ClockSkew::Behind(now))) => {
                 reported.abs_diff(now) < until
             }
             (Some(_) | None, Some(_)) | (Some(_), None) => false,

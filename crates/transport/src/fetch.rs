@@ -16,8 +16,8 @@ use hyper::client::conn::http1::SendRequest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use vipward_core::DrainRequest;
 use vipward_core::NodeId;
-use vipward_core::SeamOrder;
 use vipward_manifest::{EntryName, Hash};
 
 use super::endpoint::Endpoint;
@@ -296,7 +296,7 @@ impl FetchSession {
     /// [`FetchError`] if the peer is unreachable or refuses the command.
     pub async fn drain(
         &mut self,
-        order: SeamOrder,
+        order: DrainRequest,
         tunnel: Ipv4Addr,
         service: Ipv4Addr,
     ) -> Result<Vec<u8>, FetchError> {

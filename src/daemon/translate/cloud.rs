@@ -31,7 +31,7 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
             .iter()
             .map(|group| ec2::GroupAddresses {
                 name: group.name.clone(),
-                mine: group.priorities.get(me.index()).is_some_and(Option::is_some),
+                eligible: group.priorities.get(me.index()).is_some_and(Option::is_some),
                 addresses: group
                     .addresses
                     .iter()
@@ -60,8 +60,8 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
                                 },
                             })
                         }
-                        Address::Command { id, .. } => ec2::AddressIds::Elsewhere(id.clone()),
-                        Address::Announced { ip, .. } => ec2::AddressIds::Elsewhere(ip.to_string()),
+                        Address::Command { id, .. } => ec2::AddressIds::Unmanaged(id.clone()),
+                        Address::Announced { ip, .. } => ec2::AddressIds::Unmanaged(ip.to_string()),
                     })
                     .collect(),
             })
@@ -94,7 +94,7 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
     };
     let group = |group: &config::Group| command::Group {
         name: group.name.clone(),
-        mine: group.priorities.get(me.index()).is_some_and(Option::is_some),
+        eligible: group.priorities.get(me.index()).is_some_and(Option::is_some),
         addresses: group.addresses.iter().map(address).collect(),
     };
     command::Settings {
@@ -121,7 +121,7 @@ fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
         region: config.cloud.region.clone(),
         endpoint_url: config.cloud.endpoint_url().map(Into::into),
         call_timeout: config.cloud.call_timeout,
-        keep_warm: ec2::KEEP_WARM,
+        keep_warm_interval: ec2::KEEP_WARM_INTERVAL,
         cluster: cluster(config, me),
     })
 }
@@ -130,23 +130,25 @@ fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
 pub(crate) fn arbiter(config: &Config, node: &str) -> Option<arbiter::Settings> {
     let arbiter = config.arbiter.as_ref()?;
     Some(arbiter::Settings {
-        place: match &arbiter.store {
-            config::ArbiterStore::S3 { bucket } => arbiter::Place::S3 { bucket: bucket.clone() },
+        location: match &arbiter.store {
+            config::ArbiterStore::S3 { bucket } => {
+                arbiter::StoreLocation::S3 { bucket: bucket.clone() }
+            }
             config::ArbiterStore::DynamoDb { table } => {
-                arbiter::Place::DynamoDb { table: table.clone() }
+                arbiter::StoreLocation::DynamoDb { table: table.clone() }
             }
         },
         endpoint_url: arbiter.endpoint_url.clone(),
         prefix: arbiter.prefix.clone(),
-        patience: config.cloud.call_timeout,
-        keep_warm: arbiter::KEEP_WARM,
+        request_timeout: config.cloud.call_timeout,
+        keep_warm_interval: arbiter::KEEP_WARM_INTERVAL,
         names: record_names(config, node),
     })
 }
 
 /// What the arbiter's records go by.
-pub(crate) fn record_names(config: &Config, node: &str) -> arbiter::Names {
-    arbiter::Names {
+pub(crate) fn record_names(config: &Config, node: &str) -> arbiter::RecordNames {
+    arbiter::RecordNames {
         cluster: config.cluster.clone(),
         node: node.into(),
         groups: config.groups.iter().map(|group| group.name.clone()).collect(),

@@ -149,8 +149,8 @@ pub(crate) fn node_names(config: &Config) -> Vec<String> {
     config.nodes.iter().map(|node| node.name.clone()).collect()
 }
 
-pub(crate) fn journal(config: &Config, node: &str, boot: BootId) -> journal::Settings {
-    journal::Settings {
+pub(crate) fn journal(config: &Config, node: &str, boot: BootId) -> journal::JournalSettings {
+    journal::JournalSettings {
         directory: config.state.directory.clone(),
         size: config.state.journal_size,
         node: node.into(),
@@ -158,12 +158,9 @@ pub(crate) fn journal(config: &Config, node: &str, boot: BootId) -> journal::Set
     }
 }
 
-pub(crate) fn telemetry(config: &Config, node: &str) -> telemetry::Settings {
-    telemetry::Settings {
-        log: match config.telemetry.log {
-            config::LogFormat::Json => telemetry::LogFormat::Json,
-            config::LogFormat::Text => telemetry::LogFormat::Text,
-        },
+pub(crate) fn telemetry(config: &Config, node: &str) -> telemetry::TelemetrySettings {
+    telemetry::TelemetrySettings {
+        log: config.telemetry.log,
         level: config.telemetry.level.as_str().into(),
         otlp_endpoint: config.telemetry.otlp_endpoint.clone(),
         cluster: config.cluster.clone(),
@@ -311,7 +308,7 @@ addresses = [{ kind = "secondary-ip", ip = "10.0.1.51" }]
         assert_eq!(settings.addresses, expected);
         // and the cloud knows every group, and which are its own.
         let groups = super::cloud::cluster(&config, NodeId(0)).groups;
-        assert_eq!(groups.iter().map(|group| group.mine).collect::<Vec<_>>(), [true, false]);
+        assert_eq!(groups.iter().map(|group| group.eligible).collect::<Vec<_>>(), [true, false]);
         let [
             ec2::AddressIds::ElasticIp { private_ip, .. },
             ec2::AddressIds::SecondaryIp { ip },

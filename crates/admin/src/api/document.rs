@@ -13,8 +13,9 @@ use std::time::Duration;
 pub use lvs::*;
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    Able, AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, GroupStatus,
-    LinkId, NodeId, OnIsolation, PeerStatus, Priority, Standing, Status, Timestamp, Verdict,
+    AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, GroupStatus,
+    LinkId, NodeId, OnIsolation, PeerStatus, Priority, StandbyReadiness, Standing, Status,
+    Timestamp, Verdict,
 };
 
 use crate::names::Names;
@@ -529,7 +530,7 @@ impl StatusContext<'_> {
     fn verdict(&self, verdict: &Verdict) -> VerdictDocument {
         let all = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
         let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
-        let able = |able: &Able| SuccessorDocument {
+        let able = |able: &StandbyReadiness| SuccessorDocument {
             node: self.name(able.node),
             able: able.obstacle.is_none(),
             why: text(&able.why),

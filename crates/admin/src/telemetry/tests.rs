@@ -7,9 +7,9 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use vipward_core::{
     AddressId, AddressStatus, AlarmName, CallId, Cause, CheckState, Digest, Event, EventKind,
-    Failover, Finding, Followed, GroupId, GroupStatus, LinkId, NodeId, OnIsolation, OwnershipName,
-    PeerStatus, Reference, ReferenceVersion, RoleName, Standing, Status, Term, Timestamp, Timing,
-    Verdict,
+    Failover, Finding, GroupId, GroupStatus, LinkId, LvsSyncProgress, NodeId, OnIsolation,
+    OwnershipName, PeerStatus, Reference, ReferenceVersion, RoleName, Standing, Status, Term,
+    Timestamp, Timing, Verdict,
 };
 use vipward_test_support::compat_fixtures::{earlier, on_the_page};
 
@@ -232,7 +232,7 @@ const CONTRACT: [&str; 25] = [
 /// The text with every metric there is.
 fn whole() -> String {
     let metrics = observed();
-    let followed = Some(Followed { known: 150, of: 200, master: NodeId(1) });
+    let followed = Some(LvsSyncProgress { known: 150, of: 200, master: NodeId(1) });
     metrics.observe_status(&Status { followed, ..status() }, &names());
     metrics.lvs_service(
         "tcp 10.0.0.50:80",

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 use super::signal::{Load, Signal};
 
@@ -79,19 +79,23 @@ impl Rule {
             |at, minutes, over, fills| Limit::Level { at, hold: MINUTE * minutes, over, fills };
         // Of what can be waited for, an hour without is enough.
         let limit = match signal {
-            Signal::Decline(Decline::Memory) => level(0.90, 5, Over::FivePoints, MEMORY),
-            Signal::Decline(Decline::MemoryStall) => level(0.10, 1, Over::Half, &[]),
-            Signal::Decline(Decline::DiskStall) => level(0.80, 2, Over::Half, &[]),
-            Signal::Decline(Decline::DiskErrors) => {
+            Signal::Degradation(DegradationSignal::Memory) => {
+                level(0.90, 5, Over::FivePoints, MEMORY)
+            }
+            Signal::Degradation(DegradationSignal::MemoryStall) => level(0.10, 1, Over::Half, &[]),
+            Signal::Degradation(DegradationSignal::DiskStall) => level(0.80, 2, Over::Half, &[]),
+            Signal::Degradation(DegradationSignal::DiskErrors) => {
                 Limit::Events { minutes: 0, quiet: MINUTE * 60 }
             }
-            Signal::Decline(Decline::DiskFull) => level(0.95, 5, Over::FivePoints, DISK),
-            Signal::Decline(Decline::Steal) => level(0.10, 10, Over::Half, &[]),
+            Signal::Degradation(DegradationSignal::DiskFull) => {
+                level(0.95, 5, Over::FivePoints, DISK)
+            }
+            Signal::Degradation(DegradationSignal::Steal) => level(0.10, 10, Over::Half, &[]),
             // The median of a minute takes half of one already.
-            Signal::Decline(Decline::Backends) => {
+            Signal::Degradation(DegradationSignal::Backends) => {
                 Limit::Level { at: 0.33, hold: MINUTE / 2, over: Over::Half, fills: &[] }
             }
-            Signal::Decline(Decline::Link) => level(0.05, 1, Over::Half, &[]),
+            Signal::Degradation(DegradationSignal::Link) => level(0.05, 1, Over::Half, &[]),
             Signal::Load(Load::Connections | Load::Conntrack | Load::EnaConntrack) => {
                 level(0.80, 5, Over::FivePoints, &[])
             }
@@ -101,7 +105,7 @@ impl Rule {
                 Limit::Events { minutes: 3, quiet: MINUTE * 10 }
             }
         };
-        Self { watched: true, moves: matches!(signal, Signal::Decline(_)), limit }
+        Self { watched: true, moves: matches!(signal, Signal::Degradation(_)), limit }
     }
 
     /// The value from which on it is raised, of a share.

@@ -1,12 +1,12 @@
 //! What is sensed, by name; and one reading of all of it.
 
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 /// What is sensed.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Signal {
     /// Wrong with this machine: another may be better off.
-    Decline(Decline),
+    Degradation(DegradationSignal),
     /// Too much to do: whoever has the addresses has it.
     Load(Load),
 }
@@ -37,14 +37,14 @@ impl Signal {
     pub const COUNT: usize = 16;
     /// Every one, in the order of tables and recordings.
     pub const ALL: [Self; Self::COUNT] = [
-        Self::Decline(Decline::Memory),
-        Self::Decline(Decline::MemoryStall),
-        Self::Decline(Decline::DiskStall),
-        Self::Decline(Decline::DiskErrors),
-        Self::Decline(Decline::DiskFull),
-        Self::Decline(Decline::Steal),
-        Self::Decline(Decline::Backends),
-        Self::Decline(Decline::Link),
+        Self::Degradation(DegradationSignal::Memory),
+        Self::Degradation(DegradationSignal::MemoryStall),
+        Self::Degradation(DegradationSignal::DiskStall),
+        Self::Degradation(DegradationSignal::DiskErrors),
+        Self::Degradation(DegradationSignal::DiskFull),
+        Self::Degradation(DegradationSignal::Steal),
+        Self::Degradation(DegradationSignal::Backends),
+        Self::Degradation(DegradationSignal::Link),
         Self::Load(Load::Connections),
         Self::Load(Load::BalancerBusy),
         Self::Load(Load::Conntrack),
@@ -59,7 +59,7 @@ impl Signal {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Decline(decline) => decline.as_str(),
+            Self::Degradation(decline) => decline.as_str(),
             Self::Load(Load::Connections) => "connections",
             Self::Load(Load::BalancerBusy) => "balancer-busy",
             Self::Load(Load::Conntrack) => "conntrack",

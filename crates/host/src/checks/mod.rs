@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
-use vipward_core::{CheckId, Input, NOT_RUN, NodeId, Random};
+use vipward_core::{CHECK_NOT_RUNNABLE, CheckId, Input, NodeId, Random};
 use vipward_sys::http::{self, HttpError, HttpTarget};
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
@@ -40,7 +40,7 @@ enum Failure {
         /// What it said last, and what is known of the command: the end of a sentence.
         said: String,
     },
-    #[error("{program} {NOT_RUN}: {error}{}", command::hint(program, error))]
+    #[error("{program} {CHECK_NOT_RUNNABLE}: {error}{}", command::hint(program, error))]
     NotRun { program: String, error: std::io::Error },
     #[error("{0}")]
     Unit(#[from] UnitError),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
-use vipward_core::{Digest, Input, Inventory};
+use vipward_core::{ConfigScan, Digest, Input};
 use vipward_manifest::{EntryName, Manifest, Outside, Scanner};
 
 use super::changes::Changes;
@@ -50,7 +50,7 @@ pub(super) async fn run<P: Peers>(
 ) {
     let mut seen = Changes::by(notifier);
     let mut changes = consistency.settings.clone();
-    let mut told: Option<Inventory> = None;
+    let mut told: Option<ConfigScan> = None;
     let mut remarked: Vec<String> = Vec::new();
     loop {
         let settings = Arc::clone(&changes.borrow_and_update());
@@ -212,9 +212,9 @@ fn problem((name, why): (&EntryName, &str)) -> String {
 }
 
 /// What the core hears of it.
-fn inventory(manifest: &Manifest, known: &Known, stopped: bool) -> Inventory {
+fn inventory(manifest: &Manifest, known: &Known, stopped: bool) -> ConfigScan {
     let unapplied = manifest.unapplied().take(NAMED).map(|name| name.words().into());
-    Inventory {
+    ConfigScan {
         digest: Digest(known.digest.0),
         unapplied: unapplied.collect(),
         stopped,

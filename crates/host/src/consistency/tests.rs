@@ -10,7 +10,7 @@ use std::sync::Mutex as StdMutex;
 
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
-use vipward_core::Inventory;
+use vipward_core::ConfigScan;
 use vipward_manifest::{Notifier, Refused, Scanner};
 
 use super::*;
@@ -185,7 +185,7 @@ impl Running {
         timeout(PATIENCE, self.inputs.recv()).await.expect("nothing is told").expect("it ended")
     }
 
-    async fn inventory(&mut self) -> Inventory {
+    async fn inventory(&mut self) -> ConfigScan {
         match self.next().await {
             Input::Manifest(inventory) => inventory,
             other => panic!("{other:?}"),
@@ -193,7 +193,7 @@ impl Running {
     }
 
     /// The outcome of a repair, and the state told last before it.
-    async fn pull(&mut self, digest: Digest) -> (PullOutcome, Option<Inventory>) {
+    async fn pull(&mut self, digest: Digest) -> (PullOutcome, Option<ConfigScan>) {
         self.orders.send(Order::Pull { from: B, digest }).await.unwrap();
         let mut last = None;
         loop {

@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
-use vipward_core::{Director, Input, Surrounding};
+use vipward_core::{Director, Input, ProblemSource};
 use vipward_sys::netlink::{Netlink, Way, is, is_refusal};
 
 /// The VXLAN network identifier that distinguishes vipward's sync tunnel from others.
@@ -147,8 +147,9 @@ async fn run(
                     view.send_replace(None);
                     let _ = inputs.send(Input::Director(None)).await;
                     let problems = Vec::new();
-                    let _ =
-                        inputs.send(Input::Problems { with: Surrounding::Servers, problems }).await;
+                    let _ = inputs
+                        .send(Input::Problems { with: ProblemSource::Servers, problems })
+                        .await;
                     pending().await
                 }
             }
@@ -320,7 +321,7 @@ impl<'a> Guard<'a> {
         if lasts || *told && known.is_empty() {
             *told = lasts;
             let problems = known.iter().map(|it| it.as_str().into()).collect();
-            self.inputs.send(Input::Problems { with: Surrounding::Servers, problems }).await?;
+            self.inputs.send(Input::Problems { with: ProblemSource::Servers, problems }).await?;
         }
         Ok(remark)
     }

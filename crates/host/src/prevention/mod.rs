@@ -31,7 +31,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 pub use vipward_config::prevention::{Adjustment, Limit, Rule, Rules};
 pub use vipward_config::prevention::{Load, Sample, Signal};
 use vipward_config::{Config, Prevention, PreventionMode};
-use vipward_core::{Declining, Input, NodeId, Permille, Vitals};
+use vipward_core::{Degradation, Input, NodeId, Permille, Vitals};
 use vipward_sys::clock;
 pub use watch::{Reading, Watch};
 pub use words::{minutes, percent};
@@ -220,13 +220,13 @@ fn vitals(acts: bool, at: Duration, signals: &[(Signal, Rule, Reading)]) -> Vita
     for (signal, rule, reading) in signals {
         let raised = reading.raised_at.is_some();
         match signal {
-            Signal::Decline(signal) => {
+            Signal::Degradation(signal) => {
                 vitals.values.extend(reading.value.map(|value| (*signal, permille(Some(value)))));
                 if raised {
-                    vitals.declines.push(Declining {
+                    vitals.declines.push(Degradation {
                         signal: *signal,
                         value: permille(reading.value),
-                        what: words::describe(Signal::Decline(*signal), reading, at).into(),
+                        what: words::describe(Signal::Degradation(*signal), reading, at).into(),
                         moves: rule.moves,
                     });
                 }

@@ -196,12 +196,12 @@ fn parse(text: &str) -> Result<(Vec<Recorded>, Vec<Odd>), Odd> {
 
 #[cfg(test)]
 mod tests {
-    use vipward_core::Decline;
+    use vipward_core::DegradationSignal;
     use vipward_test_support::fuzz::vary;
 
     use super::*;
 
-    const MEMORY: Signal = Signal::Decline(Decline::Memory);
+    const MEMORY: Signal = Signal::Degradation(DegradationSignal::Memory);
 
     fn at(text: &str) -> Timestamp {
         text.parse().unwrap()

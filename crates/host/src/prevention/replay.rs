@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use vipward_config::prevention::Rules;
 use vipward_config::prevention::Signal;
-use vipward_core::{Decline, Permille};
+use vipward_core::{DegradationSignal, Permille};
 
 use super::permille;
 use super::recording::Recorded;
@@ -67,12 +67,12 @@ pub fn replay(rules: &Rules, own: &[Recorded], peer: Option<&[Recorded]>) -> Vec
                 >= MOVES_A_DAY
                 || moves.last().is_some_and(|then| at.duration_since(*then) < SETTLES);
             let follows = match signal {
-                Signal::Decline(decline) if rules.of(signal).moves => match theirs {
+                Signal::Degradation(decline) if rules.of(signal).moves => match theirs {
                     Some(theirs) if !is_better(decline, theirs, own) => Follows::NoBetter(theirs),
                     _ if spent => Follows::Spent,
                     theirs => Follows::Moves(theirs.flatten()),
                 },
-                Signal::Decline(_) | Signal::Load(_) => Follows::Told,
+                Signal::Degradation(_) | Signal::Load(_) => Follows::Told,
             };
             if let Follows::Moves(_) = follows {
                 moves.push(*at);
@@ -88,6 +88,6 @@ pub fn replay(rules: &Rules, own: &[Recorded], peer: Option<&[Recorded]>) -> Vec
     found
 }
 
-fn is_better(decline: Decline, theirs: Option<Permille>, own: Permille) -> bool {
+fn is_better(decline: DegradationSignal, theirs: Option<Permille>, own: Permille) -> bool {
     theirs.is_some_and(|theirs| decline.is_better(theirs, own))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 use super::recording::Recorded;
 use super::*;
@@ -99,22 +99,25 @@ impl Machine {
         self.disk = if at.is_multiple_of(DAY) { 0.55 } else { self.disk + load * 0.000_01 };
         let mut sample = Sample::default();
         let mut set = |signal: Signal, value: f64| sample.set(signal, Some(value.clamp(0.0, 1.0)));
-        set(Signal::Decline(Decline::Memory), memory);
+        set(Signal::Degradation(DegradationSignal::Memory), memory);
         let odd = dice.next() > 0.99;
         set(
-            Signal::Decline(Decline::MemoryStall),
+            Signal::Degradation(DegradationSignal::MemoryStall),
             if odd { dice.between(0.0, 0.3) } else { dice.around(0.02).abs() },
         );
         let disk = if backup { dice.between(0.1, 0.7) } else { dice.around(0.02).abs() };
-        set(Signal::Decline(Decline::DiskStall), disk);
-        set(Signal::Decline(Decline::DiskErrors), 0.0);
-        set(Signal::Decline(Decline::DiskFull), self.disk + extra(backup, 0.2));
+        set(Signal::Degradation(DegradationSignal::DiskStall), disk);
+        set(Signal::Degradation(DegradationSignal::DiskErrors), 0.0);
+        set(Signal::Degradation(DegradationSignal::DiskFull), self.disk + extra(backup, 0.2));
         let steal = if neighbour { dice.between(0.1, 0.5) } else { dice.around(0.004).abs() };
-        set(Signal::Decline(Decline::Steal), steal);
+        set(Signal::Degradation(DegradationSignal::Steal), steal);
         // One of eight backends is away now and then.
-        set(Signal::Decline(Decline::Backends), extra(sick, 0.125));
+        set(Signal::Degradation(DegradationSignal::Backends), extra(sick, 0.125));
         let lossy = dice.each(HOUR);
-        set(Signal::Decline(Decline::Link), if lossy { dice.between(0.0, 0.5) } else { 0.0 });
+        set(
+            Signal::Degradation(DegradationSignal::Link),
+            if lossy { dice.between(0.0, 0.5) } else { 0.0 },
+        );
         set(Signal::Load(Load::Cpu), load * 0.5 + extra(backup, 0.2));
         set(Signal::Load(Load::Connections), load * 0.7);
         sample
@@ -125,7 +128,7 @@ fn moves(watch: &mut Watch, at: u64, sample: &Sample) -> Option<Signal> {
     let changes = watch.put(Duration::from_secs(at), sample);
     let raised = changes
         .into_iter()
-        .filter(|(signal, raised)| *raised && matches!(signal, Signal::Decline(_)));
+        .filter(|(signal, raised)| *raised && matches!(signal, Signal::Degradation(_)));
     raised.map(|(signal, _)| signal).next()
 }
 
@@ -159,7 +162,7 @@ fn a_leak_is_seen_a_minute_before_it_is_full_at_the_latest() {
         for at in (0..3 * DAY).step_by(STEP as usize) {
             let sample = machine.sample(at, true, Some((begins, leak)));
             seen = seen.or(moves(&mut watch, at, &sample).map(|_| at));
-            if sample.get(Signal::Decline(Decline::Memory)) == Some(1.0) {
+            if sample.get(Signal::Degradation(DegradationSignal::Memory)) == Some(1.0) {
                 full = Some(at);
                 break;
             }
@@ -191,7 +194,7 @@ fn put(
 
 #[test]
 fn a_level_counts_after_its_time_and_ends_well_below() {
-    let stall = Signal::Decline(Decline::DiskStall);
+    let stall = Signal::Degradation(DegradationSignal::DiskStall);
     let mut watch = Watch::new(Rules::default());
     let high = std::iter::repeat_n(0.9, 30);
     // A little below the limit it stays raised, at half of it it is over.
@@ -207,7 +210,7 @@ fn a_level_counts_after_its_time_and_ends_well_below() {
 #[test]
 fn errors_of_a_disk_count_at_once_and_drops_when_they_go_on() {
     let mut watch = Watch::new(Rules::default());
-    let errors = Signal::Decline(Decline::DiskErrors);
+    let errors = Signal::Degradation(DegradationSignal::DiskErrors);
     let hour = std::iter::once(2.0).chain(std::iter::repeat_n(0.0, 400));
     assert_eq!(put(&mut watch, errors, 0, hour), [(0, true), (3_600, false)]);
     let drops = Signal::Load(Load::EnaDrops);
@@ -221,7 +224,7 @@ fn errors_of_a_disk_count_at_once_and_drops_when_they_go_on() {
 
 #[test]
 fn a_step_is_no_trend() {
-    let memory = Signal::Decline(Decline::Memory);
+    let memory = Signal::Degradation(DegradationSignal::Memory);
     let mut watch = Watch::new(Rules::default());
     let step = std::iter::repeat_n(0.60, 300).chain(std::iter::repeat_n(0.86, 400));
     assert_eq!(put(&mut watch, memory, 0, step), []);
@@ -241,7 +244,7 @@ fn adjusted(signal: Signal, change: Adjustment) -> Result<Rules, &'static str> {
 
 #[test]
 fn what_an_operator_says_holds_and_load_moves_nothing() {
-    let steal = Signal::Decline(Decline::Steal);
+    let steal = Signal::Degradation(DegradationSignal::Steal);
     let change = Adjustment {
         level: Some(0.3),
         hold: Some(Duration::from_secs(60)),
@@ -287,7 +290,7 @@ fn recorded(signal: Signal, values: impl IntoIterator<Item = f64>) -> Vec<Record
 
 #[test]
 fn a_replay_tells_what_would_have_followed() {
-    let stall = Signal::Decline(Decline::DiskStall);
+    let stall = Signal::Degradation(DegradationSignal::DiskStall);
     // Three times in a day: a quarter of an hour of a disk that hangs, an hour without.
     let day = [vec![0.9; 90], vec![0.0; 360]].concat().repeat(3);
     let own = recorded(stall, day.clone());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vipward_config::prevention::{Load, Signal};
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 use super::watch::Reading;
 
@@ -19,16 +19,22 @@ pub(super) fn describe(signal: Signal, reading: &Reading, at: Duration) -> Strin
     });
     let how = growing.unwrap_or_else(|| format!(" for {lasting}"));
     match signal {
-        Signal::Decline(Decline::Memory) => format!("memory {share} used{how}"),
-        Signal::Decline(Decline::DiskFull) => format!("a disk {share} full{how}"),
-        Signal::Decline(Decline::DiskErrors) => {
+        Signal::Degradation(DegradationSignal::Memory) => format!("memory {share} used{how}"),
+        Signal::Degradation(DegradationSignal::DiskFull) => format!("a disk {share} full{how}"),
+        Signal::Degradation(DegradationSignal::DiskErrors) => {
             "a file system reports errors, or became read-only".into()
         }
-        Signal::Decline(Decline::Backends) => format!("{share} of the backends do not answer"),
-        Signal::Decline(Decline::Link) => {
+        Signal::Degradation(DegradationSignal::Backends) => {
+            format!("{share} of the backends do not answer")
+        }
+        Signal::Degradation(DegradationSignal::Link) => {
             format!("{share} of the heartbeats to every peer are lost")
         }
-        Signal::Decline(decline @ (Decline::MemoryStall | Decline::DiskStall | Decline::Steal)) => {
+        Signal::Degradation(
+            decline @ (DegradationSignal::MemoryStall
+            | DegradationSignal::DiskStall
+            | DegradationSignal::Steal),
+        ) => {
             format!("{} {share}{how}", decline.as_str())
         }
         Signal::Load(load) => format!("{}; {}", loaded(load, &share), remedy(load)),

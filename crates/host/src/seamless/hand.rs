@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
-use vipward_core::SeamOrder;
+use vipward_core::DrainRequest;
 use vipward_core::{GroupId, NodeId, Term, Timestamp};
 use vipward_sys::clock;
 
@@ -82,7 +82,7 @@ pub trait Around: Send + Sync + 'static {
     fn ask(
         &self,
         settings: &Settings,
-        order: SeamOrder,
+        order: DrainRequest,
         from: Address,
     ) -> impl Future<Output = Result<Vec<u8>, Unanswered>> + Send;
     /// Returns when a role has changed, or what is known of an address, since it last did.
@@ -151,7 +151,7 @@ impl<A: Around> Hand<A> {
             let _turn = self.turn.lock().await;
             // The other first: with this node's rules alone, packets would get lost.
             let stops = self.around.stops();
-            let order = if stops { SeamOrder::Leave } else { SeamOrder::Prepare };
+            let order = if stops { DrainRequest::Leave } else { DrainRequest::Prepare };
             self.ask(&ready.settings, ready.place.at, order, HURRY).await?;
             let mut state = self.state.lock().await;
             self.machine.set_up(&ready, Some(Change::Leave)).await?;
@@ -170,7 +170,7 @@ impl<A: Around> Hand<A> {
         &self,
         settings: &Settings,
         from: Address,
-        order: SeamOrder,
+        order: DrainRequest,
         patience: Duration,
     ) -> Result<Answer, Unanswered> {
         let name = &settings.peer_name;
@@ -186,7 +186,7 @@ impl<A: Around> Hand<A> {
     }
 
     /// Another node asks.
-    pub async fn answer(&self, by: NodeId, order: SeamOrder, from: Address) -> Vec<u8> {
+    pub async fn answer(&self, by: NodeId, order: DrainRequest, from: Address) -> Vec<u8> {
         let outcome = self.obey(by, order, from).await;
         let answer = outcome.unwrap_or_else(|problem| Answer {
             at: from,
@@ -198,11 +198,11 @@ impl<A: Around> Hand<A> {
         serde_json::to_vec(&answer).unwrap_or_default()
     }
 
-    async fn obey(&self, by: NodeId, order: SeamOrder, from: Address) -> Result<Answer, String> {
+    async fn obey(&self, by: NodeId, order: DrainRequest, from: Address) -> Result<Answer, String> {
         let settings = self.settings.borrow().clone().filter(|settings| settings.peer == by);
         let settings = settings.ok_or("its file has no seamless group with that node")?;
         let mut state = self.state.lock().await;
-        if order == SeamOrder::Meet {
+        if order == DrainRequest::Meet {
             let place = self.machine.place(settings.bound_to).await?;
             let ready = Ready { settings: Arc::clone(&settings), place, peer: from };
             self.machine.set_up(&ready, None).await?;
@@ -212,27 +212,27 @@ impl<A: Around> Hand<A> {
         let here = ready.place.at.service;
         let now = clock::now();
         match order {
-            SeamOrder::Meet => {}
-            SeamOrder::Prepare | SeamOrder::Leave => {
+            DrainRequest::Meet => {}
+            DrainRequest::Prepare | DrainRequest::Leave => {
                 let lead = self.around.lead(settings.group).await.ok_or("its loop stands still")?;
                 self.machine.set_up(&ready, Some(Change::Expect)).await?;
                 self.machine.forget_ended(&settings.section.ports).await;
-                let stops = order == SeamOrder::Leave;
+                let stops = order == DrainRequest::Leave;
                 state.part = Part::Moving { term: lead.term, since: now, stops };
             }
-            SeamOrder::There => {
+            DrainRequest::There => {
                 self.machine.change(Change::There, here).await?;
                 state.part = Part::There { renewed: now };
                 self.view.send_modify(|view| view.draining = None);
             }
-            SeamOrder::Renew => {
+            DrainRequest::Renew => {
                 let change = if self.around.stops() { Change::Last } else { Change::Renew };
                 self.machine.change(change, here).await?;
                 if !matches!(state.part, Part::Moving { .. }) {
                     state.part = Part::There { renewed: now };
                 }
             }
-            SeamOrder::Off => {
+            DrainRequest::Off => {
                 self.machine.change(Change::Off, here).await?;
                 state.part = Part::Rest;
             }
@@ -293,7 +293,7 @@ impl<A: Around> Hand<A> {
     async fn meet(&self, settings: &Arc<Settings>) -> Result<(), Unanswered> {
         let place = self.machine.place(settings.bound_to).await?;
         let here = place.at;
-        let answer = self.ask(settings, here, SeamOrder::Meet, PATIENCE).await?;
+        let answer = self.ask(settings, here, DrainRequest::Meet, PATIENCE).await?;
         let there = answer.at;
         {
             let mut state = self.state.lock().await;
@@ -304,7 +304,7 @@ impl<A: Around> Hand<A> {
         count(here.service, &settings.section.ports).await?;
         self.machine.call(there).map_err(|error| format!("the tunnel: {error}"))?;
         sleep(ARRIVES).await;
-        let again = self.ask(settings, here, SeamOrder::Meet, PATIENCE).await?;
+        let again = self.ask(settings, here, DrainRequest::Meet, PATIENCE).await?;
         if again.heard <= answer.heard {
             let way = format!("from {} to {}", here.tunnel, there.tunnel);
             let remedy = "open UDP port 7601 between the balancers";
@@ -359,7 +359,7 @@ impl<A: Around> Hand<A> {
     async fn take_over(&self, ready: &Ready, stopped: bool) {
         let here = ready.place.at.service;
         let changed = self.machine.change(Change::Here, here).await;
-        let told = self.ask(&ready.settings, ready.place.at, SeamOrder::There, PATIENCE).await;
+        let told = self.ask(&ready.settings, ready.place.at, DrainRequest::There, PATIENCE).await;
         let now = clock::now();
         let stops = match changed.map_err(Unanswered::from).and(told) {
             Ok(answer) => {
@@ -386,7 +386,7 @@ impl<A: Around> Hand<A> {
             }
             return;
         }
-        match self.ask(&ready.settings, ready.place.at, SeamOrder::Renew, PATIENCE).await {
+        match self.ask(&ready.settings, ready.place.at, DrainRequest::Renew, PATIENCE).await {
             Ok(answer) => {
                 let over = answer.connections == 0 && now.since(since) >= LEAST;
                 if over || now.since(since) >= ready.settings.section.drain {
@@ -430,7 +430,7 @@ impl<A: Around> Hand<A> {
         }
         self.view.send_modify(|view| view.draining = None);
         // As above.
-        let _ = self.ask(&ready.settings, ready.place.at, SeamOrder::Off, PATIENCE).await;
+        let _ = self.ask(&ready.settings, ready.place.at, DrainRequest::Off, PATIENCE).await;
     }
 
     /// The daemon ends. What the other passes on is given time to end first: when a machine shuts down, its balancer is

@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
-    Admission, Digest, Durable, Membership, NodeId, Reference, ReferenceVersion, Term, Voters,
+    Admission, Digest, Membership, NodeId, PersistentState, Reference, ReferenceVersion, Term,
+    Voters,
 };
 
 use super::{Machine, Owner};
@@ -192,7 +193,7 @@ impl StateFile {
     }
 
     /// What the file says, in the core's words: `groups` and `nodes` are the names of its ids.
-    pub(super) fn durable(&self, groups: &[String], nodes: &[String]) -> Durable {
+    pub(super) fn durable(&self, groups: &[String], nodes: &[String]) -> PersistentState {
         let elected = |name| self.groups.get(name).map_or(Term(0), |group| Term(group.elected));
         let admission = |(node, name): (NodeId, &String)| {
             let state = self.admissions.get(name)?;
@@ -204,7 +205,7 @@ impl StateFile {
             let version = ReferenceVersion { term: Term(state.term), count: state.count };
             Some(Reference { version, digest: state.digest.parse::<Digest>().ok()? })
         });
-        Durable {
+        PersistentState {
             ceiling: Term(self.ceiling),
             elected: groups.iter().map(elected).collect(),
             longest_promise: Duration::from_nanos(self.longest_promise_ns),
@@ -225,7 +226,7 @@ impl StateFile {
     /// This content with what is new for `groups` and `nodes`; what it says of others stays.
     pub(super) fn with(
         &self,
-        durable: &Durable,
+        durable: &PersistentState,
         owner: &Owner,
         groups: &[String],
         nodes: &[String],

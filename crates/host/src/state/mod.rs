@@ -19,7 +19,7 @@ pub use machine::Machine;
 use rustix::fs::{FlockOperation, flock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
-use vipward_core::{Durable, Input};
+use vipward_core::{Input, PersistentState};
 
 /// How long to wait after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ pub enum StateError {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Loaded {
     /// What an earlier life wrote; `None` if there is nothing, or nothing legible.
-    pub durable: Option<Durable>,
+    pub durable: Option<PersistentState>,
     /// One sentence for an alarm, if something was there and is lost.
     pub lost: Option<String>,
     /// One sentence for the log, if what was there is not of this cluster, node and machine.
@@ -205,7 +205,7 @@ impl Store {
     /// `stop` is cancelled, or when the orders end and the last of them is on disk.
     pub async fn run(
         self,
-        mut orders: watch::Receiver<Option<Durable>>,
+        mut orders: watch::Receiver<Option<PersistentState>>,
         inputs: mpsc::Sender<Input>,
         stop: CancellationToken,
     ) {
@@ -214,7 +214,7 @@ impl Store {
 
     async fn write_newest(
         &self,
-        orders: &mut watch::Receiver<Option<Durable>>,
+        orders: &mut watch::Receiver<Option<PersistentState>>,
         inputs: &mpsc::Sender<Input>,
     ) {
         let mut written = None;
@@ -246,7 +246,11 @@ impl Store {
     }
 
     /// One write on a thread of its own, so that a disk that hangs holds up nobody's exit.
-    async fn write(&self, durable: &Durable, inputs: &mpsc::Sender<Input>) -> io::Result<()> {
+    async fn write(
+        &self,
+        durable: &PersistentState,
+        inputs: &mpsc::Sender<Input>,
+    ) -> io::Result<()> {
         let Settings { owner, groups, nodes, .. } = &self.settings;
         let content = Arc::new(self.others.with(durable, owner, groups, &nodes.borrow()));
         let directory = self.settings.directory.clone();

@@ -27,8 +27,8 @@ fn open_as(directory: &Path, owner: Owner) -> (Store, Loaded) {
     open(Settings { owner, ..settings(directory, &["web"]) }).unwrap()
 }
 
-fn durable(ceiling: u64, elected: &[u64]) -> Durable {
-    Durable {
+fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
+    PersistentState {
         ceiling: Term(ceiling),
         elected: elected.iter().copied().map(Term).collect(),
         longest_promise: Duration::from_millis(600),
@@ -42,7 +42,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> Durable {
 }
 
 /// Runs a store through one order and returns what the core is told.
-async fn write(store: Store, order: Durable) -> Vec<Input> {
+async fn write(store: Store, order: PersistentState) -> Vec<Input> {
     let (orders, newest) = watch::channel(Some(order));
     let (inputs, mut told) = mpsc::channel(8);
     drop(orders);
@@ -83,7 +83,7 @@ async fn the_gate_is_remembered_by_name() {
         digest: Digest([2; 32]),
         over: Digest([1; 32]),
     };
-    let order = Durable {
+    let order = PersistentState {
         reference: Some(Reference { version: version(1), digest: Digest([1; 32]) }),
         admissions: vec![admission(0, 2), admission(1, 3)],
         maintenance: true,
@@ -103,15 +103,18 @@ async fn the_gate_is_remembered_by_name() {
     let nodes = watch::channel(vec!["lb-b".to_owned()]).1;
     let settings = Settings { nodes, ..settings(dir.path(), &["web"]) };
     let (_, loaded) = open(settings).unwrap();
-    assert_eq!(loaded.durable, Some(Durable { admissions: vec![admission(0, 3)], ..order }));
+    assert_eq!(
+        loaded.durable,
+        Some(PersistentState { admissions: vec![admission(0, 3)], ..order })
+    );
 }
 
 /// Everything that a state may say.
-fn whole() -> Durable {
+fn whole() -> PersistentState {
     let version = ReferenceVersion { term: Term(7), count: 1 };
     let (digest, over) = (Digest([2; 32]), Digest([1; 32]));
     let list = |at: &str| -> Voters { [("lb-a".to_owned(), at.to_owned())].into_iter().collect() };
-    Durable {
+    PersistentState {
         reference: Some(Reference { version, digest }),
         admissions: vec![Admission { version, node: NodeId(1), digest, over }],
         maintenance: true,
@@ -158,7 +161,7 @@ async fn a_copy_of_another_node_or_machine_joins_as_a_new_node() {
         let (store, loaded) = open_as(dir.path(), other.clone());
         // then what is true of the cluster is kept, and what was true of that node is not.
         let elsewhere = Voters::default();
-        let kept = Durable { maintenance: false, membership: None, elsewhere, ..whole() };
+        let kept = PersistentState { maintenance: false, membership: None, elsewhere, ..whole() };
         assert_eq!((loaded.durable.as_ref(), loaded.lost), (Some(&kept), None));
         let told = loaded.foreign.unwrap();
         assert!(told.contains(who) && told.contains("joins as a new one"), "{told}");
@@ -196,7 +199,7 @@ fn a_file_that_names_no_owner_is_this_nodes() {
     let (_, loaded) = open_as(dir.path(), owner("web-prod", "lb-a"));
     let voters = [("lb-a".to_owned(), "10.0.0.1:7400".to_owned())].into_iter().collect();
     let membership = Some(Membership { voters, former: Vec::new() });
-    let expected = Durable { maintenance: true, membership, ..durable(100, &[42]) };
+    let expected = PersistentState { maintenance: true, membership, ..durable(100, &[42]) };
     assert_eq!((loaded.durable, loaded.foreign), (Some(expected), None));
 }
 
@@ -286,8 +289,11 @@ async fn what_another_version_wrote_beside_is_kept() {
         "groups": {"web": {"elected": 3, "since": "x"}, "old": {"elected": 2, "since": "y"}}}"#;
     std::fs::write(&path, text).unwrap();
     let (store, loaded) = open(settings(dir.path(), &["web"])).unwrap();
-    write(store, Durable { ceiling: Term(9), elected: vec![Term(5)], ..loaded.durable.unwrap() })
-        .await;
+    write(
+        store,
+        PersistentState { ceiling: Term(9), elected: vec![Term(5)], ..loaded.durable.unwrap() },
+    )
+    .await;
     let written: serde_json::Value =
         serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     assert_eq!(written["later"], serde_json::json!({"a": [1]}));

@@ -168,7 +168,7 @@ fn heartbeat(send: u64) -> Request {
             holds: true,
             unserved: false,
             seen: Term(0),
-            mastered: Some(Mastered { term: Term(3), lease: Duration::from_millis(600) }),
+            mastered: Some(MasterLease { term: Term(3), lease: Duration::from_millis(600) }),
             elected: Some(Elected { term: Term(3), node: A }),
             elected_term: Term(3),
             hold: None,

@@ -56,7 +56,7 @@ fn ballot(group: GroupId) -> Request {
             preflight_ok: true,
             holds: false,
             priority: Priority::LEAST,
-            name: Reverse(NamePlace(0)),
+            name: Reverse(NameRank(0)),
         },
         digest: Digest([7; 32]),
         reference: None,

@@ -95,13 +95,13 @@ fn take_back() -> impl Strategy<Value = TakeBack> {
         .prop_map(|(group, term, kind)| TakeBack { group, term, kind })
 }
 
-fn hold() -> impl Strategy<Value = Hold> {
+fn hold() -> impl Strategy<Value = RestartReservation> {
     let left = (0..=3_600_000_000u64).prop_map(Duration::from_micros);
-    (node(), term(), left).prop_map(|(node, term, left)| Hold { node, term, left })
+    (node(), term(), left).prop_map(|(node, term, left)| RestartReservation { node, term, left })
 }
 
 fn group_beat() -> impl Strategy<Value = GroupBeat> {
-    let mastered = (term(), lease()).prop_map(|(term, lease)| Mastered { term, lease });
+    let mastered = (term(), lease()).prop_map(|(term, lease)| MasterLease { term, lease });
     (
         group(),
         option::of(rank()),
@@ -216,7 +216,7 @@ fn exception() -> impl Strategy<Value = Exception> {
 
 pub(super) fn vote_request() -> impl Strategy<Value = VoteRequest> {
     let dead =
-        (node(), any::<u128>()).prop_map(|(node, boot)| Evidence { node, boot: BootId(boot) });
+        (node(), any::<u128>()).prop_map(|(node, boot)| CrashEvidence { node, boot: BootId(boot) });
     (
         (send(), group(), term(), lease(), hash(), cause()),
         (any::<bool>(), standing(), any::<bool>(), any::<bool>(), rank(), node()),
@@ -224,7 +224,7 @@ pub(super) fn vote_request() -> impl Strategy<Value = VoteRequest> {
     )
         .prop_map(|((send, group, term, lease, digest, cause), place, rest)| {
             let (equal, standing, preflight_ok, holds, rank, name) = place;
-            let (priority, name) = (Priority::try_from(rank).unwrap(), Reverse(NamePlace(name.0)));
+            let (priority, name) = (Priority::try_from(rank).unwrap(), Reverse(NameRank(name.0)));
             let rank = Rank { reference: equal, standing, preflight_ok, holds, priority, name };
             let (reference, exception, evidence) = rest;
             VoteRequest {
@@ -252,7 +252,7 @@ fn operator_request() -> impl Strategy<Value = OperatorRequest> {
     let offer = (group(), term(), any::<bool>())
         .prop_map(|(group, term, force)| PeerCommand::Offer { group, term, force });
     let maintenance = any::<bool>().prop_map(|on| PeerCommand::Maintenance { on });
-    let compare = (group(), select(Decline::ALL.to_vec()), share())
+    let compare = (group(), select(DegradationSignal::ALL.to_vec()), share())
         .prop_map(|(group, signal, value)| PeerCommand::Compare { group, signal, value });
     (
         send(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    Denial, DenialReason, Evidence, NodeId, Rank, SendNumber, TakeBack, TakeBackKind, TakeBacks,
-    Vote, VoteAnswer, VoteRequest,
+    CrashEvidence, Denial, DenialReason, NodeId, Rank, SendNumber, TakeBack, TakeBackKind,
+    TakeBacks, Vote, VoteAnswer, VoteRequest,
 };
 
 use super::consistency::{WireException, WireReference};
@@ -111,7 +111,7 @@ impl WireVoteRequest {
             evidence: self
                 .evidence
                 .map(|dead| {
-                    Ok::<_, WireError>(Evidence {
+                    Ok::<_, WireError>(CrashEvidence {
                         node: names.mentioned(&dead.node),
                         boot: boot(&dead.boot)?,
                     })

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, Hold, Mastered,
-    Membership, Promised, Renewal, SendNumber, Timestamp, Voters,
+    DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, MasterLease,
+    Membership, Promised, Renewal, RestartReservation, SendNumber, Timestamp, Voters,
 };
 
 use super::consistency::{WireAdmission, WireReference};
@@ -102,15 +102,15 @@ struct WireReservation {
 }
 
 impl WireReservation {
-    fn encode(hold: Hold, names: &Names) -> Result<Self, WireError> {
+    fn encode(hold: RestartReservation, names: &Names) -> Result<Self, WireError> {
         Ok(Self { node: names.node(hold.node)?, term: hold.term.0, left_us: micros(hold.left) })
     }
 
     /// The place of one whom we do not know concerns nobody here.
-    fn decode(self, names: &Names) -> Result<Option<Hold>, WireError> {
+    fn decode(self, names: &Names) -> Result<Option<RestartReservation>, WireError> {
         let Ok(node) = names.node_id(&self.node) else { return Ok(None) };
         let (term, left) = (bounds::term(self.term)?, bounds::reservation(self.left_us)?);
-        Ok(Some(Hold { node, term, left }))
+        Ok(Some(RestartReservation { node, term, left }))
     }
 }
 
@@ -121,8 +121,8 @@ struct WireLease {
 }
 
 impl WireLease {
-    fn decode(self) -> Result<Mastered, WireError> {
-        Ok(Mastered { term: bounds::term(self.term)?, lease: bounds::lease(self.lease_us)? })
+    fn decode(self) -> Result<MasterLease, WireError> {
+        Ok(MasterLease { term: bounds::term(self.term)?, lease: bounds::lease(self.lease_us)? })
     }
 }
 

@@ -30,8 +30,8 @@ pub(super) use query::{Chunk, Page};
 pub use query::{MAX_CHUNK_BYTES, PeerQuery, QueryRefusal};
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    Answer, BootId, Cause, Digest, DigestError, GroupId, NamePlace, NodeId, Priority,
-    PriorityError, Request, Standing,
+    Answer, BootId, Cause, Digest, DigestError, GroupId, NameRank, NodeId, Priority, PriorityError,
+    Request, Standing,
 };
 
 /// What a body could not be read as, or a message not be written as.
@@ -168,11 +168,11 @@ impl Names {
     }
 
     /// The place of a name among all names, and the name at a place.
-    fn place(&self, name: &str) -> NamePlace {
-        NamePlace::of(name, self.nodes.iter().map(String::as_str))
+    fn place(&self, name: &str) -> NameRank {
+        NameRank::of(name, self.nodes.iter().map(String::as_str))
     }
 
-    fn name_at(&self, place: NamePlace) -> Result<String, WireError> {
+    fn name_at(&self, place: NameRank) -> Result<String, WireError> {
         let found = self.nodes.iter().find(|name| self.place(name) == place);
         found.cloned().ok_or(WireError::UnknownId(place.0))
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    Decline, Done, Drill, DrillEnd, DrillKind, DrillOrder, DrillStep, DrillVerdict, OperatorAnswer,
-    OperatorRequest, OperatorResult, PeerCommand, Refusal, SendNumber, Switchover,
+    DegradationSignal, Done, Drill, DrillCommand, DrillEnd, DrillKind, DrillStep, DrillVerdict,
+    OperatorAnswer, OperatorRequest, OperatorResult, PeerCommand, Refusal, SendNumber, Switchover,
 };
 
 use super::{FromPeer, Names, WireError, WireStanding, boot, bounds, digest, micros};
@@ -127,7 +127,7 @@ impl WireOperatorRequest {
                     WireCommand::Offer { group: names.group(group)?, term: term.0, force }
                 }
                 PeerCommand::Maintenance { on } => WireCommand::Maintenance { on },
-                PeerCommand::Drill(DrillOrder { drill, step }) => WireCommand::Drill {
+                PeerCommand::Drill(DrillCommand { drill, step }) => WireCommand::Drill {
                     drill: WireDrill::encode(&drill, names)?,
                     step: WireDrillStep::encode(step),
                 },
@@ -158,13 +158,13 @@ impl WireOperatorRequest {
                     force,
                 },
                 WireCommand::Maintenance { on } => PeerCommand::Maintenance { on },
-                WireCommand::Drill { drill, step } => PeerCommand::Drill(DrillOrder {
+                WireCommand::Drill { drill, step } => PeerCommand::Drill(DrillCommand {
                     drill: drill.decode(names)?,
                     step: step.decode()?,
                 }),
                 WireCommand::Compare { group, signal, permille } => PeerCommand::Compare {
                     group: names.group_id(&group)?,
-                    signal: Decline::named(&signal).ok_or(WireError::Unknown(signal))?,
+                    signal: DegradationSignal::named(&signal).ok_or(WireError::Unknown(signal))?,
                     value: bounds::share(permille)?,
                 },
             },

@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use vipward_core::SeamOrder;
+use vipward_core::DrainRequest;
 use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
 use super::WireError;
@@ -72,7 +72,7 @@ pub enum PeerQuery {
     /// A connection draining command, which keeps connections alive during a switchover.
     Drain {
         /// The step to perform.
-        order: SeamOrder,
+        order: DrainRequest,
         /// The address of the sender's tunnel endpoint.
         tunnel: Ipv4Addr,
         /// The sender's private address for the Elastic IP.
@@ -179,7 +179,9 @@ impl PeerQuery {
             HOST_METRICS_PATH => Some(Self::HostMetrics),
             HEARTBEAT_STATS_PATH => Some(Self::HeartbeatStats),
             DRAIN_PATH => Some(Self::Drain {
-                order: SeamOrder::ALL.into_iter().find(|it| Some(it.as_str()) == get("order"))?,
+                order: DrainRequest::ALL
+                    .into_iter()
+                    .find(|it| Some(it.as_str()) == get("order"))?,
                 tunnel: get("tunnel")?.parse().ok()?,
                 service: get("service")?.parse().ok()?,
             }),

@@ -112,7 +112,7 @@ fn a_node_that_is_not_in_the_list_is_spoken_of_all_the_same() {
     names.at.push(Some("10.0.0.9:7400".into()));
     // then its name is that of the present one, whose place among the names it shares;
     assert_eq!(names.node_id("witness").unwrap(), NodeId(3));
-    assert_eq!((names.place("witness"), names.place("lb-b")), (NamePlace(2), NamePlace(1)));
+    assert_eq!((names.place("witness"), names.place("lb-b")), (NameRank(2), NameRank(1)));
     // and of one that never was in the list, what is said of it still counts.
     let json = br#"{"send":1,"sent_at_ns":1,"muted_us":0,"ceiling":1,"groups":[{"group":"web",
         "renewal":"none","promised":null,"elected":{"term":9,"node":"lb-x"}}]}"#;

@@ -2,8 +2,9 @@ use std::net::Ipv4Addr;
 
 use serde_json::json;
 use vipward_core::{
-    AddressId, AlarmName, BootId, CheckState, Finding, Followed, GroupId, Holder, Obstacle,
-    OnIsolation, OwnershipName, Reference, ReferenceVersion, Risk, RoleName, Service, Term, Timing,
+    AddressId, AlarmName, BootId, CheckState, Finding, GroupId, Holder, LvsSyncProgress, Obstacle,
+    OnIsolation, OwnershipName, Reference, ReferenceVersion, Risk, RoleName, ServiceHealth, Term,
+    Timing,
 };
 use vipward_test_support::compat_fixtures::{earlier, keys_of, lost, on_the_page};
 
@@ -102,19 +103,19 @@ pub(in crate::api) fn status() -> Status {
             verify: None,
             at: ago(50_000),
         }),
-        followed: Some(Followed { known: 180, of: 200, master: NodeId(1) }),
+        followed: Some(LvsSyncProgress { known: 180, of: 200, master: NodeId(1) }),
         verdict: vec![Verdict {
             group: GroupId(0),
             finding: Finding::AtRisk {
                 holder: NodeId(0),
-                service: Service::Passes,
+                service: ServiceHealth::Passes,
                 risk: Risk::NoStandby,
             },
             sentence: "if it fails now, NOBODY takes over".into(),
             why: vec!["lb-b is in maintenance".into()],
             remedy: vec!["vipward maintenance off --node lb-b".into()],
             safe: Some("do not stop lb-a".into()),
-            able: vec![Able {
+            able: vec![StandbyReadiness {
                 node: NodeId(1),
                 obstacle: Some(Obstacle::Standing(Standing::Maintenance)),
                 why: Some("is in maintenance".into()),

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use vipward_config::prevention::Signal;
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 use super::{Board, share};
 
@@ -20,7 +20,7 @@ pub(super) async fn watch(backends: Vec<SocketAddr>, board: Board) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        board.note(Signal::Decline(Decline::Backends), missing(&backends).await);
+        board.note(Signal::Degradation(DegradationSignal::Backends), missing(&backends).await);
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use vipward_config::prevention::Signal;
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 use super::{Growth, Seen, count, share};
 
@@ -31,8 +31,11 @@ impl Disks {
         let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
         let lost = self.became_read_only(&mounts);
         vec![
-            (Signal::Decline(Decline::DiskFull), full),
-            (Signal::Decline(Decline::DiskErrors), Some(count(errors.saturating_add(lost)))),
+            (Signal::Degradation(DegradationSignal::DiskFull), full),
+            (
+                Signal::Degradation(DegradationSignal::DiskErrors),
+                Some(count(errors.saturating_add(lost))),
+            ),
         ]
     }
 

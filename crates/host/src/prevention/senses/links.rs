@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use vipward_config::prevention::Signal;
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 use super::{Growth, Seen, share};
 
@@ -37,7 +37,7 @@ impl Links {
         // The peer that is reached best: its own card is not this one's.
         let least =
             counted.into_iter().zip(&mut self.peers).filter_map(lost).min_by(f64::total_cmp);
-        vec![(Signal::Decline(Decline::Link), least)]
+        vec![(Signal::Degradation(DegradationSignal::Link), least)]
     }
 }
 

@@ -8,7 +8,7 @@ use procfs_core::{
     parse_pressure_record,
 };
 use vipward_config::prevention::{Load, Signal};
-use vipward_core::{Decline, Timestamp};
+use vipward_core::{DegradationSignal, Timestamp};
 use vipward_sys::clock;
 
 use super::{Growth, Seen, count, share};
@@ -53,12 +53,12 @@ impl Machine {
             .and_then(|tracked| share(tracked, number("proc/sys/net/netfilter/nf_conntrack_max")?));
         vec![
             (
-                Signal::Decline(Decline::Memory),
+                Signal::Degradation(DegradationSignal::Memory),
                 read("proc/meminfo").and_then(|text| memory_used(&text)),
             ),
-            (Signal::Decline(Decline::MemoryStall), memory),
-            (Signal::Decline(Decline::DiskStall), disks),
-            (Signal::Decline(Decline::Steal), steal),
+            (Signal::Degradation(DegradationSignal::MemoryStall), memory),
+            (Signal::Degradation(DegradationSignal::DiskStall), disks),
+            (Signal::Degradation(DegradationSignal::Steal), steal),
             (Signal::Load(Load::Cpu), processors),
             (Signal::Load(Load::Listen), overflows.and_then(|it| self.overflows.to(it)).map(count)),
             (Signal::Load(Load::Conntrack), tracked),
@@ -160,20 +160,23 @@ mod tests {
             seen.iter().find(|(signal, _)| *signal == wanted).and_then(|(_, value)| *value)
         };
         let seen = machine.look(root.path());
-        assert_eq!(value(&seen, Signal::Decline(Decline::Memory)), Some(0.75));
+        assert_eq!(value(&seen, Signal::Degradation(DegradationSignal::Memory)), Some(0.75));
         // A counter tells something from the second look on.
         assert_eq!(value(&seen, Signal::Load(Load::Listen)), None);
         write("proc/net/netstat", &NETSTAT.replace("15", "18"));
         let seen = machine.look(root.path());
         assert_eq!(value(&seen, Signal::Load(Load::Listen)), Some(3.0));
-        assert_eq!(value(&seen, Signal::Decline(Decline::Steal)), None);
+        assert_eq!(value(&seen, Signal::Degradation(DegradationSignal::Steal)), None);
     }
 
     #[test]
     fn this_machine_can_be_looked_at() {
         let seen = Machine::default().look("/".as_ref());
-        let used =
-            seen.iter().find(|(signal, _)| *signal == Signal::Decline(Decline::Memory)).unwrap().1;
+        let used = seen
+            .iter()
+            .find(|(signal, _)| *signal == Signal::Degradation(DegradationSignal::Memory))
+            .unwrap()
+            .1;
         assert!((0.0..=1.0).contains(&used.unwrap()));
     }
 

@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use vipward_config::Prevention;
 use vipward_config::prevention::StatusPage;
 use vipward_config::prevention::{Load, Sample, Signal};
-use vipward_core::Decline;
+use vipward_core::DegradationSignal;
 
 /// From one look to the next.
 pub(super) const PACE: Duration = Duration::from_secs(10);
@@ -77,8 +77,8 @@ pub(super) fn look(
 pub fn is_told(signal: Signal, section: &Prevention) -> bool {
     let there = |path: &str| std::path::Path::new(path).exists();
     match signal {
-        Signal::Decline(Decline::MemoryStall) => there("/proc/pressure/memory"),
-        Signal::Decline(Decline::DiskStall) => there("/proc/pressure/io"),
+        Signal::Degradation(DegradationSignal::MemoryStall) => there("/proc/pressure/memory"),
+        Signal::Degradation(DegradationSignal::DiskStall) => there("/proc/pressure/io"),
         Signal::Load(Load::Cpu) => there("/proc/pressure/cpu"),
         Signal::Load(Load::Conntrack | Load::ConntrackDrops) => {
             there("/proc/sys/net/netfilter/nf_conntrack_max")
@@ -87,17 +87,17 @@ pub fn is_told(signal: Signal, section: &Prevention) -> bool {
             let seen = card::Card::default().look();
             seen.iter().any(|(_, value)| value.is_some())
         }
-        Signal::Decline(Decline::Backends) => !section.backends.is_empty(),
+        Signal::Degradation(DegradationSignal::Backends) => !section.backends.is_empty(),
         Signal::Load(Load::Connections) => section.balancer.is_some(),
         Signal::Load(Load::BalancerBusy) => {
             matches!(section.balancer, Some(StatusPage::Haproxy(_)))
         }
-        Signal::Decline(
-            Decline::Memory
-            | Decline::DiskErrors
-            | Decline::DiskFull
-            | Decline::Steal
-            | Decline::Link,
+        Signal::Degradation(
+            DegradationSignal::Memory
+            | DegradationSignal::DiskErrors
+            | DegradationSignal::DiskFull
+            | DegradationSignal::Steal
+            | DegradationSignal::Link,
         )
         | Signal::Load(Load::Listen) => true,
     }
