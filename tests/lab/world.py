@@ -28,7 +28,7 @@ class World:
         self.directory = directory
         self.short = tempfile.TemporaryDirectory(prefix="vipward-lab-")  # A socket's path has at most 107 bytes.
         self.sockets = Path(self.short.name)
-        self.binary = Path(os.environ.get("VIPWARD", REPOSITORY / "target/release/vipward")).resolve()
+        self.binary = Path(os.environ.get("VIPWARD", REPOSITORY / "target/debug/vipward")).resolve()
         self.key = directory / "cluster.key"
         self.key.touch(mode=0o600)
         self.key.write_text(subprocess.run([self.binary, "keygen"], capture_output=True, text=True, check=True).stdout, encoding="ascii")

@@ -4,7 +4,7 @@
 tests/terraform/document.py   writes it; `tests/run terraform` fails while it differs.
 
 The tables of requirements, resources, inputs and outputs in the README of the module and of each example come from its *.tf. The keys by which the module finds a
-typo in `configuration` come from `vipward schema`; VIPWARD names the binary (target/release/vipward).
+typo in `configuration` come from `vipward schema`; VIPWARD names the binary (target/debug/vipward).
 """
 
 import json
@@ -18,7 +18,7 @@ from typing import Any
 REPOSITORY = Path(__file__).resolve().parents[2]
 MODULE = REPOSITORY / "terraform"
 KEYS = MODULE / "templates/keys.json"
-VIPWARD = os.environ.get("VIPWARD", str(REPOSITORY / "target/release/vipward"))
+VIPWARD = os.environ.get("VIPWARD", str(REPOSITORY / "target/debug/vipward"))
 BEGIN, END = "<!-- made by tests/terraform/document.py -->\n", "<!-- until here -->\n"
 RENEW = "run tests/terraform/document.py"
 

@@ -1,4 +1,4 @@
-//! How fast the core is: `cargo test --release --test steps_per_second -- --ignored --nocapture`
+//! How fast the core is: `cargo test --test steps_per_second -- --ignored --nocapture`
 //! prints the steps that one core of this machine makes in a second. It is a measurement, not a
 //! test, and so it runs only when asked for.
 
