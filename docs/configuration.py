@@ -4,7 +4,7 @@
     docs/configuration.py            writes them into the page
     docs/configuration.py --check    changes nothing; says what differs, and exits with 1 if anything does
 
-VIPWARD names the binary (target/release/vipward). A table stands between two markers; the rest of the page is written
+VIPWARD names the binary (target/debug/vipward). A table stands between two markers; the rest of the page is written
 by hand. Descriptions, defaults and bounds are those of crates/config/src/raw: change them there, build, and run this.
 """
 
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[1]
-VIPWARD = os.environ.get("VIPWARD", str(REPOSITORY / "target/release/vipward"))
+VIPWARD = os.environ.get("VIPWARD", str(REPOSITORY / "target/debug/vipward"))
 PAGE = REPOSITORY / "docs/configuration.md"
 RENEW = "docs/configuration.py"
 TABLE = re.compile(r"(<!-- ([\w-]+): made from the schema by `[^`]+` -->\n)(.*?)(<!-- end of \2 -->\n)", re.DOTALL)
