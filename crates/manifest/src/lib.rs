@@ -4,6 +4,7 @@
 //! program. Its surroundings call it from a thread that may block, hand in what commands printed,
 //! and carry entries between nodes.
 
+mod accounts;
 mod applied;
 mod compare;
 mod content;
@@ -12,7 +13,6 @@ mod entry;
 mod lines;
 mod normalise;
 mod outside;
-mod owners;
 mod paint;
 mod patterns;
 mod printable;
@@ -25,6 +25,7 @@ mod unified;
 mod walk;
 mod watch;
 
+pub use accounts::Accounts;
 pub use compare::*;
 pub use content::{Refused, content};
 pub use entry::*;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use crate::accounts::Accounts;
 use crate::applied::{self, Before, Load, Loaded, Running};
 use crate::normalise::Rules;
 use crate::outside::Outside;
-use crate::owners::Owners;
 use crate::read::{Content, Reader, Trouble, is_named_as_key};
 use crate::settings::Settings;
 use crate::stamp::{Meta, Stamp};
@@ -137,7 +137,7 @@ impl Scanner {
         #[allow(clippy::disallowed_methods, reason = "a file's time is wall time")]
         let now = SystemTime::now();
         let mut contents = self.read_changed(&walk.found);
-        let owners = Owners::read();
+        let accounts = Accounts::read();
         entries.reserve(walk.found.len());
         for (at, found) in walk.found.into_iter().enumerate() {
             let before = self.known.get_mut(&found.path).map(|known| {
@@ -147,7 +147,7 @@ impl Scanner {
             let entry = match (&found.end, contents.remove(&at)) {
                 (End::Problem(why), _) => self.problem(&found.path, why.clone()),
                 (End::Other(kind, meta), _) => {
-                    let facts = facts(Hash::of_parts([kind.as_bytes()]), meta, &found, &owners);
+                    let facts = facts(Hash::of_parts([kind.as_bytes()]), meta, &found, &accounts);
                     let gone = before.is_some_and(|before| before.loaded.is_some());
                     let unapplied = gone && load.is_some() && load == self.load;
                     // What is no file has no content to show; where a link leads is shown.
@@ -162,7 +162,7 @@ impl Scanner {
                         self.known
                             .insert(found.path.clone(), Known::new(&content, now, self.scans));
                     }
-                    let Some(entry) = self.file(&found, &meta, before, load, &owners) else {
+                    let Some(entry) = self.file(&found, &meta, before, load, &accounts) else {
                         continue;
                     };
                     entry
@@ -180,7 +180,7 @@ impl Scanner {
         meta: &Meta,
         before: Option<Before>,
         load: Option<Load>,
-        owners: &Owners,
+        accounts: &Accounts,
     ) -> Option<Entry> {
         let known = self.known.get_mut(&found.path)?;
         let mut changed = meta.stamp.latest();
@@ -194,7 +194,7 @@ impl Scanner {
                 applied::loaded(known.content, changed, load, before, self.load == Some(load));
         }
         let declared = self.settings.digest_only.matches(Path::new(&found.path));
-        let facts = facts(known.content, meta, found, owners);
+        let facts = facts(known.content, meta, found, accounts);
         Some(Entry {
             digest_only: declared || is_key || known.secret,
             unapplied: load.is_some() && known.loaded != Some(known.content),
@@ -276,12 +276,12 @@ impl Known {
     }
 }
 
-fn facts(content: Hash, meta: &Meta, found: &Found, owners: &Owners) -> FileFacts {
+fn facts(content: Hash, meta: &Meta, found: &Found, accounts: &Accounts) -> FileFacts {
     FileFacts {
         content,
         mode: meta.mode,
-        owner: owners.user(meta.user),
-        group: owners.group(meta.group),
+        owner: accounts.user_label(meta.user),
+        group: accounts.group_label(meta.group),
         link: found.link.as_deref().map(|(target, _)| target.clone()),
     }
 }

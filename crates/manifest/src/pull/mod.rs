@@ -25,7 +25,6 @@
 //! * **Beneath**: a file is reached from its pattern's fixed directory, component by component,
 //!   never through a symbolic link.
 
-mod accounts;
 mod merge;
 mod place;
 mod plan;

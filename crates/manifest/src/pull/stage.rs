@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use rustix::fs::{Gid, Mode, OFlags, Uid};
 
-use super::accounts::Accounts;
 use super::merge::{Substitutions, merge};
 use super::place::Identity;
 use super::plan::{Action, Change, LARGEST, Plan, Wanted};
@@ -16,6 +15,7 @@ use super::record::{Record, Shelf, Step};
 use super::step::step;
 use super::work::{Work, over, unreachable};
 use super::{PullError, Swapped, changed_meanwhile, swap};
+use crate::accounts::Accounts;
 use crate::read::has_private_key;
 use crate::{EntryName, FileFacts, Rules, Settings, printable};
 
@@ -68,7 +68,7 @@ impl Staging {
             return Err(PullError::Refused(sentence.to_owned()));
         }
         let read = |error| PullError::failed("cannot read the names of owners", error);
-        let accounts = Accounts::read().map_err(read)?;
+        let accounts = Accounts::read_all().map_err(read)?;
         shelf.make()?;
         let mut roots: Vec<String> =
             plan.changes.iter().map(|change| change.place.root.clone()).collect();
@@ -261,8 +261,8 @@ impl Accounts {
             let (path, name) = (printable(&change.path), printable(name));
             PullError::Refused(format!("{path} is not fetched: this machine has no {what} {name}"))
         };
-        let user = self.user(&facts.owner).ok_or_else(|| unknown("user", &facts.owner))?;
-        let group = self.group(&facts.group).ok_or_else(|| unknown("group", &facts.group))?;
+        let user = self.uid(&facts.owner).ok_or_else(|| unknown("user", &facts.owner))?;
+        let group = self.gid(&facts.group).ok_or_else(|| unknown("group", &facts.group))?;
         Ok((user, group))
     }
 }
