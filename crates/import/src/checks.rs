@@ -1,13 +1,13 @@
-//! What a script tries, in the words of `[[checks]]`.
+//! Recognises common `vrrp_script` commands and translates them into built-in `[[checks]]`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use crate::run::{Run, split};
+use crate::command::{ScriptCommand, split};
 
-/// What a check tries.
+/// The type and target of a health check.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum CheckKind {
     Process(String),
     Unit(String),
     Tcp(SocketAddr),
@@ -16,10 +16,10 @@ pub(crate) enum Kind {
     Command(Vec<String>),
 }
 
-/// What was made of a script.
+/// The health check that replaces a script.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Found {
-    pub(crate) kind: Kind,
+pub(crate) struct TranslatedCheck {
+    pub(crate) kind: CheckKind,
     /// The time limit among its arguments.
     pub(crate) timeout: Option<Duration>,
     /// What differs, or was guessed.
@@ -28,18 +28,18 @@ pub(crate) struct Found {
     pub(crate) warning: Option<String>,
 }
 
-impl Found {
-    fn of(kind: Kind) -> Self {
+impl TranslatedCheck {
+    fn of(kind: CheckKind) -> Self {
         Self { kind, timeout: None, remark: None, warning: None }
     }
 
-    fn remarked(kind: Kind, remark: &str) -> Self {
+    fn remarked(kind: CheckKind, remark: &str) -> Self {
         Self { remark: Some(remark.to_owned()), ..Self::of(kind) }
     }
 }
 
 /// The check that does what a script does.
-pub(crate) fn found(run: &Run, reverse: bool) -> Found {
+pub(crate) fn found(run: &ScriptCommand, reverse: bool) -> TranslatedCheck {
     let needs_shell = operator(&run.line);
     let warning = needs_shell.map(|operator| {
         format!(
@@ -48,11 +48,14 @@ pub(crate) fn found(run: &Run, reverse: bool) -> Found {
         )
     });
     if reverse {
-        let command =
-            Kind::Command(vec![shell(&run.line).into(), "-c".into(), format!("! {}", run.line)]);
-        return Found {
+        let command = CheckKind::Command(vec![
+            shell(&run.line).into(),
+            "-c".into(),
+            format!("! {}", run.line),
+        ]);
+        return TranslatedCheck {
             warning,
-            ..Found::remarked(command, "\"reverse\": it fails while the command passes")
+            ..TranslatedCheck::remarked(command, "\"reverse\": it fails while the command passes")
         };
     }
     let inner = of_shell(&run.words);
@@ -66,9 +69,9 @@ pub(crate) fn found(run: &Run, reverse: bool) -> Found {
             run.words.clone()
         };
         let remark = hidden(&run.line);
-        Found { remark, ..Found::of(Kind::Command(kept)) }
+        TranslatedCheck { remark, ..TranslatedCheck::of(CheckKind::Command(kept)) }
     });
-    Found { warning, ..found }
+    TranslatedCheck { warning, ..found }
 }
 
 /// What of a command vipward's unit does not see.
@@ -125,12 +128,12 @@ pub(crate) fn operator(line: &str) -> Option<&'static str> {
 }
 
 /// A line with a shell's operators that asks for an open port.
-fn piped(line: &str) -> Option<Found> {
+fn piped(line: &str) -> Option<TranslatedCheck> {
     if let Some((_, target)) = line.split_once("/dev/tcp/") {
         let mut parts =
             target.split(|c: char| c == '/' || c.is_whitespace() || c == '\'' || c == '"');
         let tcp = socket(parts.next()?, parts.next()?)?;
-        return Some(Found::of(Kind::Tcp(tcp)));
+        return Some(TranslatedCheck::of(CheckKind::Tcp(tcp)));
     }
     let (list, filter) = line.split_once('|')?;
     let lists = ["ss", "netstat"].contains(&file(list.split_whitespace().next()?));
@@ -144,7 +147,10 @@ fn piped(line: &str) -> Option<Found> {
         .next()
         .filter(|_| lists && filters && !filter.contains("-v") && ports.next().is_none())?;
     let guess = "guessed from the pipe: a connection is tried instead of reading the list";
-    Some(Found::remarked(Kind::Tcp(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), port)), guess))
+    Some(TranslatedCheck::remarked(
+        CheckKind::Tcp(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), port)),
+        guess,
+    ))
 }
 
 fn socket(host: &str, port: &str) -> Option<SocketAddr> {
@@ -153,7 +159,7 @@ fn socket(host: &str, port: &str) -> Option<SocketAddr> {
 }
 
 /// Programs that ask what vipward asks itself.
-fn known(words: &[String]) -> Option<Found> {
+fn known(words: &[String]) -> Option<TranslatedCheck> {
     let (program, arguments) = words.split_first()?;
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match file(program) {
@@ -209,25 +215,25 @@ fn without<'a>(arguments: &[&'a str], flags: &[&str]) -> Option<Vec<&'a str>> {
     (!rest.iter().any(|word| word.starts_with('-'))).then_some(rest)
 }
 
-fn process(names: &[&str]) -> Option<Found> {
+fn process(names: &[&str]) -> Option<TranslatedCheck> {
     let [name] = names else { return None };
     let name = file(name);
     let plain =
         |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '+' | '@');
     let is_name = !name.is_empty() && name.chars().all(plain);
-    is_name.then(|| Found::of(Kind::Process(name.to_owned())))
+    is_name.then(|| TranslatedCheck::of(CheckKind::Process(name.to_owned())))
 }
 
-fn unit(name: &str) -> Option<Found> {
+fn unit(name: &str) -> Option<TranslatedCheck> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '@');
     if name.is_empty() || !name.chars().all(plain) {
         return None;
     }
     let service = if name.contains('.') { "" } else { ".service" };
-    Some(Found::of(Kind::Unit(format!("{name}{service}"))))
+    Some(TranslatedCheck::of(CheckKind::Unit(format!("{name}{service}"))))
 }
 
-fn port(arguments: &[&str]) -> Option<Found> {
+fn port(arguments: &[&str]) -> Option<TranslatedCheck> {
     let (mut rest, mut timeout, mut probes) = (Vec::new(), None, false);
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
@@ -250,7 +256,7 @@ fn port(arguments: &[&str]) -> Option<Found> {
     }
     let [host, port] = rest.as_slice() else { return None };
     let tcp = socket(host, port).filter(|_| probes)?;
-    Some(Found { timeout, ..Found::of(Kind::Tcp(tcp)) })
+    Some(TranslatedCheck { timeout, ..TranslatedCheck::of(CheckKind::Tcp(tcp)) })
 }
 
 fn seconds(text: &str) -> Option<Duration> {
@@ -259,7 +265,7 @@ fn seconds(text: &str) -> Option<Duration> {
     (0.001..=HOUR).contains(&value).then(|| Duration::from_secs_f64(value))
 }
 
-fn curl(arguments: &[&str]) -> Option<Found> {
+fn curl(arguments: &[&str]) -> Option<TranslatedCheck> {
     let (mut url, mut timeout, mut fails) = (None, None, false);
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
@@ -295,13 +301,14 @@ fn curl(arguments: &[&str]) -> Option<Found> {
             }
         }
     }
-    let kind = Kind::Http(http(url?)?);
+    let kind = CheckKind::Http(http(url?)?);
     let remark = "curl without -f passes on every answer, this on 2xx and 3xx";
-    let found = if fails { Found::of(kind) } else { Found::remarked(kind, remark) };
-    Some(Found { timeout, ..found })
+    let found =
+        if fails { TranslatedCheck::of(kind) } else { TranslatedCheck::remarked(kind, remark) };
+    Some(TranslatedCheck { timeout, ..found })
 }
 
-fn wget(arguments: &[&str]) -> Option<Found> {
+fn wget(arguments: &[&str]) -> Option<TranslatedCheck> {
     let (mut url, mut timeout) = (None, None);
     let mut words = arguments.iter();
     while let Some(word) = words.next() {
@@ -319,7 +326,7 @@ fn wget(arguments: &[&str]) -> Option<Found> {
             }
         }
     }
-    Some(Found { timeout, ..Found::of(Kind::Http(http(url?)?)) })
+    Some(TranslatedCheck { timeout, ..TranslatedCheck::of(CheckKind::Http(http(url?)?)) })
 }
 
 /// A URL that vipward can ask.
@@ -341,31 +348,37 @@ fn http(text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn kind(line: &str) -> Kind {
-        found(&Run { line: line.to_owned(), words: split(line).unwrap() }, false).kind
+    fn kind(line: &str) -> CheckKind {
+        found(&ScriptCommand { line: line.to_owned(), words: split(line).unwrap() }, false).kind
     }
 
     #[test]
     fn idioms_become_checks_of_their_own() {
-        let process = |name: &str| Kind::Process(name.to_owned());
+        let process = |name: &str| CheckKind::Process(name.to_owned());
         assert_eq!(kind("/usr/bin/killall -0 nginx"), process("nginx"));
         assert_eq!(kind("pidof haproxy"), process("haproxy"));
         assert_eq!(kind("sh -c 'pgrep -x haproxy'"), process("haproxy"));
         assert_eq!(
             kind("systemctl is-active --quiet haproxy"),
-            Kind::Unit("haproxy.service".into())
+            CheckKind::Unit("haproxy.service".into())
         );
-        assert_eq!(kind("nc -zw1 127.0.0.1 80"), Kind::Tcp("127.0.0.1:80".parse().unwrap()));
+        assert_eq!(kind("nc -zw1 127.0.0.1 80"), CheckKind::Tcp("127.0.0.1:80".parse().unwrap()));
         assert_eq!(
             kind("bash -c '</dev/tcp/127.0.0.1/80'"),
-            Kind::Tcp("127.0.0.1:80".parse().unwrap())
+            CheckKind::Tcp("127.0.0.1:80".parse().unwrap())
         );
-        assert_eq!(kind("netstat -ntl | grep :6443"), Kind::Tcp("127.0.0.1:6443".parse().unwrap()));
+        assert_eq!(
+            kind("netstat -ntl | grep :6443"),
+            CheckKind::Tcp("127.0.0.1:6443".parse().unwrap())
+        );
         assert_eq!(
             kind("curl -sf -m 1 http://127.0.0.1:80/x"),
-            Kind::Http("http://127.0.0.1:80/x".into())
+            CheckKind::Http("http://127.0.0.1:80/x".into())
         );
-        assert_eq!(kind("curl -fsSo /dev/null localhost"), Kind::Http("http://localhost".into()));
+        assert_eq!(
+            kind("curl -fsSo /dev/null localhost"),
+            CheckKind::Http("http://localhost".into())
+        );
     }
 
     #[test]
@@ -380,9 +393,10 @@ mod tests {
             "/etc/keepalived/check.sh",
             "systemctl is-active a b",
         ] {
-            assert_eq!(kind(line), Kind::Command(split(line).unwrap()), "{line}");
+            assert_eq!(kind(line), CheckKind::Command(split(line).unwrap()), "{line}");
         }
-        let shell = |line: &str| Kind::Command(vec!["/bin/sh".into(), "-c".into(), line.into()]);
+        let shell =
+            |line: &str| CheckKind::Command(vec!["/bin/sh".into(), "-c".into(), line.into()]);
         assert_eq!(kind("pidof a || pidof b"), shell("pidof a || pidof b"));
         assert_eq!(kind("ss -ltn | grep -v :80"), shell("ss -ltn | grep -v :80"));
     }

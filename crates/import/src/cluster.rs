@@ -1,32 +1,32 @@
-//! From the files of all nodes to one cluster.
+//! Combines the parsed files of all nodes into the plan of one cluster.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::effects::{checks, hooks};
-use crate::groups::Groups;
+use crate::groups::GroupPlanner;
 use crate::lex::lines;
 use crate::links::{balancers, example, usable};
+use crate::merge::{MergedGroup, units};
 use crate::node::{Dropped, Node, node};
-use crate::note::{Note, Place, Refusal, Weight, shown};
-use crate::plan::{Gaps, Lvs, Moved, Noted, Plan, Voter, name};
-use crate::units::{Unit, units};
-use crate::{Library, Options, Source};
+use crate::note::{ConfLocation, ImportError, Note, NoteKind, shown};
+use crate::plan::{Annotated, Gaps, Lvs, Plan, PlannedAddress, Voter, name};
+use crate::tracking::{checks, hooks};
+use crate::{FileResolver, ImportOptions, NodeConf};
 
-/// The most voters of a cluster.
-const VOTERS_MAX: usize = 9;
-const GROUPS_MAX: usize = 64;
-/// vipward's bounds for a heartbeat, and for how many may be missing.
-const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(10));
-const MISSES: (u32, u32) = (2, 10);
+/// The maximum number of voters in a cluster.
+const MAX_VOTERS: usize = 9;
+const MAX_GROUPS: usize = 64;
+/// The range of heartbeat intervals that vipward accepts.
+const HEARTBEAT_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(10));
+const MISSES_RANGE: (u32, u32) = (2, 10);
 
 /// What keepalived does with the files, as a cluster of vipward.
 pub(crate) fn plan(
-    sources: &[Source],
-    library: &dyn Library,
-    options: &Options,
-) -> Result<Plan, Refusal> {
-    let nodes = nodes(sources, library)?;
+    sources: &[NodeConf],
+    resolver: &dyn FileResolver,
+    options: &ImportOptions,
+) -> Result<Plan, ImportError> {
+    let nodes = nodes(sources, resolver)?;
     let units = units(&nodes);
     let Some(first) = units.first() else {
         let file = shown(sources.first().map_or("", |source| source.text.name.as_str()));
@@ -37,7 +37,7 @@ pub(crate) fn plan(
             }
             false => "has no vrrp_instance that keepalived knows: is it the right file?",
         };
-        return Err(Refusal::whole(format!("{file} {why}")));
+        return Err(ImportError::whole(format!("{file} {why}")));
     };
     if let Some((node, source)) =
         nodes.iter().zip(sources).find(|(node, _)| node.instances.is_empty())
@@ -47,18 +47,18 @@ pub(crate) fn plan(
             shown(&source.text.name),
             node.name
         );
-        return Err(Refusal::whole(why));
+        return Err(ImportError::whole(why));
     }
-    if units.len() > GROUPS_MAX {
+    if units.len() > MAX_GROUPS {
         let why = format!(
-            "{} groups, and vipward has at most {GROUPS_MAX}: make several clusters of them",
+            "{} groups, and vipward has at most {MAX_GROUPS}: make several clusters of them",
             units.len()
         );
-        return Err(Refusal::whole(why));
+        return Err(ImportError::whole(why));
     }
     let mut gaps = Gaps::default();
     let mut notes: Vec<Note> = Vec::new();
-    let columns: Vec<_> = units.iter().flat_map(Unit::columns).collect();
+    let columns: Vec<_> = units.iter().flat_map(MergedGroup::columns).collect();
     let mut voters = balancers(&nodes, &columns, &options.links, &mut gaps)?;
     let holders = voters.len();
     if let Some(unknown) =
@@ -67,7 +67,7 @@ pub(crate) fn plan(
         let names: Vec<&str> = voters.iter().map(|it| it.name.value.as_str()).collect();
         let why =
             format!("--link {unknown}=...: there is no such node; there are {}", names.join(", "));
-        return Err(Refusal::whole(why));
+        return Err(ImportError::whole(why));
     }
     if holders == 2 {
         let moving = units.iter().flat_map(|unit| &unit.parts).flatten();
@@ -75,25 +75,25 @@ pub(crate) fn plan(
         let moving: Vec<IpAddr> = moving.map(|it| it.ip).collect();
         voters.push(witness(&voters, &moving, first, options, &mut gaps)?);
     }
-    if voters.len() > VOTERS_MAX {
+    if voters.len() > MAX_VOTERS {
         let why =
-            format!("{} nodes, and vipward has at most {VOTERS_MAX}: leave some out", voters.len());
-        return Err(Refusal::whole(why));
+            format!("{} nodes, and vipward has at most {MAX_VOTERS}: leave some out", voters.len());
+        return Err(ImportError::whole(why));
     }
     let balancers = voters.get(..holders).unwrap_or(&voters).to_vec();
-    let mut groups = Groups::new(library, options, &balancers, &mut gaps);
+    let mut groups = GroupPlanner::new(resolver, options, &balancers, &mut gaps);
     groups.look_for_aws(&units);
     let mut all = units.iter().map(|unit| groups.group(unit)).collect::<Result<Vec<_>, _>>()?;
     let (movers, place, aws) = (std::mem::take(&mut groups.movers), groups.place, groups.aws);
-    let is_ec2s = |it: &Noted<Option<Moved>>| {
-        it.value.as_ref().is_some_and(|it| !matches!(it, Moved::Announced { .. }))
+    let is_ec2s = |it: &Annotated<Option<PlannedAddress>>| {
+        it.value.as_ref().is_some_and(|it| !matches!(it, PlannedAddress::Announced { .. }))
     };
     let has_ec2s = all.iter().flat_map(|group| &group.addresses).any(is_ec2s);
-    let mut provider = Noted::new("aws");
+    let mut provider = Annotated::new("aws");
     match (place, aws) {
         (Some(gap), _) => {
             let why = "or another way to move the addresses";
-            provider = provider.note(Note { weight: gap, ..Note::aside(why) });
+            provider = provider.note(Note { kind: gap, ..Note::aside(why) });
         }
         (None, Some(why)) => provider = provider.aside(&format!("from {why}")),
         (None, None) => {}
@@ -119,15 +119,15 @@ pub(crate) fn plan(
     };
     let key = nodes.iter().flat_map(|node| &node.dropped).find(|it| it.keyword == "authentication");
     let key = key.map_or_else(
-        || Noted::new(()).aside("make it once: `vipward keygen`"),
+        || Annotated::new(()).aside("make it once: `vipward keygen`"),
         |it| {
-            Noted::new(())
+            Annotated::new(())
                 .lines(&it.at, it.end)
                 .aside("auth_pass is not used; make a key once: `vipward keygen`")
         },
     );
     Ok(Plan {
-        cluster: Noted::new(name(&first.name, &[]))
+        cluster: Annotated::new(name(&first.name, &[]))
             .aside(&format!("guessed: the name of the first {what}")),
         heartbeat,
         misses,
@@ -145,23 +145,23 @@ pub(crate) fn plan(
 }
 
 /// Each node's reading of its file; one file for all is read once for each name in it.
-fn nodes(sources: &[Source], library: &dyn Library) -> Result<Vec<Node>, Refusal> {
+fn nodes(sources: &[NodeConf], resolver: &dyn FileResolver) -> Result<Vec<Node>, ImportError> {
     let mut nodes: Vec<Node> = Vec::new();
     for source in sources {
         let names = match (&source.node, sources.len()) {
             (Some(node), _) if name(node, &[]) != *node => {
                 let why = "is no name of a node: take 1 to 63 letters, digits, '.', '-' or '_', \
                            the first a letter or digit";
-                return Err(Refusal::whole(format!("{} {why}", shown(node))));
+                return Err(ImportError::whole(format!("{} {why}", shown(node))));
             }
             (Some(node), _) => vec![node.clone()],
-            (None, 1) => lines(&source.text, "", library)?.names,
+            (None, 1) => lines(&source.text, "", resolver)?.names,
             (None, _) => {
                 let why = format!(
                     "whose file is {}? With several files write NAME=FILE for each",
                     shown(&source.text.name)
                 );
-                return Err(Refusal::whole(why));
+                return Err(ImportError::whole(why));
             }
         };
         // A file for nobody in particular is the file of one.
@@ -169,22 +169,22 @@ fn nodes(sources: &[Source], library: &dyn Library) -> Result<Vec<Node>, Refusal
         let names = if nobody { vec!["lb-a".to_owned()] } else { names };
         for name in names {
             if nodes.iter().any(|node| node.name == name) {
-                return Err(Refusal::whole(format!(
+                return Err(ImportError::whole(format!(
                     "{} is given twice: each node has one file",
                     shown(&name)
                 )));
             }
-            let mut node = node(&source.text, &name, library)?;
+            let mut node = node(&source.text, &name, resolver)?;
             if nobody {
-                let at = Place { file: source.text.name.as_str().into(), line: 1 };
+                let at = ConfLocation { file: source.text.name.as_str().into(), line: 1 };
                 let why =
                     format!("whose file this is was not said, so {name} is a guess: NAME=FILE");
-                node.notes.push(Note::told(&at, why));
+                node.notes.push(Note::info(&at, why));
             }
             nodes.push(node);
-            if nodes.len() > VOTERS_MAX {
-                return Err(Refusal::whole(format!(
-                    "more than {VOTERS_MAX} nodes, vipward's most: leave some out"
+            if nodes.len() > MAX_VOTERS {
+                return Err(ImportError::whole(format!(
+                    "more than {MAX_VOTERS} nodes, vipward's most: leave some out"
                 )));
             }
         }
@@ -196,10 +196,10 @@ fn nodes(sources: &[Source], library: &dyn Library) -> Result<Vec<Node>, Refusal
 fn witness(
     voters: &[Voter],
     moving: &[IpAddr],
-    first: &Unit<'_>,
-    options: &Options,
+    first: &MergedGroup<'_>,
+    options: &ImportOptions,
     gaps: &mut Gaps,
-) -> Result<Voter, Refusal> {
+) -> Result<Voter, ImportError> {
     const PORT: u16 = 7400;
     let linked = |ip: IpAddr| voters.iter().any(|it| it.links.value.iter().any(|at| at.ip() == ip));
     let taken: Vec<String> = voters.iter().map(|it| it.name.value.clone()).collect();
@@ -218,32 +218,32 @@ fn witness(
         }
     };
     if let Some((ip, why)) = options.witness.and_then(|ip| Some((ip, fault(ip)?))) {
-        return Err(Refusal::whole(format!("--witness {ip}: that {why}")));
+        return Err(ImportError::whole(format!("--witness {ip}: that {why}")));
     }
     let free = (1..=254).map(|host| example(host, six)).find(|ip| fault(*ip).is_none());
     let ip = options.witness.or(free).unwrap_or_else(|| example(1, six));
-    let mut links = Noted::new(vec![std::net::SocketAddr::new(ip, PORT)]);
+    let mut links = Annotated::new(vec![std::net::SocketAddr::new(ip, PORT)]);
     if options.witness.is_none() {
         let why = "the address of the third vote, which no keepalived.conf has: a small machine, \
                    or any that runs already; an \
                    [arbiter] does as well";
         links = links.note(Note::new(gaps.next(), first.first().map(|part| &part.at), why));
     }
-    Ok(Voter { name: Noted::new(name("witness", &taken)), witness: true, links })
+    Ok(Voter { name: Annotated::new(name("witness", &taken)), witness: true, links })
 }
 
 /// The cluster has one heartbeat: the shortest of all.
-fn timing(nodes: &[Node]) -> (Noted<Duration>, Option<Noted<u32>>) {
+fn timing(nodes: &[Node]) -> (Annotated<Duration>, Option<Annotated<u32>>) {
     let instances = || nodes.iter().flat_map(|node| &node.instances);
     let Some(first) = instances().min_by_key(|it| it.interval.value) else {
-        return (Noted::new(Duration::from_secs(1)), None);
+        return (Annotated::new(Duration::from_secs(1)), None);
     };
     let wanted = first.interval.value;
-    let value = wanted.clamp(HEARTBEAT.0, HEARTBEAT.1);
-    let mut heartbeat = Noted::new(value).at(first.interval.at.as_ref());
+    let value = wanted.clamp(HEARTBEAT_RANGE.0, HEARTBEAT_RANGE.1);
+    let mut heartbeat = Annotated::new(value).at(first.interval.at.as_ref());
     heartbeat = match &first.interval.at {
         None => heartbeat.aside("keepalived's default advert_int; vipward's is \"200ms\""),
-        Some(at) if wanted != value => heartbeat.note(Note::told(at, "vipward's longest")),
+        Some(at) if wanted != value => heartbeat.note(Note::info(at, "vipward's longest")),
         Some(_) => heartbeat.aside("advert_int; vipward's default is \"200ms\""),
     };
     if let Some(other) = instances().find(|it| it.interval.value != wanted) {
@@ -252,18 +252,18 @@ fn timing(nodes: &[Node]) -> (Noted<Duration>, Option<Noted<u32>>) {
             shown(&other.name)
         );
         heartbeat =
-            heartbeat.note(Note::told(other.interval.at.as_ref().unwrap_or(&other.at), why));
+            heartbeat.note(Note::info(other.interval.at.as_ref().unwrap_or(&other.at), why));
     }
     let said = instances().find(|it| it.misses.at.is_some());
     let misses = match said {
         Some(it) => {
-            let value = it.misses.value.clamp(MISSES.0, MISSES.1);
-            let noted = Noted::new(value).at(it.misses.at.as_ref()).aside("down_timer_adverts");
-            let bounds = format!("vipward takes {} to {}", MISSES.0, MISSES.1);
+            let value = it.misses.value.clamp(MISSES_RANGE.0, MISSES_RANGE.1);
+            let noted = Annotated::new(value).at(it.misses.at.as_ref()).aside("down_timer_adverts");
+            let bounds = format!("vipward takes {} to {}", MISSES_RANGE.0, MISSES_RANGE.1);
             let at = it.misses.at.as_ref().filter(|_| value != it.misses.value);
-            Some(noted.note(at.map(|at| Note::told(at, bounds))))
+            Some(noted.note(at.map(|at| Note::info(at, bounds))))
         }
-        None => (value < Duration::from_secs(1)).then(|| Noted::new(3).aside("VRRP's")),
+        None => (value < Duration::from_secs(1)).then(|| Annotated::new(3).aside("VRRP's")),
     };
     (heartbeat, misses)
 }
@@ -273,7 +273,7 @@ fn lvs(nodes: &[Node], holders: usize) -> Option<Lvs> {
     let node = nodes.iter().find(|node| !node.servers.is_empty() || node.sync_daemon.is_some())?;
     let mut notes = Vec::new();
     if let (Some((first, _)), Some((_, end))) = (node.servers.first(), node.servers.last()) {
-        notes.push(Note::told(
+        notes.push(Note::info(
             first,
             format!(
                 "virtual_server (to line {end}) stays in keepalived.conf, and keepalived runs \
@@ -287,11 +287,11 @@ fn lvs(nodes: &[Node], holders: usize) -> Option<Lvs> {
         if holders == 2 {
             let why = "lvs_sync_daemon: vipward's own sync needs no multicast, but UDP port 4789 \
                        between the directors";
-            Noted::new(true).at(Some(at)).aside(why)
+            Annotated::new(true).at(Some(at)).aside(why)
         } else {
             let why = "lvs_sync_daemon: vipward tells two directors of each other's connections, \
                        no more";
-            Noted::new(false).note(Note::warning(at, why))
+            Annotated::new(false).note(Note::warning(at, why))
         }
     });
     let ids: Vec<_> = nodes.iter().map(|node| &node.router_id).collect();
@@ -314,7 +314,7 @@ fn dropped(
     nodes: &[Node],
     notes: &mut Vec<Note>,
     gaps: &mut Gaps,
-) -> Vec<(String, crate::plan::Span, Option<&'static str>)> {
+) -> Vec<(String, crate::plan::LineRange, Option<&'static str>)> {
     let mut seen: Vec<&str> = Vec::new();
     let mut dropped = Vec::new();
     for Dropped { keyword, at, end } in nodes.iter().flat_map(|node| &node.dropped) {
@@ -323,9 +323,9 @@ fn dropped(
         }
         seen.push(keyword);
         match meaning(keyword) {
-            Meaning::Elsewhere => {}
-            Meaning::None(why) => dropped.push((keyword.clone(), (at.clone(), *end), why)),
-            Meaning::Missing(why) => {
+            DropImpact::Elsewhere => {}
+            DropImpact::None(why) => dropped.push((keyword.clone(), (at.clone(), *end), why)),
+            DropImpact::Missing(why) => {
                 notes.push(Note::new(
                     gaps.next(),
                     Some(at),
@@ -339,7 +339,7 @@ fn dropped(
     dropped
 }
 
-enum Meaning {
+enum DropImpact {
     /// It is told where it belongs.
     Elsewhere,
     /// Nothing is lost without it.
@@ -348,36 +348,36 @@ enum Meaning {
     Missing(&'static str),
 }
 
-fn meaning(keyword: &str) -> Meaning {
+fn meaning(keyword: &str) -> DropImpact {
     match keyword {
-        "authentication" => Meaning::Elsewhere,
+        "authentication" => DropImpact::Elsewhere,
         "virtual_routes" | "virtual_rules" => {
-            Meaning::Missing("let a command of [hooks] set what the master needs")
+            DropImpact::Missing("let a command of [hooks] set what the master needs")
         }
-        "use_vmac" | "use_vmac_addr" | "use_ipvlan" => Meaning::Missing(
+        "use_vmac" | "use_vmac_addr" | "use_ipvlan" => DropImpact::Missing(
             "vipward gives addresses to the interface itself, with its own MAC address",
         ),
         "track_file" | "vrrp_track_file" => {
-            Meaning::Missing("take a check with a command that reads the file")
+            DropImpact::Missing("take a check with a command that reads the file")
         }
         "track_bfd" | "bfd_instance" => {
-            Meaning::Missing("vipward has no BFD; its own heartbeats see a dead node")
+            DropImpact::Missing("vipward has no BFD; its own heartbeats see a dead node")
         }
-        "static_ipaddress" | "static_routes" | "static_rules" => Meaning::Missing(
+        "static_ipaddress" | "static_routes" | "static_rules" => DropImpact::Missing(
             "what is always there belongs to the network configuration of the machine",
         ),
         "script_user" | "enable_script_security" => {
-            Meaning::None(Some("vipward runs as its own user, not root"))
+            DropImpact::None(Some("vipward runs as its own user, not root"))
         }
         "notification_email"
         | "notification_email_from"
         | "smtp_server"
         | "smtp_connect_timeout"
-        | "smtp_alert" => Meaning::None(Some("see hooks.on_alarm")),
+        | "smtp_alert" => DropImpact::None(Some("see hooks.on_alarm")),
         _ if keyword.contains("garp") => {
-            Meaning::None(Some("vipward announces an address by itself"))
+            DropImpact::None(Some("vipward announces an address by itself"))
         }
-        _ => Meaning::None(None),
+        _ => DropImpact::None(None),
     }
 }
 
@@ -413,8 +413,8 @@ pub(crate) fn findings(plan: &Plan) -> Vec<Note> {
     all.extend(plan.notes.iter().cloned());
     all.extend(plan.dropped.iter().map(|(keyword, (at, _), why)| {
         let why = why.map_or_else(String::new, |why| format!(": {why}"));
-        Note::told(at, format!("{keyword} is not translated{why}"))
+        Note::info(at, format!("{keyword} is not translated{why}"))
     }));
-    all.retain(|note| note.weight != Weight::Aside);
+    all.retain(|note| note.kind != NoteKind::Comment);
     all
 }

@@ -1,4 +1,4 @@
-//! Files on disk: what a configuration names is looked for in few places, and read up to a limit.
+//! Reads configurations, included files and scripts from disk, within fixed directories and a size limit.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -7,55 +7,111 @@ use std::path::{Component, Path, PathBuf};
 use glob::{MatchOptions, Pattern, glob_with};
 
 use crate::note::shown;
-use crate::{Library, Text};
+use crate::{ConfFile, FileResolver};
 
-/// The largest file that is read.
-const SIZE_MAX: u64 = 1 << 20;
+/// The maximum file size in bytes.
+const MAX_FILE_SIZE: u64 = 1 << 20;
 /// Where keepalived's files are on a machine.
 const HOME: &str = "/etc/keepalived";
 
-/// Reads a configuration, from a file or a pipe.
+/// The reason why a file cannot be read. The message is meant to follow the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfReadError {
+    /// Opening or reading the file failed.
+    #[error("cannot be read: {0}")]
+    Io(std::io::Error),
+    /// The path is a directory.
+    #[error("is a folder: name the file in it")]
+    Directory,
+    /// The file is larger than 1 MiB.
+    #[error("has more than 1 MiB: is it the right file?")]
+    TooLarge,
+    /// The file starts with a UTF-16 byte order mark.
+    #[error("is UTF-16 text: save it as UTF-8")]
+    Utf16,
+    /// The file contains a NUL byte.
+    #[error("is no text: is it the right file?")]
+    Binary,
+}
+
+/// The reason why an `include` line cannot be resolved. The message is meant to follow the line.
+#[derive(Debug, thiserror::Error)]
+pub enum IncludeError {
+    /// The resolver provides no files.
+    #[error("there is nothing to include from here")]
+    Unsupported,
+    /// No file matches the pattern.
+    #[error(
+        "there is no such file {}, and keepalived would go on without it; give --root DIR, a copy \
+         of the machine's /, or take the line out",
+        searched(.root.as_deref())
+    )]
+    NotFound {
+        /// The copy of a machine's `/` that was searched, if any.
+        root: Option<PathBuf>,
+    },
+    /// A path that the pattern selects cannot be read.
+    #[error("{} {error}", shown(&.path.display().to_string()))]
+    Unreadable {
+        /// The unreadable path.
+        path: PathBuf,
+        /// The reason why it cannot be read.
+        error: ConfReadError,
+    },
+}
+
+fn searched(root: Option<&Path>) -> String {
+    match root {
+        Some(root) => format!("below {}", shown(&root.display().to_string())),
+        None => "beside the file".to_owned(),
+    }
+}
+
+/// Reads a configuration from a file or a pipe.
 ///
 /// # Errors
-/// The end of a sentence about the file: why it cannot be read, and what to do.
-pub fn read(path: &Path) -> Result<Text, String> {
+///
+/// The file is unreadable, larger than 1 MiB, or not text.
+pub fn read_conf(path: &Path) -> Result<ConfFile, ConfReadError> {
     let name = path.display().to_string();
     let bytes = bytes(path)?;
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return Err("is UTF-16 text: save it as UTF-8".to_owned());
+        return Err(ConfReadError::Utf16);
     }
     if bytes.contains(&0) {
-        return Err("is no text: is it the right file?".to_owned());
+        return Err(ConfReadError::Binary);
     }
     // Comments may be in any encoding.
-    Ok(Text { name, text: String::from_utf8_lossy(&bytes).into_owned() })
+    Ok(ConfFile { name, text: String::from_utf8_lossy(&bytes).into_owned() })
 }
 
-fn bytes(path: &Path) -> Result<Vec<u8>, String> {
-    let file = File::open(path).map_err(|error| format!("cannot be read: {error}"))?;
+pub(crate) fn read_included(path: PathBuf) -> Result<ConfFile, IncludeError> {
+    read_conf(&path).map_err(|error| IncludeError::Unreadable { path, error })
+}
+
+fn bytes(path: &Path) -> Result<Vec<u8>, ConfReadError> {
+    let file = File::open(path).map_err(ConfReadError::Io)?;
     if file.metadata().is_ok_and(|it| it.is_dir()) {
-        return Err("is a folder: name the file in it".to_owned());
+        return Err(ConfReadError::Directory);
     }
     let mut bytes = Vec::new();
-    file.take(SIZE_MAX + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| format!("cannot be read: {error}"))?;
-    if u64::try_from(bytes.len()).is_ok_and(|length| length > SIZE_MAX) {
-        return Err("has more than 1 MiB: is it the right file?".to_owned());
+    file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(ConfReadError::Io)?;
+    if u64::try_from(bytes.len()).is_ok_and(|length| length > MAX_FILE_SIZE) {
+        return Err(ConfReadError::TooLarge);
     }
     Ok(bytes)
 }
 
-/// The files beside the configurations, and those below a copy of a machine's `/`.
+/// A [`FileResolver`] confined to the configurations' directories and an optional copy of a machine's `/`.
 #[derive(Clone, Debug, Default)]
-pub struct Files {
+pub struct DiskResolver {
     root: Option<PathBuf>,
     /// Where the configurations are.
     folders: Vec<PathBuf>,
 }
 
-impl Files {
-    /// Looks beside these configurations, and below `root`.
+impl DiskResolver {
+    /// Creates a resolver that searches the directories of `configurations`, and below `root`.
     pub fn new<'a>(
         root: Option<PathBuf>,
         configurations: impl IntoIterator<Item = &'a Path>,
@@ -125,7 +181,7 @@ fn matching(pattern: &Path, folder: &Path) -> Vec<PathBuf> {
 
 /// `a{b,c}d` is `abd` and `acd`.
 fn alternatives(pattern: &str) -> Vec<String> {
-    const MOST: usize = 64;
+    const MAX_ALTERNATIVES: usize = 64;
     let mut all = vec![pattern.to_owned()];
     while let Some(index) =
         all.iter().position(|it| it.split_once('{').is_some_and(|(_, rest)| rest.contains('}')))
@@ -134,15 +190,15 @@ fn alternatives(pattern: &str) -> Vec<String> {
         let Some((before, rest)) = pattern.split_once('{') else { break };
         let Some((words, after)) = rest.split_once('}') else { break };
         all.extend(words.split(',').map(|word| format!("{before}{word}{after}")));
-        if all.len() > MOST {
+        if all.len() > MAX_ALTERNATIVES {
             return Vec::new();
         }
     }
     all
 }
 
-impl Library for Files {
-    fn include(&self, from: &str, pattern: &str) -> Result<Vec<Text>, String> {
+impl FileResolver for DiskResolver {
+    fn include(&self, from: &str, pattern: &str) -> Result<Vec<ConfFile>, IncludeError> {
         let mut paths = Vec::new();
         for pattern in alternatives(pattern) {
             let places = self.places(Some(from), &pattern);
@@ -153,20 +209,9 @@ impl Library for Files {
             paths.extend(found.unwrap_or_default());
         }
         if paths.is_empty() {
-            let wher = match &self.root {
-                Some(root) => format!("below {}", shown(&root.display().to_string())),
-                None => "beside the file".to_owned(),
-            };
-            return Err(format!(
-                "there is no such file {wher}, and keepalived would go on without it; give --root \
-                 DIR, a copy of the \
-                 machine's /, or take the line out"
-            ));
+            return Err(IncludeError::NotFound { root: self.root.clone() });
         }
-        let read = |path: &PathBuf| {
-            read(path).map_err(|why| format!("{} {why}", shown(&path.display().to_string())))
-        };
-        paths.iter().map(read).collect()
+        paths.into_iter().map(read_included).collect()
     }
 
     fn script(&self, path: &str) -> Option<String> {

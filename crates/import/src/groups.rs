@@ -1,57 +1,57 @@
-//! What moves together, who may hold it, and where its addresses are.
+//! Plans each of `[[groups]]`: priorities, preemption and addresses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::hooks::Movers;
-use crate::instance::{Address, Instance, Track};
-use crate::note::{Note, Place, Refusal, Weight, shown};
-use crate::plan::{Gaps, Group, Moved, Noted, Voter, name};
-use crate::units::{Part, Unit};
-use crate::{Library, Options, Provider};
+use crate::hooks::AddressHooks;
+use crate::instance::{Track, VirtualAddress, VrrpInstance};
+use crate::merge::{MergedGroup, NodeGroup};
+use crate::note::{ConfLocation, ImportError, Note, NoteKind, shown};
+use crate::plan::{Annotated, Gaps, Group, PlannedAddress, Voter, name};
+use crate::{FileResolver, ImportOptions, ImportProvider};
 
-/// The highest priority that vipward takes.
-const BEST: i32 = 254;
-/// The most addresses of a group.
-const ADDRESSES_MAX: usize = 250;
-/// What stands for an allocation that nobody knows yet.
-const EXAMPLE: &str = "eipalloc-0";
+/// The highest priority that vipward accepts.
+const MAX_PRIORITY: i32 = 254;
+/// The maximum number of addresses in a group.
+const MAX_ADDRESSES: usize = 250;
+/// The placeholder for an unknown allocation ID.
+const EXAMPLE_ALLOCATION: &str = "eipalloc-0";
 
-/// What the groups have in common.
-pub(crate) struct Groups<'a> {
-    pub(crate) library: &'a dyn Library,
+/// Plans the groups one by one, and holds the state that they share.
+pub(crate) struct GroupPlanner<'a> {
+    pub(crate) resolver: &'a dyn FileResolver,
     pub(crate) voters: &'a [Voter],
     pub(crate) gaps: &'a mut Gaps,
     /// The commands that move an address: they are no hooks.
-    pub(crate) movers: Vec<Place>,
+    pub(crate) movers: Vec<ConfLocation>,
     /// The gap of the question in which cloud it is.
-    pub(crate) place: Option<Weight>,
+    pub(crate) place: Option<NoteKind>,
     /// Why it is known to be AWS.
     pub(crate) aws: Option<&'static str>,
     /// Whether it is known to be none.
     announced: bool,
     names: Vec<String>,
-    seen: Vec<Moved>,
+    seen: Vec<PlannedAddress>,
     elastic: u8,
 }
 
-impl<'a> Groups<'a> {
+impl<'a> GroupPlanner<'a> {
     pub(crate) fn new(
-        library: &'a dyn Library,
-        options: &'a Options,
+        resolver: &'a dyn FileResolver,
+        options: &'a ImportOptions,
         voters: &'a [Voter],
         gaps: &'a mut Gaps,
     ) -> Self {
-        let aws = (options.provider == Some(Provider::Aws)).then_some("--provider");
+        let aws = (options.provider == Some(ImportProvider::Aws)).then_some("--provider");
         Self {
-            library,
+            resolver,
             voters,
             gaps,
             movers: Vec::new(),
             place: None,
             aws,
-            announced: options.provider == Some(Provider::Announced),
+            announced: options.provider == Some(ImportProvider::Announced),
             names: Vec::new(),
             seen: Vec::new(),
             elastic: 0,
@@ -59,20 +59,20 @@ impl<'a> Groups<'a> {
     }
 
     /// One hook that moves an address by EC2's API tells of all: they are on the same machines.
-    pub(crate) fn look_for_aws(&mut self, units: &[Unit<'_>]) {
-        let movers = units.iter().map(|unit| Movers::of(unit, self.library));
-        let aws = |it: Movers| it.elastic.is_some() || it.route.is_some() || it.secondary;
+    pub(crate) fn look_for_aws(&mut self, units: &[MergedGroup<'_>]) {
+        let movers = units.iter().map(|unit| AddressHooks::of(unit, self.resolver));
+        let aws = |it: AddressHooks| it.elastic.is_some() || it.route.is_some() || it.secondary;
         if !self.announced && movers.into_iter().any(aws) {
             self.aws.get_or_insert("the hook");
         }
     }
 
-    pub(crate) fn group(&mut self, unit: &Unit<'_>) -> Result<Group, Refusal> {
-        let first = unit.first().ok_or_else(|| Refusal::whole("a group has no instance"))?;
-        let mut named = Noted::new(name(&unit.name, &self.names)).lines(&first.at, first.end);
+    pub(crate) fn group(&mut self, unit: &MergedGroup<'_>) -> Result<Group, ImportError> {
+        let first = unit.first().ok_or_else(|| ImportError::whole("a group has no instance"))?;
+        let mut named = Annotated::new(name(&unit.name, &self.names)).lines(&first.at, first.end);
         if named.value != unit.name {
             let why = format!("{} is no name for vipward, or taken", shown(&unit.name));
-            named = named.note(Note::told(&first.at, why));
+            named = named.note(Note::info(&first.at, why));
         }
         self.names.push(named.value.clone());
         let priority = self.priority(unit);
@@ -81,12 +81,12 @@ impl<'a> Groups<'a> {
         let others_preempt = instances.any(|it| it.preempt.value);
         let mut notes = Vec::new();
         let addresses = self.addresses(unit, first, &priority.value, &mut notes);
-        if addresses.len() > ADDRESSES_MAX {
+        if addresses.len() > MAX_ADDRESSES {
             let why = format!(
-                "has {} addresses, and a group of vipward at most {ADDRESSES_MAX}: make two of it",
+                "has {} addresses, and a group of vipward at most {MAX_ADDRESSES}: make two of it",
                 addresses.len()
             );
-            return Err(Refusal::at(&first.at, why));
+            return Err(ImportError::at(&first.at, why));
         }
         let guessed = unit.parts.len() < self.voters.len();
         let doubtful = self.place.is_some();
@@ -103,8 +103,8 @@ impl<'a> Groups<'a> {
         })
     }
 
-    fn priority(&mut self, unit: &Unit<'_>) -> Noted<Vec<(String, u8)>> {
-        let mut noted = Noted::new(Vec::new());
+    fn priority(&mut self, unit: &MergedGroup<'_>) -> Annotated<Vec<(String, u8)>> {
+        let mut noted = Annotated::new(Vec::new());
         let mut values: Vec<(String, i32)> = Vec::new();
         let mut told: Vec<String> = Vec::new();
         for (voter, part) in self.voters.iter().zip(&unit.parts) {
@@ -145,7 +145,7 @@ impl<'a> Groups<'a> {
                     ),
                     false => format!("{} has no priority: keepalived takes 100", voter.name.value),
                 };
-                noted = noted.note(Note::told(&instance.at, why));
+                noted = noted.note(Note::info(&instance.at, why));
             }
             noted = noted.at(instance.priority.at.as_ref());
             values.push((voter.name.value.clone(), sum));
@@ -159,7 +159,7 @@ impl<'a> Groups<'a> {
             values.push((voter.name.value.clone(), value));
         }
         let highest = values.iter().map(|(_, value)| *value).max().unwrap_or_default();
-        if highest > BEST {
+        if highest > MAX_PRIORITY {
             noted = noted.aside("vipward's highest is 254; the order is kept");
         }
         noted.value = in_bounds(&values);
@@ -169,36 +169,37 @@ impl<'a> Groups<'a> {
     /// Who is best alone can take a living master's place, so its file counts.
     fn preemption(
         &self,
-        unit: &Unit<'_>,
+        unit: &MergedGroup<'_>,
         priority: &[(String, u8)],
-    ) -> (Noted<bool>, Option<Noted<Duration>>) {
+    ) -> (Annotated<bool>, Option<Annotated<Duration>>) {
         let value =
             |name: &str| priority.iter().find(|(node, _)| node == name).map(|(_, value)| *value);
         let parts = self.voters.iter().zip(&unit.parts).filter_map(|(voter, part)| {
             Some((value(&voter.name.value)?, &voter.name.value, part.as_ref()?.instances.first()?))
         });
         let best = parts.reduce(|best, other| if other.0 > best.0 { other } else { best });
-        let Some((_, node, instance)) = best else { return (Noted::new(true), None) };
-        let preempt = Noted::new(instance.preempt.value).at(instance.preempt.at.as_ref());
+        let Some((_, node, instance)) = best else { return (Annotated::new(true), None) };
+        let preempt = Annotated::new(instance.preempt.value).at(instance.preempt.at.as_ref());
         if !instance.preempt.value {
             return (preempt.aside("nopreempt"), None);
         }
         let preempt = preempt.aside(&format!(
             "keepalived's default; vipward's is false: each return of {node} is a second outage"
         ));
-        let delay = Noted::new(instance.preempt_delay.value).at(instance.preempt_delay.at.as_ref());
+        let delay =
+            Annotated::new(instance.preempt_delay.value).at(instance.preempt_delay.at.as_ref());
         let delay = if delay.from.is_empty() { delay.aside("keepalived's default") } else { delay };
         (preempt, Some(delay))
     }
 
     fn addresses(
         &mut self,
-        unit: &Unit<'_>,
-        first: &Part<'_>,
+        unit: &MergedGroup<'_>,
+        first: &NodeGroup<'_>,
         priority: &[(String, u8)],
         notes: &mut Vec<Note>,
-    ) -> Vec<Noted<Option<Moved>>> {
-        let movers = Movers::of(unit, self.library);
+    ) -> Vec<Annotated<Option<PlannedAddress>>> {
+        let movers = AddressHooks::of(unit, self.resolver);
         self.movers.extend(movers.at.iter().cloned());
         let mut all = Vec::new();
         let mut destinations = Vec::new();
@@ -239,8 +240,11 @@ impl<'a> Groups<'a> {
             let why = "no file says which address moves: name it here";
             notes.push(Note::new(self.gaps.next(), Some(&first.at), why));
         }
-        let is_placed = |it: &Noted<Option<Moved>>| {
-            matches!(it.value, Some(Moved::SecondaryIp { .. } | Moved::Announced { .. }))
+        let is_placed = |it: &Annotated<Option<PlannedAddress>>| {
+            matches!(
+                it.value,
+                Some(PlannedAddress::SecondaryIp { .. } | PlannedAddress::Announced { .. })
+            )
         };
         if all.iter().any(is_placed) {
             self.ask_where(first, notes);
@@ -249,7 +253,7 @@ impl<'a> Groups<'a> {
     }
 
     /// keepalived gives an address to a kernel and announces it. Where that is, no file says.
-    fn ask_where(&mut self, first: &Part<'_>, notes: &mut Vec<Note>) {
+    fn ask_where(&mut self, first: &NodeGroup<'_>, notes: &mut Vec<Note>) {
         if self.aws.is_none() && !self.announced && self.place.is_none() {
             let gap = self.gaps.next();
             self.place = Some(gap);
@@ -284,21 +288,21 @@ impl<'a> Groups<'a> {
     }
 
     /// Where an address of the kernel goes: the one place where its kind is chosen.
-    fn kind(&self, ip: IpAddr, interface: Option<String>) -> Moved {
+    fn kind(&self, ip: IpAddr, interface: Option<String>) -> PlannedAddress {
         match self.aws {
-            Some(_) => Moved::SecondaryIp { ip, interface },
-            None => Moved::Announced { ip, interface },
+            Some(_) => PlannedAddress::SecondaryIp { ip, interface },
+            None => PlannedAddress::Announced { ip, interface },
         }
     }
 
     fn secondary(
         &mut self,
-        address: &Address,
-        instance: &Instance,
-        unit: &Unit<'_>,
-    ) -> Noted<Option<Moved>> {
+        address: &VirtualAddress,
+        instance: &VrrpInstance,
+        unit: &MergedGroup<'_>,
+    ) -> Annotated<Option<PlannedAddress>> {
         let refused = |gaps: &mut Gaps, why: String| {
-            Noted::new(None).note(Note::new(gaps.next(), Some(&address.at), why))
+            Annotated::new(None).note(Note::new(gaps.next(), Some(&address.at), why))
         };
         let ip = address.ip;
         if ip.is_ipv6() && self.aws.is_some() {
@@ -343,11 +347,11 @@ impl<'a> Groups<'a> {
             return refused(self.gaps, why);
         }
         self.seen.push(moved.clone());
-        let mut noted = Noted::new(Some(moved)).at(Some(&address.at));
+        let mut noted = Annotated::new(Some(moved)).at(Some(&address.at));
         if !equal {
             let why = "its interface has another name on each node, so it is left out: that of the \
                        node's own link is taken";
-            noted = noted.note(Note::told(&address.at, why));
+            noted = noted.note(Note::info(&address.at, why));
         }
         if let Some(length) = self.network_alone(address) {
             let why = format!(
@@ -356,7 +360,7 @@ impl<'a> Groups<'a> {
             );
             noted = noted.note(Note::warning(&address.at, why));
         }
-        let lacks = |part: &&Part<'_>| {
+        let lacks = |part: &&NodeGroup<'_>| {
             let mut all = part.instances.iter().flat_map(|it| &it.addresses);
             !all.any(|it| it.ip == address.ip)
         };
@@ -378,17 +382,17 @@ impl<'a> Groups<'a> {
         if self.aws.is_some() && (own.is_some() || instance.interface.as_ref() != other) {
             let why = "on EC2 addresses move to one network interface of each node, and this is on \
                        another";
-            noted = noted.note(Note::told(&address.at, why));
+            noted = noted.note(Note::info(&address.at, why));
         }
         if !address.dropped.is_empty() {
             let words = address.dropped.join(", ");
-            noted = noted.note(Note::told(&address.at, format!("{words}: no meaning here")));
+            noted = noted.note(Note::info(&address.at, format!("{words}: no meaning here")));
         }
         noted
     }
 
     /// The length of an address's network, where that is written and no node has an address of its own in it.
-    fn network_alone(&self, address: &Address) -> Option<u8> {
+    fn network_alone(&self, address: &VirtualAddress) -> Option<u8> {
         let word = address.text.split_whitespace().find(|word| word.contains('/'))?;
         let length: u8 = word.split_once('/')?.1.parse().ok()?;
         let same = |other: IpAddr| match (address.ip, other) {
@@ -410,10 +414,10 @@ impl<'a> Groups<'a> {
 
     fn routes(
         &mut self,
-        at: &Place,
+        at: &ConfLocation,
         tables: &[String],
         destinations: Vec<String>,
-    ) -> Vec<Noted<Option<Moved>>> {
+    ) -> Vec<Annotated<Option<PlannedAddress>>> {
         if tables.is_empty() || destinations.is_empty() {
             let missing = if tables.is_empty() { "its route table" } else { "its destination" };
             let why = format!(
@@ -421,16 +425,16 @@ impl<'a> Groups<'a> {
                  = \"IP/32\", route_tables = \
                  [\"rtb-...\"] }}"
             );
-            return vec![Noted::new(None).note(Note::new(self.gaps.next(), Some(at), why))];
+            return vec![Annotated::new(None).note(Note::new(self.gaps.next(), Some(at), why))];
         }
         let mut all = Vec::new();
         for destination in destinations {
             let host = destination.strip_suffix("/32").and_then(|ip| ip.parse().ok());
             let taken = host.is_some_and(|ip| self.is_taken(ip, &BTreeMap::new()));
-            let moved = Moved::Route { destination, tables: tables.to_vec() };
+            let moved = PlannedAddress::Route { destination, tables: tables.to_vec() };
             if !taken && !self.seen.contains(&moved) {
                 self.seen.push(moved.clone());
-                all.push(Noted::new(Some(moved)).at(Some(at)).aside("from the hook"));
+                all.push(Annotated::new(Some(moved)).at(Some(at)).aside("from the hook"));
             }
         }
         all
@@ -438,31 +442,33 @@ impl<'a> Groups<'a> {
 
     fn elastic(
         &mut self,
-        at: &Place,
+        at: &ConfLocation,
         ids: Vec<String>,
         priority: &[(String, u8)],
-    ) -> Vec<Noted<Option<Moved>>> {
+    ) -> Vec<Annotated<Option<PlannedAddress>>> {
         let unknown = ids.is_empty();
-        let ids = if unknown { vec![EXAMPLE.to_owned()] } else { ids };
+        let ids = if unknown { vec![EXAMPLE_ALLOCATION.to_owned()] } else { ids };
         let mut all = Vec::new();
         for allocation in ids {
-            let same = |it: &Moved| match it {
-                Moved::ElasticIp { allocation: other, .. } => *other == allocation,
-                Moved::SecondaryIp { .. } | Moved::Announced { .. } | Moved::Route { .. } => false,
+            let same = |it: &PlannedAddress| match it {
+                PlannedAddress::ElasticIp { allocation: other, .. } => *other == allocation,
+                PlannedAddress::SecondaryIp { .. }
+                | PlannedAddress::Announced { .. }
+                | PlannedAddress::Route { .. } => false,
             };
             if self.seen.iter().any(same) {
                 if unknown {
                     let why = "the hook moves an elastic IP; write { kind = \"elastic-ip\", \
                                allocation_id = \"eipalloc-...\" }";
-                    all.push(Noted::new(None).note(Note::new(self.gaps.next(), Some(at), why)));
+                    all.push(Annotated::new(None).note(Note::new(self.gaps.next(), Some(at), why)));
                 }
                 continue;
             }
             let private_ip = self.private_ips(priority);
             let second = !private_ip.is_empty();
-            let moved = Moved::ElasticIp { allocation, private_ip };
+            let moved = PlannedAddress::ElasticIp { allocation, private_ip };
             self.seen.push(moved.clone());
-            let mut noted = Noted::new(Some(moved));
+            let mut noted = Annotated::new(Some(moved));
             if second {
                 let why = "EC2 binds one elastic IP to a private address, and a node can come to \
                            have two: assign a second \
@@ -517,11 +523,12 @@ impl<'a> Groups<'a> {
         let linked =
             self.voters.iter().any(|voter| voter.links.value.iter().any(|link| link.ip() == ip));
         let moved = self.seen.iter().any(|it| match it {
-            Moved::SecondaryIp { ip: other, .. } | Moved::Announced { ip: other, .. } => {
-                *other == ip
+            PlannedAddress::SecondaryIp { ip: other, .. }
+            | PlannedAddress::Announced { ip: other, .. } => *other == ip,
+            PlannedAddress::ElasticIp { private_ip, .. } => {
+                private_ip.values().any(|other| *other == ip)
             }
-            Moved::ElasticIp { private_ip, .. } => private_ip.values().any(|other| *other == ip),
-            Moved::Route { destination, .. } => *destination == format!("{ip}/32"),
+            PlannedAddress::Route { destination, .. } => *destination == format!("{ip}/32"),
         });
         linked || moved || ips.values().any(|other| *other == ip)
     }
@@ -537,7 +544,7 @@ fn in_bounds(values: &[(String, i32)]) -> Vec<(String, u8)> {
     let mut sorted: Vec<i32> = values.iter().map(|(_, value)| *value).collect();
     sorted.sort_unstable_by_key(|value| std::cmp::Reverse(*value));
     sorted.dedup();
-    let mut limit = BEST;
+    let mut limit = MAX_PRIORITY;
     let mut bounded = BTreeMap::new();
     for value in sorted {
         let within = value.min(limit).max(1);

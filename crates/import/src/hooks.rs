@@ -1,14 +1,13 @@
-//! What keepalived's commands do when the state changes: move an address in a cloud, or something
-//! else.
+//! Detects notify commands that move an address through a cloud API.
 
-use crate::Library;
-use crate::note::Place;
-use crate::run::Run;
-use crate::units::{Part, Unit};
+use crate::FileResolver;
+use crate::command::ScriptCommand;
+use crate::merge::{MergedGroup, NodeGroup};
+use crate::note::ConfLocation;
 
-/// How a hook moves an address.
+/// The way in which a notify command moves an address.
 #[derive(Clone, Debug, Eq, PartialEq)]
-enum Mover {
+enum AddressMove {
     /// By an elastic IP, with its allocations as far as they are known.
     ElasticIp(Vec<String>),
     /// By secondary private addresses.
@@ -35,24 +34,24 @@ const CLOUDS: [(&str, &str); 12] = [
     ("scaleway", "Scaleway"),
 ];
 
-/// What the hooks of a group move.
+/// The addresses that the notify commands of a group move.
 #[derive(Default)]
-pub(crate) struct Movers {
-    pub(crate) elastic: Option<(Place, Vec<String>)>,
-    pub(crate) route: Option<(Place, Vec<String>, Vec<String>)>,
+pub(crate) struct AddressHooks {
+    pub(crate) elastic: Option<(ConfLocation, Vec<String>)>,
+    pub(crate) route: Option<(ConfLocation, Vec<String>, Vec<String>)>,
     pub(crate) secondary: bool,
-    pub(crate) other: Option<(Place, &'static str)>,
+    pub(crate) other: Option<(ConfLocation, &'static str)>,
     /// Their lines: they are no hooks of vipward's.
-    pub(crate) at: Vec<Place>,
+    pub(crate) at: Vec<ConfLocation>,
 }
 
-impl Movers {
+impl AddressHooks {
     /// What the commands of a group move.
-    pub(crate) fn of(unit: &Unit<'_>, library: &dyn Library) -> Self {
+    pub(crate) fn of(unit: &MergedGroup<'_>, resolver: &dyn FileResolver) -> Self {
         let mut found = Self::default();
-        for (notify, _) in unit.parts.iter().flatten().flat_map(Part::notify) {
+        for (notify, _) in unit.parts.iter().flatten().flat_map(NodeGroup::notify) {
             let program = notify.command.words.first().map_or("", String::as_str);
-            let script = library.script(program);
+            let script = resolver.script(program);
             let Some(mover) = mover(&notify.command, script.as_deref()) else { continue };
             let at = || notify.at.clone();
             let add = |all: &mut Vec<String>, more: Vec<String>| {
@@ -60,16 +59,16 @@ impl Movers {
                 all.extend(new);
             };
             match mover {
-                Mover::ElasticIp(ids) => {
+                AddressMove::ElasticIp(ids) => {
                     add(&mut found.elastic.get_or_insert_with(|| (at(), Vec::new())).1, ids)
                 }
-                Mover::SecondaryIp => found.secondary = true,
-                Mover::Route { tables, destinations } => {
+                AddressMove::SecondaryIp => found.secondary = true,
+                AddressMove::Route { tables, destinations } => {
                     let route = found.route.get_or_insert_with(|| (at(), Vec::new(), Vec::new()));
                     add(&mut route.1, tables);
                     add(&mut route.2, destinations);
                 }
-                Mover::Other(cloud) => {
+                AddressMove::Other(cloud) => {
                     found.other.get_or_insert_with(|| (at(), cloud));
                     continue;
                 }
@@ -81,7 +80,7 @@ impl Movers {
 }
 
 /// What a hook moves, by its arguments and by its script's text where that is at hand.
-fn mover(run: &Run, script: Option<&str>) -> Option<Mover> {
+fn mover(run: &ScriptCommand, script: Option<&str>) -> Option<AddressMove> {
     let text = format!("{}\n{}", run.line, script.unwrap_or_default());
     let allocations = ids(&text, "eipalloc-");
     let tables = ids(&text, "rtb-");
@@ -89,17 +88,17 @@ fn mover(run: &Run, script: Option<&str>) -> Option<Mover> {
         || text.contains("associate-address")
         || text.contains("associate_address")
     {
-        return Some(Mover::ElasticIp(allocations));
+        return Some(AddressMove::ElasticIp(allocations));
     }
     if !tables.is_empty() || text.contains("replace-route") || text.contains("replace_route") {
-        return Some(Mover::Route { tables, destinations: destinations(&text) });
+        return Some(AddressMove::Route { tables, destinations: destinations(&text) });
     }
     if text.contains("assign-private-ip-addresses") || text.contains("assign_private_ip_addresses")
     {
-        return Some(Mover::SecondaryIp);
+        return Some(AddressMove::SecondaryIp);
     }
     if let Some((_, cloud)) = CLOUDS.iter().find(|(word, _)| text.contains(word)) {
-        return Some(Mover::Other(cloud));
+        return Some(AddressMove::Other(cloud));
     }
     // What it is called, where nothing else is known.
     let program =
@@ -109,7 +108,7 @@ fn mover(run: &Run, script: Option<&str>) -> Option<Mover> {
         parts.contains(&"eip") || parts.contains(&"elastic") || parts.contains(&"elasticip")
     };
     let mut names = program.take(2);
-    names.any(named).then(|| Mover::ElasticIp(Vec::new()))
+    names.any(named).then(|| AddressMove::ElasticIp(Vec::new()))
 }
 
 /// The ids with that beginning, each once.
@@ -148,29 +147,35 @@ fn destinations(text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::split;
+    use crate::command::split;
 
-    fn of(line: &str, script: Option<&str>) -> Option<Mover> {
-        mover(&Run { line: line.to_owned(), words: split(line).unwrap() }, script)
+    fn of(line: &str, script: Option<&str>) -> Option<AddressMove> {
+        mover(&ScriptCommand { line: line.to_owned(), words: split(line).unwrap() }, script)
     }
 
     #[test]
     fn hooks_that_move_an_address_are_known() {
         assert_eq!(
             of("/x/eip.sh eipalloc-0aaa", None),
-            Some(Mover::ElasticIp(vec!["eipalloc-0aaa".into()]))
+            Some(AddressMove::ElasticIp(vec!["eipalloc-0aaa".into()]))
         );
-        assert_eq!(of("/etc/keepalived/take-elastic-ip.sh", None), Some(Mover::ElasticIp(vec![])));
+        assert_eq!(
+            of("/etc/keepalived/take-elastic-ip.sh", None),
+            Some(AddressMove::ElasticIp(vec![]))
+        );
         assert_eq!(
             of("/x/m.sh", Some("aws ec2 assign-private-ip-addresses --x")),
-            Some(Mover::SecondaryIp)
+            Some(AddressMove::SecondaryIp)
         );
-        let route = Mover::Route {
+        let route = AddressMove::Route {
             tables: vec!["rtb-0ab".into()],
             destinations: vec!["10.9.9.9/32".into()],
         };
         assert_eq!(of("/x/m.sh", Some("replace-route rtb-0ab 10.9.9.9/32")), Some(route));
-        assert_eq!(of("/x/m.sh", Some("hcloud floating-ip assign")), Some(Mover::Other("Hetzner")));
+        assert_eq!(
+            of("/x/m.sh", Some("hcloud floating-ip assign")),
+            Some(AddressMove::Other("Hetzner"))
+        );
         assert_eq!(of("/etc/keepalived/notify.sh MASTER", None), None);
         assert_eq!(of("/usr/local/bin/recipe.sh", None), None);
     }

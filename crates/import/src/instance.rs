@@ -1,50 +1,50 @@
-//! What a file means to one node: its instances, as keepalived takes them.
+//! Parses a `vrrp_instance` block, applying keepalived's defaults and corrections.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::note::{Note, Place, Refusal, shown};
-use crate::run::{Notify, notifies};
+use crate::command::{Notify, notifies};
+use crate::note::{ConfLocation, ImportError, Note, shown};
 use crate::template::filled;
 use crate::tree::Entry;
 
-/// A value, and the line that has it; none for keepalived's default.
+/// A value with the line that sets it.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Said<T> {
-    /// What counts.
+pub struct Located<T> {
+    /// The effective value.
     pub value: T,
-    /// Where it stands.
-    pub at: Option<Place>,
+    /// The line that sets the value. `None` for keepalived's default.
+    pub at: Option<ConfLocation>,
 }
 
-impl<T> Said<T> {
+impl<T> Located<T> {
     const fn default(value: T) -> Self {
         Self { value, at: None }
     }
 
-    fn here(value: T, at: &Place) -> Self {
+    fn here(value: T, at: &ConfLocation) -> Self {
         Self { value, at: Some(at.clone()) }
     }
 }
 
-/// An address that moves.
+/// A virtual IP (VIP) of an instance.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Address {
-    /// The address.
+pub struct VirtualAddress {
+    /// The IP address, without its prefix length.
     pub ip: IpAddr,
-    /// The interface that it is given to.
+    /// The interface given with `dev`.
     pub interface: Option<String>,
-    /// Its line.
-    pub at: Place,
-    /// The line as it stands.
+    /// The line that defines the address.
+    pub at: ConfLocation,
+    /// The text of that line.
     pub text: String,
-    /// The words that mean nothing here, like `label`.
+    /// Options that have no equivalent in vipward, such as `label`.
     pub dropped: Vec<String>,
 }
 
-/// What an instance looks at.
+/// The type of object that an instance tracks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Tracked {
+pub enum TrackKind {
     /// A `vrrp_script`.
     Script,
     /// A network interface.
@@ -53,67 +53,67 @@ pub enum Tracked {
     Process,
 }
 
-/// Something that is looked at, and what its failure does.
+/// A tracked object and the effect of its failure.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Track {
-    /// What it is.
-    pub what: Tracked,
-    /// Its name.
+    /// The type of the object.
+    pub what: TrackKind,
+    /// The name of the script, interface or process.
     pub name: String,
-    /// The weight that counts; 0 is fatal.
+    /// The effective weight. With 0, a failure is fatal.
     pub weight: i32,
-    /// Whether it fails when it passes.
+    /// Whether the result is inverted (`reverse`).
     pub reverse: bool,
-    /// Where it is tracked.
-    pub at: Place,
-    /// Whether the weight stands there, and not where it is defined.
+    /// The line that tracks the object.
+    pub at: ConfLocation,
+    /// Whether the tracking line sets the weight, overriding the object's definition.
     pub own_weight: bool,
-    /// Whether no line has it: it is the interface that an instance speaks by.
-    pub is_own: bool,
+    /// Whether the object is the instance's own interface, which keepalived tracks without a line.
+    pub implicit: bool,
 }
 
-/// One `vrrp_instance`, as keepalived takes it.
+/// A `vrrp_instance` with the values that keepalived would use.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Instance {
-    /// Its name.
+pub struct VrrpInstance {
+    /// The instance's name.
     pub name: String,
-    /// Where it begins.
-    pub at: Place,
-    /// Its last line.
+    /// The first line of the block.
+    pub at: ConfLocation,
+    /// The number of the block's last line.
     pub end: usize,
-    /// `virtual_router_id`
+    /// The value of `virtual_router_id`.
     pub router_id: Option<String>,
-    /// The interface that it speaks by.
+    /// The interface on which advertisements are sent.
     pub interface: Option<String>,
-    /// Whether it begins as master.
+    /// Whether the initial state is master.
     pub master: bool,
-    /// 1 to 255.
-    pub priority: Said<u8>,
-    /// Time between two advertisements.
-    pub interval: Said<Duration>,
-    /// So many that are missing make a master dead.
-    pub misses: Said<u32>,
-    /// Whether it takes a living master's place.
-    pub preempt: Said<bool>,
-    /// How long it waits before it does.
-    pub preempt_delay: Said<Duration>,
-    /// The address that it speaks from.
-    pub source: Option<Said<IpAddr>>,
-    /// Whom it speaks to; nobody, where it speaks by multicast.
-    pub peers: Vec<Said<IpAddr>>,
-    /// What moves.
-    pub addresses: Vec<Address>,
-    /// What it looks at.
+    /// The VRRP priority, 1 to 255.
+    pub priority: Located<u8>,
+    /// The advertisement interval.
+    pub interval: Located<Duration>,
+    /// The number of missed advertisements after which the master is considered down.
+    pub misses: Located<u32>,
+    /// Whether the instance preempts a running master of lower priority.
+    pub preempt: Located<bool>,
+    /// The delay before preemption.
+    pub preempt_delay: Located<Duration>,
+    /// The source address of advertisements.
+    pub source: Option<Located<IpAddr>>,
+    /// The unicast peers. Empty if multicast is used.
+    pub peers: Vec<Located<IpAddr>>,
+    /// The VIPs.
+    pub addresses: Vec<VirtualAddress>,
+    /// The tracked scripts, interfaces and processes.
     pub tracks: Vec<Track>,
-    /// What runs when its state changes.
+    /// The commands that run on state changes.
     pub notify: Vec<Notify>,
 }
 
 /// The weight of what is defined, and whether it is reversed.
-pub(crate) type WeightOf<'a> = dyn Fn(Tracked, &str) -> Option<(i32, bool)> + 'a;
+pub(crate) type WeightOf<'a> = dyn Fn(TrackKind, &str) -> Option<(i32, bool)> + 'a;
 
-/// What is known before an instance is read.
-pub(crate) struct Around<'a> {
+/// Settings from outside a `vrrp_instance` block that affect its parsing.
+pub(crate) struct InstanceContext<'a> {
     /// Whether `vrrp_version 3` is the default.
     pub(crate) version: u32,
     /// The weight of a script or process that was defined before.
@@ -135,21 +135,21 @@ const NUMBERS: [&str; 6] = [
 /// Reads one `vrrp_instance`.
 pub(crate) fn instance(
     entry: &Entry,
-    around: &Around<'_>,
+    around: &InstanceContext<'_>,
     notes: &mut Vec<Note>,
-) -> Result<Instance, Refusal> {
-    let mut it = Instance {
+) -> Result<VrrpInstance, ImportError> {
+    let mut it = VrrpInstance {
         name: entry.value()?.to_owned(),
         at: entry.at.clone(),
         end: entry.end,
         router_id: None,
         interface: None,
         master: false,
-        priority: Said::default(0),
-        interval: Said::default(Duration::from_secs(1)),
-        misses: Said::default(3),
-        preempt: Said::default(true),
-        preempt_delay: Said::default(Duration::ZERO),
+        priority: Located::default(0),
+        interval: Located::default(Duration::from_secs(1)),
+        misses: Located::default(3),
+        preempt: Located::default(true),
+        preempt_delay: Located::default(Duration::ZERO),
         source: None,
         peers: Vec::new(),
         addresses: Vec::new(),
@@ -174,19 +174,19 @@ pub(crate) fn instance(
             }
             "priority" => it.priority = priority(entry, notes)?,
             "advert_int" => match seconds(entry.value()?, 0.01, 255.0) {
-                Some(value) => it.interval = Said::here(value, &entry.at),
+                Some(value) => it.interval = Located::here(value, &entry.at),
                 None => notes.push(ignored(entry, "between 0.01 and 255")),
             },
             "down_timer_adverts" => match entry.value()?.parse() {
-                Ok(value @ 1..=100) => it.misses = Said::here(value, &entry.at),
+                Ok(value @ 1..=100) => it.misses = Located::here(value, &entry.at),
                 Ok(_) | Err(_) => notes.push(ignored(entry, "between 1 and 100")),
             },
-            "nopreempt" => it.preempt = Said::here(false, &entry.at),
-            "preempt" => it.preempt = Said::here(true, &entry.at),
+            "nopreempt" => it.preempt = Located::here(false, &entry.at),
+            "preempt" => it.preempt = Located::here(true, &entry.at),
             "preempt_delay" => match seconds(entry.value()?, 0.0, 1000.0) {
-                Some(value) => it.preempt_delay = Said::here(value, &entry.at),
+                Some(value) => it.preempt_delay = Located::here(value, &entry.at),
                 None => {
-                    it.preempt_delay = Said::default(Duration::ZERO);
+                    it.preempt_delay = Located::default(Duration::ZERO);
                     notes.push(ignored(entry, "between 0 and 1000"));
                 }
             },
@@ -195,9 +195,9 @@ pub(crate) fn instance(
                     if prefix {
                         let why = "the prefix behind the address has no meaning; keepalived drops \
                                    it as well";
-                        notes.push(Note::told(&entry.at, why));
+                        notes.push(Note::info(&entry.at, why));
                     }
-                    it.source = Some(Said::here(ip, &entry.at));
+                    it.source = Some(Located::here(ip, &entry.at));
                 }
                 None => {
                     it.source = None;
@@ -222,8 +222,8 @@ fn ignored(entry: &Entry, wanted: &str) -> Note {
     )
 }
 
-impl Instance {
-    fn state(&mut self, entry: &Entry, notes: &mut Vec<Note>) -> Result<(), Refusal> {
+impl VrrpInstance {
+    fn state(&mut self, entry: &Entry, notes: &mut Vec<Note>) -> Result<(), ImportError> {
         match entry.value()? {
             "MASTER" => self.master = true,
             "BACKUP" => {}
@@ -233,17 +233,17 @@ impl Instance {
                     "state {} is unknown to keepalived, which takes it as BACKUP",
                     shown(other)
                 );
-                notes.push(Note::told(&entry.at, why));
+                notes.push(Note::info(&entry.at, why));
             }
         }
         Ok(())
     }
 
-    fn peers(&mut self, entry: &Entry, notes: &mut Vec<Note>) -> Result<(), Refusal> {
+    fn peers(&mut self, entry: &Entry, notes: &mut Vec<Note>) -> Result<(), ImportError> {
         for entry in &entry.body {
             filled(&entry.at, entry.keyword())?;
             match address(entry.keyword()) {
-                Some((ip, _)) => self.peers.push(Said::here(ip, &entry.at)),
+                Some((ip, _)) => self.peers.push(Located::here(ip, &entry.at)),
                 None => notes.push(ignored(entry, "an IP address")),
             }
             if entry.words.get(1).is_some_and(|word| address(word).is_some()) {
@@ -257,7 +257,7 @@ impl Instance {
         Ok(())
     }
 
-    fn addresses(&mut self, entry: &Entry, notes: &mut Vec<Note>) -> Result<(), Refusal> {
+    fn addresses(&mut self, entry: &Entry, notes: &mut Vec<Note>) -> Result<(), ImportError> {
         for entry in &entry.body {
             filled(&entry.at, entry.keyword())?;
             let Some((ip, _)) = address(entry.keyword()) else {
@@ -283,7 +283,7 @@ impl Instance {
                     _ => dropped.push(word.clone()),
                 }
             }
-            self.addresses.push(Address {
+            self.addresses.push(VirtualAddress {
                 ip,
                 interface,
                 at: entry.at.clone(),
@@ -307,7 +307,7 @@ impl Instance {
                        node takes the address back. For the \
                        other behaviour write preempt = false";
             notes.push(Note::warning(at, why));
-            self.preempt = Said::default(true);
+            self.preempt = Located::default(true);
         }
         if let Some(at) = self.preempt_delay.at.clone()
             && (self.master || !self.preempt.value)
@@ -316,8 +316,8 @@ impl Instance {
             let why = format!(
                 "preempt_delay has no meaning beside {beside}; keepalived resets it as well"
             );
-            notes.push(Note::told(&at, why));
-            self.preempt_delay = Said::default(Duration::ZERO);
+            notes.push(Note::info(&at, why));
+            self.preempt_delay = Located::default(Duration::ZERO);
         }
         self.master = master;
         let six = self
@@ -339,7 +339,7 @@ impl Instance {
     }
 }
 
-fn priority(entry: &Entry, notes: &mut Vec<Note>) -> Result<Said<u8>, Refusal> {
+fn priority(entry: &Entry, notes: &mut Vec<Note>) -> Result<Located<u8>, ImportError> {
     let value = match entry.value()?.parse() {
         Ok(value @ 1..=u8::MAX) => value,
         Ok(_) | Err(_) => {
@@ -349,7 +349,7 @@ fn priority(entry: &Entry, notes: &mut Vec<Note>) -> Result<Said<u8>, Refusal> {
             100
         }
     };
-    Ok(Said::here(value, &entry.at))
+    Ok(Located::here(value, &entry.at))
 }
 
 /// An address without its prefix, and whether it had one.
@@ -367,35 +367,35 @@ fn seconds(text: &str, least: f64, most: f64) -> Option<Duration> {
 /// What an instance or a sync group tracks.
 pub(crate) fn tracks(
     entry: &Entry,
-    around: &Around<'_>,
+    around: &InstanceContext<'_>,
     interface: Option<&str>,
     owner: bool,
     notes: &mut Vec<Note>,
 ) -> Vec<Track> {
     let mut tracks: Vec<Track> = Vec::new();
-    let mut seen: Vec<(Tracked, String)> = Vec::new();
+    let mut seen: Vec<(TrackKind, String)> = Vec::new();
     for list in &entry.body {
         let what = match list.keyword() {
-            "track_script" => Tracked::Script,
-            "track_interface" => Tracked::Interface,
-            "track_process" => Tracked::Process,
+            "track_script" => TrackKind::Script,
+            "track_interface" => TrackKind::Interface,
+            "track_process" => TrackKind::Process,
             _ => continue,
         };
         for entry in &list.body {
             let name = entry.keyword().to_owned();
-            if what == Tracked::Interface && interface == Some(name.as_str()) {
+            if what == TrackKind::Interface && interface == Some(name.as_str()) {
                 let why = format!(
                     "{name} is the instance's own interface, which keepalived looks at anyway"
                 );
-                notes.push(Note::told(&entry.at, why));
+                notes.push(Note::info(&entry.at, why));
                 continue;
             }
             if seen.contains(&(what, name.clone())) {
                 let why = format!("{} is tracked already; the first counts", shown(&name));
-                notes.push(Note::told(&entry.at, why));
+                notes.push(Note::info(&entry.at, why));
                 continue;
             }
-            let defined = if what == Tracked::Interface {
+            let defined = if what == TrackKind::Interface {
                 Some((0, false))
             } else {
                 (around.weight)(what, &name)
@@ -428,10 +428,10 @@ pub(crate) fn tracks(
                     _ => {}
                 }
             }
-            if what == Tracked::Interface && around.in_group {
+            if what == TrackKind::Interface && around.in_group {
                 weight = 0;
             }
-            let grouped = around.in_group && what == Tracked::Script;
+            let grouped = around.in_group && what == TrackKind::Script;
             if weight != 0 && (owner || grouped) {
                 let because =
                     if owner { "the priority is 255" } else { "the instance is in a sync group" };
@@ -450,7 +450,7 @@ pub(crate) fn tracks(
                 reverse,
                 at: entry.at.clone(),
                 own_weight,
-                is_own: false,
+                implicit: false,
             });
         }
     }

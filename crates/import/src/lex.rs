@@ -1,23 +1,22 @@
-//! From text to lines, as keepalived reads them: comments, quotes, definitions, lines for one
-//! node, included files.
+//! The lexer for `keepalived.conf`: comments, quotes, `$NAME` definitions, `@host` conditions and includes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::note::{Note, Place, Refusal, shown};
+use crate::note::{ConfLocation, ImportError, Note, shown};
 use crate::template::{placeholder, unfilled};
-use crate::{Library, Text};
+use crate::{ConfFile, FileResolver};
 
-/// The most lines of all files together, with what definitions expand to.
-const LINES_MAX: usize = 200_000;
-/// The longest line, with what definitions expand to.
-const LINE_MAX: usize = 16 << 10;
-/// The most bytes to look at: what stands behind a brace is looked at once more.
-const WORK_MAX: usize = 16 << 20;
-/// How deep files may include each other.
-const DEPTH_MAX: usize = 16;
-/// The most files for one node.
-const FILES_MAX: usize = 256;
+/// The maximum number of lines in all files together, after definitions are expanded.
+const MAX_LINES: usize = 200_000;
+/// The maximum line length in bytes, after definitions are expanded.
+const MAX_LINE_LENGTH: usize = 16 << 10;
+/// The maximum number of bytes to process. Text after a brace is counted again.
+const MAX_WORK: usize = 16 << 20;
+/// The maximum nesting depth of includes.
+const MAX_DEPTH: usize = 16;
+/// The maximum number of files for one node.
+const MAX_FILES: usize = 256;
 
 /// What stands between two braces or line ends.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -30,7 +29,7 @@ pub(crate) enum Token {
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Line {
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     pub(crate) token: Token,
 }
 
@@ -44,10 +43,14 @@ pub(crate) struct Lines {
 }
 
 /// Reads a file as the node of that name does.
-pub(crate) fn lines(text: &Text, node: &str, library: &dyn Library) -> Result<Lines, Refusal> {
+pub(crate) fn lines(
+    text: &ConfFile,
+    node: &str,
+    resolver: &dyn FileResolver,
+) -> Result<Lines, ImportError> {
     let mut lexer = Lexer {
         node,
-        library,
+        resolver,
         defined: BTreeMap::new(),
         defining: None,
         pending: Vec::new(),
@@ -63,13 +66,13 @@ pub(crate) fn lines(text: &Text, node: &str, library: &dyn Library) -> Result<Li
 
 struct Lexer<'a> {
     node: &'a str,
-    library: &'a dyn Library,
+    resolver: &'a dyn FileResolver,
     /// By name, the lines of its value: one, or several that ended with a backslash.
     defined: BTreeMap<String, Vec<String>>,
     /// The definition that the next line goes on with.
     defining: Option<String>,
     /// What is to be read before the next line of the file; the last first.
-    pending: Vec<(Place, String)>,
+    pending: Vec<(ConfLocation, String)>,
     /// Whether the next of them stood behind a brace.
     is_rest: bool,
     done: Lines,
@@ -79,19 +82,19 @@ struct Lexer<'a> {
 }
 
 impl Lexer<'_> {
-    fn file(&mut self, text: &Text, depth: usize) -> Result<(), Refusal> {
+    fn file(&mut self, text: &ConfFile, depth: usize) -> Result<(), ImportError> {
         let file: Arc<str> = text.name.as_str().into();
         self.files += 1;
-        if depth > DEPTH_MAX || self.files > FILES_MAX {
+        if depth > MAX_DEPTH || self.files > MAX_FILES {
             let why = format!(
-                "{} includes too much: at most {FILES_MAX} files, {DEPTH_MAX} deep; does a file \
+                "{} includes too much: at most {MAX_FILES} files, {MAX_DEPTH} deep; does a file \
                  include itself?",
                 shown(&text.name)
             );
-            return Err(Refusal::whole(why));
+            return Err(ImportError::whole(why));
         }
         for (index, line) in text.text.split('\n').enumerate() {
-            let at = Place { file: Arc::clone(&file), line: index + 1 };
+            let at = ConfLocation { file: Arc::clone(&file), line: index + 1 };
             let line = line.trim_end_matches('\r');
             // Editors of Windows begin a file with it.
             let line = line.strip_prefix('\u{feff}').map_or(line, |rest| {
@@ -121,18 +124,19 @@ impl Lexer<'_> {
     }
 
     /// One line, or what stood behind a brace of it.
-    fn line(&mut self, at: &Place, line: String, depth: usize) -> Result<(), Refusal> {
+    fn line(&mut self, at: &ConfLocation, line: String, depth: usize) -> Result<(), ImportError> {
         self.steps += 1;
         self.work += line.len();
-        if self.steps > LINES_MAX || self.work > WORK_MAX {
-            return Err(Refusal::at(
+        if self.steps > MAX_LINES || self.work > MAX_WORK {
+            return Err(ImportError::at(
                 at,
-                format!("more than {LINES_MAX} lines: is it the right file?"),
+                format!("more than {MAX_LINES} lines: is it the right file?"),
             ));
         }
-        if line.len() > LINE_MAX {
-            let why = format!("a line of more than {} KiB: is it the right file?", LINE_MAX >> 10);
-            return Err(Refusal::at(at, why));
+        if line.len() > MAX_LINE_LENGTH {
+            let why =
+                format!("a line of more than {} KiB: is it the right file?", MAX_LINE_LENGTH >> 10);
+            return Err(ImportError::at(at, why));
         }
         // What stands behind a brace was looked at with its line, but for what is replaced in it.
         let is_new = !std::mem::take(&mut self.is_rest) || line.contains(['$', '@']);
@@ -162,7 +166,7 @@ impl Lexer<'_> {
             "}" => Token::Close,
             text => {
                 let words = words(text).ok_or_else(|| {
-                    Refusal::at(
+                    ImportError::at(
                         at,
                         format!(
                             "a quote is not closed in {}: put the same at its end",
@@ -177,16 +181,25 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    fn include(&mut self, at: &Place, pattern: &str, depth: usize) -> Result<(), Refusal> {
+    fn include(
+        &mut self,
+        at: &ConfLocation,
+        pattern: &str,
+        depth: usize,
+    ) -> Result<(), ImportError> {
         let texts = self
-            .library
+            .resolver
             .include(&at.file, pattern)
-            .map_err(|why| Refusal::at(at, format!("include {}: {why}", shown(pattern))))?;
+            .map_err(|why| ImportError::at(at, format!("include {}: {why}", shown(pattern))))?;
         texts.iter().try_for_each(|text| self.file(text, depth + 1))
     }
 
     /// The line as it is for this node, with definitions in place; none if it says nothing to it.
-    fn resolved(&mut self, at: &Place, mut line: String) -> Result<Option<String>, Refusal> {
+    fn resolved(
+        &mut self,
+        at: &ConfLocation,
+        mut line: String,
+    ) -> Result<Option<String>, ImportError> {
         loop {
             line = line.trim().to_owned();
             if let Some(conditional) = line.strip_prefix('@') {
@@ -213,18 +226,18 @@ impl Lexer<'_> {
             if line.starts_with("~SEQ") || line.starts_with("~LST") {
                 let why = "repeats itself, which is not read here: write the lines out that it \
                            stands for";
-                return Err(Refusal::at(at, format!("{} {why}", shown(&line))));
+                return Err(ImportError::at(at, format!("{} {why}", shown(&line))));
             }
             let replaced = self.replaced(at, &line);
-            if replaced.len() > LINE_MAX || self.pending.len() > LINES_MAX {
-                return Err(Refusal::at(
+            if replaced.len() > MAX_LINE_LENGTH || self.pending.len() > MAX_LINES {
+                return Err(ImportError::at(
                     at,
                     "the definitions in this line never end: does one contain itself?",
                 ));
             }
             self.steps += 1;
-            if self.steps > LINES_MAX {
-                return Err(Refusal::at(
+            if self.steps > MAX_LINES {
+                return Err(ImportError::at(
                     at,
                     "the definitions in this line never end: does one contain itself?",
                 ));
@@ -237,7 +250,7 @@ impl Lexer<'_> {
     }
 
     /// The line with each `$NAME` and `${NAME}` that is defined replaced, once.
-    fn replaced(&mut self, at: &Place, line: &str) -> String {
+    fn replaced(&mut self, at: &ConfLocation, line: &str) -> String {
         let mut done = String::with_capacity(line.len());
         let mut rest = line;
         while let Some(dollar) = rest.find('$') {
@@ -256,7 +269,7 @@ impl Lexer<'_> {
                     let mut lines = lines.into_iter();
                     done.push_str(&lines.next().unwrap_or_default());
                     self.pending.extend(lines.rev().map(|line| (at.clone(), line)));
-                    if done.len() > LINE_MAX {
+                    if done.len() > MAX_LINE_LENGTH {
                         return done;
                     }
                 }
@@ -271,7 +284,7 @@ impl Lexer<'_> {
         done
     }
 
-    fn value(&self, at: &Place, name: &str) -> Option<Vec<String>> {
+    fn value(&self, at: &ConfLocation, name: &str) -> Option<Vec<String>> {
         if let Some(lines) = self.defined.get(name) {
             return Some(lines.clone());
         }
@@ -368,11 +381,11 @@ fn words(text: &str) -> Option<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Nowhere;
+    use crate::NullResolver;
 
     fn read(text: &str, node: &str) -> String {
-        let text = Text { name: "a.conf".to_owned(), text: text.to_owned() };
-        let lines = lines(&text, node, &Nowhere).unwrap().lines;
+        let text = ConfFile { name: "a.conf".to_owned(), text: text.to_owned() };
+        let lines = lines(&text, node, &NullResolver).unwrap().lines;
         let token = |line: &Line| match &line.token {
             Token::Open => "{".to_owned(),
             Token::Close => "}".to_owned(),
@@ -398,8 +411,8 @@ mod tests {
     #[test]
     fn what_never_ends_is_refused() {
         for text in ["$A=$A $A\nx $A", "$A= \\\n$A \\\n$A\n$A", "$A=$B\n$B=$A\nx $A"] {
-            let text = Text { name: "a.conf".to_owned(), text: text.to_owned() };
-            assert!(lines(&text, "", &Nowhere).is_err());
+            let text = ConfFile { name: "a.conf".to_owned(), text: text.to_owned() };
+            assert!(lines(&text, "", &NullResolver).is_err());
         }
     }
 }

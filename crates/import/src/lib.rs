@@ -1,128 +1,135 @@
-//! From keepalived.conf to vipward.toml: what keepalived does with its file, in vipward's words.
+//! Translates `keepalived.conf` into `vipward.toml`, following keepalived's actual behaviour.
 //!
-//! Plain text in, plain text out. No script is run, nothing is asked, and only what a [`Library`]
-//! gives is read: [`Files`] is the one on disk.
+//! Input and output are plain text. No script is run and no service is queried. Other files are read only through a
+//! [`FileResolver`], such as [`DiskResolver`].
 
 mod checks;
 mod cluster;
-mod effects;
+mod command;
 mod files;
 mod groups;
 mod hooks;
 mod instance;
 mod lex;
 mod links;
+mod merge;
 mod node;
 mod note;
 mod plan;
-mod run;
 mod template;
+mod tracking;
 mod tree;
-mod units;
 mod write;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-pub use files::{Files, read};
-pub use instance::{Address, Instance, Said, Track, Tracked};
-pub use note::{Note, Place, Refusal, Weight};
-pub use run::{Moment, Notify, Run};
+pub use command::{Notify, NotifyEvent, ScriptCommand};
+pub use files::{ConfReadError, DiskResolver, IncludeError, read_conf};
+pub use instance::{Located, Track, TrackKind, VirtualAddress, VrrpInstance};
+pub use note::{ConfLocation, ImportError, Note, NoteKind};
 
-/// The file of one node, or of all.
+/// The `keepalived.conf` of one node, or one that all nodes share.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Source {
-    /// Whose it is; none for a file that all nodes share, or whose node nobody named.
+pub struct NodeConf {
+    /// The node's name. `None` if the file is shared or its node was not named.
     pub node: Option<String>,
-    /// The file.
-    pub text: Text,
+    /// The file's name and content.
+    pub text: ConfFile,
 }
 
-/// Who moves the addresses.
+/// The mechanism that moves the virtual IPs (VIPs).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Provider {
-    /// Amazon EC2.
+pub enum ImportProvider {
+    /// The Amazon EC2 API.
     Aws,
-    /// Nobody: the master's kernel announces them, as keepalived does.
+    /// Gratuitous ARP from the master, as with keepalived.
     Announced,
 }
 
-/// What no keepalived.conf says.
+/// Settings that `keepalived.conf` does not contain.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// Nodes' own addresses, by name.
+pub struct ImportOptions {
+    /// Each node's own IP address, by node name.
     pub links: BTreeMap<String, IpAddr>,
-    /// The address of the third vote.
+    /// The IP address of the witness.
     pub witness: Option<IpAddr>,
-    /// Who moves the addresses.
-    pub provider: Option<Provider>,
+    /// The mechanism that moves the VIPs, if known.
+    pub provider: Option<ImportProvider>,
 }
 
-/// What was made of the files.
+/// The result of [`import`].
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Import {
-    /// vipward.toml.
+pub struct ImportOutput {
+    /// The generated `vipward.toml`.
     pub toml: String,
-    /// What was dropped, changed or guessed, and what is to be filled in.
+    /// Notes on settings that were dropped, changed or guessed, and on values to fill in.
     pub findings: Vec<Note>,
-    /// How many things are to be filled in.
+    /// The number of values that the operator must fill in.
     pub gaps: usize,
 }
 
-/// Makes one vipward.toml of the files of all nodes.
+/// Translates the files of all nodes into one `vipward.toml`.
 ///
 /// # Errors
-/// The files are no configuration, or one that vipward cannot have: nothing can be made of them.
+///
+/// The files are not a keepalived configuration, or describe a cluster that vipward does not support.
 pub fn import(
-    sources: &[Source],
-    library: &dyn Library,
-    options: &Options,
-) -> Result<Import, Refusal> {
-    let plan = cluster::plan(sources, library, options)?;
+    sources: &[NodeConf],
+    resolver: &dyn FileResolver,
+    options: &ImportOptions,
+) -> Result<ImportOutput, ImportError> {
+    let plan = cluster::plan(sources, resolver, options)?;
     let main = sources.first().map_or("", |source| &source.text.name);
-    Ok(Import {
+    Ok(ImportOutput {
         toml: write::toml(&plan, main),
         findings: cluster::findings(&plan),
         gaps: plan.gaps,
     })
 }
 
-/// The instances of a file, as keepalived takes them on the node of that name.
+/// Parses the `vrrp_instance` blocks of a file as keepalived does on the named node.
 ///
 /// # Errors
-/// The file is none that keepalived starts with, or a template.
-pub fn instances(text: &Text, node: &str, library: &dyn Library) -> Result<Vec<Instance>, Refusal> {
-    Ok(node::node(text, node, library)?.instances)
+///
+/// The file is a template, or keepalived would not start with it.
+pub fn instances(
+    text: &ConfFile,
+    node: &str,
+    resolver: &dyn FileResolver,
+) -> Result<Vec<VrrpInstance>, ImportError> {
+    Ok(node::node(text, node, resolver)?.instances)
 }
 
-/// A file that was read.
+/// A configuration file in memory.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Text {
-    /// Its name, for messages.
+pub struct ConfFile {
+    /// The file's name, used in messages and to resolve relative includes.
     pub name: String,
-    /// What it says.
+    /// The file's content.
     pub text: String,
 }
 
-/// Where files are that a configuration names.
-pub trait Library {
-    /// The files that `include PATTERN` in the file `from` stands for, at least one.
+/// Provides the included files and scripts that a configuration refers to.
+pub trait FileResolver {
+    /// The files that `include PATTERN` selects in the file named `from`.
     ///
     /// # Errors
-    /// The end of a sentence: why there is none, and what to do.
-    fn include(&self, from: &str, pattern: &str) -> Result<Vec<Text>, String>;
+    ///
+    /// The pattern cannot be resolved, or a matching file cannot be read.
+    fn include(&self, from: &str, pattern: &str) -> Result<Vec<ConfFile>, IncludeError>;
 
-    /// What a script says, if it is at hand.
+    /// The content of the script at `path`, if available.
     fn script(&self, path: &str) -> Option<String>;
 }
 
-/// No files at all.
+/// A [`FileResolver`] that finds no files.
 #[derive(Clone, Copy, Debug)]
-pub struct Nowhere;
+pub struct NullResolver;
 
-impl Library for Nowhere {
-    fn include(&self, _: &str, _: &str) -> Result<Vec<Text>, String> {
-        Err("there is nothing to include from here".to_owned())
+impl FileResolver for NullResolver {
+    fn include(&self, _: &str, _: &str) -> Result<Vec<ConfFile>, IncludeError> {
+        Err(IncludeError::Unsupported)
     }
 
     fn script(&self, _: &str) -> Option<String> {

@@ -1,39 +1,39 @@
-//! Where the nodes hear each other: their own addresses, which are in their own files or in those
-//! of their peers.
+//! Determines each node's heartbeat addresses (`links`) from its own file or from its peers' files.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::instance::{Instance, Said};
+use crate::instance::{Located, VrrpInstance};
 use crate::node::Node;
-use crate::note::{Note, Place, Refusal};
-use crate::plan::{Gaps, Noted, Voter, name};
+use crate::note::{ConfLocation, ImportError, Note};
+use crate::plan::{Annotated, Gaps, Voter, name};
 
 /// vipward's port between nodes.
 const PORT: u16 = 7400;
-/// The most links of a node.
-const LINKS_MAX: usize = 8;
+/// The maximum number of links of a node.
+const MAX_LINKS: usize = 8;
 
-/// An address, and the line that has it.
-type Own = (IpAddr, Option<Place>);
+/// A node's own address, with the line that contains it.
+type LinkAddress = (IpAddr, Option<ConfLocation>);
 
 /// Finds every balancer with its links: those with a file, then those that only others' files
 /// know. `columns` has, for each instance, what each node's file says of it.
 pub(crate) fn balancers(
     nodes: &[Node],
-    columns: &[Vec<Option<&Instance>>],
+    columns: &[Vec<Option<&VrrpInstance>>],
     given: &BTreeMap<String, IpAddr>,
     gaps: &mut Gaps,
-) -> Result<Vec<Voter>, Refusal> {
-    let mut links: Vec<Vec<Own>> = vec![Vec::new(); nodes.len()];
-    let mut unknown: Vec<Vec<Own>> = Vec::new();
+) -> Result<Vec<Voter>, ImportError> {
+    let mut links: Vec<Vec<LinkAddress>> = vec![Vec::new(); nodes.len()];
+    let mut unknown: Vec<Vec<LinkAddress>> = Vec::new();
     for column in columns {
-        let mut known: Vec<Option<Own>> = column.iter().map(|it| it.and_then(source)).collect();
+        let mut known: Vec<Option<LinkAddress>> =
+            column.iter().map(|it| it.and_then(source)).collect();
         for index in 0..known.len() {
             if known.get(index).is_some_and(Option::is_none)
                 && column.get(index).is_some_and(Option::is_some)
             {
-                let own = told_by_others(column, &known, index);
+                let own = address_from_peers(column, &known, index);
                 if let Some(slot) = known.get_mut(index) {
                     *slot = own;
                 }
@@ -57,8 +57,8 @@ pub(crate) fn balancers(
     for (index, own) in links.into_iter().chain(unknown).enumerate() {
         let node = nodes.get(index);
         let voter = match node {
-            Some(node) => Noted::new(name(&node.name, &taken)),
-            None => Noted::new(free_name(&taken)).note(Note::new(
+            Some(node) => Annotated::new(name(&node.name, &taken)),
+            None => Annotated::new(free_name(&taken)).note(Note::new(
                 gaps.next(),
                 own.first().and_then(|(_, at)| at.as_ref()).or(first),
                 "its file was not given, so its name and priority are guessed; better import again \
@@ -68,7 +68,7 @@ pub(crate) fn balancers(
         taken.push(voter.value.clone());
         let at = columns.iter().find_map(|column| column.get(index).copied().flatten());
         let links = links_of(&voter.value, index, own, given, &mut used, six, gaps)
-            .told_at(at.map(|it| &it.at).or(first));
+            .default_location(at.map(|it| &it.at).or(first));
         voters.push(Voter { name: voter, witness: false, links });
     }
     families(&voters)?;
@@ -80,26 +80,26 @@ pub(crate) fn usable(ip: IpAddr) -> bool {
     !ip.is_unspecified() && !ip.is_multicast() && !ip.is_loopback()
 }
 
-fn source(instance: &Instance) -> Option<Own> {
-    let Said { value, at } = instance.source.clone()?;
+fn source(instance: &VrrpInstance) -> Option<LinkAddress> {
+    let Located { value, at } = instance.source.clone()?;
     usable(value).then_some((value, at))
 }
 
 /// The address that all others speak to, and this node does not.
-fn told_by_others(
-    column: &[Option<&Instance>],
-    known: &[Option<Own>],
+fn address_from_peers(
+    column: &[Option<&VrrpInstance>],
+    known: &[Option<LinkAddress>],
     index: usize,
-) -> Option<Own> {
+) -> Option<LinkAddress> {
     let own = column.get(index).copied().flatten()?;
-    let others: Vec<&Instance> = column
+    let others: Vec<&VrrpInstance> = column
         .iter()
         .enumerate()
         .filter_map(|(other, it)| it.filter(|it| other != index && !it.peers.is_empty()))
         .collect();
     let first = others.first()?;
-    let is_own = |peer: &&Said<IpAddr>| {
-        let has = |peers: &[Said<IpAddr>]| peers.iter().any(|it| it.value == peer.value);
+    let is_own = |peer: &&Located<IpAddr>| {
+        let has = |peers: &[Located<IpAddr>]| peers.iter().any(|it| it.value == peer.value);
         let taken = known.iter().flatten().any(|(ip, _)| *ip == peer.value);
         usable(peer.value)
             && !taken
@@ -111,12 +111,12 @@ fn told_by_others(
 
 /// Peers without a file: as many as the files have too few.
 fn strangers(
-    column: &[Option<&Instance>],
-    known: &[Option<Own>],
+    column: &[Option<&VrrpInstance>],
+    known: &[Option<LinkAddress>],
     files: usize,
-    unknown: &mut Vec<Vec<Own>>,
+    unknown: &mut Vec<Vec<LinkAddress>>,
 ) {
-    let mut found: Vec<Own> = Vec::new();
+    let mut found: Vec<LinkAddress> = Vec::new();
     let mut most = 0;
     for (instance, own) in column.iter().zip(known) {
         let Some(instance) = instance else { continue };
@@ -150,21 +150,21 @@ fn free_name(taken: &[String]) -> String {
 fn links_of(
     node: &str,
     index: usize,
-    own: Vec<Own>,
+    own: Vec<LinkAddress>,
     given: &BTreeMap<String, IpAddr>,
     used: &mut Vec<IpAddr>,
     six: bool,
     gaps: &mut Gaps,
-) -> Noted<Vec<SocketAddr>> {
+) -> Annotated<Vec<SocketAddr>> {
     let own = match given.get(node).filter(|ip| usable(**ip)) {
         Some(ip) => vec![(*ip, None)],
         None => own,
     };
-    let mut links = Noted::new(Vec::new());
+    let mut links = Annotated::new(Vec::new());
     // All links are of one kind, unless a node has none of it, which is an error.
     let mixed = own.iter().any(|(ip, _)| ip.is_ipv6() == six);
     let own = own.into_iter().filter(|(ip, _)| !mixed || ip.is_ipv6() == six);
-    for (ip, at) in own.take(LINKS_MAX) {
+    for (ip, at) in own.take(MAX_LINKS) {
         if used.contains(&ip) {
             let why = format!("{ip} is another node's address too: was the same file given twice?");
             links = links.note(at.map(|at| Note::warning(&at, why)));
@@ -192,8 +192,8 @@ pub(crate) fn example(host: usize, six: bool) -> IpAddr {
 }
 
 /// Link i speaks to link i, so both are of one family.
-fn families(voters: &[Voter]) -> Result<(), Refusal> {
-    for index in 0..LINKS_MAX {
+fn families(voters: &[Voter]) -> Result<(), ImportError> {
+    for index in 0..MAX_LINKS {
         let mut links =
             voters.iter().filter_map(|it| Some((&it.name.value, it.links.value.get(index)?)));
         let Some((first, link)) = links.next() else { break };
@@ -203,7 +203,7 @@ fn families(voters: &[Voter]) -> Result<(), Refusal> {
                  speak to each other: give \
                  both of one kind, `--link {other}=IP`"
             );
-            return Err(Refusal::whole(why));
+            return Err(ImportError::whole(why));
         }
     }
     Ok(())

@@ -1,28 +1,28 @@
-//! What a file means to one node, as a whole: instances with what they belong to and look at.
+//! Parses one node's whole configuration: instances, sync groups, scripts and tracked processes.
 
 use std::time::Duration;
 
-use crate::instance::{Around, Instance, Said, Track, Tracked, instance, tracks};
+use crate::command::{Notify, ScriptCommand, command, notifies};
+use crate::instance::{InstanceContext, Located, Track, TrackKind, VrrpInstance, instance, tracks};
 use crate::lex::{Lines, lines};
-use crate::note::{Note, Place, Refusal, shown};
-use crate::run::{Notify, Run, command, notifies};
+use crate::note::{ConfLocation, ImportError, Note, shown};
 use crate::tree::{Entry, tree};
-use crate::{Library, Text};
+use crate::{ConfFile, FileResolver};
 
 /// A `vrrp_script`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Script {
     pub(crate) name: String,
-    pub(crate) command: Run,
+    pub(crate) command: ScriptCommand,
     /// The line with the command.
-    pub(crate) command_at: Place,
+    pub(crate) command_at: ConfLocation,
     pub(crate) interval: Duration,
     pub(crate) timeout: Option<Duration>,
     pub(crate) rise: u32,
     pub(crate) fall: u32,
     weight: i32,
     reverse: bool,
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     pub(crate) end: usize,
 }
 
@@ -33,10 +33,10 @@ pub(crate) struct Process {
     pub(crate) process: Vec<String>,
     pub(crate) quorum: u32,
     /// `delay`, with its line.
-    pub(crate) delay: Option<Said<Duration>>,
+    pub(crate) delay: Option<Located<Duration>>,
     weight: i32,
     reverse: bool,
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     pub(crate) end: usize,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Process {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct SyncGroup {
     pub(crate) name: String,
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     pub(crate) end: usize,
     pub(crate) members: Vec<String>,
     pub(crate) tracks: Vec<Track>,
@@ -55,7 +55,7 @@ pub(crate) struct SyncGroup {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Dropped {
     pub(crate) keyword: String,
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     pub(crate) end: usize,
 }
 
@@ -63,23 +63,27 @@ pub(crate) struct Dropped {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Node {
     pub(crate) name: String,
-    pub(crate) instances: Vec<Instance>,
+    pub(crate) instances: Vec<VrrpInstance>,
     pub(crate) groups: Vec<SyncGroup>,
     pub(crate) scripts: Vec<Script>,
     pub(crate) processes: Vec<Process>,
     pub(crate) dropped: Vec<Dropped>,
     /// The lines of `virtual_server` and what belongs to it.
-    pub(crate) servers: Vec<(Place, usize)>,
+    pub(crate) servers: Vec<(ConfLocation, usize)>,
     /// What they say.
     pub(crate) server_text: String,
-    pub(crate) sync_daemon: Option<Place>,
+    pub(crate) sync_daemon: Option<ConfLocation>,
     pub(crate) router_id: Option<String>,
     pub(crate) notes: Vec<Note>,
 }
 
 /// Reads a file as the node of that name does.
-pub(crate) fn node(text: &Text, name: &str, library: &dyn Library) -> Result<Node, Refusal> {
-    let Lines { lines, mut notes, .. } = lines(text, name, library)?;
+pub(crate) fn node(
+    text: &ConfFile,
+    name: &str,
+    resolver: &dyn FileResolver,
+) -> Result<Node, ImportError> {
+    let Lines { lines, mut notes, .. } = lines(text, name, resolver)?;
     let (entries, more) = tree(lines)?;
     notes.extend(more);
     let mut node = Node { name: name.to_owned(), notes, ..Node::default() };
@@ -139,15 +143,15 @@ impl Node {
     }
 
     /// The weight of what is defined so far.
-    fn weight(&self, what: Tracked, name: &str) -> Option<(i32, bool)> {
+    fn weight(&self, what: TrackKind, name: &str) -> Option<(i32, bool)> {
         match what {
-            Tracked::Script => {
+            TrackKind::Script => {
                 self.scripts.iter().find(|it| it.name == name).map(|it| (it.weight, it.reverse))
             }
-            Tracked::Process => {
+            TrackKind::Process => {
                 self.processes.iter().find(|it| it.name == name).map(|it| (it.weight, it.reverse))
             }
-            Tracked::Interface => None,
+            TrackKind::Interface => None,
         }
     }
 
@@ -161,20 +165,25 @@ impl Node {
         taken
     }
 
-    fn instance(&mut self, entry: &Entry, version: u32, members: &[String]) -> Result<(), Refusal> {
+    fn instance(
+        &mut self,
+        entry: &Entry,
+        version: u32,
+        members: &[String],
+    ) -> Result<(), ImportError> {
         let [_, name] = entry.words.as_slice() else {
             let why = format!(
                 "{} has not one name, so keepalived passes over it: give it one word",
                 shown(&entry.text)
             );
-            return Err(Refusal::at(&entry.at, why));
+            return Err(ImportError::at(&entry.at, why));
         };
         if self.is_second(entry, self.instances.iter().any(|it| it.name == *name)) {
             return Ok(());
         }
         let mut notes = Vec::new();
         let weight = |what, name: &str| self.weight(what, name);
-        let around = Around { version, weight: &weight, in_group: members.contains(name) };
+        let around = InstanceContext { version, weight: &weight, in_group: members.contains(name) };
         let instance = instance(entry, &around, &mut notes)?;
         if instance.router_id.is_none() {
             let why = format!(
@@ -214,14 +223,14 @@ impl Node {
         Ok(())
     }
 
-    fn group(&mut self, entry: &Entry, version: u32) -> Result<(), Refusal> {
+    fn group(&mut self, entry: &Entry, version: u32) -> Result<(), ImportError> {
         let name = entry.value()?.to_owned();
         if self.is_second(entry, self.groups.iter().any(|it| it.name == name)) {
             return Ok(());
         }
         let mut notes = Vec::new();
         let weight = |what, name: &str| self.weight(what, name);
-        let around = Around { version, weight: &weight, in_group: false };
+        let around = InstanceContext { version, weight: &weight, in_group: false };
         let tracks = tracks(entry, &around, None, false, &mut notes);
         self.notes.extend(notes);
         for entry in entry
@@ -242,14 +251,14 @@ impl Node {
         Ok(())
     }
 
-    fn script(&mut self, entry: &Entry) -> Result<(), Refusal> {
+    fn script(&mut self, entry: &Entry) -> Result<(), ImportError> {
         let name = entry.value()?.to_owned();
         if self.is_second(entry, self.scripts.iter().any(|it| it.name == name)) {
             return Ok(());
         }
         let mut script = Script {
             name,
-            command: Run::default(),
+            command: ScriptCommand::default(),
             command_at: entry.at.clone(),
             interval: Duration::from_secs(1),
             timeout: None,
@@ -288,7 +297,7 @@ impl Node {
         Ok(())
     }
 
-    fn process(&mut self, entry: &Entry) -> Result<(), Refusal> {
+    fn process(&mut self, entry: &Entry) -> Result<(), ImportError> {
         let name = entry.value()?.to_owned();
         let mut process = Process {
             name,
@@ -314,7 +323,7 @@ impl Node {
                 }
                 "delay" => {
                     let value = self.interval(entry)?;
-                    process.delay = Some(Said { value, at: Some(entry.at.clone()) });
+                    process.delay = Some(Located { value, at: Some(entry.at.clone()) });
                 }
                 _ => self.drop(entry),
             }
@@ -330,7 +339,7 @@ impl Node {
     }
 
     /// Seconds; what is no number above 0 is one second.
-    fn interval(&mut self, entry: &Entry) -> Result<Duration, Refusal> {
+    fn interval(&mut self, entry: &Entry) -> Result<Duration, ImportError> {
         const SECOND: Duration = Duration::from_secs(1);
         const DAY: f64 = 86_400.0;
         let text = entry.value()?;
@@ -345,13 +354,13 @@ impl Node {
         if value < 1.0 {
             let why = "below a second: versions of keepalived up to 2.2.7 take 1 s, later ones \
                        what is written";
-            self.notes.push(Note::told(&entry.at, why));
+            self.notes.push(Note::info(&entry.at, why));
         }
         Ok(Duration::from_secs_f64(value.min(DAY)))
     }
 
     /// keepalived reports a script's weight that is out of bounds, and takes it all the same.
-    fn weight_of(&mut self, entry: &Entry) -> Result<(i32, bool), Refusal> {
+    fn weight_of(&mut self, entry: &Entry) -> Result<(i32, bool), ImportError> {
         let reverse = entry.words.get(2).is_some_and(|word| word == "reverse");
         let weight: Option<i32> = entry.value()?.parse().ok();
         if !weight.is_some_and(|weight| (-253..=253).contains(&weight)) {

@@ -1,62 +1,62 @@
-//! What there is to say about a line, and where the line is.
+//! Diagnostics: notes, errors and their source locations.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// A line of a file.
+/// A line in a keepalived configuration file.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Place {
-    /// The file, as it was named.
+pub struct ConfLocation {
+    /// The file's name, as it was given.
     pub file: Arc<str>,
-    /// Its line, counted from 1.
+    /// The line number, starting at 1.
     pub line: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ConfLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.line)
     }
 }
 
-/// How much a note asks of its reader.
+/// The severity of a [`Note`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Weight {
-    /// Something is to be filled in; the number stands in the file too.
+pub enum NoteKind {
+    /// The operator must fill in a value. The gap's number also appears in the generated file.
     Gap(usize),
-    /// keepalived does something else than the file seems to say.
+    /// keepalived behaves differently from what the file suggests.
     Warning,
-    /// Something was left out, changed or guessed.
-    Told,
-    /// Why a line is as it is: for the file only.
-    Aside,
+    /// A setting was dropped, changed or guessed.
+    Info,
+    /// An explanation that appears only in the generated file.
+    Comment,
 }
 
-/// One thing to know about the result.
+/// A diagnostic about the translation.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Note {
-    /// How much it asks.
-    pub weight: Weight,
-    /// The line that it is about.
-    pub at: Option<Place>,
-    /// A sentence, in one line.
+    /// The note's severity.
+    pub kind: NoteKind,
+    /// The line that the note refers to.
+    pub at: Option<ConfLocation>,
+    /// The message, on one line.
     pub text: String,
 }
 
 impl Note {
-    pub(crate) fn new(weight: Weight, at: Option<&Place>, text: impl Into<String>) -> Self {
-        Self { weight, at: at.cloned(), text: clean(&text.into()) }
+    pub(crate) fn new(kind: NoteKind, at: Option<&ConfLocation>, text: impl Into<String>) -> Self {
+        Self { kind, at: at.cloned(), text: clean(&text.into()) }
     }
 
-    pub(crate) fn told(at: &Place, text: impl Into<String>) -> Self {
-        Self::new(Weight::Told, Some(at), text)
+    pub(crate) fn info(at: &ConfLocation, text: impl Into<String>) -> Self {
+        Self::new(NoteKind::Info, Some(at), text)
     }
 
-    pub(crate) fn warning(at: &Place, text: impl Into<String>) -> Self {
-        Self::new(Weight::Warning, Some(at), text)
+    pub(crate) fn warning(at: &ConfLocation, text: impl Into<String>) -> Self {
+        Self::new(NoteKind::Warning, Some(at), text)
     }
 
     pub(crate) fn aside(text: impl Into<String>) -> Self {
-        Self::new(Weight::Aside, None, text)
+        Self::new(NoteKind::Comment, None, text)
     }
 }
 
@@ -66,26 +66,26 @@ impl fmt::Display for Note {
         if let Some(at) = &self.at {
             write!(f, "{}: ", clean(&at.to_string()))?;
         }
-        match self.weight {
-            Weight::Gap(number) => write!(f, "GAP {number}: ")?,
-            Weight::Warning => f.write_str("WARNING: ")?,
-            Weight::Told | Weight::Aside => {}
+        match self.kind {
+            NoteKind::Gap(number) => write!(f, "GAP {number}: ")?,
+            NoteKind::Warning => f.write_str("WARNING: ")?,
+            NoteKind::Info | NoteKind::Comment => {}
         }
         f.write_str(&self.text)
     }
 }
 
-/// Why nothing can be made of the files.
+/// The reason why a configuration cannot be read or translated.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Refusal {
-    /// The line, if it is one line's fault.
-    pub at: Option<Place>,
-    /// What is wrong, and what to do: a sentence, in one line.
+pub struct ImportError {
+    /// The offending line, if a single line is at fault.
+    pub at: Option<ConfLocation>,
+    /// The problem and its remedy, on one line.
     pub text: String,
 }
 
-impl Refusal {
-    pub(crate) fn at(place: &Place, text: impl Into<String>) -> Self {
+impl ImportError {
+    pub(crate) fn at(place: &ConfLocation, text: impl Into<String>) -> Self {
         Self { at: Some(place.clone()), text: clean(&text.into()) }
     }
 
@@ -94,7 +94,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ImportError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(at) = &self.at {
             write!(f, "{}: ", clean(&at.to_string()))?;
@@ -103,7 +103,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for ImportError {}
 
 /// Whether a character changes the terminal or the line, or makes text look like another.
 pub(crate) fn is_hidden(c: char) -> bool {
@@ -124,8 +124,8 @@ pub(crate) fn clean(text: &str) -> String {
 
 /// A word of the user's in a sentence: quoted, and not endless.
 pub(crate) fn shown(text: &str) -> String {
-    const LONGEST: usize = 80;
-    let cut: String = text.chars().take(LONGEST).collect();
+    const MAX_QUOTED_CHARS: usize = 80;
+    let cut: String = text.chars().take(MAX_QUOTED_CHARS).collect();
     let dots = if cut.len() < text.len() { "..." } else { "" };
     format!("\"{}\"{dots}", clean(&cut))
 }

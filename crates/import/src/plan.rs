@@ -1,34 +1,34 @@
-//! What is to be written: the values of vipward.toml, each with what there is to say about it.
+//! The values of the `vipward.toml` to generate, each with its source lines and notes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use crate::checks::Kind;
-use crate::note::{Note, Place, Weight};
+use crate::checks::CheckKind;
+use crate::note::{ConfLocation, Note, NoteKind};
 
-/// Lines of a file, from the place on.
-pub(crate) type Span = (Place, usize);
+/// A range of lines: the first line, and the number of the last.
+pub(crate) type LineRange = (ConfLocation, usize);
 
-/// A value, the lines that it comes from, and what there is to say.
+/// A value with its source lines and notes.
 #[derive(Clone, Debug)]
-pub(crate) struct Noted<T> {
+pub(crate) struct Annotated<T> {
     pub(crate) value: T,
-    pub(crate) from: Vec<Span>,
+    pub(crate) from: Vec<LineRange>,
     pub(crate) notes: Vec<Note>,
 }
 
-impl<T> Noted<T> {
+impl<T> Annotated<T> {
     pub(crate) const fn new(value: T) -> Self {
         Self { value, from: Vec::new(), notes: Vec::new() }
     }
 
-    pub(crate) fn at(mut self, place: Option<&Place>) -> Self {
+    pub(crate) fn at(mut self, place: Option<&ConfLocation>) -> Self {
         self.from.extend(place.map(|place| (place.clone(), place.line)));
         self
     }
 
-    pub(crate) fn lines(mut self, place: &Place, end: usize) -> Self {
+    pub(crate) fn lines(mut self, place: &ConfLocation, end: usize) -> Self {
         self.from.push((place.clone(), end));
         self
     }
@@ -39,7 +39,7 @@ impl<T> Noted<T> {
     }
 
     /// Where the notes without a line belong.
-    pub(crate) fn told_at(mut self, place: Option<&Place>) -> Self {
+    pub(crate) fn default_location(mut self, place: Option<&ConfLocation>) -> Self {
         self.notes
             .iter_mut()
             .filter(|note| note.at.is_none())
@@ -59,30 +59,30 @@ pub(crate) struct Gaps {
 }
 
 impl Gaps {
-    pub(crate) fn next(&mut self) -> Weight {
+    pub(crate) fn next(&mut self) -> NoteKind {
         self.count += 1;
-        Weight::Gap(self.count)
+        NoteKind::Gap(self.count)
     }
 }
 
 /// One of `[[nodes]]`.
 #[derive(Clone, Debug)]
 pub(crate) struct Voter {
-    pub(crate) name: Noted<String>,
+    pub(crate) name: Annotated<String>,
     pub(crate) witness: bool,
-    pub(crate) links: Noted<Vec<SocketAddr>>,
+    pub(crate) links: Annotated<Vec<SocketAddr>>,
 }
 
-/// One of `addresses`.
+/// An element of a group's `addresses`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Moved {
+pub(crate) enum PlannedAddress {
     ElasticIp { allocation: String, private_ip: BTreeMap<String, IpAddr> },
     SecondaryIp { ip: IpAddr, interface: Option<String> },
     Announced { ip: IpAddr, interface: Option<String> },
     Route { destination: String, tables: Vec<String> },
 }
 
-impl Moved {
+impl PlannedAddress {
     /// Whether EC2 could have it as a secondary address that moves.
     pub(crate) const fn may_be_secondary(&self) -> bool {
         matches!(self, Self::Announced { ip: IpAddr::V4(_), .. })
@@ -92,20 +92,20 @@ impl Moved {
 /// One of `[[groups]]`.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
-    pub(crate) name: Noted<String>,
-    pub(crate) priority: Noted<Vec<(String, u8)>>,
+    pub(crate) name: Annotated<String>,
+    pub(crate) priority: Annotated<Vec<(String, u8)>>,
     /// Whether a node's priority is a guess.
     pub(crate) guessed: bool,
-    pub(crate) preempt: Noted<bool>,
+    pub(crate) preempt: Annotated<bool>,
     /// Whether another than the best takes a living master's place.
     pub(crate) others_preempt: bool,
-    pub(crate) preempt_delay: Option<Noted<Duration>>,
+    pub(crate) preempt_delay: Option<Annotated<Duration>>,
     /// What there is to say of all addresses.
     pub(crate) notes: Vec<Note>,
     /// Whether it is not known that they are announced.
     pub(crate) doubtful: bool,
     /// Each address; none where one cannot be written, with the reason.
-    pub(crate) addresses: Vec<Noted<Option<Moved>>>,
+    pub(crate) addresses: Vec<Annotated<Option<PlannedAddress>>>,
 }
 
 /// What a failing check does.
@@ -118,13 +118,13 @@ pub(crate) enum Effect {
 /// One of `[[checks]]`.
 #[derive(Clone, Debug)]
 pub(crate) struct Check {
-    pub(crate) name: Noted<String>,
-    pub(crate) kind: Noted<Kind>,
-    pub(crate) interval: Noted<Duration>,
-    pub(crate) timeout: Option<Noted<Duration>>,
+    pub(crate) name: Annotated<String>,
+    pub(crate) kind: Annotated<CheckKind>,
+    pub(crate) interval: Annotated<Duration>,
+    pub(crate) timeout: Option<Annotated<Duration>>,
     pub(crate) rise: u32,
     pub(crate) fall: u32,
-    pub(crate) effect: Noted<Effect>,
+    pub(crate) effect: Annotated<Effect>,
     /// The groups concerned; none for all.
     pub(crate) groups: Vec<String>,
 }
@@ -133,15 +133,15 @@ pub(crate) struct Check {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hooks {
     pub(crate) notes: Vec<Note>,
-    pub(crate) on_master: Vec<Noted<Vec<String>>>,
-    pub(crate) on_backup: Vec<Noted<Vec<String>>>,
+    pub(crate) on_master: Vec<Annotated<Vec<String>>>,
+    pub(crate) on_backup: Vec<Annotated<Vec<String>>>,
 }
 
 /// `[lvs]`
 #[derive(Clone, Debug)]
 pub(crate) struct Lvs {
     pub(crate) notes: Vec<Note>,
-    pub(crate) sync: Option<Noted<bool>>,
+    pub(crate) sync: Option<Annotated<bool>>,
     /// Whether the servers are those of keepalived's file.
     pub(crate) file: bool,
     /// Whether the nodes' files differ by `router_id`.
@@ -151,36 +151,36 @@ pub(crate) struct Lvs {
 /// All of vipward.toml.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    pub(crate) cluster: Noted<String>,
-    pub(crate) heartbeat: Noted<Duration>,
-    pub(crate) misses: Option<Noted<u32>>,
-    pub(crate) key: Noted<()>,
+    pub(crate) cluster: Annotated<String>,
+    pub(crate) heartbeat: Annotated<Duration>,
+    pub(crate) misses: Option<Annotated<u32>>,
+    pub(crate) key: Annotated<()>,
     pub(crate) voters: Vec<Voter>,
     pub(crate) groups: Vec<Group>,
     /// None where no cloud moves anything.
-    pub(crate) provider: Option<Noted<&'static str>>,
+    pub(crate) provider: Option<Annotated<&'static str>>,
     pub(crate) checks: Vec<Check>,
     pub(crate) hooks: Hooks,
     pub(crate) lvs: Option<Lvs>,
     /// What belongs to no line above.
     pub(crate) notes: Vec<Note>,
-    pub(crate) dropped: Vec<(String, Span, Option<&'static str>)>,
+    pub(crate) dropped: Vec<(String, LineRange, Option<&'static str>)>,
     pub(crate) gaps: usize,
 }
 
 /// A name that vipward takes and nobody else has: 1 to 63 letters, digits, `.`, `-` and `_`, the
 /// first a letter or digit.
 pub(crate) fn name(wanted: &str, taken: &[String]) -> String {
-    const LONGEST: usize = 63;
+    const MAX_NAME_LENGTH: usize = 63;
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let kept: String = wanted.chars().map(|c| if fits(c) { c } else { '-' }).collect();
     let kept = kept.trim_start_matches(['.', '-', '_']);
     let base = if kept.is_empty() || kept == "auto" { "vrrp" } else { kept };
     let cut = |length: usize| base.get(..length.min(base.len())).unwrap_or(base);
-    let first = cut(LONGEST).to_owned();
+    let first = cut(MAX_NAME_LENGTH).to_owned();
     if !taken.contains(&first) {
         return first;
     }
-    let numbered = |number: usize| format!("{}-{number}", cut(LONGEST - 5));
+    let numbered = |number: usize| format!("{}-{number}", cut(MAX_NAME_LENGTH - 5));
     (2..).map(numbered).find(|name| !taken.contains(name)).unwrap_or(first)
 }

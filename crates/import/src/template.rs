@@ -1,6 +1,6 @@
-//! What tells a template from a configuration: places that nobody has filled in.
+//! Detects unrendered template placeholders, such as `{{ name }}`.
 
-use crate::note::{Place, Refusal, shown};
+use crate::note::{ConfLocation, ImportError, shown};
 
 /// Keywords whose values may look like a placeholder and are none.
 const FREE: [&str; 3] = ["auth_pass", "notification_email_from", "password"];
@@ -8,17 +8,17 @@ const FREE: [&str; 3] = ["auth_pass", "notification_email_from", "password"];
 const COMMANDS: [&str; 5] = ["script", "notify", "misc_path", "startup_script", "shutdown_script"];
 
 /// The whole file is refused: of a template nothing is known.
-pub(crate) fn unfilled(at: &Place, placeholder: &str) -> Refusal {
+pub(crate) fn unfilled(at: &ConfLocation, placeholder: &str) -> ImportError {
     let why = format!(
         "{} is a placeholder: this is a template, not a configuration; take \
          /etc/keepalived/keepalived.conf of a machine where it runs",
         shown(placeholder)
     );
-    Refusal::at(at, why)
+    ImportError::at(at, why)
 }
 
 /// That a value which is a number or an address is no word like `PRIORITY` or `YOUR_IP/24`.
-pub(crate) fn filled(at: &Place, value: &str) -> Result<(), Refusal> {
+pub(crate) fn filled(at: &ConfLocation, value: &str) -> Result<(), ImportError> {
     let part = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || "_-/".contains(c);
     let is_word = value.len() > 1 && value.starts_with(|c: char| c.is_ascii_uppercase());
     if is_word && value.chars().all(part) { Err(unfilled(at, value)) } else { Ok(()) }
@@ -68,13 +68,13 @@ fn variable_alone(word: &str) -> bool {
 mod tests {
     use super::*;
     use crate::lex::lines;
-    use crate::{Nowhere, Text};
+    use crate::{ConfFile, NullResolver};
 
     #[test]
     fn what_nobody_has_filled_in_is_refused_and_a_commands_own_words_are_not() {
         let first = |line: &str| {
-            let text = Text { name: "a.conf".to_owned(), text: line.to_owned() };
-            lines(&text, "", &Nowhere).err().map(|refusal| refusal.text)
+            let text = ConfFile { name: "a.conf".to_owned(), text: line.to_owned() };
+            lines(&text, "", &NullResolver).err().map(|refusal| refusal.text)
         };
         for line in [
             "priority {{ p }}",
@@ -107,7 +107,7 @@ mod tests {
             ("fd00::1", false),
             ("A", false),
         ] {
-            let at = Place { file: "a".into(), line: 1 };
+            let at = ConfLocation { file: "a".into(), line: 1 };
             assert_eq!(filled(&at, value).is_err(), wanted, "{value}");
         }
     }

@@ -1,14 +1,13 @@
-//! From lines to a tree: which keyword stands in which block. Nothing is dropped: what keepalived
-//! does not know is told.
+//! Builds the tree of keywords and blocks from the lexer's tokens. Keywords unknown to keepalived produce notes.
 
 use std::vec::IntoIter;
 
 use crate::lex::{Line, Token};
-use crate::note::{Note, Place, Refusal, shown};
+use crate::note::{ConfLocation, ImportError, Note, shown};
 
-/// What follows a keyword.
+/// The syntax that follows a keyword.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Takes {
+pub(crate) enum Syntax {
     /// Values in its line.
     Values,
     /// A block of lines that are no keywords.
@@ -21,12 +20,12 @@ pub(crate) enum Takes {
     Other,
 }
 
-type Keyword = (&'static [&'static str], Takes);
+type Keyword = (&'static [&'static str], Syntax);
 
 /// A keyword with its values, or a line of a list.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     /// The last line of its block.
     pub(crate) end: usize,
     pub(crate) words: Vec<String>,
@@ -52,13 +51,13 @@ impl Entry {
     }
 
     /// The word after the keyword; keepalived does not start where there is none.
-    pub(crate) fn value(&self) -> Result<&str, Refusal> {
+    pub(crate) fn value(&self) -> Result<&str, ImportError> {
         self.words.get(1).map(String::as_str).ok_or_else(|| {
             let why = format!(
                 "{} has no value, and keepalived does not start with that: give it one",
                 self.keyword()
             );
-            Refusal::at(&self.at, why)
+            ImportError::at(&self.at, why)
         })
     }
 
@@ -130,10 +129,10 @@ const INSTANCE: &[Keyword] = &[
             "vmac_xmit_base",
             "vrf",
         ],
-        Takes::Values,
+        Syntax::Values,
     ),
-    (NOTIFY, Takes::Values),
-    (&["authentication"], Takes::Block(&[(&["auth_type", "auth_pass"], Takes::Values)])),
+    (NOTIFY, Syntax::Values),
+    (&["authentication"], Syntax::Block(&[(&["auth_type", "auth_pass"], Syntax::Values)])),
     (
         &[
             "unicast_peer",
@@ -142,21 +141,21 @@ const INSTANCE: &[Keyword] = &[
             "virtual_routes",
             "virtual_rules",
         ],
-        Takes::List,
+        Syntax::List,
     ),
-    (LISTS, Takes::List),
+    (LISTS, Syntax::List),
 ];
 
 const SYNC_GROUP: &[Keyword] = &[
-    (&["group"], Takes::List),
-    (LISTS, Takes::List),
-    (NOTIFY, Takes::Values),
-    (&["global_tracking", "sync_group_tracking_weight"], Takes::Values),
+    (&["group"], Syntax::List),
+    (LISTS, Syntax::List),
+    (NOTIFY, Syntax::Values),
+    (&["global_tracking", "sync_group_tracking_weight"], Syntax::Values),
 ];
 
 const SCRIPT: &[Keyword] = &[(
     &["script", "interval", "timeout", "weight", "rise", "fall", "user", "init_fail"],
-    Takes::Values,
+    Syntax::Values,
 )];
 
 const PROCESS: &[Keyword] = &[(
@@ -171,15 +170,15 @@ const PROCESS: &[Keyword] = &[(
         "fork_delay",
         "full_command",
     ],
-    Takes::Values,
+    Syntax::Values,
 )];
 
 const TOP: &[Keyword] = &[
-    (&["global_defs"], Takes::Any),
-    (&["vrrp_instance"], Takes::Block(INSTANCE)),
-    (&["vrrp_sync_group"], Takes::Block(SYNC_GROUP)),
-    (&["vrrp_script"], Takes::Block(SCRIPT)),
-    (&["vrrp_track_process", "track_process"], Takes::Block(PROCESS)),
+    (&["global_defs"], Syntax::Any),
+    (&["vrrp_instance"], Syntax::Block(INSTANCE)),
+    (&["vrrp_sync_group"], Syntax::Block(SYNC_GROUP)),
+    (&["vrrp_script"], Syntax::Block(SCRIPT)),
+    (&["vrrp_track_process", "track_process"], Syntax::Block(PROCESS)),
     (
         &[
             "static_ipaddress",
@@ -196,7 +195,7 @@ const TOP: &[Keyword] = &[
             "virtual_server_group",
             "SSL",
         ],
-        Takes::Other,
+        Syntax::Other,
     ),
     (
         &[
@@ -210,12 +209,12 @@ const TOP: &[Keyword] = &[
             "include_check",
             "random_seed",
         ],
-        Takes::Values,
+        Syntax::Values,
     ),
 ];
 
 /// The entries of a file, and what keepalived passes over.
-pub(crate) fn tree(lines: Vec<Line>) -> Result<(Vec<Entry>, Vec<Note>), Refusal> {
+pub(crate) fn tree(lines: Vec<Line>) -> Result<(Vec<Entry>, Vec<Note>), ImportError> {
     let mut tree = Tree { lines: lines.into_iter(), notes: Vec::new(), last: None };
     let mut entries = Vec::new();
     while tree.block(TOP, None, &mut entries)? {}
@@ -225,7 +224,7 @@ pub(crate) fn tree(lines: Vec<Line>) -> Result<(Vec<Entry>, Vec<Note>), Refusal>
 struct Tree {
     lines: IntoIter<Line>,
     notes: Vec<Note>,
-    last: Option<Place>,
+    last: Option<ConfLocation>,
 }
 
 impl Tree {
@@ -244,7 +243,7 @@ impl Tree {
         if self.opens() {
             self.next();
         } else {
-            self.notes.push(Note::told(
+            self.notes.push(Note::info(
                 &around.at,
                 format!("{} has no {{ behind it; read as if it had", shown(&around.text)),
             ));
@@ -258,17 +257,17 @@ impl Tree {
         known: &[Keyword],
         around: Option<&Entry>,
         entries: &mut Vec<Entry>,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, ImportError> {
         while let Some(line) = self.next() {
             let (words, text) = match line.token {
                 Token::Words(words, text) => (words, text),
                 Token::Close if around.is_some() => return Ok(true),
                 Token::Close => {
-                    self.notes.push(Note::told(&line.at, "a } too many; keepalived ignores it"));
+                    self.notes.push(Note::info(&line.at, "a } too many; keepalived ignores it"));
                     continue;
                 }
                 Token::Open => {
-                    self.notes.push(Note::told(
+                    self.notes.push(Note::info(
                         &line.at,
                         "a { that belongs to nothing; keepalived ignores it",
                     ));
@@ -281,12 +280,12 @@ impl Tree {
                 .find(|(names, _)| names.contains(&entry.keyword()))
                 .map(|(_, takes)| *takes);
             match takes {
-                Some(Takes::Values) if !self.opens() => self.second(&entry, known),
-                Some(Takes::List) => {
+                Some(Syntax::Values) if !self.opens() => self.second(&entry, known),
+                Some(Syntax::List) => {
                     self.open(&entry);
                     self.list(&mut entry.body);
                 }
-                Some(Takes::Block(inner)) => {
+                Some(Syntax::Block(inner)) => {
                     self.open(&entry);
                     let mut body = Vec::new();
                     if !self.block(inner, Some(&entry), &mut body)? {
@@ -298,26 +297,26 @@ impl Tree {
                     }
                     entry.body = body;
                 }
-                Some(Takes::Any) => {
+                Some(Syntax::Any) => {
                     self.open(&entry);
                     self.any(&mut entry.body);
                 }
-                Some(Takes::Other) => {
+                Some(Syntax::Other) => {
                     if self.opens() {
                         self.next();
                         self.nested(&mut entry.body);
                     }
                 }
-                Some(Takes::Values) | None if self.opens() => {
+                Some(Syntax::Values) | None if self.opens() => {
                     self.stray(&entry, around)?;
                     continue;
                 }
-                Some(Takes::Values) | None => {
+                Some(Syntax::Values) | None => {
                     let why = format!(
                         "{} is unknown to keepalived, which ignores the line",
                         shown(entry.keyword())
                     );
-                    self.notes.push(Note::told(&entry.at, why));
+                    self.notes.push(Note::info(&entry.at, why));
                     continue;
                 }
             }
@@ -343,7 +342,7 @@ impl Tree {
 
     /// A block where keepalived knows none: it reads its lines as those of the block around it, and
     /// its end as that one's.
-    fn stray(&mut self, entry: &Entry, around: Option<&Entry>) -> Result<(), Refusal> {
+    fn stray(&mut self, entry: &Entry, around: Option<&Entry>) -> Result<(), ImportError> {
         let Some(around) = around else {
             // Nothing is around it: what it has is unknown as well, and its end ends nothing.
             self.next();
@@ -373,7 +372,7 @@ impl Tree {
                 shown(&around.text)
             )
         };
-        Err(Refusal::at(&entry.at, why))
+        Err(ImportError::at(&entry.at, why))
     }
 
     fn list(&mut self, entries: &mut Vec<Entry>) {

@@ -1,13 +1,15 @@
-//! vipward.toml as text. Comments matter more than a serializer, so it is written by hand.
+//! Renders the plan as `vipward.toml`. A serializer is not used, because the comments are essential.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::checks::Kind;
-use crate::note::{Note, Weight, clean, is_hidden};
-use crate::plan::{Check, Effect, Group, Hooks, Lvs, Moved, Noted, Plan, Span, Voter};
+use crate::checks::CheckKind;
+use crate::note::{Note, NoteKind, clean, is_hidden};
+use crate::plan::{
+    Annotated, Check, Effect, Group, Hooks, LineRange, Lvs, Plan, PlannedAddress, Voter,
+};
 
 /// Where a comment begins behind a value, if there is room.
 const COLUMN: usize = 28;
@@ -16,7 +18,7 @@ const WIDTH: usize = 118;
 
 /// The whole file.
 pub(crate) fn toml(plan: &Plan, main: &str) -> String {
-    let mut out = Out { text: String::new(), main: main.into() };
+    let mut out = TomlWriter { text: String::new(), main: main.into() };
     let gaps = match plan.gaps {
         0 => "No gap is left.".to_owned(),
         1 => "1 gap is left: look for GAP.".to_owned(),
@@ -63,13 +65,13 @@ pub(crate) fn toml(plan: &Plan, main: &str) -> String {
     out.text
 }
 
-struct Out {
+struct TomlWriter {
     text: String,
     /// The file whose lines need no name.
     main: Arc<str>,
 }
 
-impl Out {
+impl TomlWriter {
     /// A comment of its own, as many lines as it needs.
     fn comment(&mut self, indent: &str, text: &str) {
         let mut line = format!("{indent}#");
@@ -88,11 +90,11 @@ impl Out {
     }
 
     /// `line 5`, `lines 5-7, 9`; where the main file says nothing, `b.conf:5`.
-    fn lines(&self, from: &[Span]) -> String {
-        let range = |(at, end): &Span| {
+    fn lines(&self, from: &[LineRange]) -> String {
+        let range = |(at, end): &LineRange| {
             if *end > at.line { format!("{}-{end}", at.line) } else { at.line.to_string() }
         };
-        let (own, others): (Vec<&Span>, Vec<&Span>) =
+        let (own, others): (Vec<&LineRange>, Vec<&LineRange>) =
             from.iter().partition(|(at, _)| at.file == self.main);
         let mut ranges: Vec<String> = Vec::new();
         for span in if own.is_empty() { &others } else { &own } {
@@ -114,13 +116,13 @@ impl Out {
     }
 
     /// A note as a comment, with its line unless that was said already.
-    fn note(&self, note: &Note, from: &[Span]) -> String {
+    fn note(&self, note: &Note, from: &[LineRange]) -> String {
         let at = note.at.as_ref().filter(|at| !from.iter().any(|(known, _)| known == *at));
         let at = at.map(|at| self.lines(&[(at.clone(), at.line)])).unwrap_or_default();
-        let sign = match note.weight {
-            Weight::Gap(number) => format!("GAP {number}"),
-            Weight::Warning => "WARNING".to_owned(),
-            Weight::Told | Weight::Aside => String::new(),
+        let sign = match note.kind {
+            NoteKind::Gap(number) => format!("GAP {number}"),
+            NoteKind::Warning => "WARNING".to_owned(),
+            NoteKind::Info | NoteKind::Comment => String::new(),
         };
         let head =
             [sign, at].into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(", ");
@@ -128,16 +130,16 @@ impl Out {
     }
 
     /// A key and its value; what there is to say behind it, or above it if that is long.
-    fn row<T>(&mut self, key: &str, value: &str, noted: &Noted<T>) {
+    fn row<T>(&mut self, key: &str, value: &str, noted: &Annotated<T>) {
         self.indented("", &format!("{key}{value}"), COLUMN, noted);
     }
 
-    fn indented<T>(&mut self, indent: &str, line: &str, column: usize, noted: &Noted<T>) {
+    fn indented<T>(&mut self, indent: &str, line: &str, column: usize, noted: &Annotated<T>) {
         let lines = self.lines(&noted.from);
         let mut notes: Vec<String> =
             noted.notes.iter().map(|note| self.note(note, &noted.from)).collect();
         let signed =
-            noted.notes.iter().any(|note| !matches!(note.weight, Weight::Told | Weight::Aside));
+            noted.notes.iter().any(|note| !matches!(note.kind, NoteKind::Info | NoteKind::Comment));
         let line = format!("{indent}{line}");
         let length = line.chars().count();
         let start = if length + 1 < column { column } else { (length + 2).next_multiple_of(4) };
@@ -177,9 +179,9 @@ impl Out {
         self.row(
             "[[groups]]",
             "",
-            &Noted { value: (), from: group.name.from.clone(), notes: Vec::new() },
+            &Annotated { value: (), from: group.name.from.clone(), notes: Vec::new() },
         );
-        let name = Noted { from: Vec::new(), ..group.name.clone() };
+        let name = Annotated { from: Vec::new(), ..group.name.clone() };
         self.row("name     = ", &quote(&name.value), &name);
         let nodes: Vec<String> =
             group.priority.value.iter().map(|(node, it)| format!("{} = {it}", key(node))).collect();
@@ -197,10 +199,10 @@ impl Out {
             match &address.value {
                 Some(moved) => {
                     self.indented("  ", &format!("{},", self::moved(moved)), 0, address);
-                    if let (Moved::Announced { ip, interface }, true) = (
+                    if let (PlannedAddress::Announced { ip, interface }, true) = (
                         moved,
                         group.doubtful
-                            && address.value.as_ref().is_some_and(Moved::may_be_secondary),
+                            && address.value.as_ref().is_some_and(PlannedAddress::may_be_secondary),
                     ) {
                         let other = placed("secondary-ip", *ip, interface.as_ref());
                         let _ = writeln!(self.text, "  # {other},");
@@ -219,21 +221,21 @@ impl Out {
 
     fn check(&mut self, check: &Check) {
         let (name, value) = match &check.kind.value {
-            Kind::Process(name) => ("process", quote(name)),
-            Kind::Unit(name) => ("unit", quote(name)),
-            Kind::Tcp(addr) => ("tcp", quote(&addr.to_string())),
-            Kind::Http(url) => ("http", quote(url)),
-            Kind::Interface(name) => ("interface", quote(name)),
-            Kind::Command(words) => ("command", array(words)),
+            CheckKind::Process(name) => ("process", quote(name)),
+            CheckKind::Unit(name) => ("unit", quote(name)),
+            CheckKind::Tcp(addr) => ("tcp", quote(&addr.to_string())),
+            CheckKind::Http(url) => ("http", quote(url)),
+            CheckKind::Interface(name) => ("interface", quote(name)),
+            CheckKind::Command(words) => ("command", array(words)),
         };
         let width = name.len().max("interval".len());
         let key = |key: &str| format!("{key:<width$} = ");
         self.row(
             "[[checks]]",
             "",
-            &Noted { value: (), from: check.name.from.clone(), notes: Vec::new() },
+            &Annotated { value: (), from: check.name.from.clone(), notes: Vec::new() },
         );
-        let named = Noted { from: Vec::new(), ..check.name.clone() };
+        let named = Annotated { from: Vec::new(), ..check.name.clone() };
         self.row(&key("name"), &quote(&named.value), &named);
         self.row(&key(name), &value, &check.kind);
         self.row(&key("interval"), &quote(&span(check.interval.value)), &check.interval);
@@ -364,9 +366,9 @@ fn placed(kind: &str, ip: IpAddr, interface: Option<&String>) -> String {
     format!("{{ kind = \"{kind}\", ip = \"{ip}\"{interface} }}")
 }
 
-fn moved(moved: &Moved) -> String {
+fn moved(moved: &PlannedAddress) -> String {
     match moved {
-        Moved::ElasticIp { allocation, private_ip } => {
+        PlannedAddress::ElasticIp { allocation, private_ip } => {
             let ips: Vec<String> =
                 private_ip.iter().map(|(node, ip)| format!("{} = \"{ip}\"", key(node))).collect();
             let bound = if ips.is_empty() {
@@ -376,9 +378,11 @@ fn moved(moved: &Moved) -> String {
             };
             format!("{{ kind = \"elastic-ip\", allocation_id = {}{bound} }}", quote(allocation))
         }
-        Moved::SecondaryIp { ip, interface } => placed("secondary-ip", *ip, interface.as_ref()),
-        Moved::Announced { ip, interface } => placed("announced", *ip, interface.as_ref()),
-        Moved::Route { destination, tables } => {
+        PlannedAddress::SecondaryIp { ip, interface } => {
+            placed("secondary-ip", *ip, interface.as_ref())
+        }
+        PlannedAddress::Announced { ip, interface } => placed("announced", *ip, interface.as_ref()),
+        PlannedAddress::Route { destination, tables } => {
             format!(
                 "{{ kind = \"route\", destination = {}, route_tables = {} }}",
                 quote(destination),

@@ -1,10 +1,10 @@
-//! Whatever a file says: no panic, an answer within no time, and what is written is TOML that says the same twice.
+//! Arbitrary input: the import does not panic, finishes quickly, is deterministic and generates valid TOML.
 #![allow(clippy::unwrap_used)] // Helpers outside #[test].
 
 use std::fs;
 use std::path::Path;
 
-use vipward_import::{Nowhere, Options, Provider, Source, Text, import};
+use vipward_import::{ConfFile, ImportOptions, ImportProvider, NodeConf, NullResolver, import};
 
 mod dice;
 
@@ -37,19 +37,19 @@ const PIECES: [&str; 24] = [
     "ж",
 ];
 
-fn sources(texts: &[(&str, String)]) -> Vec<Source> {
-    let source = |(node, text): &(&str, String)| Source {
+fn sources(texts: &[(&str, String)]) -> Vec<NodeConf> {
+    let source = |(node, text): &(&str, String)| NodeConf {
         node: (!node.is_empty()).then(|| (*node).to_owned()),
-        text: Text { name: format!("{node}.conf"), text: text.clone() },
+        text: ConfFile { name: format!("{node}.conf"), text: text.clone() },
     };
     texts.iter().map(source).collect()
 }
 
 /// What is true of every answer.
-fn judge(sources: &[Source]) -> bool {
-    let options = Options { provider: Some(Provider::Aws), ..Options::default() };
-    let made = import(sources, &Nowhere, &options);
-    assert_eq!(made, import(sources, &Nowhere, &options));
+fn judge(sources: &[NodeConf]) -> bool {
+    let options = ImportOptions { provider: Some(ImportProvider::Aws), ..ImportOptions::default() };
+    let made = import(sources, &NullResolver, &options);
+    assert_eq!(made, import(sources, &NullResolver, &options));
     let told: Vec<String> = match &made {
         Ok(made) => {
             let parsed = made.toml.parse::<toml::Table>();

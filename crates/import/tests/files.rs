@@ -1,11 +1,14 @@
-//! What a configuration names is looked for beside it, or below a copy of a machine's root, and nowhere else.
+//! Included files and scripts are searched only in the configuration's directory and below `--root`.
 #![allow(clippy::unwrap_used)] // Helpers outside #[test].
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use vipward_import::{Files, Import, Library as _, Options, Refusal, Source, import, read};
+use vipward_import::{
+    DiskResolver, FileResolver as _, ImportError, ImportOptions, ImportOutput, NodeConf, import,
+    read_conf,
+};
 
 /// A folder that is gone after the test.
 struct Folder(PathBuf);
@@ -34,9 +37,13 @@ impl Drop for Folder {
 
 const INSTANCE: &str = "vrrp_instance a {\nvirtual_ipaddress {\n10.0.0.1\n}\n}\n";
 
-fn made(file: &Path, root: Option<&Path>) -> Result<Import, Refusal> {
-    let source = Source { node: Some("lb-a".to_owned()), text: read(file).unwrap() };
-    import(&[source], &Files::new(root.map(Path::to_owned), [file]), &Options::default())
+fn made(file: &Path, root: Option<&Path>) -> Result<ImportOutput, ImportError> {
+    let source = NodeConf { node: Some("lb-a".to_owned()), text: read_conf(file).unwrap() };
+    import(
+        &[source],
+        &DiskResolver::new(root.map(Path::to_owned), [file]),
+        &ImportOptions::default(),
+    )
 }
 
 #[test]
@@ -77,7 +84,7 @@ fn nothing_outside_is_read() {
         let file = folder.write("keepalived.conf", &format!("include {pattern}\n"));
         assert!(made(&file, None).is_err(), "{pattern}");
         assert!(made(&file, Some(&folder.0)).is_err(), "{pattern}");
-        assert_eq!(Files::new(None, [file.as_path()]).script(&pattern), None);
+        assert_eq!(DiskResolver::new(None, [file.as_path()]).script(&pattern), None);
     }
     let file = folder.write("keepalived.conf", "include keepalived.conf\n");
     assert!(made(&file, None).unwrap_err().to_string().contains("include itself"));
@@ -105,13 +112,13 @@ fn what_is_no_text_is_refused_with_what_to_do() {
     let folder = Folder::new("text");
     let why = |bytes: &[u8]| {
         fs::write(folder.0.join("x"), bytes).unwrap();
-        read(&folder.0.join("x")).unwrap_err()
+        read_conf(&folder.0.join("x")).unwrap_err().to_string()
     };
     assert!(why(b"\xff\xfev\0r\0").contains("UTF-16"));
     assert!(why(b"\x7fELF\0").contains("right file"));
     assert!(why(&vec![b'#'; 2 << 20]).contains("1 MiB"));
-    assert!(read(&folder.0).unwrap_err().contains("folder"));
-    assert!(read(&folder.0.join("none")).unwrap_err().contains("cannot be read"));
+    assert!(read_conf(&folder.0).unwrap_err().to_string().contains("folder"));
+    assert!(read_conf(&folder.0.join("none")).unwrap_err().to_string().contains("cannot be read"));
     fs::write(folder.0.join("x"), b"# caf\xe9\n").unwrap();
-    assert!(read(&folder.0.join("x")).is_ok());
+    assert!(read_conf(&folder.0.join("x")).is_ok());
 }

@@ -9,14 +9,16 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use vipward_import::{Address, Instance, Library, Text, Tracked, instances};
+use vipward_import::{
+    ConfFile, FileResolver, IncludeError, TrackKind, VirtualAddress, VrrpInstance, instances,
+};
 
 mod dice;
 
 use dice::Dice;
 
 /// What both are to say of an instance.
-type Seen = BTreeMap<String, Vec<String>>;
+type ParsedSettings = BTreeMap<String, Vec<String>>;
 
 /// Lets keepalived read each file, all at once.
 const RUN: &str = r#"
@@ -65,7 +67,7 @@ fn absent() -> Option<String> {
 }
 
 /// What keepalived says of each file; nothing of one that it does not start with.
-fn judged(files: &BTreeMap<String, String>) -> BTreeMap<String, BTreeMap<String, Seen>> {
+fn judged(files: &BTreeMap<String, String>) -> BTreeMap<String, BTreeMap<String, ParsedSettings>> {
     let folder =
         std::env::temp_dir().join(format!("vipward-judge-{}-{}", std::process::id(), files.len()));
     fs::create_dir_all(&folder).unwrap();
@@ -90,8 +92,8 @@ fn judged(files: &BTreeMap<String, String>) -> BTreeMap<String, BTreeMap<String,
 }
 
 /// The instances of a dump.
-fn dumped(log: &str) -> BTreeMap<String, Seen> {
-    let mut all: BTreeMap<String, Seen> = BTreeMap::new();
+fn dumped(log: &str) -> BTreeMap<String, ParsedSettings> {
+    let mut all: BTreeMap<String, ParsedSettings> = BTreeMap::new();
     let (mut name, mut list) = (String::new(), "");
     // A line begins with the time.
     let lines = log.lines().filter_map(|line| line.split_once(": ").map(|(_, line)| line));
@@ -165,8 +167,8 @@ fn dumped(log: &str) -> BTreeMap<String, Seen> {
 }
 
 /// The same of ours.
-fn ours(instance: &Instance) -> Seen {
-    let mut seen = Seen::new();
+fn ours(instance: &VrrpInstance) -> ParsedSettings {
+    let mut seen = ParsedSettings::new();
     let mut say = |key: &str, values: Vec<String>| {
         if !values.is_empty() {
             seen.insert(key.to_owned(), values);
@@ -184,14 +186,14 @@ fn ours(instance: &Instance) -> Seen {
     let interface = |own: &Option<String>| {
         own.clone().or_else(|| instance.interface.clone()).unwrap_or_default()
     };
-    let told = |it: &Address| format!("{} {}", it.ip, interface(&it.interface));
+    let told = |it: &VirtualAddress| format!("{} {}", it.ip, interface(&it.interface));
     let mut addresses: Vec<String> = instance.addresses.iter().map(told).collect();
     addresses.sort();
     say("addresses", addresses);
     for (what, key, mark) in [
-        (Tracked::Script, "scripts", ""),
-        (Tracked::Interface, "interfaces", ""),
-        (Tracked::Process, "processes", ","),
+        (TrackKind::Script, "scripts", ""),
+        (TrackKind::Interface, "interfaces", ""),
+        (TrackKind::Process, "processes", ","),
     ] {
         let tracks = instance.tracks.iter().filter(|it| it.what == what);
         let told = tracks.map(|it| {
@@ -209,8 +211,8 @@ fn ours(instance: &Instance) -> Seen {
 
 struct Empty;
 
-impl Library for Empty {
-    fn include(&self, _: &str, _: &str) -> Result<Vec<Text>, String> {
+impl FileResolver for Empty {
+    fn include(&self, _: &str, _: &str) -> Result<Vec<ConfFile>, IncludeError> {
         Ok(Vec::new())
     }
 
@@ -223,8 +225,8 @@ impl Library for Empty {
 fn compared(files: &BTreeMap<String, String>) -> usize {
     let (mut count, mut wrong) = (0, String::new());
     for (name, theirs) in judged(files) {
-        let text = Text { name: format!("{name}.conf"), text: files[&name].clone() };
-        let ours: BTreeMap<String, Seen> = match instances(&text, "lb-a", &Empty) {
+        let text = ConfFile { name: format!("{name}.conf"), text: files[&name].clone() };
+        let ours: BTreeMap<String, ParsedSettings> = match instances(&text, "lb-a", &Empty) {
             Ok(instances) => instances.iter().map(|it| (it.name.clone(), ours(it))).collect(),
             // What keepalived reads as something else than it says, we refuse.
             Err(_) => continue,
@@ -235,7 +237,7 @@ fn compared(files: &BTreeMap<String, String>) -> usize {
         }
         count += theirs.len();
         for (instance, theirs) in &theirs {
-            let nothing = Seen::new();
+            let nothing = ParsedSettings::new();
             let ours = ours.get(instance).unwrap_or(&nothing);
             // Of processes it tells at priority 255 as well, which no weight changes.
             let fixed = theirs.get("Priority").is_some_and(|it| *it == ["255"]);

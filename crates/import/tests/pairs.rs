@@ -1,21 +1,23 @@
-//! Pairs of files that differ, or that mean less than they seem to: each is translated as keepalived takes it, or warned of.
+//! Pairs of inconsistent or misleading files: each is translated as keepalived reads it, or produces a warning.
 #![allow(clippy::unwrap_used, clippy::panic)] // Helpers outside #[test].
-use vipward_import::{Import, Nowhere, Options, Provider, Source, Text, Weight, import};
+use vipward_import::{
+    ConfFile, ImportOptions, ImportOutput, ImportProvider, NodeConf, NoteKind, NullResolver, import,
+};
 
-fn of(files: [&str; 2], options: &Options) -> Result<Import, String> {
-    let source = |(name, text): (&str, &str)| Source {
+fn of(files: [&str; 2], options: &ImportOptions) -> Result<ImportOutput, String> {
+    let source = |(name, text): (&str, &str)| NodeConf {
         node: Some(name.to_owned()),
-        text: Text { name: format!("{name}.conf"), text: text.to_owned() },
+        text: ConfFile { name: format!("{name}.conf"), text: text.to_owned() },
     };
-    let sources: Vec<Source> = ["lb-a", "lb-b"].into_iter().zip(files).map(source).collect();
-    import(&sources, &Nowhere, options).map_err(|refusal| refusal.to_string())
+    let sources: Vec<NodeConf> = ["lb-a", "lb-b"].into_iter().zip(files).map(source).collect();
+    import(&sources, &NullResolver, options).map_err(|refusal| refusal.to_string())
 }
 
-fn options() -> Options {
-    Options {
+fn options() -> ImportOptions {
+    ImportOptions {
         witness: Some("10.0.3.10".parse().unwrap()),
-        provider: Some(Provider::Announced),
-        ..Options::default()
+        provider: Some(ImportProvider::Announced),
+        ..ImportOptions::default()
     }
 }
 
@@ -31,15 +33,15 @@ fn instance(name: &str, id: u8, own: u8, priority: u8, more: &str) -> String {
 const VIP: &str = " virtual_ipaddress {\n  10.0.1.50\n }\n";
 
 #[track_caller]
-fn made(a: &str, b: &str) -> Import {
+fn made(a: &str, b: &str) -> ImportOutput {
     let made = of([a, b], &options()).unwrap();
     assert_eq!(made.gaps, 0, "{}", made.toml);
     made
 }
 
 #[track_caller]
-fn warns(made: &Import, of: &str) {
-    let mut warnings = made.findings.iter().filter(|it| it.weight == Weight::Warning);
+fn warns(made: &ImportOutput, of: &str) {
+    let mut warnings = made.findings.iter().filter(|it| it.kind == NoteKind::Warning);
     assert!(warnings.any(|it| it.text.contains(of)), "no warning of {of:?}: {:#?}", made.findings);
 }
 
@@ -129,7 +131,7 @@ fn what_cannot_be_is_refused_with_its_reason() {
         ("2001:db8::7", "is not of the kind"),
         ("0.0.0.0", "is no machine's own address"),
     ] {
-        let options = Options { witness: Some(witness.parse().unwrap()), ..options() };
+        let options = ImportOptions { witness: Some(witness.parse().unwrap()), ..options() };
         let refused = of([&a, &b], &options).unwrap_err();
         assert!(refused.contains(why), "{refused}");
     }

@@ -1,18 +1,24 @@
-//! Twelve typical files, and what has to come of them. `VIPWARD_RENEW=1` writes the results anew.
+//! Twelve typical configurations and their expected output. `VIPWARD_RENEW=1` regenerates the expected files.
 #![allow(clippy::unwrap_used)] // Helpers outside #[test].
 
 use std::fs;
 use std::path::Path;
 
-use vipward_import::{Import, Library, Options, Refusal, Source, Text, import};
+use vipward_import::{
+    ConfFile, FileResolver, ImportError, ImportOptions, ImportOutput, IncludeError, NodeConf,
+    import,
+};
 
 /// A folder of included files without anything of VRRP.
 struct Included;
 
-impl Library for Included {
-    fn include(&self, _: &str, pattern: &str) -> Result<Vec<Text>, String> {
+impl FileResolver for Included {
+    fn include(&self, _: &str, pattern: &str) -> Result<Vec<ConfFile>, IncludeError> {
         assert_eq!(pattern, "/etc/keepalived/conf.d/*.conf");
-        Ok(vec![Text { name: "conf.d/00-empty.conf".to_owned(), text: "# nothing\n".to_owned() }])
+        Ok(vec![ConfFile {
+            name: "conf.d/00-empty.conf".to_owned(),
+            text: "# nothing\n".to_owned(),
+        }])
     }
 
     fn script(&self, _: &str) -> Option<String> {
@@ -25,10 +31,10 @@ fn folder() -> std::path::PathBuf {
 }
 
 /// The sample as `lb-a`, or as the node that it is written for, with the files of the others.
-fn sources(sample: &str) -> Vec<Source> {
+fn sources(sample: &str) -> Vec<NodeConf> {
     let read = |node: Option<&str>, file: String| {
         let text = fs::read_to_string(folder().join(&file)).ok()?;
-        Some(Source { node: node.map(str::to_owned), text: Text { name: file, text } })
+        Some(NodeConf { node: node.map(str::to_owned), text: ConfFile { name: file, text } })
     };
     let (own, peer) = if sample.starts_with("04") { ("lb-b", "lb-a") } else { ("lb-a", "lb-b") };
     let own = (!sample.starts_with("07")).then_some(own);
@@ -39,8 +45,8 @@ fn sources(sample: &str) -> Vec<Source> {
         .collect()
 }
 
-fn made(sample: &str) -> Result<Import, Refusal> {
-    import(&sources(sample), &Included, &Options::default())
+fn made(sample: &str) -> Result<ImportOutput, ImportError> {
+    import(&sources(sample), &Included, &ImportOptions::default())
 }
 
 fn samples() -> Vec<String> {

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use vipward_manifest::{Outside, Scanner, Settings, Variables, Wanted};
+use vipward_manifest::{ExternalInputs, RawScanSettings, Scanner, Settings, Variables};
 
 const FILES: usize = 10_000;
 const SIZE: usize = 64 << 10;
@@ -26,14 +26,14 @@ fn main() {
         let settings = settings(directory.path(), rules);
         let before = memory("VmRSS:");
         let mut scanner = Scanner::new(settings.clone());
-        scanner.scan(&Outside::default()); // Into the page cache.
+        scanner.scan(&ExternalInputs::default()); // Into the page cache.
         let peak = memory("VmHWM:") - before;
         let first = measure(runs, || {
             let mut scanner = Scanner::new(settings.clone());
-            assert_eq!(scanner.scan(&Outside::default()).entries.len(), FILES + 1);
+            assert_eq!(scanner.scan(&ExternalInputs::default()).entries.len(), FILES + 1);
         });
-        let again = measure(runs, || drop(scanner.scan(&Outside::default())));
-        let manifest = scanner.scan(&Outside::default());
+        let again = measure(runs, || drop(scanner.scan(&ExternalInputs::default())));
+        let manifest = scanner.scan(&ExternalInputs::default());
         let digest = measure(runs, || {
             std::hint::black_box(manifest.digest());
         });
@@ -60,7 +60,7 @@ fn make_files(directory: &Path) {
 
 fn settings(directory: &Path, rules: usize) -> Settings {
     let rule = ["^\\s*server_name_hash_bucket_size", "# {{node}}$", "listen +{{link:0}}:"];
-    let wanted = Wanted {
+    let wanted = RawScanSettings {
         files: vec![format!("{}/**/*", directory.display())],
         ignore: rule[..rules].iter().map(|&rule| rule.to_owned()).collect(),
         digest_only: Vec::new(),

@@ -1,22 +1,25 @@
-//! Whether what is on disk is what the balancer runs with.
+//! Detects whether the load balancer has loaded the files that are on disk.
 //!
-//! A balancer reads its files when it starts and when it is reloaded, so the question is when that
-//! was last. The kernel knows when each process started:
+//! A load balancer reads its files at start and on reload. The time of the last load is the start time of a
+//! process:
 //!
-//! - Nginx, and what calls its processes as Nginx does: the oldest worker that is not shutting
-//!   down. Old workers linger after a reload, and one that crashed is replaced without a reload.
-//! - HAProxy with a master: its newest worker. Without one: the process itself.
-//! - Anything else: the process itself. A program that reads its files again without starting a
-//!   process looks as if it never did.
+//! - Nginx, and programs with the same process titles: the oldest worker that is not shutting down. Old workers
+//!   linger after a reload, and a crashed worker is replaced without one.
+//! - HAProxy: the newest worker if there is a master process, otherwise the process itself.
+//! - Other programs: the process itself. A reload that starts no process is not detected.
 //!
-//! Nothing but the first look rests on the clock. From then on the files' contents are remembered
-//! as that load had them, so a clock that is set, a file that is touched, and one that is put back
-//! as it was are no changes. On the first look after a load, a file counts as newer if it changed
-//! after it: a clock set back in between makes such of it that are not (a reload mends that), and
-//! one set forward hides a change made since the load. What was only touched since counts as newer
-//! there too: what it was before nobody knows, and a changed file may bear any time (`cp -p`). A change between the balancer's reading and
-//! the end of the tick (10 ms) in which its worker starts goes unseen too. And so does a single Nginx worker
-//! that crashed: its successor looks like a reload.
+//! Only the first scan after a load depends on the clock: a file counts as unapplied if it changed after the load.
+//! Later scans compare contents with those remembered for that load, so setting the clock, touching a file or
+//! restoring its content is not a change.
+//!
+//! Limits:
+//!
+//! - A clock set back before that first scan marks applied files as unapplied, until the next reload. A clock set
+//!   forward hides changes made since the load.
+//! - In that first scan, a file that was only touched counts as unapplied: its earlier content is unknown, and a
+//!   changed file can have any modification time (`cp -p`).
+//! - A change between the load balancer's read and the end of the 10 ms tick in which its worker starts is missed.
+//! - If Nginx has a single worker and it crashes, its replacement looks like a reload.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -27,14 +30,14 @@ use rustix::process::Pid;
 
 use crate::Hash;
 
-/// More than a pid file has.
-const LARGEST_PID_FILE: u64 = 64;
-/// More than is of interest of a file about a process.
-const LARGEST_OF_KERNEL: u64 = 1 << 20;
+/// The number of bytes read from a pid file.
+const MAX_PID_FILE_SIZE: u64 = 64;
+/// The number of bytes read from a file in `/proc`.
+const MAX_PROC_FILE_SIZE: u64 = 1 << 20;
 
-/// What the balancer of a pid file is up to.
+/// The state of the load balancer that a pid file names.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Running {
+pub(crate) enum BalancerState {
     /// Nothing runs, so there is nothing that is not applied; why.
     Nothing(String),
     /// It runs with the files as they were then.
@@ -66,39 +69,43 @@ impl Load {
 }
 
 /// What the balancer of this pid file is up to.
-pub(crate) fn running(pid_file: &Path) -> Running {
+pub(crate) fn running(pid_file: &Path) -> BalancerState {
     let shown = pid_file.display();
-    let text = match read(pid_file, LARGEST_PID_FILE) {
+    let text = match read(pid_file, MAX_PID_FILE_SIZE) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let sentence = format!("there is no pid file {shown}: no balancer is known to run");
-            return Running::Nothing(sentence);
+            return BalancerState::Nothing(sentence);
         }
-        Err(error) => return Running::Unknown(format!("the pid file could not be read: {error}")),
+        Err(error) => {
+            return BalancerState::Unknown(format!("the pid file could not be read: {error}"));
+        }
     };
     let number: Option<i32> = text.lines().next().and_then(|line| line.trim().parse().ok());
     let Some(pid) = number.filter(|&number| number > 0).and_then(Pid::from_raw) else {
-        return Running::Unknown("there is no process id in the pid file".to_owned());
+        return BalancerState::Unknown("there is no process id in the pid file".to_owned());
     };
     let number = pid.as_raw_nonzero();
     match look(pid) {
-        Look::Alive(process) => {
+        ProcessLookup::Alive(process) => {
             let started = process.loaded().unwrap_or(process.started);
-            Running::Since(Load { balancer: pid, started })
+            BalancerState::Since(Load { balancer: pid, started })
         }
-        Look::Ended => Running::Nothing(format!(
+        ProcessLookup::Ended => BalancerState::Nothing(format!(
             "process {number} of pid file {shown} has ended: no balancer is known to run"
         )),
-        Look::Hidden => Running::Unknown(format!("process {number} is not shown in /proc")),
+        ProcessLookup::Hidden => {
+            BalancerState::Unknown(format!("process {number} is not shown in /proc"))
+        }
     }
 }
 
 /// What is remembered of a file: its content when the balancer loaded it, if that is known.
 pub(crate) type Loaded = Option<Hash>;
 
-/// What was known of a file at the last scan.
+/// The state of a file at the previous scan.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Before {
+pub(crate) struct PreviousScan {
     pub(crate) content: Hash,
     pub(crate) loaded: Loaded,
 }
@@ -109,11 +116,11 @@ pub(crate) fn loaded(
     content: Hash,
     changed: SystemTime,
     load: Load,
-    before: Option<Before>,
+    before: Option<PreviousScan>,
     same_load: bool,
 ) -> Loaded {
     // As remembered; whoever set the clock or touched the file since.
-    if same_load && let Some(Before { loaded: Some(loaded), .. }) = before {
+    if same_load && let Some(PreviousScan { loaded: Some(loaded), .. }) = before {
         return Some(loaded);
     }
     if changed <= load.over_by() && !(same_load && before.is_some()) {
@@ -132,19 +139,23 @@ struct Process {
     started: u64,
 }
 
-enum Look {
+enum ProcessLookup {
     Alive(Process),
     Ended,
     /// It is there, but /proc does not show it to this user.
     Hidden,
 }
 
-fn look(pid: Pid) -> Look {
+fn look(pid: Pid) -> ProcessLookup {
     let Ok(stat) = about(pid, "stat") else {
         let there = rustix::process::test_kill_process(pid);
-        return if there == Err(rustix::io::Errno::SRCH) { Look::Ended } else { Look::Hidden };
+        return if there == Err(rustix::io::Errno::SRCH) {
+            ProcessLookup::Ended
+        } else {
+            ProcessLookup::Hidden
+        };
     };
-    Process::parse(pid, &stat).map_or(Look::Ended, Look::Alive)
+    Process::parse(pid, &stat).map_or(ProcessLookup::Ended, ProcessLookup::Alive)
 }
 
 impl Process {
@@ -185,8 +196,8 @@ impl Process {
             Err(_) => everyone(),
         };
         let alive = |pid| match look(Pid::from_raw(pid)?) {
-            Look::Alive(process) => Some(process),
-            Look::Ended | Look::Hidden => None,
+            ProcessLookup::Alive(process) => Some(process),
+            ProcessLookup::Ended | ProcessLookup::Hidden => None,
         };
         pids.into_iter().filter_map(alive).filter(move |process| process.parent == number)
     }
@@ -198,7 +209,7 @@ fn everyone() -> Vec<i32> {
 }
 
 fn about(pid: Pid, what: &str) -> io::Result<String> {
-    read(Path::new(&format!("/proc/{}/{what}", pid.as_raw_nonzero())), LARGEST_OF_KERNEL)
+    read(Path::new(&format!("/proc/{}/{what}", pid.as_raw_nonzero())), MAX_PROC_FILE_SIZE)
 }
 
 fn read(path: &Path, most: u64) -> io::Result<String> {

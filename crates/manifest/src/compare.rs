@@ -1,4 +1,4 @@
-//! Two manifests, entry by entry: what is only on one side, and what differs in what.
+//! Compares two manifests entry by entry. "Here" is the local node and "there" is the peer.
 
 use std::collections::BTreeSet;
 
@@ -7,96 +7,96 @@ use serde::{Deserialize, Serialize};
 use crate::printable::printable;
 use crate::{Entry, EntryName, FileFacts, Manifest};
 
-/// One entry that is not the same on both nodes.
+/// An entry that differs between two nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Difference {
-    /// The entry.
+    /// The name of the entry.
     pub name: EntryName,
-    /// How it is not the same.
-    pub kind: Kind,
+    /// The way in which the entry differs.
+    pub kind: DifferenceKind,
 }
 
-/// How an entry is not the same on both nodes.
+/// The way in which an entry differs between two nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "change", content = "aspects")]
-pub enum Kind {
-    /// This node has it, the other has not.
+pub enum DifferenceKind {
+    /// Only the local node has the entry.
     OnlyHere,
-    /// The other node has it, this one has not.
+    /// Only the peer has the entry.
     OnlyThere,
-    /// Both have it.
+    /// Both nodes have the entry, and it differs in these aspects.
     Differs(Vec<Aspect>),
 }
 
-/// In what an entry differs that both nodes have.
+/// A property in which an entry differs between two nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "aspect")]
 pub enum Aspect {
-    /// It is compared by its hash alone, and nothing else of it is told.
+    /// The entry is digest-only, so no details are disclosed.
     Hidden,
-    /// Its content.
+    /// The contents differ.
     Content,
-    /// It was removed, but the balancer still has it loaded.
+    /// The file was removed, but the load balancer still has it loaded.
     Removed {
-        /// On this node.
+        /// Whether this applies to the local node.
         here: bool,
-        /// On the other.
+        /// Whether this applies to the peer.
         there: bool,
     },
-    /// Its permission bits.
+    /// The permission bits differ.
     Mode {
-        /// On this node.
+        /// The mode on the local node.
         here: u32,
-        /// On the other.
+        /// The mode on the peer.
         there: u32,
     },
-    /// Its owner.
+    /// The owners differ.
     Owner {
-        /// On this node.
+        /// The owner on the local node.
         here: String,
-        /// On the other.
+        /// The owner on the peer.
         there: String,
     },
-    /// Its group.
+    /// The groups differ.
     Group {
-        /// On this node.
+        /// The group on the local node.
         here: String,
-        /// On the other.
+        /// The group on the peer.
         there: String,
     },
-    /// Where it leads as a symbolic link; absent where it is none.
+    /// The symbolic link targets differ.
     Link {
-        /// On this node.
+        /// The target on the local node. `None` if the file is not a link.
         here: Option<String>,
-        /// On the other.
+        /// The target on the peer. `None` if the file is not a link.
         there: Option<String>,
     },
-    /// One node's balancer has not loaded what is on its disk.
+    /// One node's load balancer has not loaded the file that is on disk.
     Unapplied {
-        /// This node's.
+        /// Whether the file is unapplied on the local node.
         here: bool,
-        /// The other's.
+        /// Whether the file is unapplied on the peer.
         there: bool,
     },
-    /// It could not be read, and why.
+    /// The entry could not be read on at least one node.
     Unreadable {
-        /// On this node.
+        /// The error on the local node.
         here: Option<String>,
-        /// On the other.
+        /// The error on the peer.
         there: Option<String>,
     },
 }
 
-/// What is not the same, in the order of the entries' names. Empty: the nodes are equal.
+/// Lists the differences between two manifests, sorted by entry name. Empty if the nodes are in sync.
 #[must_use]
 pub fn compare(own: &Manifest, theirs: &Manifest) -> Vec<Difference> {
     let names: BTreeSet<&EntryName> = own.entries.keys().chain(theirs.entries.keys()).collect();
     let kind = |name: &EntryName| match (own.entries.get(name), theirs.entries.get(name)) {
         (Some(here), None) if is_removed(here) => Some(removed(true, false)),
         (None, Some(there)) if is_removed(there) => Some(removed(false, true)),
-        (Some(_), None) => Some(Kind::OnlyHere),
-        (None, Some(_)) => Some(Kind::OnlyThere),
-        (Some(here), Some(there)) => aspects(here, there).map(Kind::Differs),
+        (Some(_), None) => Some(DifferenceKind::OnlyHere),
+        (None, Some(_)) => Some(DifferenceKind::OnlyThere),
+        (Some(here), Some(there)) => aspects(here, there).map(DifferenceKind::Differs),
         (None, None) => None,
     };
     let difference =
@@ -109,8 +109,8 @@ pub(crate) fn is_removed(entry: &Entry) -> bool {
     entry.unapplied && entry.file.is_none() && entry.problem.is_none()
 }
 
-fn removed(here: bool, there: bool) -> Kind {
-    Kind::Differs(vec![Aspect::Removed { here, there }])
+fn removed(here: bool, there: bool) -> DifferenceKind {
+    DifferenceKind::Differs(vec![Aspect::Removed { here, there }])
 }
 
 fn aspects(here: &Entry, there: &Entry) -> Option<Vec<Aspect>> {
@@ -168,9 +168,9 @@ fn compare_facts(here: &FileFacts, there: &FileFacts, aspects: &mut Vec<Aspect>)
 }
 
 impl EntryName {
-    /// What the entry is, in words; safe to print, whoever named it.
+    /// Describes the entry for a message. The result is safe to print, even if the name came from a peer.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Self::Shared => "vipward's configuration file".to_owned(),
             Self::File(path) => format!("file {}", printable(path)),
@@ -181,20 +181,20 @@ impl EntryName {
 }
 
 impl Difference {
-    /// The difference in one sentence without a full stop; `here` and `there` are the nodes' names.
+    /// Describes the difference in one sentence without a full stop. `here` and `there` are the nodes' names.
     #[must_use]
     pub fn sentence(&self, here: &str, there: &str) -> String {
-        let name = self.name.words();
+        let name = self.name.describe();
         match &self.kind {
-            Kind::OnlyHere => format!("{name} is only on {here}"),
-            Kind::OnlyThere => format!("{name} is only on {there}"),
-            Kind::Differs(aspects) => {
-                let told: Vec<String> =
-                    aspects.iter().filter_map(|aspect| aspect.words(here, there)).collect();
-                if told.is_empty() {
+            DifferenceKind::OnlyHere => format!("{name} is only on {here}"),
+            DifferenceKind::OnlyThere => format!("{name} is only on {there}"),
+            DifferenceKind::Differs(aspects) => {
+                let parts: Vec<String> =
+                    aspects.iter().filter_map(|aspect| aspect.describe(here, there)).collect();
+                if parts.is_empty() {
                     format!("{name} differs")
                 } else {
-                    format!("{name} differs: {}", told.join("; "))
+                    format!("{name} differs: {}", parts.join("; "))
                 }
             }
         }
@@ -202,9 +202,9 @@ impl Difference {
 }
 
 impl Aspect {
-    /// The aspect in words, safe to print; nothing for what is hidden.
+    /// Describes the aspect in text that is safe to print. `None` for [`Aspect::Hidden`].
     #[must_use]
-    pub fn words(&self, here: &str, there: &str) -> Option<String> {
+    pub fn describe(&self, here: &str, there: &str) -> Option<String> {
         Some(match self {
             Self::Hidden => return None,
             Self::Content => "content".to_owned(),
@@ -230,11 +230,11 @@ impl Aspect {
                 format!("on disk but not loaded by the balancer on {}", which(*a, *b, here, there))
             }
             Self::Unreadable { here: a, there: b } => {
-                let told = [(here, a), (there, b)].map(|(node, problem)| {
+                let parts = [(here, a), (there, b)].map(|(node, problem)| {
                     let problem = problem.as_ref()?;
                     Some(format!("not compared on {node}: {}", printable(problem)))
                 });
-                told.into_iter().flatten().collect::<Vec<_>>().join("; ")
+                parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
             }
         })
     }
@@ -375,8 +375,8 @@ mod tests {
         ];
         for (own, theirs, expected) in table {
             let found = compare(&manifest(own.clone()), &manifest(theirs.clone()));
-            let told: Vec<String> = found.iter().map(|found| found.sentence("a", "b")).collect();
-            assert_eq!(told, expected, "{own:?} against {theirs:?}");
+            let parts: Vec<String> = found.iter().map(|found| found.sentence("a", "b")).collect();
+            assert_eq!(parts, expected, "{own:?} against {theirs:?}");
         }
     }
 
@@ -394,10 +394,10 @@ mod tests {
         };
         let theirs =
             Manifest { entries: names.iter().map(|name| (name.clone(), entry(2))).collect() };
-        let told: Vec<String> =
-            compare(&own, &theirs).iter().map(|found| found.name.words()).collect();
+        let parts: Vec<String> =
+            compare(&own, &theirs).iter().map(|found| found.name.describe()).collect();
         assert_eq!(
-            told,
+            parts,
             [
                 "vipward's configuration file",
                 "file /a",

@@ -1,69 +1,72 @@
-//! The content of an entry, for a peer that wants to see in what it differs.
+//! Reads the content of a manifest entry for a peer.
 
 use std::path::Path;
 
-use crate::outside::Outside;
-use crate::read::{Reader, Trouble};
+use crate::external::ExternalInputs;
+use crate::read::{ReadError, Reader};
 use crate::settings::Settings;
 use crate::{EntryName, Hash, Manifest};
 
-/// Why a content is not told.
+/// The reason why an entry's content is not returned.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Refused {
-    /// There is no such entry, or not any more.
+pub enum ContentError {
+    /// The entry does not exist, or no longer exists.
     Gone,
-    /// It is another by now than the one that was asked for.
+    /// The entry no longer has the requested digest.
     Changed,
-    /// It never leaves this node.
+    /// The entry is digest-only: its content never leaves this node.
     DigestOnly,
-    /// It has none: a link that leads to a directory or nowhere, or what could not be read; why.
+    /// The entry has no content, for the given reason: it is unreadable, a dangling link or a link to a directory.
     None(String),
 }
 
-/// The content of the entry of this digest, as it is on disk: what the rules drop is still in it.
+/// Reads the content of the entry with this name and digest, including ignored lines.
 ///
-/// Only what the manifest has is read, whatever a peer asks for, and only if it is still what the
-/// manifest says. It takes as much memory as the content, at most 16 MiB.
+/// Only entries of `manifest` are read, whatever a peer requests, and only while they still match it. The whole
+/// content, at most 16 MiB, is held in memory.
 ///
 /// # Errors
-/// Why it is not told.
+///
+/// The entry is missing, has changed, is digest-only or has no content.
 pub fn content(
     settings: &Settings,
-    outside: &Outside,
+    outside: &ExternalInputs,
     manifest: &Manifest,
     name: &EntryName,
     digest: Hash,
-) -> Result<Vec<u8>, Refused> {
-    let entry = manifest.entries.get(name).ok_or(Refused::Gone)?;
+) -> Result<Vec<u8>, ContentError> {
+    let entry = manifest.entries.get(name).ok_or(ContentError::Gone)?;
     if entry.digest != digest {
-        return Err(Refused::Changed);
+        return Err(ContentError::Changed);
     }
     if let Some(problem) = &entry.problem {
-        return Err(Refused::None(problem.clone()));
+        return Err(ContentError::None(problem.clone()));
     }
     if entry.digest_only {
-        return Err(Refused::DigestOnly);
+        return Err(ContentError::DigestOnly);
     }
     match name {
         EntryName::Shared => Ok(outside.shared.text.clone().into_bytes()),
         EntryName::Command(command) => {
-            let output = outside.commands.get(command).ok_or(Refused::Gone)?;
-            output.clone().map_err(Refused::None)
+            let output = outside.commands.get(command).ok_or(ContentError::Gone)?;
+            output.clone().map_err(ContentError::None)
         }
         EntryName::Package(package) => {
-            let version = outside.packages.get(package).ok_or(Refused::Gone)?;
-            version.clone().map(String::into_bytes).map_err(Refused::None)
+            let version = outside.packages.get(package).ok_or(ContentError::Gone)?;
+            version.clone().map(String::into_bytes).map_err(ContentError::None)
         }
         EntryName::File(path) => {
-            let facts = entry.file.as_ref().ok_or(Refused::Gone)?;
+            let facts = entry.file.as_ref().ok_or(ContentError::Gone)?;
             let mut whole = Vec::new();
             let read = Reader::new(&settings.rules).read_into(Path::new(path), Some(&mut whole));
             match read {
-                Err(Trouble::Gone) if facts.link.is_none() => Err(Refused::Gone),
-                Err(Trouble::Gone) => Err(Refused::None("the link leads nowhere".to_owned())),
-                Err(Trouble::Problem(why)) => Err(Refused::None(why)),
-                Ok(read) if read.secret => Err(Refused::DigestOnly),
-                Ok(read) if read.hash != facts.content => Err(Refused::Changed),
+                Err(ReadError::Gone) if facts.link.is_none() => Err(ContentError::Gone),
+                Err(ReadError::Gone) => {
+                    Err(ContentError::None("the link leads nowhere".to_owned()))
+                }
+                Err(ReadError::Problem(why)) => Err(ContentError::None(why)),
+                Ok(read) if read.secret => Err(ContentError::DigestOnly),
+                Ok(read) if read.hash != facts.content => Err(ContentError::Changed),
                 Ok(_) => Ok(whole),
             }
         }

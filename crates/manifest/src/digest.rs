@@ -1,5 +1,5 @@
-//! What is hashed, and in which order. Two nodes compare these digests and nothing else, so every
-//! change here is a new version of the format.
+//! Computes the digests of entries and manifests. Nodes compare only these digests, so any change to the hashed
+//! data or its order is a new format version.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::{EntryName, FileFacts, Hash, Manifest};
 const FORMAT: &[u8] = b"vipward manifest 1\n";
 
 impl Hash {
-    /// The hash of these bytes.
+    /// Computes the SHA-256 of `bytes`.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
@@ -39,27 +39,31 @@ impl From<Hash> for String {
     }
 }
 
+/// Text that is not a hash in hexadecimal.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("a hash is 64 hexadecimal digits")]
+pub struct ParseHashError;
+
 impl TryFrom<String> for Hash {
-    type Error = &'static str;
+    type Error = ParseHashError;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        const WRONG: &str = "a hash is 64 hexadecimal digits";
         let mut hash = [0; 32];
         let digits = text.as_bytes();
         if digits.len() != 2 * hash.len() {
-            return Err(WRONG);
+            return Err(ParseHashError);
         }
         for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
-            let digit = |at: usize| char::from(pair[at]).to_digit(16).ok_or(WRONG);
-            *byte = u8::try_from(digit(0)? << 4 | digit(1)?).map_err(|_| WRONG)?;
+            let digit = |at: usize| char::from(pair[at]).to_digit(16).ok_or(ParseHashError);
+            *byte = u8::try_from(digit(0)? << 4 | digit(1)?).map_err(|_| ParseHashError)?;
         }
         Ok(Self(hash))
     }
 }
 
 impl FileFacts {
-    /// What a file's entry is compared by. Who receives an entry can check that it is in itself
-    /// whole, and then a content against [`FileFacts::content`].
+    /// The digest of a file's entry. A receiver can use it to verify the entry, and then verify the content against
+    /// [`FileFacts::content`].
     #[must_use]
     pub fn digest(&self) -> Hash {
         let link = self.link.as_deref().unwrap_or_default();
@@ -75,10 +79,10 @@ impl FileFacts {
 }
 
 impl Manifest {
-    /// The tree digest: what a node is compared by. What is not applied makes it another one.
+    /// The tree digest, by which nodes are compared. It also covers each entry's `unapplied` flag.
     ///
-    /// Where there is nothing but the shared part of vipward's own configuration, it is that
-    /// part's digest: that of a node without `[consistency]`, and of a witness.
+    /// If the only entry is the shared part of vipward's configuration, the result is that entry's digest. This is
+    /// the case for a witness and for a node without `[consistency]`.
     #[must_use]
     pub fn digest(&self) -> Hash {
         if let (1, Some(shared)) = (self.entries.len(), self.entries.get(&EntryName::Shared))
@@ -103,12 +107,12 @@ impl Manifest {
         Hash(hash.finalize().into())
     }
 
-    /// The entries that are on disk but not loaded by the balancer.
+    /// The entries that are on disk but that the load balancer has not loaded.
     pub fn unapplied(&self) -> impl Iterator<Item = &EntryName> {
         self.entries.iter().filter(|(_, entry)| entry.unapplied).map(|(name, _)| name)
     }
 
-    /// The entries that could not be read, and why.
+    /// The entries that could not be read, each with its error message.
     pub fn problems(&self) -> impl Iterator<Item = (&EntryName, &str)> {
         self.entries.iter().filter_map(|(name, entry)| Some((name, entry.problem.as_deref()?)))
     }

@@ -1,75 +1,75 @@
-//! A manifest and its entries: what travels between nodes.
+//! The manifest and its entries, as exchanged between nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A SHA-256. As text, and between nodes: 64 hexadecimal digits.
+/// A SHA-256 hash. It is displayed and serialized as 64 hexadecimal digits.
 #[derive(
     Clone, Copy, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize,
 )]
 #[serde(try_from = "String", into = "String")]
 pub struct Hash(pub [u8; 32]);
 
-/// What an entry is about. Sorted: the shared part first, then files, commands, packages.
+/// Identifies a manifest entry. Sort order: the shared configuration, files, commands, packages.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum EntryName {
     /// The part of vipward's own configuration that all nodes share.
     Shared,
-    /// A file, by its absolute path as the patterns found it.
+    /// A file, identified by the absolute path that the patterns matched.
     File(String),
-    /// What a command printed, by the command as it is configured.
+    /// The output of a command, identified by the configured command line.
     Command(String),
     /// The installed version of a package.
     Package(String),
 }
 
-/// One part of a node's configuration.
+/// One item of a node's configuration.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Entry {
-    /// Of everything that is compared: content as normalised, mode, owner, link target, problem.
-    /// [`FileFacts::digest`] of a file.
+    /// The digest of everything that is compared: normalised content, mode, owner, link target and read error. For
+    /// a file, this is [`FileFacts::digest`].
     pub digest: Hash,
-    /// What else is known of a file. A file that was removed, while the balancer still has it
-    /// loaded, is an entry without facts that is `unapplied`.
+    /// The file's attributes. A removed file that the load balancer still has loaded has `None` here and is
+    /// `unapplied`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<FileFacts>,
-    /// The size of its content in bytes, before normalisation.
+    /// The content's size in bytes, before normalisation.
     pub size: u64,
-    /// Its content never travels: declared so, or a private key, or no file that has a content.
+    /// Whether the content is never transmitted: it is configured as digest-only, is a private key, or does not
+    /// exist.
     #[serde(default)]
     pub digest_only: bool,
-    /// It is on disk, but the balancer has not loaded it.
+    /// Whether the load balancer has yet to load the version on disk.
     #[serde(default)]
     pub unapplied: bool,
-    /// Why it could not be read, in one sentence. It then differs from every other.
+    /// The error, in one sentence, if the entry could not be read. Such an entry differs from every other node's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// What is compared of a file besides its content.
+/// The attributes by which a file is compared.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct FileFacts {
-    /// Of its content as normalised. What has none (a link that leads nowhere or to a directory,
-    /// a socket) has the hash of its kind.
+    /// The hash of the normalised content. For a path without content (a dangling link, a link to a directory, a
+    /// socket), the hash of its type.
     pub content: Hash,
-    /// Permission bits.
+    /// The permission bits.
     pub mode: u32,
-    /// The owner's name, or number where it has none. Many files have the same.
+    /// The owner's name, or the user ID if it has no name. The string is shared between files.
     pub owner: Arc<str>,
-    /// The group's name, or number where it has none.
+    /// The group's name, or the group ID if it has no name.
     pub group: Arc<str>,
-    /// Where the path leads, if it is a symbolic link: its text, and what is compared is the
-    /// content at its end.
+    /// The target, if the path is a symbolic link. `content` then refers to the file that the link resolves to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }
 
-/// Everything that a node's configuration is made of.
+/// All items of a node's configuration.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Manifest {
-    /// By name.
+    /// The entries, by name.
     pub entries: BTreeMap<EntryName, Entry>,
 }

@@ -1,8 +1,7 @@
-//! What a node's configuration is made of: read, hashed, compared, repaired.
+//! Configuration manifests: scans, hashes, compares and repairs the files that make up a node's configuration.
 //!
-//! Plain files and plain functions: nothing here is asynchronous, speaks to a peer, or runs a
-//! program. Its surroundings call it from a thread that may block, hand in what commands printed,
-//! and carry entries between nodes.
+//! The crate is synchronous, and neither contacts peers nor runs programs. Callers use it from a thread that may
+//! block, supply the output of commands, and transfer entries between nodes.
 
 mod accounts;
 mod applied;
@@ -10,14 +9,14 @@ mod compare;
 mod content;
 mod digest;
 mod entry;
+mod external;
 mod lines;
 mod normalise;
-mod outside;
-mod paint;
 mod patterns;
 mod printable;
 pub mod pull;
 mod read;
+mod render;
 mod scan;
 mod settings;
 mod stamp;
@@ -27,13 +26,14 @@ mod watch;
 
 pub use accounts::Accounts;
 pub use compare::*;
-pub use content::{Refused, content};
+pub use content::{ContentError, content};
+pub use digest::ParseHashError;
 pub use entry::*;
-pub use normalise::{Hasher, LONGEST, Rules, Variables};
-pub use outside::{LARGEST_OUTPUT, Outcome, Outside, Shared};
+pub use external::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, SharedConfigEntry};
+pub use normalise::{Hasher, MAX_IGNORED_LINE_LENGTH, Rules, Variables};
 pub use patterns::Patterns;
 pub use printable::*;
 pub use scan::Scanner;
-pub use settings::{Mistake, Settings, Wanted};
+pub use settings::{RawScanSettings, ScanSettingsError, Settings};
 pub use unified::*;
-pub use watch::{Notifier, Seen, Watch};
+pub use watch::{InotifyHandle, Watch, WatchOutcome};

@@ -1,4 +1,4 @@
-//! Lines of a content.
+//! Splits bytes into lines, preserving the line breaks.
 
 /// The lines of a content, each with its line break; the last may have none.
 pub(crate) fn lines(content: &[u8]) -> impl Iterator<Item = &[u8]> {

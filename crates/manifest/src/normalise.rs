@@ -1,8 +1,7 @@
-//! What of a content is compared: all of it, but for the lines that the operator's rules drop,
-//! because they speak of the node itself.
+//! Hashes content without the node-specific lines that the `ignore` rules match.
 //!
-//! A line ends with `\n`, and a `\r` before that is no part of it. One longer than [`LONGEST`] is
-//! never dropped, so that a content can be read by pieces.
+//! A line ends with `\n`, and a preceding `\r` is not matched. A line longer than [`MAX_IGNORED_LINE_LENGTH`] is
+//! never ignored, so that content can be hashed in chunks.
 
 use std::net::IpAddr;
 
@@ -11,26 +10,26 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Hash;
 
-/// The longest line that a rule can drop, with its `\r` and without its `\n`.
-pub const LONGEST: usize = 64 << 10;
-/// The most rules.
-const MOST: usize = 64;
-/// The most memory that the rules, compiled, may take.
-const LARGEST: usize = 4 << 20;
+/// The maximum length in bytes of an ignored line, including `\r` and excluding `\n`.
+pub const MAX_IGNORED_LINE_LENGTH: usize = 64 << 10;
+/// The maximum number of rules.
+const MAX_RULES: usize = 64;
+/// The memory limit for the compiled rules, in bytes.
+const MAX_COMPILED_SIZE: usize = 4 << 20;
 /// An expression that nothing matches.
 const NEVER: &str = r"[^\s\S]";
 
-/// What the variables of rules stand for: one node's own name and addresses.
+/// One node's values for the variables in `ignore` rules.
 #[derive(Clone, Debug)]
 pub struct Variables {
-    /// `{{node}}`
+    /// The value of `{{node}}`: the node's name.
     pub node: String,
-    /// `{{link:0}}`, `{{link:1}}`, ...: the addresses of its links, without port. A link that the
-    /// node does not have matches nothing, for the same rules are read by every node.
+    /// The values of `{{link:0}}`, `{{link:1}}` and so on: link addresses without ports. A link that the node lacks
+    /// matches nothing, because all nodes use the same rules.
     pub links: Vec<IpAddr>,
 }
 
-/// The rules that say which lines are not compared.
+/// The compiled `ignore` rules, which select the lines that are not compared.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     /// Any of these drops a line. `None` if there are none, and a content is hashed as it is.
@@ -38,10 +37,11 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Reads rules, as one node has them.
+    /// Compiles the rules with one node's variables.
     ///
     /// # Errors
-    /// Every rule that is none: its place in the list, and a sentence.
+    ///
+    /// The index and a message for each invalid rule.
     pub fn parse(texts: &[String], variables: &Variables) -> Result<Self, Vec<(usize, String)>> {
         let mut mistakes = Vec::new();
         let mut expressions = Vec::new();
@@ -53,8 +53,11 @@ impl Rules {
                 Err(sentence) => mistakes.push((index, sentence)),
             }
         }
-        if texts.len() > MOST {
-            mistakes.push((MOST, format!("there are more than {MOST} rules: join some by `|`")));
+        if texts.len() > MAX_RULES {
+            mistakes.push((
+                MAX_RULES,
+                format!("there are more than {MAX_RULES} rules: join some by `|`"),
+            ));
         }
         if !mistakes.is_empty() {
             return Err(mistakes);
@@ -66,15 +69,16 @@ impl Rules {
         Ok(Self { lines: Some(lines) })
     }
 
-    /// Whether this line is not compared. Its end (`\n`, `\r\n`) may be there or not.
+    /// Whether the line is ignored. It may include its `\n` or `\r\n`.
     #[must_use]
     pub fn drops(&self, line: &[u8]) -> bool {
         let Some(lines) = &self.lines else { return false };
         let line = line.strip_suffix(b"\n").unwrap_or(line);
-        line.len() <= LONGEST && lines.is_match(line.strip_suffix(b"\r").unwrap_or(line))
+        line.len() <= MAX_IGNORED_LINE_LENGTH
+            && lines.is_match(line.strip_suffix(b"\r").unwrap_or(line))
     }
 
-    /// The hash of a content as it is compared.
+    /// Hashes `content` without its ignored lines.
     #[must_use]
     pub fn hash(&self, content: &[u8]) -> Hash {
         let mut hasher = self.hasher();
@@ -82,25 +86,25 @@ impl Rules {
         hasher.finish()
     }
 
-    /// The same, for a content that is read by pieces.
+    /// Creates a hasher that computes [`Self::hash`] incrementally.
     #[must_use]
     pub fn hasher(&self) -> Hasher<'_> {
         Hasher { rules: self, hash: Sha256::new(), begun: Vec::new(), long: false }
     }
 }
 
-/// Hashes a content as it is compared, piece by piece.
+/// Hashes content in chunks, without its ignored lines.
 pub struct Hasher<'r> {
     rules: &'r Rules,
     hash: Sha256,
-    /// The beginning of a line whose end was not seen yet; at most [`LONGEST`].
+    /// The beginning of a line whose end was not seen yet; at most [`MAX_IGNORED_LINE_LENGTH`].
     begun: Vec<u8>,
     /// Inside of a line that is too long to be dropped, and is hashed already.
     long: bool,
 }
 
 impl Hasher<'_> {
-    /// The next piece.
+    /// Adds the next chunk.
     pub fn update(&mut self, mut piece: &[u8]) {
         if self.rules.lines.is_none() {
             self.hash.update(piece);
@@ -115,7 +119,7 @@ impl Hasher<'_> {
         self.begin_line(begun);
     }
 
-    /// The hash, when all pieces were given.
+    /// Returns the hash of all chunks.
     #[must_use]
     pub fn finish(mut self) -> Hash {
         if !self.rules.drops(&self.begun) {
@@ -156,7 +160,7 @@ impl Hasher<'_> {
 
     fn begin_line(&mut self, part: &[u8]) {
         let end = usize::from(part.ends_with(b"\n"));
-        if !self.long && self.begun.len() + part.len() - end <= LONGEST {
+        if !self.long && self.begun.len() + part.len() - end <= MAX_IGNORED_LINE_LENGTH {
             self.begun.extend_from_slice(part);
             return;
         }
@@ -168,7 +172,10 @@ impl Hasher<'_> {
 }
 
 fn compile<T: AsRef<str>>(expressions: &[T]) -> Result<RegexSet, String> {
-    let set = RegexSetBuilder::new(expressions).size_limit(LARGEST).dfa_size_limit(LARGEST).build();
+    let set = RegexSetBuilder::new(expressions)
+        .size_limit(MAX_COMPILED_SIZE)
+        .dfa_size_limit(MAX_COMPILED_SIZE)
+        .build();
     set.map_err(|error| {
         if matches!(error, regex::Error::CompiledTooBig(_)) {
             return "too large an expression: repeat less in it".to_owned();
@@ -271,9 +278,9 @@ mod tests {
     fn too_long_a_line_stays() {
         let rules = rules(&["^a"]);
         for (end, left) in [("", ""), ("\n", ""), ("\r\n", ""), ("\nb\na\n", "b\n")] {
-            let dropped = "a".repeat(LONGEST - 1);
+            let dropped = "a".repeat(MAX_IGNORED_LINE_LENGTH - 1);
             assert_left(&rules, format!("{dropped}{end}").as_bytes(), left.as_bytes());
-            let long = "a".repeat(LONGEST + 1);
+            let long = "a".repeat(MAX_IGNORED_LINE_LENGTH + 1);
             let end_left = end.strip_suffix("a\n").unwrap_or(end);
             let left = format!("{long}{end_left}");
             assert_left(&rules, format!("{long}{end}").as_bytes(), left.as_bytes());
@@ -288,7 +295,7 @@ mod tests {
         assert_eq!(told, [0, 2, 3, 4, 5], "{mistakes:?}");
         assert!(mistakes.iter().all(|(_, sentence)| !sentence.contains('\n')), "{mistakes:?}");
         assert_eq!(mistakes[0].1, "no regular expression: unclosed group");
-        assert!(parse(&["a"; MOST + 1]).is_err());
+        assert!(parse(&["a"; MAX_RULES + 1]).is_err());
     }
 
     proptest! {
@@ -297,7 +304,7 @@ mod tests {
         fn pieces_do_not_matter(
             lines in prop::collection::vec("[ab]{0,3}\r?", 0..12),
             last in "[ab]{0,2}",
-            long in prop::option::of(LONGEST - 2..LONGEST + 2),
+            long in prop::option::of(MAX_IGNORED_LINE_LENGTH - 2..MAX_IGNORED_LINE_LENGTH + 2),
             piece in 1..9_usize,
         ) {
             let rules = rules(&["^a", "bb$"]);

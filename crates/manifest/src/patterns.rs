@@ -1,21 +1,21 @@
-//! Which files belong to the configuration: globs of absolute paths.
+//! Glob patterns of absolute paths that select the configuration files.
 //!
-//! `*` and `?` stop at a `/`, `**` does not, `{a,b}` and `[ab]` are known. A pattern that begins
-//! with `!` takes out what it matches.
+//! `*` and `?` do not match `/`, but `**` does. `{a,b}` and `[ab]` are supported. A pattern that starts with `!`
+//! excludes its matches.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use globset::{Glob, GlobBuilder, GlobSet, GlobSetBuilder};
 
-use crate::pull::STAGING;
+use crate::pull::STAGING_DIR;
 
-/// So many patterns are enough for any balancer, and cheap to match.
-const MOST: usize = 64;
+/// The maximum number of patterns: enough for any load balancer, and cheap to match.
+const MAX_PATTERNS: usize = 64;
 /// What makes a component of a pattern more than a name.
 const SPECIAL: [char; 5] = ['*', '?', '[', '{', '\\'];
 
-/// Patterns of files.
+/// A compiled set of file patterns.
 #[derive(Clone, Debug, Default)]
 pub struct Patterns {
     wanted: GlobSet,
@@ -31,14 +31,15 @@ pub struct Patterns {
 }
 
 impl Patterns {
-    /// Reads patterns of files to look for.
+    /// Compiles patterns that select the files to scan.
     ///
     /// # Errors
-    /// Every pattern that is none: its place in the list, and a sentence.
+    ///
+    /// The index and a message for each invalid pattern.
     pub fn parse(texts: &[String]) -> Result<Self, Vec<(usize, String)>> {
         let mut sets = Sets::default();
         let mut mistakes = too_many(texts);
-        for (index, text) in texts.iter().enumerate().take(MOST) {
+        for (index, text) in texts.iter().enumerate().take(MAX_PATTERNS) {
             let added = match text.strip_prefix('!') {
                 Some(text) => sets.unwanted(text),
                 None => sets.wanted(text),
@@ -49,14 +50,15 @@ impl Patterns {
         if mistakes.is_empty() { Ok(patterns) } else { Err(mistakes) }
     }
 
-    /// Reads patterns that only tell files apart, such as `**/*.pem`: nothing is looked for.
+    /// Compiles patterns that only filter paths, such as `**/*.pem`. They have no roots to scan.
     ///
     /// # Errors
-    /// Every pattern that is none: its place in the list, and a sentence.
+    ///
+    /// The index and a message for each invalid pattern.
     pub fn parse_filter(texts: &[String]) -> Result<Self, Vec<(usize, String)>> {
         let mut sets = Sets::default();
         let mut mistakes = too_many(texts);
-        for (index, text) in texts.iter().enumerate().take(MOST) {
+        for (index, text) in texts.iter().enumerate().take(MAX_PATTERNS) {
             let added = anywhere(text).map(|glob| sets.wanted.push(glob));
             mistakes.extend(added.err().map(|sentence| (index, sentence)));
         }
@@ -64,7 +66,7 @@ impl Patterns {
         if mistakes.is_empty() { Ok(patterns) } else { Err(mistakes) }
     }
 
-    /// Whether a file of this path belongs to the configuration.
+    /// Whether the patterns select this path. Files staged by a pull never match.
     #[must_use]
     pub fn matches(&self, path: &Path) -> bool {
         self.wanted.is_match(path) && !self.unwanted.is_match(path) && !is_staged(path)
@@ -84,7 +86,7 @@ impl Patterns {
         idle.into_iter().filter_map(|index| self.texts.get(index).map(String::as_str)).collect()
     }
 
-    /// Where to look: directories, and files whose whole path is given.
+    /// The paths at which a scan starts: directories, and files given by their full path.
     #[must_use]
     pub fn roots(&self) -> &[PathBuf] {
         &self.roots
@@ -92,7 +94,7 @@ impl Patterns {
 
     /// Whether something below this directory may match.
     pub(crate) fn may_hold(&self, directory: &Path) -> bool {
-        if directory.file_name().is_some_and(|name| name == STAGING) {
+        if directory.file_name().is_some_and(|name| name == STAGING_DIR) {
             // Files of a pull that are not in their place.
             return false;
         }
@@ -105,12 +107,13 @@ impl Patterns {
 
 /// Whether it is what a pull lays beside the files.
 fn is_staged(path: &Path) -> bool {
-    path.components().any(|part| part.as_os_str() == STAGING)
+    path.components().any(|part| part.as_os_str() == STAGING_DIR)
 }
 
 fn too_many(texts: &[String]) -> Vec<(usize, String)> {
-    let sentence = format!("there are more than {MOST} patterns: join some by `{{a,b}}` or `**`");
-    if texts.len() > MOST { vec![(MOST, sentence)] } else { Vec::new() }
+    let sentence =
+        format!("there are more than {MAX_PATTERNS} patterns: join some by `{{a,b}}` or `**`");
+    if texts.len() > MAX_PATTERNS { vec![(MAX_PATTERNS, sentence)] } else { Vec::new() }
 }
 
 /// The sets of globs of [`Patterns`] while they are collected.
@@ -304,8 +307,8 @@ mod tests {
         let mistakes = Patterns::parse(&texts).unwrap_err();
         let told: Vec<usize> = mistakes.iter().map(|(index, _)| *index).collect();
         assert_eq!(told, [0, 1, 3, 4, 5, 6], "{mistakes:?}");
-        let many = vec!["/etc/nginx/*".to_owned(); MOST + 1];
-        assert_eq!(Patterns::parse(&many).unwrap_err()[0].0, MOST);
+        let many = vec!["/etc/nginx/*".to_owned(); MAX_PATTERNS + 1];
+        assert_eq!(Patterns::parse(&many).unwrap_err()[0].0, MAX_PATTERNS);
     }
 
     #[test]

@@ -1,26 +1,26 @@
-//! What a peer or a file says, made safe for a terminal: whatever could move the cursor, change
-//! the colour, or turn the reading direction is shown by its number instead.
+//! Escapes untrusted text for a terminal. Characters that could move the cursor, change the colour or reverse the
+//! text direction are shown as numeric escapes.
 
 use std::fmt::Write as _;
 
-/// Longest text of one line, in characters; what follows is counted, not shown.
-const LONGEST_LINE: usize = 2_000;
+/// The maximum number of characters shown. The remainder is reported as a byte count.
+const MAX_CHARS: usize = 2_000;
 
-/// The text with everything that a terminal would obey, rather than show, escaped.
+/// Escapes control and invisible characters, and truncates the text to 2,000 characters.
 #[must_use]
 pub fn printable(text: &str) -> String {
     printable_bytes(text.as_bytes())
 }
 
-/// The same for bytes that need not be UTF-8: what is not, is shown as `\xNN`.
+/// Like [`printable`], for bytes. Invalid UTF-8 is shown as `\xNN`.
 #[must_use]
 pub fn printable_bytes(bytes: &[u8]) -> String {
-    let mut shown = String::with_capacity(bytes.len().min(LONGEST_LINE));
+    let mut shown = String::with_capacity(bytes.len().min(MAX_CHARS));
     let mut characters = 0;
     let mut taken = 0;
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            if characters == LONGEST_LINE {
+            if characters == MAX_CHARS {
                 return cut(shown, bytes.len() - taken);
             }
             push(&mut shown, character);
@@ -28,7 +28,7 @@ pub fn printable_bytes(bytes: &[u8]) -> String {
             taken += character.len_utf8();
         }
         for byte in chunk.invalid() {
-            if characters == LONGEST_LINE {
+            if characters == MAX_CHARS {
                 return cut(shown, bytes.len() - taken);
             }
             // Writing into a String cannot fail.
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_line_without_end_is_cut() {
-        let line = vec![b'a'; LONGEST_LINE + 5];
+        let line = vec![b'a'; MAX_CHARS + 5];
         assert!(printable_bytes(&line).ends_with("aaa… (5 more bytes)"));
         assert!(!printable_bytes(&line[5..]).contains('…'));
     }

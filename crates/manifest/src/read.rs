@@ -1,4 +1,4 @@
-//! Reads one file by pieces: its hash as it is compared, and whether it is a private key.
+//! Reads a file in chunks, to compute its normalised hash and detect private keys.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -11,14 +11,14 @@ use crate::Hash;
 use crate::normalise::Rules;
 use crate::stamp::Meta;
 
-/// The largest file.
-pub(crate) const LARGEST: u64 = 16 << 20;
-/// How much is read at once; private keys are looked for in the first piece.
-const PIECE: usize = 64 << 10;
-/// How far before its last words the header of a private key may begin.
-const HEADER: usize = 80;
-/// How often a file that changes while it is read is begun anew.
-const TRIES: usize = 4;
+/// The maximum file size in bytes.
+pub(crate) const MAX_FILE_SIZE: u64 = 16 << 20;
+/// The number of bytes read at a time. Only the first chunk is searched for private keys.
+const CHUNK_SIZE: usize = 64 << 10;
+/// The maximum distance from the start of a PEM header to `PRIVATE KEY`, in bytes.
+const MAX_HEADER_LENGTH: usize = 80;
+/// The maximum number of attempts to read a file that changes while it is read.
+const MAX_ATTEMPTS: usize = 4;
 
 /// What was read.
 #[derive(Debug)]
@@ -31,9 +31,9 @@ pub(crate) struct Content {
     pub(crate) meta: Meta,
 }
 
-/// Why a file could not be read.
+/// The reason why a file could not be read.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum ReadError {
     /// It is not there any more.
     Gone,
     /// In one sentence.
@@ -48,7 +48,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn new(rules: &Rules) -> Self {
-        Self { rules: rules.clone(), buffer: vec![0; PIECE] }
+        Self { rules: rules.clone(), buffer: vec![0; CHUNK_SIZE] }
     }
 
     /// Reads a file. A content counts only if nothing is seen to have changed it meanwhile.
@@ -56,7 +56,7 @@ impl Reader {
     /// The kernel dates a write by its beginning. So one that had begun when the reading did is not
     /// seen, and what was read may be half of it: whoever remembers a content must not do so while
     /// the last change is that recent.
-    pub(crate) fn read(&mut self, path: &Path) -> Result<Content, Trouble> {
+    pub(crate) fn read(&mut self, path: &Path) -> Result<Content, ReadError> {
         self.read_into(path, None)
     }
 
@@ -65,13 +65,13 @@ impl Reader {
         &mut self,
         path: &Path,
         mut whole: Option<&mut Vec<u8>>,
-    ) -> Result<Content, Trouble> {
-        for _ in 0..TRIES {
+    ) -> Result<Content, ReadError> {
+        for _ in 0..MAX_ATTEMPTS {
             if let Some(content) = self.attempt(path, whole.as_deref_mut())? {
                 return Ok(content);
             }
         }
-        Err(Trouble::Problem("it keeps changing while it is read".to_owned()))
+        Err(ReadError::Problem("it keeps changing while it is read".to_owned()))
     }
 
     /// `None`: it changed meanwhile, and what was read is of neither state.
@@ -79,7 +79,7 @@ impl Reader {
         &mut self,
         path: &Path,
         mut whole: Option<&mut Vec<u8>>,
-    ) -> Result<Option<Content>, Trouble> {
+    ) -> Result<Option<Content>, ReadError> {
         let (mut file, meta) = open(path)?;
         if let Some(whole) = &mut whole {
             whole.clear();
@@ -88,8 +88,11 @@ impl Reader {
         let mut secret = false;
         let mut length = 0;
         loop {
-            if meta.stamp.size.max(length) > LARGEST {
-                return Err(Trouble::Problem(format!("it is larger than {} MiB", LARGEST >> 20)));
+            if meta.stamp.size.max(length) > MAX_FILE_SIZE {
+                return Err(ReadError::Problem(format!(
+                    "it is larger than {} MiB",
+                    MAX_FILE_SIZE >> 20
+                )));
             }
             let filled = fill(&mut file, &mut self.buffer)?;
             let piece = &self.buffer[..filled];
@@ -111,12 +114,12 @@ impl Reader {
 
 /// Opens a file, and nothing else: what it was a moment ago it may not be any more, and opening a
 /// pipe would wait for its writer.
-fn open(path: &Path) -> Result<(File, Meta), Trouble> {
+fn open(path: &Path) -> Result<(File, Meta), ReadError> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?);
     let metadata = file.metadata()?;
     if !metadata.is_file() {
-        return Err(Trouble::Problem("it was replaced by something that is no file".to_owned()));
+        return Err(ReadError::Problem("it was replaced by something that is no file".to_owned()));
     }
     Ok((file, Meta::from(&metadata)))
 }
@@ -135,7 +138,7 @@ fn fill(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(filled)
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for ReadError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::NotFound {
             return Self::Gone;
@@ -147,9 +150,9 @@ impl From<io::Error> for Trouble {
 /// Whether a private key begins here, of whatever kind: `-----BEGIN ... PRIVATE KEY-----`, or
 /// `... PRIVATE KEY BLOCK-----`.
 pub(crate) fn has_private_key(content: &[u8]) -> bool {
-    let content = &content[..content.len().min(PIECE)];
+    let content = &content[..content.len().min(CHUNK_SIZE)];
     memmem::find_iter(content, b"PRIVATE KEY").any(|at| {
-        let before = &content[at.saturating_sub(HEADER)..at];
+        let before = &content[at.saturating_sub(MAX_HEADER_LENGTH)..at];
         let line = before.rsplit(|&byte| byte == b'\n').next().unwrap_or_default();
         memmem::find(line, b"-----BEGIN ").is_some()
     })
@@ -217,7 +220,7 @@ mod tests {
         let directory = in_memory();
         let file = |name: &str| directory.path().join(name);
         let large = File::create(file("large")).unwrap();
-        large.set_len(LARGEST + 1).unwrap();
+        large.set_len(MAX_FILE_SIZE + 1).unwrap();
         std::os::unix::fs::symlink("/proc/self/mem", file("broken")).unwrap();
         std::fs::create_dir(file("directory")).unwrap();
         let pipe = rustix::fs::FileType::Fifo;
@@ -230,11 +233,11 @@ mod tests {
         ];
         for (name, expected) in rows {
             match reader().read(&file(name)) {
-                Err(Trouble::Problem(sentence)) => assert_eq!(sentence, expected, "{name}"),
+                Err(ReadError::Problem(sentence)) => assert_eq!(sentence, expected, "{name}"),
                 other => panic!("{name}: {other:?}"),
             }
         }
-        assert!(matches!(reader().read(&file("absent")), Err(Trouble::Gone)));
+        assert!(matches!(reader().read(&file("absent")), Err(ReadError::Gone)));
     }
 
     #[test]
@@ -244,7 +247,7 @@ mod tests {
         std::fs::write(&path, vec![b'x'; 16 << 20]).unwrap();
         let mut whole = Vec::new();
         let content = reader().read_into(&path, Some(&mut whole)).unwrap();
-        assert_eq!((content.length, content.hash), (LARGEST, Hash::of(&whole)));
+        assert_eq!((content.length, content.hash), (MAX_FILE_SIZE, Hash::of(&whole)));
     }
 
     /// A writer that replaces a file by a rename: what is read is of one letter.
@@ -264,8 +267,8 @@ mod tests {
         };
         let read = |_| match reader().read(&path) {
             Ok(content) => whole.contains(&content.hash),
-            Err(Trouble::Problem(sentence)) => sentence == "it keeps changing while it is read",
-            Err(Trouble::Gone) => false,
+            Err(ReadError::Problem(sentence)) => sentence == "it keeps changing while it is read",
+            Err(ReadError::Gone) => false,
         };
         let good = std::thread::scope(|scope| {
             scope.spawn(replace);

@@ -1,4 +1,4 @@
-//! Makes a manifest of what the operator named, reading again only what changed.
+//! Builds the manifest of the configured files, rereading only those that have changed.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -6,45 +6,45 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use crate::accounts::Accounts;
-use crate::applied::{self, Before, Load, Loaded, Running};
+use crate::applied::{self, BalancerState, Load, Loaded, PreviousScan};
+use crate::external::ExternalInputs;
 use crate::normalise::Rules;
-use crate::outside::Outside;
-use crate::read::{Content, Reader, Trouble, is_named_as_key};
+use crate::read::{Content, ReadError, Reader, is_named_as_key};
 use crate::settings::Settings;
 use crate::stamp::{Meta, Stamp};
-use crate::walk::{End, Found, Walk, walk};
+use crate::walk::{Resolved, Walk, WalkEntry, walk};
 use crate::{Entry, EntryName, FileFacts, Hash, Manifest};
 
-/// The bounds of all files together.
-const BOUNDS: Bounds = Bounds { files: 20_000, bytes: 1 << 30 };
-/// The file system's clock is coarse, and dates a write by its beginning: what changed so recently
-/// may change again, or still be changing, and look the same. It is read again the next time.
-const SETTLED: Duration = Duration::from_secs(1);
-/// Below so many files to read a second thread is not worth its start.
-const MANY: usize = 64;
+/// The limits for all files together.
+const LIMITS: Limits = Limits { files: 20_000, bytes: 1 << 30 };
+/// A file that changed within this period is reread by the next scan. File timestamps are coarse and mark the start
+/// of a write, so such a file can change again without a new timestamp.
+const SETTLE_PERIOD: Duration = Duration::from_secs(1);
+/// The number of changed files above which a second thread is worth starting.
+const PARALLEL_THRESHOLD: usize = 64;
 
-/// Makes manifests, and remembers what it read for the next one.
+/// Builds manifests, and caches file hashes between scans.
 #[derive(Debug)]
 pub struct Scanner {
     settings: Settings,
-    known: HashMap<String, Known>,
+    known: HashMap<String, CachedFile>,
     /// The balancer's load at the last scan.
     load: Option<Load>,
     scans: u64,
     remarks: Vec<String>,
-    bounds: Bounds,
+    bounds: Limits,
 }
 
-/// How much there may be, beyond which it is a problem.
+/// Limits on the number and total size of files. Exceeding one produces an entry with a `problem`.
 #[derive(Clone, Copy, Debug)]
-struct Bounds {
+struct Limits {
     files: usize,
     bytes: u64,
 }
 
-/// What is remembered of a file.
+/// The cached state of a file.
 #[derive(Debug)]
-struct Known {
+struct CachedFile {
     stamp: Stamp,
     /// The stamp tells whether it has changed.
     settled: bool,
@@ -57,7 +57,7 @@ struct Known {
 }
 
 impl Scanner {
-    /// A scanner that has read nothing yet.
+    /// Creates a scanner with an empty cache.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
@@ -66,14 +66,13 @@ impl Scanner {
             load: None,
             scans: 0,
             remarks: Vec::new(),
-            bounds: BOUNDS,
+            bounds: LIMITS,
         }
     }
 
-    /// Looks at everything, reads what changed since the last time, and puts it together with what
-    /// the surroundings know. It takes as long as the disk does; nothing of it is waited for
-    /// beyond that.
-    pub fn scan(&mut self, outside: &Outside) -> Manifest {
+    /// Builds the manifest from the files and the caller's inputs, rereading only changed files. Blocks on disk
+    /// I/O, and on nothing else.
+    pub fn scan(&mut self, outside: &ExternalInputs) -> Manifest {
         self.scans += 1;
         // Before the files: one that changes from here on makes for a scan of its own.
         let running = self.settings.pid_file.as_deref().map(applied::running);
@@ -85,12 +84,12 @@ impl Scanner {
         self.remarks = idle.into_iter().map(remark).collect();
         let load = match running {
             None => None,
-            Some(Running::Since(load)) => Some(load),
-            Some(Running::Nothing(why)) => {
+            Some(BalancerState::Since(load)) => Some(load),
+            Some(BalancerState::Nothing(why)) => {
                 self.remarks.push(why);
                 None
             }
-            Some(Running::Unknown(why)) => {
+            Some(BalancerState::Unknown(why)) => {
                 let path = self.settings.pid_file.clone().unwrap_or_default();
                 let name = EntryName::File(path.display().to_string());
                 let why = format!("it is not known when the balancer loaded its files: {why}");
@@ -103,20 +102,20 @@ impl Scanner {
         Manifest { entries: entries.into_iter().collect() }
     }
 
-    /// What is no difference, but worth telling the operator, after the last scan.
+    /// Warnings for the operator from the last scan. They do not count as differences.
     #[must_use]
     pub fn remarks(&self) -> &[String] {
         &self.remarks
     }
 
-    /// Whether the balancer was started, stopped or reloaded since the last scan: a reload changes
-    /// no file. Cheap enough to ask every second.
+    /// Whether the load balancer has started, stopped or reloaded since the last scan, which no file change
+    /// reveals. Cheap enough to call every second.
     #[must_use]
     pub fn reloaded(&self) -> bool {
         let Some(pid_file) = &self.settings.pid_file else { return false };
         let load = match applied::running(pid_file) {
-            Running::Since(load) => Some(load),
-            Running::Nothing(_) | Running::Unknown(_) => None,
+            BalancerState::Since(load) => Some(load),
+            BalancerState::Nothing(_) | BalancerState::Unknown(_) => None,
         };
         load != self.load
     }
@@ -127,7 +126,7 @@ impl Scanner {
         self.settings.pid_file.is_some() && self.load.is_none()
     }
 
-    /// What this scanner goes by.
+    /// The settings that this scanner uses.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
@@ -142,25 +141,27 @@ impl Scanner {
         for (at, found) in walk.found.into_iter().enumerate() {
             let before = self.known.get_mut(&found.path).map(|known| {
                 known.seen = self.scans;
-                Before { content: known.content, loaded: known.loaded }
+                PreviousScan { content: known.content, loaded: known.loaded }
             });
             let entry = match (&found.end, contents.remove(&at)) {
-                (End::Problem(why), _) => self.problem(&found.path, why.clone()),
-                (End::Other(kind, meta), _) => {
+                (Resolved::Problem(why), _) => self.problem(&found.path, why.clone()),
+                (Resolved::Other(kind, meta), _) => {
                     let facts = facts(Hash::of_parts([kind.as_bytes()]), meta, &found, &accounts);
                     let gone = before.is_some_and(|before| before.loaded.is_some());
                     let unapplied = gone && load.is_some() && load == self.load;
                     // What is no file has no content to show; where a link leads is shown.
                     Entry { digest_only: found.link.is_none(), unapplied, ..Entry::file(facts, 0) }
                 }
-                (End::File(_), Some(Err(Trouble::Gone))) => continue,
-                (End::File(_), Some(Err(Trouble::Problem(why)))) => self.problem(&found.path, why),
-                (End::File(meta), content) => {
+                (Resolved::File(_), Some(Err(ReadError::Gone))) => continue,
+                (Resolved::File(_), Some(Err(ReadError::Problem(why)))) => {
+                    self.problem(&found.path, why)
+                }
+                (Resolved::File(meta), content) => {
                     let mut meta = *meta;
                     if let Some(Ok(content)) = content {
                         meta = content.meta;
                         self.known
-                            .insert(found.path.clone(), Known::new(&content, now, self.scans));
+                            .insert(found.path.clone(), CachedFile::new(&content, now, self.scans));
                     }
                     let Some(entry) = self.file(&found, &meta, before, load, &accounts) else {
                         continue;
@@ -176,9 +177,9 @@ impl Scanner {
     /// The entry of a file whose content is known.
     fn file(
         &mut self,
-        found: &Found,
+        found: &WalkEntry,
         meta: &Meta,
-        before: Option<Before>,
+        before: Option<PreviousScan>,
         load: Option<Load>,
         accounts: &Accounts,
     ) -> Option<Entry> {
@@ -224,17 +225,17 @@ impl Scanner {
     }
 
     /// Reads the files that may have changed; by their place among the found.
-    fn read_changed(&self, found: &[Found]) -> HashMap<usize, Result<Content, Trouble>> {
+    fn read_changed(&self, found: &[WalkEntry]) -> HashMap<usize, Result<Content, ReadError>> {
         let mut contents = HashMap::new();
         let mut changed = Vec::new();
         let mut total = 0;
         for (at, found) in found.iter().enumerate() {
-            let End::File(meta) = &found.end else { continue };
+            let Resolved::File(meta) = &found.end else { continue };
             total += meta.stamp.size;
-            let is_known = |known: &Known| known.settled && known.stamp == meta.stamp;
+            let is_known = |known: &CachedFile| known.settled && known.stamp == meta.stamp;
             if total > self.bounds.bytes {
                 let why = format!("with it, all files have more than {} bytes", self.bounds.bytes);
-                contents.insert(at, Err(Trouble::Problem(why)));
+                contents.insert(at, Err(ReadError::Problem(why)));
             } else if !self.known.get(&found.path).is_some_and(is_known) {
                 changed.push((at, Path::new(&found.path)));
             }
@@ -245,7 +246,7 @@ impl Scanner {
 }
 
 /// Reads files, on two threads if there are many.
-fn read_all(files: &[(usize, &Path)], rules: &Rules) -> Vec<(usize, Result<Content, Trouble>)> {
+fn read_all(files: &[(usize, &Path)], rules: &Rules) -> Vec<(usize, Result<Content, ReadError>)> {
     let next = AtomicUsize::new(0);
     let read = || {
         let mut reader = Reader::new(rules);
@@ -258,25 +259,28 @@ fn read_all(files: &[(usize, &Path)], rules: &Rules) -> Vec<(usize, Result<Conte
     std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("manifest".to_owned());
         // Without a second thread the first reads all.
-        let second = (files.len() > MANY).then(|| builder.spawn_scoped(scope, read).ok()).flatten();
+        let second = (files.len() > PARALLEL_THRESHOLD)
+            .then(|| builder.spawn_scoped(scope, read).ok())
+            .flatten();
         let mut all = read();
         all.extend(second.and_then(|second| second.join().ok()).unwrap_or_default());
         all
     })
 }
 
-impl Known {
+impl CachedFile {
     fn new(content: &Content, now: SystemTime, seen: u64) -> Self {
         let stamp = content.meta.stamp;
         // A file of the kernel does not tell its size, nor when it changes.
         let ordinary = content.length == stamp.size && stamp.size > 0;
-        let settled = ordinary && now.duration_since(stamp.changed).is_ok_and(|age| age > SETTLED);
+        let settled =
+            ordinary && now.duration_since(stamp.changed).is_ok_and(|age| age > SETTLE_PERIOD);
         let (length, secret) = (content.length, content.secret);
         Self { stamp, settled, content: content.hash, length, secret, loaded: None, seen }
     }
 }
 
-fn facts(content: Hash, meta: &Meta, found: &Found, accounts: &Accounts) -> FileFacts {
+fn facts(content: Hash, meta: &Meta, found: &WalkEntry, accounts: &Accounts) -> FileFacts {
     FileFacts {
         content,
         mode: meta.mode,

@@ -1,58 +1,58 @@
-//! What the operator says about a node's configuration, read once and checked as a whole.
+//! Parses and validates the scan settings.
 
 use std::path::PathBuf;
 
 use crate::normalise::{Rules, Variables};
 use crate::patterns::Patterns;
 
-/// What the operator wrote, as text.
+/// The scan settings as configured, before validation.
 #[derive(Clone, Debug)]
-pub struct Wanted {
-    /// Patterns of files; one that begins with `!` takes out what it matches.
+pub struct RawScanSettings {
+    /// Glob patterns of the files to scan. A pattern that starts with `!` excludes its matches.
     pub files: Vec<String>,
-    /// Regular expressions of lines to drop before hashing.
+    /// Regular expressions of the lines to ignore when hashing.
     pub ignore: Vec<String>,
-    /// Patterns of files whose content never travels.
+    /// Glob patterns of the files whose content is never transmitted.
     pub digest_only: Vec<String>,
-    /// The file in which the balancer leaves its process id. `None`: what is on disk is taken to
-    /// be applied.
+    /// The load balancer's pid file. With `None`, the files on disk are assumed to be loaded.
     pub pid_file: Option<PathBuf>,
-    /// This node's name and links.
+    /// This node's name and link addresses.
     pub variables: Variables,
 }
 
-/// What the operator says about a node's configuration.
+/// Validated and compiled scan settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The files to look for.
+    /// The files to scan.
     pub files: Patterns,
-    /// The lines that are not compared.
+    /// The rules that select the lines to ignore.
     pub rules: Rules,
-    /// The files whose content never travels.
+    /// The files whose content is never transmitted.
     pub digest_only: Patterns,
-    /// The balancer's pid file.
+    /// The load balancer's pid file.
     pub pid_file: Option<PathBuf>,
-    /// This node's name: what could not be read differs from every other node's by it.
+    /// This node's name. It is hashed into unreadable entries, so that they never match another node's.
     pub node: String,
 }
 
-/// Something wrong in what the operator wrote.
+/// An invalid scan setting.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Mistake {
-    /// The key: `files`, `ignore`, `digest_only` or `applied.pid_file`.
+pub struct ScanSettingsError {
+    /// The configuration key: `files`, `ignore`, `digest_only` or `applied.pid_file`.
     pub key: &'static str,
-    /// Its place, where the key is a list.
+    /// The index of the invalid element, if the value is a list.
     pub index: Option<usize>,
-    /// What is wrong and what would be right.
-    pub sentence: String,
+    /// The problem and its remedy.
+    pub message: String,
 }
 
 impl Settings {
-    /// Reads what the operator wrote. It looks at the text alone, so it can be done on any machine.
+    /// Validates and compiles the settings. It does not access the file system, so it works on any machine.
     ///
     /// # Errors
-    /// Every mistake, at once.
-    pub fn parse(wanted: &Wanted) -> Result<Self, Vec<Mistake>> {
+    ///
+    /// All invalid settings.
+    pub fn parse(wanted: &RawScanSettings) -> Result<Self, Vec<ScanSettingsError>> {
         let mut mistakes = Vec::new();
         let files = checked("files", Patterns::parse(&wanted.files), &mut mistakes);
         let rules = Rules::parse(&wanted.ignore, &wanted.variables);
@@ -62,8 +62,8 @@ impl Settings {
         if let Some(path) = &wanted.pid_file
             && !path.is_absolute()
         {
-            let sentence = format!("`{}` is not an absolute path", path.display());
-            mistakes.push(Mistake { key: "applied.pid_file", index: None, sentence });
+            let message = format!("`{}` is not an absolute path", path.display());
+            mistakes.push(ScanSettingsError { key: "applied.pid_file", index: None, message });
         }
         if !mistakes.is_empty() {
             return Err(mistakes);
@@ -77,10 +77,10 @@ impl Settings {
 fn checked<T: Default>(
     key: &'static str,
     parsed: Result<T, Vec<(usize, String)>>,
-    mistakes: &mut Vec<Mistake>,
+    mistakes: &mut Vec<ScanSettingsError>,
 ) -> T {
     parsed.unwrap_or_else(|found| {
-        let mistake = |(index, sentence)| Mistake { key, index: Some(index), sentence };
+        let mistake = |(index, message)| ScanSettingsError { key, index: Some(index), message };
         mistakes.extend(found.into_iter().map(mistake));
         T::default()
     })
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn every_mistake_of_every_key_is_told_at_once() {
-        let wanted = Wanted {
+        let wanted = RawScanSettings {
             files: vec!["/etc/nginx/**/*".to_owned(), "nginx.conf".to_owned()],
             ignore: vec!["(".to_owned()],
             digest_only: vec!["*.pem".to_owned()],

@@ -1,4 +1,4 @@
-//! What the file system says about a file without its content being read.
+//! File metadata, used to detect changes without reading the content.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;

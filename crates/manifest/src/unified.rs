@@ -1,8 +1,7 @@
-//! The differences line by line, as a document: what `vipward diff NODE --json` prints, and what
-//! [`crate::paint`] makes text of.
+//! The line-by-line diff of two nodes, which `vipward diff NODE --json` prints and [`DiffDocument::render`]
+//! formats.
 //!
-//! Lines that a rule drops are not compared, so they are not shown either: only counted. Line
-//! numbers are those of the files as they are.
+//! Ignored lines are counted but not shown. Line numbers refer to the original files.
 
 use std::time::{Duration, Instant};
 
@@ -11,159 +10,158 @@ use similar::{Algorithm, DiffOp, capture_diff_slices_deadline, group_diff_ops};
 
 use crate::lines::{lines, split_break};
 use crate::printable::printable_bytes;
-use crate::{Aspect, Difference, Kind, Rules};
+use crate::{Aspect, Difference, DifferenceKind, Rules};
 
 /// Unchanged lines shown around a change.
 const CONTEXT: usize = 3;
-/// A content beyond this is not diffed. It is far beyond what a person reads.
-const LARGEST: usize = 4 << 20;
-/// Most lines shown of one entry.
-const MOST_LINES: usize = 2_000;
-/// Most lines shown of a document.
-const MOST_LINES_IN_ALL: usize = 20_000;
-/// Time for one entry; after that the diff gets coarser, but stays right.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// The maximum size in bytes of content that is diffed, far more than a person would read.
+const MAX_CONTENT_SIZE: usize = 4 << 20;
+/// The maximum number of lines shown for one entry.
+const MAX_ENTRY_LINES: usize = 2_000;
+/// The maximum number of lines shown in a document.
+const MAX_DOCUMENT_LINES: usize = 20_000;
+/// The time limit for diffing one entry. After it, the diff is coarser but still correct.
+const DIFF_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// All differences between two nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct DiffDocument {
-    /// The node that was asked.
+    /// The name of the local node, which received the request.
     pub here: String,
-    /// The node that it compared itself with.
+    /// The name of the peer that it was compared with.
     pub there: String,
-    /// Whether nothing differs.
+    /// Whether the nodes are in sync.
     pub equal: bool,
-    /// What differs, in the order of the entries' names.
+    /// The differing entries, sorted by name.
     pub entries: Vec<EntryDiff>,
 }
 
-/// One entry that differs.
+/// The diff of one entry.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct EntryDiff {
-    /// The entry, and in what it differs.
+    /// The entry's name and the way in which it differs.
     #[serde(flatten)]
     pub difference: Difference,
-    /// The same in one sentence.
+    /// A one-sentence summary of `difference`.
     pub sentence: String,
-    /// Its content.
+    /// The diff of the entry's content.
     pub content: ContentDiff,
 }
 
-/// What is to be shown of two contents.
+/// The result of comparing an entry's content on two nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "shown")]
 pub enum ContentDiff {
-    /// Nothing: it is compared by its hash alone.
+    /// The entry is digest-only, so its content is not shown.
     Hidden,
-    /// Nothing: the contents are the same, but for lines that are not compared.
+    /// The contents are equal except for ignored lines.
     Same,
-    /// The lines that differ, and some around them.
+    /// The differing lines, with context.
     Lines {
-        /// In order.
+        /// The hunks, in file order.
         hunks: Vec<Hunk>,
-        /// How many lines of this node are not compared.
+        /// The number of ignored lines on the local node.
         ignored_here: usize,
-        /// How many of the other node.
+        /// The number of ignored lines on the peer.
         ignored_there: usize,
-        /// How many further lines are not shown, because there are too many.
+        /// The number of lines omitted because of the output limit.
         left_out: usize,
     },
-    /// Binary contents that differ.
+    /// The contents differ, and at least one is binary.
     Binary {
-        /// Size in bytes on this node.
+        /// The size in bytes on the local node, if the entry exists there.
         here: Option<u64>,
-        /// On the other.
+        /// The size in bytes on the peer, if the entry exists there.
         there: Option<u64>,
     },
-    /// Contents that are too large to be shown.
+    /// The contents are too large to diff.
     TooLarge {
-        /// Size in bytes on this node.
+        /// The size in bytes on the local node, if the entry exists there.
         here: Option<u64>,
-        /// On the other.
+        /// The size in bytes on the peer, if the entry exists there.
         there: Option<u64>,
     },
-    /// A content that could not be had, and why.
+    /// The content could not be obtained from one of the nodes.
     Unavailable {
-        /// In one sentence.
+        /// The reason, in one sentence.
         why: String,
     },
 }
 
-/// Lines that belong together. Numbers count from 1, as in a unified diff; a side without lines
-/// has the number of the line before.
+/// A hunk of a unified diff. Line numbers start at 1; a side without lines has the number of the preceding line.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Hunk {
-    /// Number of the first line on this node.
+    /// The number of the first line on the local node.
     pub here_start: usize,
-    /// Number of the first line on the other.
+    /// The number of the first line on the peer.
     pub there_start: usize,
-    /// The lines.
+    /// The changed lines and their context.
     pub lines: Vec<HunkLine>,
 }
 
 /// One line of a hunk. Its text is safe to print.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct HunkLine {
-    /// Where it is.
+    /// The node or nodes that have the line.
     pub side: Side,
-    /// Its text, without the line break, control characters shown as escapes.
+    /// The line without its line break, with control characters escaped.
     pub text: String,
-    /// It is the last of a file that does not end with a line break.
+    /// Whether this is the last line of a file without a final line break.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unended: bool,
 }
 
-/// On which node a line is.
+/// The node or nodes that have a line.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Side {
-    /// On both.
+    /// Both nodes: a context line.
     Both,
-    /// On this node only.
+    /// Only the local node.
     Here,
-    /// On the other only.
+    /// Only the peer.
     There,
 }
 
-/// The contents of an entry, as far as they could be had; none on a side that has no such entry.
+/// An entry's content on both nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
-    /// On this node.
+    /// The content on the local node. `None` if it lacks the entry.
     pub here: Option<Vec<u8>>,
-    /// On the other.
+    /// The content on the peer. `None` if it lacks the entry.
     pub there: Option<Vec<u8>>,
 }
 
-/// The two nodes of a document, and their rules.
-pub struct Nodes<'a> {
-    /// This node's name.
+/// The names and `ignore` rules of the two nodes in a diff.
+pub struct DiffNodes<'a> {
+    /// The local node's name.
     pub here: &'a str,
-    /// The other node's.
+    /// The peer's name.
     pub there: &'a str,
-    /// Which lines this node drops.
+    /// The local node's `ignore` rules.
     pub own: &'a Rules,
-    /// Which lines the other drops: the same rules with its own variables.
+    /// The same rules, compiled with the peer's variables.
     pub theirs: &'a Rules,
 }
 
 impl DiffDocument {
-    /// A document without entries yet: the nodes are equal.
+    /// Creates an empty document, which reports the nodes as in sync.
     #[must_use]
-    pub fn new(nodes: &Nodes<'_>) -> Self {
+    pub fn new(nodes: &DiffNodes<'_>) -> Self {
         let (here, there) = (nodes.here.to_owned(), nodes.there.to_owned());
         Self { here, there, equal: true, entries: Vec::new() }
     }
 
-    /// Adds what differs in an entry. `contents` is an error in one sentence where one of them
-    /// was wanted (see [`Difference::wants_content`]) and could not be had.
+    /// Adds a differing entry. `contents` is a one-sentence error if content was needed (see
+    /// [`Difference::wants_content`]) but could not be obtained.
     pub fn add(
         &mut self,
-        nodes: &Nodes<'_>,
+        nodes: &DiffNodes<'_>,
         difference: Difference,
         contents: Result<Contents, String>,
     ) {
         let shown: usize = self.entries.iter().map(|entry| entry.content.line_count()).sum();
-        let room = MOST_LINES.min(MOST_LINES_IN_ALL.saturating_sub(shown));
+        let room = MAX_ENTRY_LINES.min(MAX_DOCUMENT_LINES.saturating_sub(shown));
         let content = match contents {
             _ if difference.is_hidden() => ContentDiff::Hidden,
             Ok(contents) => diff(nodes, &contents, room),
@@ -176,18 +174,18 @@ impl DiffDocument {
 }
 
 impl Difference {
-    /// Whether it is compared by its hash alone.
+    /// Whether the entry is digest-only, so that no details are shown.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
-        matches!(&self.kind, Kind::Differs(aspects) if aspects.contains(&Aspect::Hidden))
+        matches!(&self.kind, DifferenceKind::Differs(aspects) if aspects.contains(&Aspect::Hidden))
     }
 
-    /// Whether its contents, on the sides that have the entry, help to show it.
+    /// Whether showing the difference requires the content from the nodes that have the entry.
     #[must_use]
     pub fn wants_content(&self) -> bool {
         match &self.kind {
-            Kind::OnlyHere | Kind::OnlyThere => true,
-            Kind::Differs(aspects) => {
+            DifferenceKind::OnlyHere | DifferenceKind::OnlyThere => true,
+            DifferenceKind::Differs(aspects) => {
                 let shows =
                     |aspect: &Aspect| matches!(aspect, Aspect::Content | Aspect::Removed { .. });
                 aspects.iter().any(shows)
@@ -244,7 +242,7 @@ fn compared<'a>(content: &'a [u8], rules: &Rules) -> (Vec<Numbered<'a>>, usize) 
 
 // The diff's deadline is of the library's making; nothing is decided by it.
 #[allow(clippy::disallowed_methods)]
-fn diff(nodes: &Nodes<'_>, contents: &Contents, room: usize) -> ContentDiff {
+fn diff(nodes: &DiffNodes<'_>, contents: &Contents, room: usize) -> ContentDiff {
     let size = |content: &Option<Vec<u8>>| content.as_ref().map(|content| content.len() as u64);
     let (here_size, there_size) = (size(&contents.here), size(&contents.there));
     let here = contents.here.as_deref().unwrap_or_default();
@@ -255,7 +253,7 @@ fn diff(nodes: &Nodes<'_>, contents: &Contents, room: usize) -> ContentDiff {
     if here.contains(&0) || there.contains(&0) {
         return ContentDiff::Binary { here: here_size, there: there_size };
     }
-    if here.len() > LARGEST || there.len() > LARGEST {
+    if here.len() > MAX_CONTENT_SIZE || there.len() > MAX_CONTENT_SIZE {
         return ContentDiff::TooLarge { here: here_size, there: there_size };
     }
     let (here, ignored_here) = compared(here, nodes.own);
@@ -263,7 +261,7 @@ fn diff(nodes: &Nodes<'_>, contents: &Contents, room: usize) -> ContentDiff {
     if here == there {
         return ContentDiff::Same;
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DIFF_TIMEOUT;
     let operations = capture_diff_slices_deadline(Algorithm::Myers, &here, &there, Some(deadline));
     let mut room = room;
     let mut left_out = 0;

@@ -1,4 +1,4 @@
-//! What a person sees of two contents.
+//! Tests of the diff as it is shown to the operator.
 
 use super::*;
 use crate::{EntryName, Variables};
@@ -9,9 +9,9 @@ fn rules() -> Rules {
     Rules::parse(&["^#node".to_owned()], &variables).unwrap()
 }
 
-fn document(kind: Kind, here: Option<&[u8]>, there: Option<&[u8]>) -> DiffDocument {
+fn document(kind: DifferenceKind, here: Option<&[u8]>, there: Option<&[u8]>) -> DiffDocument {
     let rules = rules();
-    let nodes = Nodes { here: "lb-a", there: "lb-b", own: &rules, theirs: &rules };
+    let nodes = DiffNodes { here: "lb-a", there: "lb-b", own: &rules, theirs: &rules };
     let mut document = DiffDocument::new(&nodes);
     let name = EntryName::File("/etc/nginx/nginx.conf".to_owned());
     let contents = Contents { here: here.map(<[u8]>::to_vec), there: there.map(<[u8]>::to_vec) };
@@ -20,7 +20,7 @@ fn document(kind: Kind, here: Option<&[u8]>, there: Option<&[u8]>) -> DiffDocume
 }
 
 fn content(here: &[u8], there: &[u8]) -> DiffDocument {
-    document(Kind::Differs(vec![Aspect::Content]), Some(here), Some(there))
+    document(DifferenceKind::Differs(vec![Aspect::Content]), Some(here), Some(there))
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn shows_a_unified_diff_with_the_nodes_names() {
     let found =
         content(b"a\nb\nc\nd\nworkers 2;\ne\nf\ng\nh\n", b"a\nb\nc\nd\nworkers 4;\ne\nf\ng\nh");
     assert_eq!(
-        found.paint(false),
+        found.render(false),
         "file /etc/nginx/nginx.conf differs: content\n\
          --- lb-a:/etc/nginx/nginx.conf\n\
          +++ lb-b:/etc/nginx/nginx.conf\n\
@@ -42,7 +42,7 @@ fn lines_that_are_not_compared_are_counted_and_keep_their_numbers() {
     let found = content(b"#node lb-a\n#node x\na\n", b"#node lb-b\nb\n");
     assert!(
         found
-            .paint(false)
+            .render(false)
             .ends_with("@@ -3,1 +2,1 @@\n-a\n+b\n(not compared: 2 lines on lb-a, 1 on lb-b)\n")
     );
     // Then nothing but them: the same.
@@ -54,41 +54,41 @@ fn lines_that_are_not_compared_are_counted_and_keep_their_numbers() {
 
 #[test]
 fn a_file_on_one_side_is_shown_whole() {
-    let found = document(Kind::OnlyThere, None, Some(b"a\nb\n"));
+    let found = document(DifferenceKind::OnlyThere, None, Some(b"a\nb\n"));
     assert_eq!(
-        found.paint(false),
+        found.render(false),
         "file /etc/nginx/nginx.conf is only on lb-b\n\
          --- /dev/null\n+++ lb-b:/etc/nginx/nginx.conf\n@@ -0,0 +1,2 @@\n+a\n+b\n"
     );
-    let found = document(Kind::OnlyHere, Some(b"a\nb\n"), None);
-    assert!(found.paint(false).ends_with("+++ /dev/null\n@@ -1,2 +0,0 @@\n-a\n-b\n"));
+    let found = document(DifferenceKind::OnlyHere, Some(b"a\nb\n"), None);
+    assert!(found.render(false).ends_with("+++ /dev/null\n@@ -1,2 +0,0 @@\n-a\n-b\n"));
 }
 
 #[test]
 fn binary_and_huge_contents_show_their_sizes() {
     let found = content(b"\0\x01\x02", b"\0");
     assert!(
-        found.paint(false).ends_with("binary contents differ: 3 bytes on lb-a, 1 bytes on lb-b\n")
+        found.render(false).ends_with("binary contents differ: 3 bytes on lb-a, 1 bytes on lb-b\n")
     );
-    let found = content(&vec![b'a'; LARGEST + 1], b"b");
-    assert!(found.paint(false).contains("too large to be shown: 4194305 bytes on lb-a"));
+    let found = content(&vec![b'a'; MAX_CONTENT_SIZE + 1], b"b");
+    assert!(found.render(false).contains("too large to be shown: 4194305 bytes on lb-a"));
 }
 
 #[test]
 fn digest_only_says_differs_and_no_more() {
-    let hidden = Kind::Differs(vec![Aspect::Hidden]);
+    let hidden = DifferenceKind::Differs(vec![Aspect::Hidden]);
     let found = document(hidden, Some(b"secret"), Some(b"other"));
-    assert_eq!(found.paint(true).matches("secret").count(), 0);
-    assert_eq!(found.paint(false), "file /etc/nginx/nginx.conf differs\n");
+    assert_eq!(found.render(true).matches("secret").count(), 0);
+    assert_eq!(found.render(false), "file /etc/nginx/nginx.conf differs\n");
     assert!(!serde_json::to_string(&found).unwrap().contains("secret"));
 }
 
 #[test]
 fn a_mode_has_lines_of_its_own() {
     let mode = Aspect::Mode { here: 0o644, there: 0o600 };
-    let found = document(Kind::Differs(vec![mode]), Some(b"a"), Some(b"a"));
+    let found = document(DifferenceKind::Differs(vec![mode]), Some(b"a"), Some(b"a"));
     assert_eq!(
-        found.paint(false),
+        found.render(false),
         "file /etc/nginx/nginx.conf differs: mode 0644 on lb-a, 0600 on lb-b\n\
          -mode 0644\n+mode 0600\n"
     );
@@ -97,14 +97,14 @@ fn a_mode_has_lines_of_its_own() {
 #[test]
 fn what_a_peer_sent_never_reaches_the_terminal_raw() {
     let found = content(b"a\n", b"\x1b]0;owned\x07\n\x1b[31mb\n\xe2\x80\xaec\n");
-    let (plain, coloured) = (found.paint(false), found.paint(true));
+    let (plain, coloured) = (found.render(false), found.render(true));
     assert!(plain.contains("+\\x1b]0;owned\\x07\n"));
     assert!(!plain.chars().any(|character| character.is_control() && character != '\n'));
     assert!(!coloured.contains("\x1b]") && coloured.contains("\x1b[32m+\\x1b]0;"));
     // Neither does a document that was made elsewhere.
     let mut forged = found;
     forged.entries[0].sentence = "\x1b[2J".to_owned();
-    assert!(!forged.paint(false).contains('\x1b'));
+    assert!(!forged.render(false).contains('\x1b'));
 }
 
 #[test]
@@ -112,8 +112,8 @@ fn the_output_is_bounded() {
     let here: String = (0..50_000).map(|number| format!("{number}\n")).collect();
     let there: String = (0..50_000).map(|number| format!("{number}x\n")).collect();
     let found = content(here.as_bytes(), there.as_bytes());
-    assert_eq!(found.entries[0].content.line_count(), MOST_LINES);
-    assert!(found.paint(false).contains("… 98000 more lines are not shown"));
+    assert_eq!(found.entries[0].content.line_count(), MAX_ENTRY_LINES);
+    assert!(found.render(false).contains("… 98000 more lines are not shown"));
 }
 
 #[test]

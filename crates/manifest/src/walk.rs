@@ -1,9 +1,8 @@
-//! Finds the files that the patterns name, and reads nothing of them.
+//! Finds the files that match the patterns, without reading them.
 //!
-//! Symbolic links are followed, to files and to directories: what the balancer would read is what
-//! is compared. A link that leads to a directory, or nowhere, is an entry of its own as well, so
-//! that where it leads is compared and shown. Everything is bounded, and what lies beyond a bound
-//! is a problem with a name.
+//! Symbolic links to files and directories are followed, so that the comparison covers what the load balancer would
+//! read. A dangling link or a link to a directory is also an entry, so that its target is compared and shown. The
+//! walk is bounded, and an exceeded limit is reported as an entry with a `problem`.
 
 use std::io;
 use std::path::Path;
@@ -14,34 +13,34 @@ use walkdir::{DirEntry, WalkDir};
 use crate::patterns::Patterns;
 use crate::stamp::Meta;
 
-/// The most names that are looked at, files or not, until the patterns are said to be too wide.
-const MOST_NAMES: usize = 200_000;
-/// How deep below the fixed beginning of a pattern.
-const DEEPEST: usize = 32;
+/// The maximum number of directory entries to visit before the patterns are reported as too broad.
+const MAX_VISITED: usize = 200_000;
+/// The maximum depth below a pattern's fixed directory.
+const MAX_DEPTH: usize = 32;
 
 /// What was found.
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
     /// By path.
-    pub(crate) found: Vec<Found>,
+    pub(crate) found: Vec<WalkEntry>,
     /// Something could not be looked at: what is not among the found may be there all the same.
     pub(crate) partial: bool,
     names: usize,
     most: usize,
 }
 
-/// A path that is an entry.
+/// A path that becomes a manifest entry.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct WalkEntry {
     pub(crate) path: String,
     /// If it is a symbolic link: its text, and the link's own facts.
     pub(crate) link: Option<Box<(String, Meta)>>,
-    pub(crate) end: End,
+    pub(crate) end: Resolved,
 }
 
-/// What a path leads to.
+/// The object that a path resolves to.
 #[derive(Debug)]
-pub(crate) enum End {
+pub(crate) enum Resolved {
     /// A file with a content.
     File(Meta),
     /// Something without one, and what it is.
@@ -66,7 +65,7 @@ pub(crate) fn walk(patterns: &Patterns, most: usize) -> Walk {
 fn entries(root: &Path) -> walkdir::IntoIter {
     // Each directory on the way down is kept open: otherwise a whole listing would be kept in
     // memory instead, however long.
-    WalkDir::new(root).follow_links(true).max_depth(DEEPEST).max_open(DEEPEST + 1).into_iter()
+    WalkDir::new(root).follow_links(true).max_depth(MAX_DEPTH).max_open(MAX_DEPTH + 1).into_iter()
 }
 
 /// Tells each directory in which something may match, and each directory that a link leads to.
@@ -77,7 +76,7 @@ pub(crate) fn directories(patterns: &Patterns, mut tell: impl FnMut(&Path) -> bo
         let mut names = 0;
         while let Some(entry) = entries.next() {
             names += 1;
-            if names > MOST_NAMES {
+            if names > MAX_VISITED {
                 return;
             }
             // What cannot be entered cannot be watched; the walk for the manifest says so.
@@ -105,8 +104,8 @@ impl Walk {
         let mut entries = entries(root);
         while let Some(entry) = entries.next() {
             self.names += 1;
-            if self.names > MOST_NAMES {
-                let sentence = format!("there are more than {MOST_NAMES} names to look at");
+            if self.names > MAX_VISITED {
+                let sentence = format!("there are more than {MAX_VISITED} names to look at");
                 return self.stop(root, &sentence);
             }
             if self.found.len() >= self.most {
@@ -121,9 +120,9 @@ impl Walk {
                         entries.skip_current_dir();
                     }
                     self.entry(&entry, patterns);
-                    if enter && entry.depth() == DEEPEST {
+                    if enter && entry.depth() == MAX_DEPTH {
                         let sentence = format!(
-                            "it is deeper than {DEEPEST} directories below {}",
+                            "it is deeper than {MAX_DEPTH} directories below {}",
                             root.display()
                         );
                         self.problem(entry.path(), sentence);
@@ -152,11 +151,11 @@ impl Walk {
         };
         use std::os::unix::fs::FileTypeExt as _;
         let end = match kind {
-            kind if kind.is_file() => End::File(meta),
-            kind if kind.is_dir() => End::Other("a directory", meta),
-            kind if kind.is_fifo() => End::Other("a named pipe", meta),
-            kind if kind.is_socket() => End::Other("a socket", meta),
-            _ => End::Other("a device", meta),
+            kind if kind.is_file() => Resolved::File(meta),
+            kind if kind.is_dir() => Resolved::Other("a directory", meta),
+            kind if kind.is_fifo() => Resolved::Other("a named pipe", meta),
+            kind if kind.is_socket() => Resolved::Other("a socket", meta),
+            _ => Resolved::Other("a device", meta),
         };
         self.found(entry.path(), linked, end);
     }
@@ -175,7 +174,7 @@ impl Walk {
                 // One that leads back to a directory above it adds nothing below itself.
                 let kind = if leads_back { "a directory" } else { "nothing" };
                 if patterns.matches(path) {
-                    self.found(path, true, End::Other(kind, Meta::from(&metadata)));
+                    self.found(path, true, Resolved::Other(kind, Meta::from(&metadata)));
                 }
             }
             Ok(_) => {}  // It was away for a moment; the change makes for another scan.
@@ -185,29 +184,29 @@ impl Walk {
 
     fn problem(&mut self, path: &Path, sentence: String) {
         self.partial = true;
-        self.found(path, false, End::Problem(sentence));
+        self.found(path, false, Resolved::Problem(sentence));
     }
 
-    fn found(&mut self, path: &Path, linked: bool, end: End) {
+    fn found(&mut self, path: &Path, linked: bool, end: Resolved) {
         let Some(text) = path.to_str() else {
             let sentence =
                 "its name is not UTF-8: rename it, or leave it out by a pattern with `!`";
             let path = path.as_os_str().as_encoded_bytes().escape_ascii().to_string();
-            return self.found.push(Found {
+            return self.found.push(WalkEntry {
                 path,
                 link: None,
-                end: End::Problem(sentence.to_owned()),
+                end: Resolved::Problem(sentence.to_owned()),
             });
         };
         let link = match linked.then(|| link(path).map(Box::new)).transpose() {
             Ok(link) => link,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return,
             Err(error) => {
-                let end = End::Problem(format!("the link could not be read: {error}"));
-                return self.found.push(Found { path: text.to_owned(), link: None, end });
+                let end = Resolved::Problem(format!("the link could not be read: {error}"));
+                return self.found.push(WalkEntry { path: text.to_owned(), link: None, end });
             }
         };
-        self.found.push(Found { path: text.to_owned(), link, end });
+        self.found.push(WalkEntry { path: text.to_owned(), link, end });
     }
 }
 

@@ -1,11 +1,9 @@
-//! Says when something may have changed in what the patterns name, so that nobody has to wait for
-//! the next periodic scan. What changed is the scan's business.
+//! Watches for changes with inotify, so that a scan can run before the next periodic one. The scan determines what
+//! changed.
 //!
-//! Directories are watched, not files. All are looked up again after every change, before it is
-//! told: whatever is made in a new directory before it is watched, the scan that follows sees.
-//! Where the kernel gives no more watches, or not for this file system's changes (a network file
-//! system tells those of other machines nowhere), periodic scans remain: the surroundings must do
-//! them in any case.
+//! Directories are watched, not files. The watches are refreshed before each change is reported, so the following
+//! scan sees any file created in a new directory before its watch existed. Callers must still scan periodically:
+//! the kernel can run out of watches, and network file systems do not report changes made by other machines.
 
 use std::collections::HashSet;
 use std::mem::MaybeUninit;
@@ -21,106 +19,109 @@ use rustix::time::Timespec;
 use crate::patterns::Patterns;
 use crate::walk::directories;
 
-/// The most directories that are watched; a watch costs the kernel a kilobyte.
-const MOST: usize = 10_000;
-/// A change is told when nothing more has changed for so long,
-const QUIET: Duration = Duration::from_millis(50);
-/// or after so many times of that.
-const PATIENCE: usize = 10;
+/// The maximum number of watched directories. Each watch uses a kilobyte of kernel memory.
+const MAX_WATCHES: usize = 10_000;
+/// A change is reported once no further event has arrived for this long.
+const DEBOUNCE_PERIOD: Duration = Duration::from_millis(50);
+/// The maximum number of debounce periods by which a report is delayed.
+const MAX_DEBOUNCE_PERIODS: usize = 10;
 
-/// What the kernel tells changes by. To be opened before any socket: when a process is killed, Linux
-/// closes its newest descriptors first, and takes milliseconds for one with watches. Peers learn of
-/// the death when the listeners are closed.
+/// An inotify descriptor for a [`Watch`].
+///
+/// Open it before any socket. When a process is killed, Linux closes its newest descriptors first, and closing one
+/// with watches takes milliseconds. Peers detect the crash only when the listeners are closed.
 #[derive(Debug)]
-pub struct Notifier(Result<OwnedFd, Errno>);
+pub struct InotifyHandle(Result<OwnedFd, Errno>);
 
-impl Notifier {
-    /// Opens it. Without one nothing is ever seen, and the [`Watch`] says so.
+impl InotifyHandle {
+    /// Opens the descriptor. If that fails, the [`Watch`] detects nothing and [`Watch::limitation`] explains why.
     #[must_use]
     pub fn open() -> Self {
         Self(inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC))
     }
 }
 
-/// Watches the directories in which something may match.
+/// Watches the directories that can contain files matching the patterns.
 #[derive(Debug)]
 pub struct Watch {
     patterns: Patterns,
     inotify: Option<OwnedFd>,
     watched: HashSet<i32>,
-    limited: Option<String>,
+    limitation: Option<String>,
 }
 
-/// What a [`Watch`] has seen.
+/// The result of [`Watch::wait`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Seen {
-    /// Something changed: look again.
+pub enum WatchOutcome {
+    /// Something changed, so the caller should scan again.
     Change,
-    /// Nothing, in the time given.
+    /// No change was detected.
     Nothing,
 }
 
 impl Watch {
-    /// Begins to watch. It always works, if need be as one that never sees anything and says so.
+    /// Starts watching. Never fails: problems are reported by [`Self::limitation`].
     #[must_use]
-    pub fn new(patterns: Patterns, notifier: Notifier) -> Self {
-        let (inotify, limited) = match notifier.0 {
+    pub fn new(patterns: Patterns, notifier: InotifyHandle) -> Self {
+        let (inotify, limitation) = match notifier.0 {
             Ok(inotify) => (Some(inotify), None),
             Err(error) => (None, Some(limit("watch files", error))),
         };
-        let mut watch = Self { patterns, inotify, watched: HashSet::new(), limited };
+        let mut watch = Self { patterns, inotify, watched: HashSet::new(), limitation };
         watch.look_up();
         watch
     }
 
-    /// Watches for other patterns from now on.
-    pub fn follow(&mut self, patterns: Patterns) {
+    /// Replaces the patterns to watch.
+    pub fn set_patterns(&mut self, patterns: Patterns) {
         self.patterns = patterns;
         self.look_up();
     }
 
-    /// Waits for a change. Changes at about the same time are one.
-    pub fn wait(&mut self, timeout: Duration) -> Seen {
+    /// Blocks until a change or the timeout. Changes in quick succession are reported once.
+    pub fn wait(&mut self, timeout: Duration) -> WatchOutcome {
         let Some(inotify) = &self.inotify else {
             std::thread::sleep(timeout);
-            return Seen::Nothing;
+            return WatchOutcome::Nothing;
         };
         if !is_readable(inotify, timeout) {
-            return Seen::Nothing;
+            return WatchOutcome::Nothing;
         }
-        let mut patience = PATIENCE;
+        let mut periods_left = MAX_DEBOUNCE_PERIODS;
         let mut seen = drain(inotify);
-        while patience > 0 && is_readable(inotify, QUIET) {
+        while periods_left > 0 && is_readable(inotify, DEBOUNCE_PERIOD) {
             seen |= drain(inotify);
-            patience -= 1;
+            periods_left -= 1;
         }
         if !seen {
-            return Seen::Nothing; // Only that a watch of ours has ended.
+            return WatchOutcome::Nothing; // Only that a watch of ours has ended.
         }
         self.look_up();
-        Seen::Change
+        WatchOutcome::Change
     }
 
-    /// Why changes may go unseen until the next periodic scan, if they may.
+    /// The reason, if any, why changes can go undetected until the next periodic scan.
     #[must_use]
-    pub fn limited(&self) -> Option<&str> {
-        self.limited.as_deref()
+    pub fn limitation(&self) -> Option<&str> {
+        self.limitation.as_deref()
     }
 
     /// Watches all directories of now, and no others.
     fn look_up(&mut self) {
         let Some(inotify) = &self.inotify else { return };
         let mut watched = HashSet::new();
-        let mut limited = None;
+        let mut limitation = None;
         let mut watch = |directory: &Path, events: WatchFlags| {
-            if watched.len() >= MOST {
-                limited = Some(format!("more than {MOST} directories match: some are not watched"));
+            if watched.len() >= MAX_WATCHES {
+                limitation = Some(format!(
+                    "more than {MAX_WATCHES} directories match: some are not watched"
+                ));
                 return false;
             }
             match inotify::add_watch(inotify, directory, events) {
                 Ok(number) => drop(watched.insert(number)),
                 Err(Errno::NOSPC | Errno::NOMEM) => {
-                    limited = Some(limit("watch more directories", Errno::NOSPC));
+                    limitation = Some(limit("watch more directories", Errno::NOSPC));
                     return false;
                 }
                 // It is gone, or not readable: the scan says so.
@@ -143,7 +144,7 @@ impl Watch {
             let _ = inotify::remove_watch(inotify, *gone);
         }
         self.watched = watched;
-        self.limited = limited;
+        self.limitation = limitation;
     }
 }
 
@@ -215,8 +216,8 @@ mod tests {
         fn watch(&self, patterns: &[&str]) -> Watch {
             let patterns = patterns.iter().map(|name| self.path(name).display().to_string());
             let patterns = Patterns::parse(&patterns.collect::<Vec<_>>()).unwrap();
-            let watch = Watch::new(patterns, Notifier::open());
-            assert_eq!(watch.limited(), None);
+            let watch = Watch::new(patterns, InotifyHandle::open());
+            assert_eq!(watch.limitation(), None);
             watch
         }
     }
@@ -242,11 +243,11 @@ mod tests {
             ("removed", &|| fs::remove_file(path("conf/new/deeper/d")).unwrap()),
             ("all removed", &|| fs::remove_dir_all(path("conf")).unwrap()),
         ];
-        assert_eq!(watch.wait(NOW), Seen::Nothing);
+        assert_eq!(watch.wait(NOW), WatchOutcome::Nothing);
         for (what, change) in changes {
             change();
-            assert_eq!(watch.wait(SOON), Seen::Change, "{what}");
-            assert_eq!(watch.wait(NOW), Seen::Nothing, "{what}, once");
+            assert_eq!(watch.wait(SOON), WatchOutcome::Change, "{what}");
+            assert_eq!(watch.wait(NOW), WatchOutcome::Nothing, "{what}, once");
         }
     }
 
@@ -256,10 +257,10 @@ mod tests {
         let mut watch = tree.watch(&["etc/nginx/**/*"]);
         for name in ["etc", "etc/nginx", "etc/nginx/conf.d"] {
             fs::create_dir(tree.path(name)).unwrap();
-            assert_eq!(watch.wait(SOON), Seen::Change, "{name}");
+            assert_eq!(watch.wait(SOON), WatchOutcome::Change, "{name}");
         }
         fs::write(tree.path("etc/nginx/conf.d/a"), "a").unwrap();
-        assert_eq!(watch.wait(SOON), Seen::Change);
+        assert_eq!(watch.wait(SOON), WatchOutcome::Change);
     }
 
     #[test]
@@ -274,7 +275,7 @@ mod tests {
         let mut watch = tree.watch(&["enabled/**/*"]);
         for name in ["available/a", "modules/b"] {
             fs::write(tree.path(name), "b").unwrap();
-            assert_eq!(watch.wait(SOON), Seen::Change, "{name}");
+            assert_eq!(watch.wait(SOON), WatchOutcome::Change, "{name}");
         }
     }
 
@@ -286,11 +287,11 @@ mod tests {
         }
         let mut watch = tree.watch(&["old/*"]);
         let new = tree.path("new/*").display().to_string();
-        watch.follow(Patterns::parse(&[new]).unwrap());
+        watch.set_patterns(Patterns::parse(&[new]).unwrap());
         fs::write(tree.path("old/a"), "a").unwrap();
-        assert_eq!(watch.wait(NOW), Seen::Nothing);
+        assert_eq!(watch.wait(NOW), WatchOutcome::Nothing);
         fs::write(tree.path("new/a"), "a").unwrap();
-        assert_eq!(watch.wait(SOON), Seen::Change);
+        assert_eq!(watch.wait(SOON), WatchOutcome::Change);
     }
 
     #[test]
@@ -299,7 +300,7 @@ mod tests {
         fs::create_dir_all(tree.path("conf/cache/deep")).unwrap();
         let mut watch = tree.watch(&["conf/*.conf"]);
         fs::write(tree.path("conf/cache/deep/a"), "a").unwrap();
-        assert_eq!(watch.wait(NOW), Seen::Nothing);
+        assert_eq!(watch.wait(NOW), WatchOutcome::Nothing);
     }
 
     #[test]
@@ -310,12 +311,12 @@ mod tests {
         fs::write(tree.path("b"), "b").unwrap();
         let mut watch = tree.watch(&["etc/a"]);
         fs::write(tree.path("etc/a"), "b").unwrap();
-        assert_eq!(watch.wait(SOON), Seen::Change);
+        assert_eq!(watch.wait(SOON), WatchOutcome::Change);
         let mut watch = tree.watch(&["etc/*"]);
         fs::write(tree.path("b"), "c").unwrap();
-        assert_eq!(watch.wait(NOW), Seen::Nothing);
+        assert_eq!(watch.wait(NOW), WatchOutcome::Nothing);
         fs::rename(tree.path("etc"), tree.path("old")).unwrap();
-        assert_eq!(watch.wait(SOON), Seen::Change);
+        assert_eq!(watch.wait(SOON), WatchOutcome::Change);
     }
 
     #[test]
@@ -331,9 +332,9 @@ mod tests {
             let mode = fs::Permissions::from_mode(0o600);
             fs::set_permissions(tree.path(&format!("conf/{}", at % 2)), mode).unwrap();
         }
-        assert_eq!(watch.wait(SOON), Seen::Change);
-        assert_eq!(watch.wait(NOW), Seen::Nothing);
+        assert_eq!(watch.wait(SOON), WatchOutcome::Change);
+        assert_eq!(watch.wait(NOW), WatchOutcome::Nothing);
         fs::write(tree.path("conf/0"), "b").unwrap();
-        assert_eq!(watch.wait(SOON), Seen::Change, "after the overflow");
+        assert_eq!(watch.wait(SOON), WatchOutcome::Change, "after the overflow");
     }
 }

@@ -1,4 +1,4 @@
-//! The other side of the listener: `/_vipward/`, to look at the cloud and to change its faults.
+//! The admin API at `/_vipward/`, which inspects the simulated cloud and changes its faults.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use vipward_core::Timestamp;
 
 use super::faults::Faults;
-use super::record::{Entry, Outcome};
+use super::record::{CallOutcome, RecordedCall};
 use super::resources::Resources;
 use super::routes::Routes;
 use super::server::{CloudState, boot_time};
@@ -98,17 +98,17 @@ async fn add_resources(State(shared): State<Arc<CloudState>>, body: Bytes) -> Re
 /// By allocation id: the address and who holds it.
 async fn holders(State(shared): State<Arc<CloudState>>) -> Json<Value> {
     #[derive(Serialize)]
-    struct Holding<'a> {
+    struct ElasticIpState<'a> {
         public_ip: Ipv4Addr,
         association: Option<&'a Association>,
-        since: Option<Moment>,
+        since: Option<TimePoint>,
     }
     let clocks = Clocks::now();
     let holders = shared.holders();
     let shown: serde_json::Map<_, _> = holders
         .iter()
         .map(|(id, holding)| {
-            let shown = Holding {
+            let shown = ElasticIpState {
                 public_ip: holding.public_ip,
                 association: holding.association.as_ref(),
                 since: holding.since.map(|since| clocks.moment(since)),
@@ -132,7 +132,7 @@ async fn record(State(shared): State<Arc<CloudState>>) -> Json<Value> {
     Json(json!({ "now": clocks.moment(clocks.boot), "calls": calls }))
 }
 
-fn call(entry: &Entry, clocks: Clocks) -> Value {
+fn call(entry: &RecordedCall, clocks: Clocks) -> Value {
     #[derive(Serialize)]
     struct Call<'a> {
         sequence: u64,
@@ -145,15 +145,15 @@ fn call(entry: &Entry, clocks: Clocks) -> Value {
         error: Option<&'a str>,
         association_id: Option<&'a str>,
         answer: Option<&'a str>,
-        arrived: Moment,
-        landed: Option<Moment>,
-        answered: Option<Moment>,
+        arrived: TimePoint,
+        landed: Option<TimePoint>,
+        answered: Option<TimePoint>,
     }
     let (outcome, error, association_id) = match &entry.outcome {
-        Outcome::Pending => ("pending", None, None),
-        Outcome::Done { association } => ("done", None, association.as_deref()),
-        Outcome::Refused { code } => ("refused", Some(code.as_str()), None),
-        Outcome::Lost => ("lost", None, None),
+        CallOutcome::Pending => ("pending", None, None),
+        CallOutcome::Done { association } => ("done", None, association.as_deref()),
+        CallOutcome::Refused { code } => ("refused", Some(code.as_str()), None),
+        CallOutcome::Lost => ("lost", None, None),
     };
     json!(Call {
         sequence: entry.sequence,
@@ -172,9 +172,9 @@ fn call(entry: &Entry, clocks: Clocks) -> Value {
     })
 }
 
-/// A point in time, for people and for comparing with another process of this machine.
+/// A time as wall-clock text, and as boot time for comparison with other processes on this machine.
 #[derive(Serialize)]
-struct Moment {
+struct TimePoint {
     at: String,
     boot_ns: u64,
 }
@@ -192,10 +192,10 @@ impl Clocks {
     }
 
     /// What the wall clock would have shown, had it been set as it is now.
-    fn moment(self, boot: Timestamp) -> Moment {
+    fn moment(self, boot: Timestamp) -> TimePoint {
         let ago = SignedDuration::try_from(self.boot.since(boot)).unwrap_or(SignedDuration::ZERO);
         let at = self.wall.checked_sub(ago).unwrap_or(self.wall);
-        Moment { at: format!("{at:.6}"), boot_ns: boot.as_nanos() }
+        TimePoint { at: format!("{at:.6}"), boot_ns: boot.as_nanos() }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The admin paths, as a person with curl uses them.
+//! Tests of the admin API over HTTP, as used with curl.
 
 use axum::body::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -7,11 +7,12 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Adopt, Options, SimulatedCloud};
+use super::{AutoCreate, SimulatedCloud, SimulatedCloudOptions};
 
 async fn cloud() -> SimulatedCloud {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let options = Options { adopt: Adopt::ALL, ..Options::default() };
+    let options =
+        SimulatedCloudOptions { auto_create: AutoCreate::ALL, ..SimulatedCloudOptions::default() };
     SimulatedCloud::start(listener, options).unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! The command `vipward simulated-cloud`.
+//! The `vipward simulated-cloud` command and its arguments.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -11,9 +11,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use vipward_sys::duration;
 
 use super::faults::{Fault, Faults, Throttle};
-use super::resources::{Adopt, AllocationSpec, InterfaceSpec, PublicNetwork, Resources};
+use super::resources::{AllocationSpec, AutoCreate, InterfaceSpec, PublicNetwork, Resources};
 use super::routes::RouteTableSpec;
-use super::server::{Options, SimulatedCloud};
+use super::server::{SimulatedCloud, SimulatedCloudOptions};
 
 /// Run a stand-in for the EC2 API, with faults that can be changed while it runs.
 ///
@@ -59,13 +59,13 @@ pub struct SimulatedCloudArgs {
     pub strict: bool,
 }
 
-/// An argument that cannot be read.
+/// An invalid command-line value.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
-pub struct ArgumentError(String);
+pub struct ArgumentError(pub(crate) String);
 
 impl SimulatedCloudArgs {
-    fn options(&self) -> Options {
+    fn options(&self) -> SimulatedCloudOptions {
         let fault = Fault {
             latency: self.latency,
             late_landing: self.late_landing,
@@ -74,7 +74,7 @@ impl SimulatedCloudArgs {
             stale_reads: self.stale_reads,
             ..Fault::default()
         };
-        Options {
+        SimulatedCloudOptions {
             resources: Resources {
                 allocations: self.allocation.clone(),
                 interfaces: self.interface.clone(),
@@ -82,7 +82,7 @@ impl SimulatedCloudArgs {
                 ..Resources::default()
             },
             faults: Faults { fault, rules: Vec::new() },
-            adopt: Adopt {
+            auto_create: AutoCreate {
                 allocations: !self.strict && self.allocation.is_empty(),
                 interfaces: !self.strict && self.interface.is_empty(),
                 route_tables: !self.strict && self.route_table.is_empty(),
@@ -97,7 +97,7 @@ impl SimulatedCloudArgs {
 ///
 /// # Errors
 ///
-/// If it cannot listen, or its arguments make no sense together.
+/// The address cannot be bound, or the arguments are inconsistent.
 pub async fn run(args: SimulatedCloudArgs) -> anyhow::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?;
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?;
@@ -183,7 +183,7 @@ mod tests {
         args: SimulatedCloudArgs,
     }
 
-    fn parse(args: &str) -> Result<Options, String> {
+    fn parse(args: &str) -> Result<SimulatedCloudOptions, String> {
         let words = format!("simulated-cloud --listen 127.0.0.1:0 {args}");
         let command = Command::try_parse_from(words.split_whitespace());
         command.map(|command| command.args.options()).map_err(|error| error.to_string())
@@ -198,15 +198,15 @@ mod tests {
         let expected = r#"{"latency":"200ms","late_landing":"10s","error_rate":0.1,
             "throttle":{"burst":20,"per_second":5},"stale_reads":"2s"}"#;
         assert_eq!(options.faults, Faults::from_json(expected.as_bytes()).unwrap());
-        assert_eq!(options.adopt, Adopt::ALL);
+        assert_eq!(options.auto_create, AutoCreate::ALL);
         let options =
             parse("--allocation eipalloc-0a=198.51.100.1 --allocation eipalloc-0b").unwrap();
         assert_eq!(options.resources.allocations.len(), 2);
-        assert_eq!(options.adopt, Adopt { allocations: false, ..Adopt::ALL });
+        assert_eq!(options.auto_create, AutoCreate { allocations: false, ..AutoCreate::ALL });
         let options = parse("--interface eni-0a=i-0a,10.0.1.10,10.0.1.20").unwrap();
         assert_eq!(options.resources.interfaces[0].private_ips.len(), 2);
-        assert_eq!(options.adopt, Adopt { interfaces: false, ..Adopt::ALL });
-        assert_eq!(parse("--strict").unwrap().adopt, Adopt::default());
+        assert_eq!(options.auto_create, AutoCreate { interfaces: false, ..AutoCreate::ALL });
+        assert_eq!(parse("--strict").unwrap().auto_create, AutoCreate::default());
     }
 
     #[test]

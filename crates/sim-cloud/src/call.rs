@@ -1,4 +1,4 @@
-//! The calls that are understood, parsed from a query.
+//! Parses EC2 query parameters into the supported API calls.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -85,8 +85,8 @@ pub(crate) struct Assign {
     pub(crate) reassign: bool,
 }
 
-/// What changes something, with a dry run.
-const MUTATING: [&str; 7] = [
+/// The mutating actions that support `DryRun`.
+const MUTATING_ACTIONS: [&str; 7] = [
     "AssociateAddress",
     "DisassociateAddress",
     "AllocateAddress",
@@ -96,8 +96,8 @@ const MUTATING: [&str; 7] = [
     "ModifyNetworkInterfaceAttribute",
 ];
 
-/// What changes the private addresses of an interface.
-const ASSIGNING: [&str; 2] = ["AssignPrivateIpAddresses", "UnassignPrivateIpAddresses"];
+/// The actions that change an interface's private IP addresses.
+const ASSIGN_ACTIONS: [&str; 2] = ["AssignPrivateIpAddresses", "UnassignPrivateIpAddresses"];
 
 /// With what an address is to be associated.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -119,7 +119,7 @@ impl Request {
         parameters.remove("Version");
         let call = Call::parse(&action, &parameters);
         // These two have no such parameter.
-        if ASSIGNING.contains(&&*action) && parameters.contains_key("DryRun") {
+        if ASSIGN_ACTIONS.contains(&&*action) && parameters.contains_key("DryRun") {
             let call = Err(Ec2Error::unknown_parameter("DryRun"));
             return Self { action, dry_run: false, call, parameters };
         }
@@ -132,30 +132,30 @@ impl Request {
     /// Whether the call, if nothing refuses it, changes who holds what.
     pub(crate) fn mutates(&self) -> bool {
         let action = self.action.as_str();
-        !self.dry_run && (MUTATING.contains(&action) || ASSIGNING.contains(&action))
+        !self.dry_run && (MUTATING_ACTIONS.contains(&action) || ASSIGN_ACTIONS.contains(&action))
     }
 }
 
-/// What a call that changes something names.
-pub(crate) enum To<'a> {
+/// The ID of the interface or instance that a mutating call targets.
+pub(crate) enum TargetId<'a> {
     Interface(&'a str),
     Instance(&'a str),
 }
 
 impl Call {
     /// The interface or instance that the call is about, if it changes something there.
-    pub(crate) fn target(&self) -> Option<To<'_>> {
+    pub(crate) fn target(&self) -> Option<TargetId<'_>> {
         match self {
             Self::AssociateAddress(associate) => Some(match &associate.target {
-                Target::Interface(id) => To::Interface(id),
-                Target::Instance(id) => To::Instance(id),
+                Target::Interface(id) => TargetId::Interface(id),
+                Target::Instance(id) => TargetId::Instance(id),
             }),
             Self::AssignPrivateIpAddresses(Assign { interface, .. })
             | Self::UnassignPrivateIpAddresses { interface, .. }
             | Self::CreateRoute(Route { interface, .. })
             | Self::ReplaceRoute(Route { interface, .. })
             | Self::ModifyNetworkInterfaceAttribute { interface, .. } => {
-                Some(To::Interface(interface))
+                Some(TargetId::Interface(interface))
             }
             Self::DisassociateAddress { .. }
             | Self::DeleteRoute { .. }

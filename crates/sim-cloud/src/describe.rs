@@ -1,4 +1,4 @@
-//! The describe calls: what is shown, and the filters.
+//! The `Describe*` calls for addresses, interfaces and instances, and their filters.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

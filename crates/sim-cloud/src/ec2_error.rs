@@ -1,4 +1,4 @@
-//! EC2's errors: the codes, statuses and sentences of its API reference.
+//! EC2 errors, with the codes, HTTP statuses and messages of the API reference.
 //!
 //! Source: <https://docs.aws.amazon.com/AWSEC2/latest/APIReference/errors-overview.html>.
 

@@ -1,14 +1,14 @@
-//! Puts the cloud and its faults together: decides for each call when it takes effect and what
-//! its caller is told. Pure; the server waits and writes.
+//! Applies the faults to each call: decides when it takes effect and which response the caller receives. Pure
+//! logic; the server does the waiting and the I/O.
 
 use std::time::Duration;
 
 use vipward_core::{Random, Timestamp};
 
-use super::call::{Call, Parameters, Request, To};
+use super::call::{Call, Parameters, Request, TargetId};
 use super::ec2_error::Ec2Error;
 use super::faults::{Answer, Fault, Faults, Selector, Throttle};
-use super::record::{Caller, Entry, Outcome, Record};
+use super::record::{CallOutcome, Caller, Record, RecordedCall};
 use super::reply::Reply;
 use super::state::{Cloud, Interface};
 
@@ -99,10 +99,10 @@ impl Engine {
             keep_association: fault.keep_association.unwrap_or(false),
         });
         let answer = match answer {
-            Told::Truth => PlannedAnswer::OfEffect,
-            Told::Error(error) => PlannedAnswer::Error { after: latency, error },
-            Told::Closed => PlannedAnswer::Closed { after: latency },
-            Told::Nothing => PlannedAnswer::Never,
+            AnswerKind::Actual => PlannedAnswer::OfEffect,
+            AnswerKind::Error(error) => PlannedAnswer::Error { after: latency, error },
+            AnswerKind::Closed => PlannedAnswer::Closed { after: latency },
+            AnswerKind::Nothing => PlannedAnswer::Never,
         };
         let action = request.action.clone();
         let sequence = mutates.then(|| {
@@ -130,7 +130,7 @@ impl Engine {
             entry.landed = Some(now);
             entry.outcome = match &result {
                 Ok(Reply::Associated { association_id }) => {
-                    Outcome::Done { association: Some(association_id.clone()) }
+                    CallOutcome::Done { association: Some(association_id.clone()) }
                 }
                 Ok(
                     Reply::Done
@@ -140,8 +140,8 @@ impl Engine {
                     | Reply::Interfaces(_)
                     | Reply::RouteTables(_)
                     | Reply::Instances(_),
-                ) => Outcome::Done { association: None },
-                Err(error) => Outcome::Refused { code: error.code.to_string() },
+                ) => CallOutcome::Done { association: None },
+                Err(error) => CallOutcome::Refused { code: error.code.to_string() },
             };
         }
         result
@@ -151,7 +151,7 @@ impl Engine {
     pub(crate) fn refused(&mut self, now: Timestamp, sequence: Option<u64>, error: &Ec2Error) {
         if let Some(entry) = sequence.and_then(|sequence| self.record.entry(sequence)) {
             entry.landed = Some(now);
-            entry.outcome = Outcome::Refused { code: error.code.to_string() };
+            entry.outcome = CallOutcome::Refused { code: error.code.to_string() };
         }
     }
 
@@ -164,9 +164,9 @@ impl Engine {
     }
 
     fn decide(&mut self, fault: &Fault, throttled: bool, request: &Request) -> Decision {
-        let refused = |error| Decision { effect: None, answer: Told::Error(error) };
+        let refused = |error| Decision { effect: None, answer: AnswerKind::Error(error) };
         if fault.black_hole.unwrap_or(false) {
-            return Decision { effect: None, answer: Told::Nothing };
+            return Decision { effect: None, answer: AnswerKind::Nothing };
         }
         if throttled {
             return refused(Ec2Error::throttled());
@@ -180,16 +180,19 @@ impl Engine {
         };
         if let Some(error) = self.chance_of_error(fault.error_rate.unwrap_or(0.0)) {
             let takes_effect = request.mutates() && self.random.below(2) == 0;
-            return Decision { effect: takes_effect.then_some(call), answer: Told::Error(error) };
+            return Decision {
+                effect: takes_effect.then_some(call),
+                answer: AnswerKind::Error(error),
+            };
         }
         if request.dry_run {
             return refused(Ec2Error::dry_run());
         }
         let answer = match fault.answer.unwrap_or_default() {
-            Answer::Normal => Told::Truth,
-            Answer::Error => Told::Error(Ec2Error::internal()),
-            Answer::Closed => Told::Closed,
-            Answer::Never => Told::Nothing,
+            Answer::Normal => AnswerKind::Actual,
+            Answer::Error => AnswerKind::Error(Ec2Error::internal()),
+            Answer::Closed => AnswerKind::Closed,
+            Answer::Never => AnswerKind::Nothing,
         };
         Decision { effect: Some(call), answer }
     }
@@ -206,7 +209,7 @@ impl Engine {
     /// The faults of one call, and whether a throttle stops it. Counts the call in the rules that
     /// pick it.
     fn select(&mut self, now: Timestamp, caller: &Caller, request: &Request) -> (Fault, bool) {
-        let facts = Facts::new(&self.cloud, caller, request);
+        let facts = CallProperties::new(&self.cloud, caller, request);
         let mut fault = self.faults.fault.clone();
         let mut buckets = self.buckets.iter_mut();
         let mut throttle = buckets.next().and_then(Option::as_mut);
@@ -261,11 +264,11 @@ impl Effect {
 
 struct Decision {
     effect: Option<Call>,
-    answer: Told,
+    answer: AnswerKind,
 }
 
-enum Told {
-    Truth,
+enum AnswerKind {
+    Actual,
     Error(Ec2Error),
     Closed,
     Nothing,
@@ -278,17 +281,17 @@ fn entry(
     request_id: &str,
     effect: Option<&Effect>,
     answer: &PlannedAnswer,
-) -> Entry {
+) -> RecordedCall {
     let outcome = match (effect, answer) {
-        (Some(_), _) => Outcome::Pending,
+        (Some(_), _) => CallOutcome::Pending,
         (None, PlannedAnswer::Error { error, .. }) => {
-            Outcome::Refused { code: error.code.to_string() }
+            CallOutcome::Refused { code: error.code.to_string() }
         }
         (None, PlannedAnswer::OfEffect | PlannedAnswer::Closed { .. } | PlannedAnswer::Never) => {
-            Outcome::Lost
+            CallOutcome::Lost
         }
     };
-    Entry {
+    RecordedCall {
         sequence: 0,
         request_id: request_id.to_owned(),
         caller: caller.clone(),
@@ -302,8 +305,8 @@ fn entry(
     }
 }
 
-/// What selectors look at.
-struct Facts<'a> {
+/// The properties of a call that selectors match.
+struct CallProperties<'a> {
     caller: &'a Caller,
     action: &'a str,
     mutates: bool,
@@ -311,12 +314,12 @@ struct Facts<'a> {
     instances: Vec<&'a str>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> CallProperties<'a> {
     fn new(cloud: &'a Cloud, caller: &'a Caller, request: &'a Request) -> Self {
         let (mut interfaces, mut instances) = (Vec::new(), Vec::new());
         match request.call.as_ref().ok().and_then(Call::target) {
-            Some(To::Interface(id)) => interfaces.push(id),
-            Some(To::Instance(id)) => {
+            Some(TargetId::Interface(id)) => interfaces.push(id),
+            Some(TargetId::Instance(id)) => {
                 instances.push(id);
                 interfaces.extend(cloud.interfaces_of(id).into_iter().map(String::as_str));
             }

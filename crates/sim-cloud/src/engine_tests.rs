@@ -1,4 +1,4 @@
-//! Faults, decided without a clock or a socket.
+//! Tests of fault injection, without a clock or sockets.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -8,12 +8,12 @@ use vipward_core::Timestamp;
 use super::call::{Parameters, Request};
 use super::engine::{Engine, Plan, PlannedAnswer};
 use super::faults::Faults;
-use super::record::{Caller, Outcome};
-use super::resources::{Adopt, PublicNetwork};
+use super::record::{CallOutcome, Caller};
+use super::resources::{AutoCreate, PublicNetwork};
 use super::state::Cloud;
 
 fn engine(faults: &str) -> Engine {
-    let cloud = Cloud::new(PublicNetwork::default(), Adopt::ALL, 1);
+    let cloud = Cloud::new(PublicNetwork::default(), AutoCreate::ALL, 1);
     Engine::new(cloud, Faults::from_json(faults.as_bytes()).unwrap(), 2)
 }
 
@@ -74,7 +74,7 @@ fn without_faults_a_call_takes_effect_at_once() {
     engine.answered(at(3), plan.sequence, "ok");
     let entry = engine.record.entries().next().unwrap();
     assert_eq!((entry.arrived, entry.landed, entry.answered), (at(1), Some(at(2)), Some(at(3))));
-    assert!(matches!(&entry.outcome, Outcome::Done { association: Some(_) }));
+    assert!(matches!(&entry.outcome, CallOutcome::Done { association: Some(_) }));
     assert_eq!(entry.caller.access_key.as_deref(), Some("a"));
     assert_eq!(entry.parameters["NetworkInterfaceId"], "eni-a");
     assert_eq!(entry.request_id, plan.request_id);
@@ -214,7 +214,7 @@ fn a_black_hole_swallows_everything() {
         assert!(plan.effect.is_none() && told(&plan) == "nothing");
     }
     let outcomes: Vec<_> = engine.record.entries().map(|it| it.outcome.clone()).collect();
-    assert_eq!(outcomes, [Outcome::Lost]);
+    assert_eq!(outcomes, [CallOutcome::Lost]);
 }
 
 #[test]

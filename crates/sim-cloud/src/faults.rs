@@ -1,4 +1,4 @@
-//! What is made to go wrong: a document that can be changed at any time.
+//! The fault injection settings: a JSON document that can be replaced at any time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,167 +8,169 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// How many rules a document can have.
-const RULES_MAX: usize = 1_000;
+use super::args::ArgumentError;
 
-/// The longest time that a fault can name.
-const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+/// The maximum number of rules in a document.
+const MAX_RULES: usize = 1_000;
 
-/// All faults in force. Those of a rule come before those that stand alone, and those of a later
-/// rule before those of an earlier one; refusals (`deny`) add up.
+/// The maximum duration in a fault.
+const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// All active faults. Rules override the global faults, and later rules override earlier ones. `deny` lists are
+/// combined.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Faults {
-    /// The faults of every call.
+    /// The faults that apply to every call.
     #[serde(flatten)]
     pub fault: Fault,
-    /// The faults of some calls.
+    /// The faults that apply to selected calls.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
 }
 
-/// The faults of the calls that a selector picks.
+/// Faults that apply only to the calls that match a selector.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rule {
-    /// Which calls.
+    /// The calls that the rule applies to.
     pub when: Selector,
-    /// Only the next so many of them; absent: all.
+    /// The number of further matching calls that the rule applies to. `None` means all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<u32>,
-    /// What goes wrong with them.
+    /// The faults to inject.
     #[serde(flatten)]
     pub fault: Fault,
 }
 
-/// Picks calls: all that is named must fit, and what is absent fits always.
+/// Selects calls. Every field that is set must match.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Selector {
-    /// The access key id that the caller signs with.
+    /// The access key ID in the request's signature.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_key: Option<String>,
-    /// The address that the caller calls from.
+    /// The caller's IP address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<IpAddr>,
-    /// The interface that the call names, or that has the address of the caller.
+    /// The ID of the interface that the call targets, or that has the caller's IP address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// The instance that the call names, or that interface's.
+    /// The ID of the instance that the call targets, or that the targeted or calling interface is attached to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<String>,
-    /// The action, such as `AssociateAddress`.
+    /// The API action, such as `AssociateAddress`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
-    /// Whether the call can change something; a dry run cannot.
+    /// Whether the call is mutating. A dry run is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mutating: Option<bool>,
 }
 
-/// What goes wrong with a call.
+/// The faults to inject into a call.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Fault {
-    /// How long a call takes until it takes effect and is answered.
+    /// The delay before a call takes effect and is answered.
     #[serde(with = "duration", skip_serializing_if = "Option::is_none")]
     pub latency: Option<Duration>,
-    /// How much later a call takes effect that changes something.
+    /// The additional delay before a mutating call takes effect.
     #[serde(with = "duration", skip_serializing_if = "Option::is_none")]
     pub late_landing: Option<Duration>,
-    /// What the caller is told of a call that takes effect.
+    /// The response to a call that takes effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer: Option<Answer>,
-    /// The share of calls, 0 to 1, that are answered with 500 or 503; half of them take effect.
+    /// The fraction of calls, 0 to 1, that fail with HTTP 500 or 503. Half of them still take effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_rate: Option<f64>,
-    /// How many calls are let through; those above are answered `RequestLimitExceeded`.
+    /// The API rate limit. Calls above it fail with `RequestLimitExceeded`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub throttle: Option<Throttle>,
-    /// How long a change stays invisible to describe calls.
+    /// The delay before a change is visible to `Describe*` calls.
     #[serde(with = "duration", skip_serializing_if = "Option::is_none")]
     pub stale_reads: Option<Duration>,
-    /// Calls are accepted and never answered, and have no effect.
+    /// Whether calls are accepted but never answered, and have no effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub black_hole: Option<bool>,
-    /// The actions that the caller has no permission for; `*` is all of them.
+    /// The actions that the caller is not authorized to perform. `*` denies all.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub deny: BTreeSet<String>,
-    /// Whether an address that is associated again with its interface keeps its association id:
-    /// AWS does not say.
+    /// Whether associating an Elastic IP with its current interface keeps the association ID. AWS does not document
+    /// this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_association: Option<bool>,
 }
 
-/// What the caller is told of a call that takes effect.
+/// The response to a call that takes effect.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
-    /// The truth, once it took effect.
+    /// The actual result, once the call has taken effect.
     #[default]
     Normal,
     /// `InternalError`, after the latency.
     Error,
-    /// The connection is closed without an answer, after the latency.
+    /// No response: the connection is closed after the latency.
     Closed,
-    /// Nothing: the connection stays open.
+    /// No response: the connection stays open.
     Never,
 }
 
-/// A token bucket, EC2's own way of limiting calls.
+/// A token-bucket rate limit, as EC2 uses.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Throttle {
-    /// How many calls it lets through at once.
+    /// The bucket size: the number of calls allowed in a burst.
     pub burst: u32,
-    /// How many calls a second it lets through for long.
+    /// The refill rate: the sustained number of calls per second.
     pub per_second: f64,
 }
 
 impl FromStr for Throttle {
-    type Err = String;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not BURST,RATE such as 20,5");
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
+        let wrong = || ArgumentError(format!("{text:?} is not BURST,RATE such as 20,5"));
         let (burst, per_second) = text.split_once(',').ok_or_else(wrong)?;
         let burst = burst.trim().parse().map_err(|_| wrong())?;
         let per_second = per_second.trim().parse().map_err(|_| wrong())?;
         let throttle = Self { burst, per_second };
-        throttle.validate().map_err(|error| error.to_string())?;
+        throttle.validate().map_err(|error| ArgumentError(error.to_string()))?;
         Ok(throttle)
     }
 }
 
-/// Faults that make no sense.
+/// An invalid faults document.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum FaultsError {
-    /// Not a share.
+    /// `error_rate` is not between 0 and 1.
     #[error("error_rate is {0}; give a share of calls, 0 to 1")]
     ErrorRate(f64),
-    /// Not a rate.
+    /// The throttle rate is not between 0 and 1,000,000.
     #[error("throttle has the rate {0}; give calls a second, 0 to 1000000")]
     Rate(f64),
-    /// Too long.
+    /// A duration exceeds 24 hours.
     #[error("{key} is {given:?}; give at most 24h")]
     TooLong {
-        /// The fault.
+        /// The name of the fault.
         key: &'static str,
-        /// Its time.
+        /// The rejected duration.
         given: Duration,
     },
-    /// Too many.
-    #[error("there are {0} rules; give at most {RULES_MAX}")]
+    /// The document has too many rules.
+    #[error("there are {0} rules; give at most {MAX_RULES}")]
     TooManyRules(usize),
-    /// Not the form of a faults document.
+    /// The JSON is malformed or does not match the schema.
     #[error("these are no faults: {0}")]
     Malformed(String),
 }
 
 impl Faults {
-    /// Reads a document.
+    /// Parses and validates a faults document.
     ///
     /// # Errors
     ///
-    /// [`FaultsError`] for a key that is not known, and for a value out of its bounds.
+    /// The JSON is malformed, a key is unknown or a value is out of range.
     pub fn from_json(text: &[u8]) -> Result<Self, FaultsError> {
         let faults: Self = serde_json::from_slice(text)
             .map_err(|error| FaultsError::Malformed(error.to_string()))?;
@@ -176,13 +178,13 @@ impl Faults {
         Ok(faults)
     }
 
-    /// Checks that all values are within their bounds.
+    /// Checks that all values are in range.
     ///
     /// # Errors
     ///
-    /// [`FaultsError`], the first of them.
+    /// The first value that is out of range.
     pub fn validate(&self) -> Result<(), FaultsError> {
-        if self.rules.len() > RULES_MAX {
+        if self.rules.len() > MAX_RULES {
             return Err(FaultsError::TooManyRules(self.rules.len()));
         }
         self.fault.validate()?;
@@ -200,7 +202,7 @@ impl Fault {
             ("late_landing", self.late_landing),
             ("stale_reads", self.stale_reads),
         ] {
-            if let Some(given) = time.filter(|time| *time > LONGEST) {
+            if let Some(given) = time.filter(|time| *time > MAX_DURATION) {
                 return Err(FaultsError::TooLong { key, given });
             }
         }

@@ -1,18 +1,17 @@
-//! A stand-in for the EC2 API: its query protocol, its documented defaults and errors, and faults
-//! that can be changed while it runs. The demo, the benchmark and the tests reach it with the
-//! same client as the real service.
+//! A mock of the EC2 API: its query protocol, documented defaults and errors, and faults that can be changed at run
+//! time. The demo, the benchmark and the tests use it through the same client as the real service.
 //!
 //! ```text
-//!  EC2 query ──> exchange ── Request ──> Engine::arrive ── Plan ──> exchange: wait, land, answer
+//!  EC2 query ──> handler ─── Request ──> Engine::arrive ── Plan ──> handler: wait, land, answer
 //!                                          │  faults, record            │
 //!                                          └── Cloud::apply <── Engine::land
 //!  /_vipward/ ──> admin: faults, resources, holders, record
-//!  /BUCKET/KEY ──> objects: as much of S3 as a storage arbiter needs
+//!  /BUCKET/KEY ──> s3: the subset of S3 that a storage arbiter needs
 //! ```
 //!
-//! Everything that decides is pure and told the time: `state`, `resources` and `describe` know
-//! what AWS does, `faults` what goes wrong, `engine` puts the two together. `server`, `exchange`
-//! and `admin` only wait, translate and write. What is simulated, and what is not, stands in `docs/simulated-cloud.md`.
+//! The logic is pure and takes the time as an argument: `state`, `resources` and `describe` model AWS, `faults`
+//! defines the injected faults, and `engine` combines them. `server`, `handler` and `admin` only wait, translate
+//! and write. `docs/simulated-cloud.md` lists what is and is not simulated.
 
 mod admin;
 mod args;
@@ -20,14 +19,14 @@ mod call;
 mod describe;
 mod ec2_error;
 mod engine;
-mod exchange;
 mod faults;
-mod objects;
-mod private;
+mod handler;
+mod private_ips;
 mod record;
 mod reply;
 mod resources;
 mod routes;
+mod s3;
 mod server;
 mod state;
 
@@ -44,10 +43,10 @@ mod state_tests;
 
 pub use args::{ArgumentError, SimulatedCloudArgs, run};
 pub use faults::{Answer, Fault, Faults, FaultsError, Rule, Selector, Throttle};
-pub use record::{Caller, Entry, Outcome};
+pub use record::{CallOutcome, Caller, RecordedCall};
 pub use resources::{
-    Adopt, AllocationSpec, InterfaceSpec, PublicNetwork, ResourceError, Resources,
+    AllocationSpec, AutoCreate, InterfaceSpec, PublicNetwork, ResourceError, Resources,
 };
 pub use routes::{PrefixListSpec, RouteTableSpec, Routes};
-pub use server::{Options, SimulatedCloud, StartError};
-pub use state::{Association, Holders, Holding};
+pub use server::{SimulatedCloud, SimulatedCloudOptions, StartError};
+pub use state::{Association, ElasticIpState, Holders};

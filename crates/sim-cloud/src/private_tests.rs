@@ -1,4 +1,4 @@
-//! What AWS documents of secondary private addresses, and the faults of their calls.
+//! Tests of the documented AWS behaviour of secondary private addresses, and of faults in their calls.
 
 use std::net::Ipv4Addr;
 
@@ -7,9 +7,9 @@ use vipward_core::Timestamp;
 use super::call::{Parameters, Request};
 use super::engine::Engine;
 use super::faults::Faults;
-use super::record::{Caller, Outcome};
+use super::record::{CallOutcome, Caller};
 use super::reply::Reply;
-use super::resources::{Adopt, InterfaceSpec, PublicNetwork, Resources};
+use super::resources::{AutoCreate, InterfaceSpec, PublicNetwork, Resources};
 use super::state::Cloud;
 use super::state_tests::{WEB, associate, call, cloud, code, holder};
 
@@ -140,7 +140,7 @@ fn each_subnet_has_its_own_addresses() {
 
 #[test]
 fn an_adopted_interface_takes_any_address() {
-    let mut cloud = Cloud::new(PublicNetwork::default(), Adopt::ALL, 1);
+    let mut cloud = Cloud::new(PublicNetwork::default(), AutoCreate::ALL, 1);
     for interface in ["eni-0aaa", "eni-0bbb"] {
         assign(&mut cloud, interface, "172.31.5.9", Some("true")).unwrap();
         assert_eq!(shown(&mut cloud, 2, "172.31.5.9"), [interface]);
@@ -201,7 +201,7 @@ fn faults_reach_these_calls_and_the_record_has_them() {
     assign(&mut late.cloud, "eni-a", "10.0.1.50", None).unwrap();
     assert!(late.land(at(10_000), plan.sequence, &effect).is_err());
     let entry = late.record.entries().next().unwrap();
-    assert_eq!(entry.outcome, Outcome::Refused { code: "InvalidParameterValue".to_owned() });
+    assert_eq!(entry.outcome, CallOutcome::Refused { code: "InvalidParameterValue".to_owned() });
     assert_eq!((entry.action.as_str(), &*entry.parameters["AllowReassignment"]), (ASSIGN, "false"));
     // A permission is looked at first, a throttle before that.
     for (faults, code) in [
@@ -212,6 +212,6 @@ fn faults_reach_these_calls_and_the_record_has_them() {
         let plan = engine.arrive(at(0), &caller, request("true"));
         assert!(plan.effect.is_none());
         let entry = engine.record.entries().next().unwrap();
-        assert_eq!(entry.outcome, Outcome::Refused { code: code.to_owned() });
+        assert_eq!(entry.outcome, CallOutcome::Refused { code: code.to_owned() });
     }
 }

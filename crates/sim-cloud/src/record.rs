@@ -1,80 +1,80 @@
-//! The record of every call that could change something.
+//! The log of mutating calls.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
 use vipward_core::Timestamp;
 
-/// How many calls are remembered.
-const ENTRIES_MAX: usize = 10_000;
+/// The maximum number of calls kept.
+const MAX_ENTRIES: usize = 10_000;
 
-/// One call of an action that changes something; dry runs are not among them.
+/// A logged mutating call. Dry runs are not logged.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Entry {
-    /// Its place among all such calls since the start.
+pub struct RecordedCall {
+    /// The call's position among all logged calls, starting at 0.
     pub sequence: u64,
-    /// The id that the caller was told, or would have been.
+    /// The request ID assigned to the call, even if no response was sent.
     pub request_id: String,
-    /// Who called.
+    /// The client that made the call.
     pub caller: Caller,
-    /// The action.
+    /// The API action, such as `AssociateAddress`.
     pub action: String,
-    /// Its parameters as they came.
+    /// The query parameters as received.
     pub parameters: BTreeMap<String, String>,
-    /// When the call came, on the machine's boot-time clock.
+    /// The arrival time, on the machine's boot-time clock.
     pub arrived: Timestamp,
-    /// When it took effect, or was found to have none.
+    /// The time at which the call took effect, or was found to have none.
     pub landed: Option<Timestamp>,
-    /// When it was answered.
+    /// The time of the response.
     pub answered: Option<Timestamp>,
-    /// What became of it.
-    pub outcome: Outcome,
-    /// The error code that the caller was told, `ok` for success, or nothing yet.
+    /// The call's actual effect.
+    pub outcome: CallOutcome,
+    /// The response: an error code, `ok` or `closed`. `None` while the call is unanswered.
     pub answer: Option<String>,
 }
 
-/// Who makes a call.
+/// The identity of a client.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Caller {
-    /// The access key id of the signature, which is not verified.
+    /// The access key ID in the request's signature. The signature is not verified.
     pub access_key: Option<String>,
-    /// The address that the call came from.
+    /// The client's IP address.
     pub source: Option<IpAddr>,
 }
 
-/// What became of a call, whatever the caller was told.
+/// The actual effect of a call, regardless of the response.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Outcome {
-    /// It will land.
+pub enum CallOutcome {
+    /// The call has yet to take effect.
     Pending,
-    /// It took effect.
+    /// The call took effect.
     Done {
-        /// The association that it made.
+        /// The ID of the association that the call created, if any.
         association: Option<String>,
     },
-    /// It was refused, and has no effect.
+    /// The call was rejected and has no effect.
     Refused {
-        /// The error code.
+        /// The EC2 error code.
         code: String,
     },
-    /// A fault swallowed it: it has no effect.
+    /// A fault dropped the call, so it has no effect.
     Lost,
 }
 
 /// The newest calls, oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Record {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<RecordedCall>,
     next: u64,
 }
 
 impl Record {
     /// Writes a new entry, and gives the sequence number to name it by.
-    pub(crate) fn push(&mut self, mut entry: Entry) -> u64 {
+    pub(crate) fn push(&mut self, mut entry: RecordedCall) -> u64 {
         let sequence = self.next;
         self.next += 1;
         entry.sequence = sequence;
-        if self.entries.len() >= ENTRIES_MAX {
+        if self.entries.len() >= MAX_ENTRIES {
             self.entries.pop_front();
         }
         self.entries.push_back(entry);
@@ -82,14 +82,14 @@ impl Record {
     }
 
     /// The entry of that number, unless it was forgotten.
-    pub(crate) fn entry(&mut self, sequence: u64) -> Option<&mut Entry> {
+    pub(crate) fn entry(&mut self, sequence: u64) -> Option<&mut RecordedCall> {
         let first = self.entries.front()?.sequence;
         let place = usize::try_from(sequence.checked_sub(first)?).ok()?;
         self.entries.get_mut(place)
     }
 
     /// All that is remembered.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &RecordedCall> {
         self.entries.iter()
     }
 }

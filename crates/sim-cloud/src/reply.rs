@@ -1,4 +1,4 @@
-//! The answers, and how EC2 writes them as XML.
+//! EC2 responses and their XML encoding.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! What exists in the cloud: given at its start, added later, or adopted when first named.
+//! The simulated resources: configured at startup, added later, or created automatically on first use.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -6,20 +6,21 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::args::ArgumentError;
 use super::call::{Call, Target};
 use super::routes::{PrefixListSpec, RouteTable, RouteTableSpec};
 use super::state::{Allocation, Cloud, Interface};
 
-/// How many addresses, and how many interfaces, there can be.
-const RESOURCES_MAX: usize = 10_000;
+/// The maximum number of resources of each type.
+const MAX_RESOURCES: usize = 10_000;
 
-/// What exists in the cloud at its start, or is added later.
+/// A set of resources to create, at startup or later.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Resources {
-    /// The elastic IPs.
+    /// The Elastic IPs.
     pub allocations: Vec<AllocationSpec>,
-    /// The network interfaces, and the instances that they are attached to.
+    /// The network interfaces (ENIs), with the instances that they are attached to.
     pub interfaces: Vec<InterfaceSpec>,
     /// The route tables.
     pub route_tables: Vec<RouteTableSpec>,
@@ -27,68 +28,68 @@ pub struct Resources {
     pub prefix_lists: Vec<PrefixListSpec>,
 }
 
-/// An elastic IP.
+/// An Elastic IP to create.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct AllocationSpec {
-    /// Its allocation id.
+    /// The allocation ID.
     pub id: String,
-    /// The address; `None`: the next free one of the [`PublicNetwork`].
+    /// The public address. `None` selects the next free address of the [`PublicNetwork`].
     #[serde(default)]
     pub public_ip: Option<Ipv4Addr>,
 }
 
-/// A network interface.
+/// A network interface (ENI) to create.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct InterfaceSpec {
-    /// Its id.
+    /// The interface ID.
     pub id: String,
-    /// The instance that it is attached to; `None`: to none.
+    /// The ID of the instance that the interface is attached to, if any.
     #[serde(default)]
     pub instance: Option<String>,
-    /// Its addresses, the primary one first; empty: one is made up.
+    /// The private addresses, primary first. If empty, one is generated.
     #[serde(default)]
     pub private_ips: Vec<Ipv4Addr>,
-    /// Whether its source/destination check is off, so that it gets what routes send there.
+    /// Whether the source/destination check is disabled, so that the interface receives routed traffic.
     #[serde(default)]
     pub forwards: bool,
 }
 
-/// Resources that cannot be added.
+/// The reason why resources cannot be added.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ResourceError {
-    /// An allocation is there already, with another address.
+    /// The allocation already exists with a different address.
     #[error("allocation {id} exists already with the address {held}; choose another id")]
     OtherAddress {
-        /// The allocation.
+        /// The allocation ID.
         id: String,
-        /// The address that it has.
+        /// The allocation's current address.
         held: Ipv4Addr,
     },
-    /// An address belongs to another allocation.
+    /// The address belongs to a different allocation.
     #[error("the address {ip} belongs to {owner} already; choose another")]
     AddressTaken {
-        /// The address.
+        /// The requested address.
         ip: Ipv4Addr,
-        /// Whose it is.
+        /// The ID of the allocation that has the address.
         owner: String,
     },
-    /// No address is left.
+    /// The public network has no free address.
     #[error("no public address is left; choose a larger network with --public-network")]
     NoAddressLeft,
-    /// A destination is neither a prefix nor the id of a prefix list.
+    /// A route destination is neither a CIDR prefix nor a prefix list ID.
     #[error("{text:?} is no destination; give a prefix like 172.31.255.1/32, or pl-ID")]
     Destination {
-        /// What was given.
+        /// The rejected destination.
         text: String,
     },
-    /// There are too many.
-    #[error("there are {RESOURCES_MAX} resources already, the most that are kept")]
+    /// The limit on the number of resources is reached.
+    #[error("there are {MAX_RESOURCES} resources already, the most that are kept")]
     TooMany,
 }
 
-/// Where public addresses are taken from.
+/// The network from which public addresses are allocated.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PublicNetwork {
     first: u32,
@@ -96,17 +97,19 @@ pub struct PublicNetwork {
 }
 
 impl Default for PublicNetwork {
-    /// TEST-NET-3 (RFC 5737): addresses that nobody has.
+    /// TEST-NET-3, which RFC 5737 reserves for documentation.
     fn default() -> Self {
         Self { first: u32::from(Ipv4Addr::new(203, 0, 113, 0)), size: 256 }
     }
 }
 
 impl FromStr for PublicNetwork {
-    type Err = String;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a network such as 203.0.113.0/24 (/8 to /30)");
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
+        let wrong = || {
+            ArgumentError(format!("{text:?} is not a network such as 203.0.113.0/24 (/8 to /30)"))
+        };
         let (address, length) = text.split_once('/').ok_or_else(wrong)?;
         let address: Ipv4Addr = address.parse().map_err(|_| wrong())?;
         let length: u32 = length.parse().map_err(|_| wrong())?;
@@ -125,20 +128,20 @@ impl PublicNetwork {
     }
 }
 
-/// Which ids are taken for those of existing resources when a call first names them, if they
-/// have the right form; all others do not exist.
+/// The resource types that are created automatically when a call first names a well-formed ID. Other unknown IDs do
+/// not exist.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Adopt {
-    /// Those of elastic IPs.
+pub struct AutoCreate {
+    /// Whether Elastic IPs are created.
     pub allocations: bool,
-    /// Those of interfaces and instances.
+    /// Whether interfaces and instances are created.
     pub interfaces: bool,
-    /// Those of route tables, with whatever route is asked of them, and of managed prefix lists.
+    /// Whether managed prefix lists and route tables are created. Any route in such a table can be replaced.
     pub route_tables: bool,
 }
 
-impl Adopt {
-    /// Any id.
+impl AutoCreate {
+    /// Creates resources of every type automatically.
     pub const ALL: Self = Self { allocations: true, interfaces: true, route_tables: true };
 }
 
@@ -229,14 +232,14 @@ impl Cloud {
     }
 
     fn adopt_route_table(&mut self, id: &str) {
-        let new = !self.route_tables.contains_key(id) && self.route_tables.len() < RESOURCES_MAX;
+        let new = !self.route_tables.contains_key(id) && self.route_tables.len() < MAX_RESOURCES;
         if self.adopts.route_tables && new && suffix(id, "rtb-").is_some() {
             self.route_tables.insert(id.to_owned(), RouteTable::adopted());
         }
     }
 
     fn adopt_prefix_list(&mut self, id: &str) {
-        let new = !self.prefix_lists.contains_key(id) && self.prefix_lists.len() < RESOURCES_MAX;
+        let new = !self.prefix_lists.contains_key(id) && self.prefix_lists.len() < MAX_RESOURCES;
         if self.adopts.route_tables && new && suffix(id, "pl-").is_some() {
             self.prefix_lists.insert(id.to_owned(), Vec::new());
         }
@@ -252,7 +255,7 @@ impl Cloud {
     /// An interface is attached to the instance of the same number: `eni-0aaa` to `i-0aaa`.
     fn adopt_interface(&mut self, id: &str, private_ip: Option<Ipv4Addr>) {
         let Some(number) = suffix(id, "eni-").filter(|_| self.adopts.interfaces) else { return };
-        if !self.interfaces.contains_key(id) && self.interfaces.len() < RESOURCES_MAX {
+        if !self.interfaces.contains_key(id) && self.interfaces.len() < MAX_RESOURCES {
             let instance = Some(format!("i-{number}"));
             let private_ips = vec![self.free_private_ip()];
             let past = VecDeque::new();
@@ -300,7 +303,7 @@ impl Cloud {
                 Some(_) | None => Ok(()),
             };
         }
-        if self.allocations.len() >= RESOURCES_MAX {
+        if self.allocations.len() >= MAX_RESOURCES {
             return Err(ResourceError::TooMany);
         }
         let public_ip = match spec.public_ip {
@@ -318,7 +321,7 @@ impl Cloud {
     }
 
     fn add_interface(&mut self, spec: &InterfaceSpec) -> Result<(), ResourceError> {
-        if self.interfaces.len() >= RESOURCES_MAX && !self.interfaces.contains_key(&spec.id) {
+        if self.interfaces.len() >= MAX_RESOURCES && !self.interfaces.contains_key(&spec.id) {
             return Err(ResourceError::TooMany);
         }
         let private_ips = if spec.private_ips.is_empty() {

@@ -1,4 +1,4 @@
-//! What AWS documents of route tables, and the faults of their calls.
+//! Tests of the documented AWS behaviour of route tables, and of faults in their calls.
 
 use vipward_core::Timestamp;
 
@@ -7,7 +7,7 @@ use super::engine::Engine;
 use super::faults::Faults;
 use super::record::Caller;
 use super::reply::Reply;
-use super::resources::{Adopt, PublicNetwork, Resources};
+use super::resources::{AutoCreate, PublicNetwork, Resources};
 use super::routes::{PrefixListSpec, RouteTableSpec};
 use super::state::Cloud;
 use super::state_tests::{call, cloud, code};
@@ -113,7 +113,7 @@ fn what_is_refused_changes_nothing() {
 
 #[test]
 fn an_adopted_table_has_whatever_route_is_asked_of_it() {
-    let mut cloud = Cloud::new(PublicNetwork::default(), Adopt::ALL, 1);
+    let mut cloud = Cloud::new(PublicNetwork::default(), AutoCreate::ALL, 1);
     assert_eq!(shown(&mut cloud, 1, "rtb-0abc"), []);
     for to in [OVERLAY, "pl-0abc"] {
         replace(&mut cloud, "rtb-0abc", to, "eni-0aaa").unwrap();

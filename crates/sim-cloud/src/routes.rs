@@ -1,4 +1,4 @@
-//! What EC2 does with route tables: in each, a destination leads to one target.
+//! Route tables, in which each destination has one target.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,32 +11,31 @@ use super::describe::{matches, named};
 use super::ec2_error::Ec2Error;
 use super::reply::{Reply, RouteTableView};
 use super::resources::ResourceError;
-use super::state::{Cloud, HISTORY_MAX};
+use super::state::{Cloud, MAX_HISTORY};
 
-/// A route table.
+/// A route table to create.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouteTableSpec {
-    /// Its id.
+    /// The route table ID.
     pub id: String,
-    /// By destination, a prefix or the id of a managed prefix list: the id of the interface, or of
-    /// anything else, that the route leads to.
+    /// The ID of each route's target, such as an interface, by destination: a CIDR prefix or a prefix list ID.
     #[serde(default)]
     pub routes: BTreeMap<String, String>,
 }
 
-/// A managed prefix list.
+/// A managed prefix list to create.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PrefixListSpec {
-    /// Its id.
+    /// The prefix list ID.
     pub id: String,
-    /// Its prefixes.
+    /// The CIDR prefixes in the list.
     #[serde(default)]
     pub entries: Vec<String>,
 }
 
-/// Where each destination leads, by route table; those of a prefix list one by one.
+/// Route targets by route table ID and destination. Prefix lists are expanded into their prefixes.
 pub type Routes = BTreeMap<String, BTreeMap<String, String>>;
 
 /// What a call about one route names.
@@ -135,7 +134,7 @@ impl Cloud {
     fn lead(&mut self, now: Timestamp, call: &Route) {
         let Some(table) = self.route_tables.get_mut(&call.table) else { return };
         let targets = table.routes.entry(call.destination.clone()).or_default();
-        if targets.len() >= HISTORY_MAX {
+        if targets.len() >= MAX_HISTORY {
             targets.pop_front();
         }
         targets.push_back((now, call.interface.clone()));

@@ -1,4 +1,4 @@
-//! The listener and its handle.
+//! The HTTP server of the simulated cloud, and the handle that controls it.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,33 +21,33 @@ use vipward_core::Timestamp;
 use super::admin;
 use super::ec2_error::Ec2Error;
 use super::engine::{Effect, Engine};
-use super::exchange;
 use super::faults::{Faults, FaultsError};
-use super::objects::{self, Objects};
-use super::record::Entry;
+use super::handler;
+use super::record::RecordedCall;
 use super::reply::Reply;
-use super::resources::{Adopt, PublicNetwork, ResourceError, Resources};
+use super::resources::{AutoCreate, PublicNetwork, ResourceError, Resources};
 use super::routes::Routes;
+use super::s3::{self, Objects};
 use super::state::{Cloud, Holders};
 
-/// How many connections are served at once; a further one waits.
-const CONNECTIONS_MAX: usize = 1_024;
+/// The maximum number of concurrent connections. Further connections wait.
+const MAX_CONNECTIONS: usize = 1_024;
 
-/// How long a connection may be idle. Longer than any endpoint of AWS keeps one, and an end.
-const IDLE_MAX: Duration = Duration::from_secs(600);
+/// The idle timeout of a connection, longer than that of any AWS endpoint.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What a simulated cloud starts with.
+/// The initial settings of a [`SimulatedCloud`].
 #[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// What exists.
+pub struct SimulatedCloudOptions {
+    /// The resources that exist at startup.
     pub resources: Resources,
-    /// What goes wrong.
+    /// The faults that are active at startup.
     pub faults: Faults,
-    /// Which ids exist beside those.
-    pub adopt: Adopt,
-    /// Where public addresses come from that are not given.
+    /// The resource types that are created automatically on first use.
+    pub auto_create: AutoCreate,
+    /// The network for Elastic IPs that have no configured address.
     pub public_network: PublicNetwork,
-    /// Makes the ids and the chances repeat; absent: they differ each time.
+    /// The seed for generated IDs and random faults. With `None`, each run differs.
     pub seed: Option<u64>,
 }
 
@@ -60,19 +60,21 @@ pub struct SimulatedCloud {
 }
 
 impl SimulatedCloud {
-    /// Serves the listener, in tasks of the current runtime.
+    /// Starts serving on `listener`, in tasks of the current Tokio runtime.
     ///
     /// # Errors
     ///
-    /// If the listener has no address, the faults or the resources make no sense, or the system
-    /// has no random numbers.
-    pub fn start(listener: TcpListener, options: Options) -> Result<Self, StartError> {
+    /// The faults or resources are invalid, the listener has no address, or no random seed is available.
+    pub fn start(
+        listener: TcpListener,
+        options: SimulatedCloudOptions,
+    ) -> Result<Self, StartError> {
         options.faults.validate()?;
         let seed = match options.seed {
             Some(seed) => seed,
             None => getrandom::u64().map_err(io::Error::other)?,
         };
-        let mut cloud = Cloud::new(options.public_network, options.adopt, seed);
+        let mut cloud = Cloud::new(options.public_network, options.auto_create, seed);
         cloud.add(&options.resources)?;
         let address = listener.local_addr()?;
         let stop = CancellationToken::new();
@@ -87,69 +89,69 @@ impl SimulatedCloud {
         Ok(Self { address, shared, _stop: stop.drop_guard() })
     }
 
-    /// Where it listens.
+    /// The address that the server listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where it listens, as clients of AWS want it.
+    /// The endpoint URL for AWS clients.
     #[must_use]
     pub fn endpoint_url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Who holds what now. Cheap: a lock for reading, and a pointer.
+    /// The current holder of each Elastic IP. Costs only a read lock and an `Arc` clone.
     #[must_use]
     pub fn holders(&self) -> Arc<Holders> {
         self.shared.holders.borrow().clone()
     }
 
-    /// Who holds what, now and after each change.
+    /// Subscribes to the holders of the Elastic IPs.
     #[must_use]
     pub fn watch_holders(&self) -> watch::Receiver<Arc<Holders>> {
         self.shared.holders.subscribe()
     }
 
-    /// Where each destination of each route table leads now.
+    /// The current target of each destination in each route table.
     #[must_use]
     pub fn routes(&self) -> Routes {
         self.shared.engine().cloud.routes()
     }
 
-    /// The newest calls that could change something, oldest first.
+    /// The most recent mutating calls, oldest first.
     #[must_use]
-    pub fn record(&self) -> Vec<Entry> {
+    pub fn record(&self) -> Vec<RecordedCall> {
         self.shared.engine().record.entries().cloned().collect()
     }
 
-    /// The faults in force.
+    /// The active faults.
     #[must_use]
     pub fn faults(&self) -> Faults {
         self.shared.engine().faults().clone()
     }
 
-    /// Replaces all faults; they hold for calls that come from now on.
+    /// Replaces all faults. The new ones apply to calls that arrive from now on.
     ///
     /// # Errors
     ///
-    /// [`FaultsError`] for a value out of its bounds; the faults stay as they were.
+    /// A value is out of range. The faults are then unchanged.
     pub fn set_faults(&self, faults: Faults) -> Result<(), FaultsError> {
         faults.validate()?;
         self.shared.engine().set_faults(faults);
         Ok(())
     }
 
-    /// Adds resources.
+    /// Adds resources, either all or none.
     ///
     /// # Errors
     ///
-    /// [`ResourceError`] if one of them cannot be; then none is.
+    /// One of the resources cannot be added.
     pub fn add(&self, resources: &Resources) -> Result<(), ResourceError> {
         self.shared.add(resources)
     }
 
-    /// Stops at once: connections are closed, and calls that have not landed never do.
+    /// Stops immediately. Connections are closed, and pending calls never take effect.
     pub async fn stop(self) {
         self.shared.stop.cancel();
         self.shared.tasks.close();
@@ -157,16 +159,16 @@ impl SimulatedCloud {
     }
 }
 
-/// A simulated cloud that cannot start.
+/// The reason why a simulated cloud cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The faults make no sense.
+    /// The faults are invalid.
     #[error(transparent)]
     Faults(#[from] FaultsError),
-    /// The resources make no sense.
+    /// The resources are invalid.
     #[error(transparent)]
     Resources(#[from] ResourceError),
-    /// The system refuses.
+    /// A system call failed.
     #[error("the simulated cloud cannot start: {0}")]
     System(#[from] io::Error),
 }
@@ -228,7 +230,7 @@ pub(crate) fn boot_time() -> Timestamp {
 }
 
 async fn accept(listener: TcpListener, shared: Arc<CloudState>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let admin = admin::router(Arc::clone(&shared));
     let accept_all = async {
         loop {
@@ -266,14 +268,14 @@ async fn connection(
                 return answer.map_err(|never| match never {});
             }
             if request.uri().path() != "/" {
-                return objects::answer(request, source, shared).await;
+                return s3::answer(request, source, shared).await;
             }
-            exchange::answer(request, source, shared).await
+            handler::answer(request, source, shared).await
         }
     });
     let served = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(IDLE_MAX)
+        .header_read_timeout(IDLE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {

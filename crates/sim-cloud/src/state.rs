@@ -1,7 +1,7 @@
-//! What EC2 does with elastic IPs: pure, and told the time.
+//! The state of the simulated cloud and the Elastic IP calls. Pure logic that takes the time as an argument.
 //!
-//! An address is a register with one value, its association; it keeps its past, so that a read
-//! can be answered from it. Nothing here fails by chance: see `faults`.
+//! Each Elastic IP keeps the history of its associations, from which stale reads are answered. Random failures are
+//! defined in `faults`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::Ipv4Addr;
@@ -12,38 +12,38 @@ use vipward_core::{Random, Timestamp};
 use super::call::{Associate, Call, Target};
 use super::ec2_error::Ec2Error;
 use super::reply::Reply;
-use super::resources::{Adopt, AllocationSpec, PublicNetwork};
+use super::resources::{AllocationSpec, AutoCreate, PublicNetwork};
 use super::routes::RouteTable;
 
-/// How many past associations an address remembers.
-pub(crate) const HISTORY_MAX: usize = 1_024;
+/// The maximum number of past values kept for each address, interface or route.
+pub(crate) const MAX_HISTORY: usize = 1_024;
 
-/// One association of an address with an interface.
+/// The association of an Elastic IP with a network interface.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Association {
-    /// Its id, `eipassoc-...`.
+    /// The association ID, `eipassoc-...`.
     pub id: String,
-    /// The interface.
+    /// The interface ID.
     pub interface: String,
-    /// The instance that the interface is attached to.
+    /// The ID of the instance that the interface is attached to.
     pub instance: Option<String>,
-    /// The address of the interface.
+    /// The private address that the Elastic IP is mapped to.
     pub private_ip: Ipv4Addr,
 }
 
-/// Who holds an elastic IP.
+/// An Elastic IP and its current association.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Holding {
-    /// The address.
+pub struct ElasticIpState {
+    /// The public address.
     pub public_ip: Ipv4Addr,
-    /// Its association; `None`: nobody holds it.
+    /// The current association, if any.
     pub association: Option<Association>,
-    /// Since when it is so; `None`: since the start.
+    /// The time of the last change. `None` if the address was never associated.
     pub since: Option<Timestamp>,
 }
 
-/// Who holds which elastic IP, by allocation id.
-pub type Holders = BTreeMap<String, Holding>;
+/// The current association of each Elastic IP, by allocation ID.
+pub type Holders = BTreeMap<String, ElasticIpState>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Allocation {
@@ -72,7 +72,7 @@ impl Allocation {
     }
 
     fn set(&mut self, now: Timestamp, association: Option<Association>) {
-        if self.history.len() >= HISTORY_MAX {
+        if self.history.len() >= MAX_HISTORY {
             self.history.pop_front();
         }
         self.history.push_back((now, association));
@@ -101,7 +101,7 @@ pub(crate) struct Cloud {
     /// The prefixes of each managed prefix list.
     pub(crate) prefix_lists: BTreeMap<String, Vec<String>>,
     pub(crate) network: PublicNetwork,
-    pub(crate) adopts: Adopt,
+    pub(crate) adopts: AutoCreate,
     /// Whether an association with the same interface keeps its id: AWS does not say.
     pub(crate) keeps_association: bool,
     /// Counts what changed the holders: cheaper than to compare them.
@@ -111,7 +111,7 @@ pub(crate) struct Cloud {
 
 impl Cloud {
     /// An empty cloud.
-    pub(crate) fn new(network: PublicNetwork, adopts: Adopt, seed: u64) -> Self {
+    pub(crate) fn new(network: PublicNetwork, adopts: AutoCreate, seed: u64) -> Self {
         Self {
             allocations: BTreeMap::new(),
             interfaces: BTreeMap::new(),
@@ -161,7 +161,7 @@ impl Cloud {
 
     /// Who holds what now.
     pub(crate) fn holders(&self) -> Holders {
-        let holding = |allocation: &Allocation| Holding {
+        let holding = |allocation: &Allocation| ElasticIpState {
             public_ip: allocation.public_ip,
             association: allocation.current().cloned(),
             since: allocation.history.back().map(|(since, _)| *since),

@@ -6,7 +6,7 @@ use vipward_core::Timestamp;
 use super::call::{Parameters, Request};
 use super::ec2_error::Ec2Error;
 use super::reply::Reply;
-use super::resources::{Adopt, AllocationSpec, InterfaceSpec, PublicNetwork, Resources};
+use super::resources::{AllocationSpec, AutoCreate, InterfaceSpec, PublicNetwork, Resources};
 use super::state::{Cloud, Holders};
 
 pub(super) const WEB: &str = "eipalloc-0web";
@@ -14,7 +14,7 @@ const API: &str = "eipalloc-0api";
 
 /// Two addresses; `eni-a` of `i-a` with two private addresses, `eni-b` of `i-b` with one.
 pub(super) fn cloud() -> Cloud {
-    let mut cloud = Cloud::new(PublicNetwork::default(), Adopt::default(), 1);
+    let mut cloud = Cloud::new(PublicNetwork::default(), AutoCreate::default(), 1);
     let allocation = |id: &str| AllocationSpec { id: id.to_owned(), public_ip: None };
     let interface = |name: &str, ips: &[&str]| InterfaceSpec {
         id: format!("eni-{name}"),
@@ -290,7 +290,7 @@ fn filters_pick_what_fits_all_of_them() {
 
 #[test]
 fn a_cloud_that_adopts_takes_the_ids_it_is_told() {
-    let mut cloud = Cloud::new("127.1.0.0/24".parse().unwrap(), Adopt::ALL, 1);
+    let mut cloud = Cloud::new("127.1.0.0/24".parse().unwrap(), AutoCreate::ALL, 1);
     let parameters = [
         ("AllocationId", "eipalloc-0abc"),
         ("NetworkInterfaceId", "eni-0aaa"),
@@ -334,7 +334,7 @@ fn resources_are_added_all_or_none() {
     add(vec![allocation(WEB, None), allocation("eipalloc-0new", Some("198.51.100.10"))]).unwrap();
     assert_eq!(cloud.resources().allocations.len(), 3);
     let small = "203.0.113.0/30".parse().unwrap();
-    let mut full = Cloud::new(small, Adopt::default(), 1);
+    let mut full = Cloud::new(small, AutoCreate::default(), 1);
     assert!(call(&mut full, 1, "AllocateAddress", &[]).is_ok());
     assert!(call(&mut full, 1, "AllocateAddress", &[]).is_ok());
     let refused = call(&mut full, 1, "AllocateAddress", &[]);

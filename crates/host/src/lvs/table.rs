@@ -1,36 +1,37 @@
-//! The file that LVS's table is made from: that of `ipvsadm-restore`, or keepalived's. Only services and servers are
-//! read; what cannot be told from the file alone is not compared.
+//! Compares the kernel's LVS table with the file that it is loaded from: `ipvsadm-restore` rules or
+//! `keepalived.conf`. Only services and servers are read. A file that cannot be resolved with certainty is not
+//! compared.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use super::ipvs::{Protocol, Service, ServiceName};
 
-/// So many servers are named when they differ.
-const NAMED: usize = 5;
+/// The maximum number of differing servers that a message names.
+const MAX_NAMED_SERVERS: usize = 5;
 
-/// A server of a service.
-type Place = (ServiceName, SocketAddr);
+/// A service and one of its real servers.
+type ServiceServer = (ServiceName, SocketAddr);
 
 /// What a file says that LVS has.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Table {
-    servers: BTreeSet<Place>,
+    servers: BTreeSet<ServiceServer>,
     /// Those that stand in when no other is left.
-    spare: BTreeSet<Place>,
+    spare: BTreeSet<ServiceServer>,
 }
 
-/// Why a file is not compared.
+/// The line that prevents a file from being compared.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("line {line} is not understood ({what}), so LVS's table is not compared with it")]
-pub(super) struct Unread {
+pub(super) struct TableError {
     line: usize,
     what: String,
 }
 
 impl Table {
     /// Reads either kind of file.
-    pub(super) fn read(text: &str) -> Result<Self, Unread> {
+    pub(super) fn read(text: &str) -> Result<Self, TableError> {
         let rules =
             text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         match rules {
@@ -40,19 +41,19 @@ impl Table {
     }
 
     /// As `ipvsadm-save -n` prints it.
-    fn of_rules(text: &str) -> Result<Self, Unread> {
+    fn of_rules(text: &str) -> Result<Self, TableError> {
         let mut table = Self::default();
         for (line, rule) in (1..).zip(text.lines()) {
             let words: Vec<&str> = rule.split_whitespace().collect();
             let ["-a", service @ ..] = words.as_slice() else { continue };
-            let unread = || Unread { line, what: rule.trim().to_owned() };
+            let unread = || TableError { line, what: rule.trim().to_owned() };
             table.servers.insert(server_of_rule(service).ok_or_else(unread)?);
         }
         Ok(table)
     }
 
     /// The parts of `keepalived.conf` that its checker uses.
-    fn of_keepalived(text: &str) -> Result<Self, Unread> {
+    fn of_keepalived(text: &str) -> Result<Self, TableError> {
         let mut table = Self::default();
         let mut depth = 0_u32;
         let mut service: Option<(ServiceName, u32)> = None;
@@ -61,7 +62,7 @@ impl Table {
             let said = said.split(['#', '!']).next().unwrap_or_default();
             let spaced = said.replace('{', " { ").replace('}', " } ");
             let words: Vec<&str> = spaced.split_whitespace().collect();
-            let unread = |what: &str| Unread { line, what: what.to_owned() };
+            let unread = |what: &str| TableError { line, what: what.to_owned() };
             match words.as_slice() {
                 [first, ..] if first.starts_with(['@', '$']) || *first == "include" => {
                     return Err(unread(first));
@@ -103,23 +104,23 @@ impl Table {
     }
 
     fn add(&mut self, name: ServiceName, (ip, port, spare): (IpAddr, Option<u16>, bool)) {
-        let place = (name, SocketAddr::new(ip, port.unwrap_or(name.port())));
+        let server = (name, SocketAddr::new(ip, port.unwrap_or(name.port())));
         if spare {
-            self.spare.insert(place)
+            self.spare.insert(server)
         } else {
-            self.servers.insert(place)
+            self.servers.insert(server)
         };
     }
 
     /// In what the kernel's table differs, a sentence each.
     pub(super) fn differences(&self, services: &[Service], file: &str) -> Vec<String> {
-        let has: BTreeSet<Place> = services
+        let has: BTreeSet<ServiceServer> = services
             .iter()
             .flat_map(|service| service.servers.iter().map(|server| (service.name, server.at)))
             .collect();
-        let lacks: Vec<&Place> = self.servers.difference(&has).collect();
-        let more: Vec<&Place> =
-            has.difference(&self.servers).filter(|place| !self.spare.contains(place)).collect();
+        let lacks: Vec<&ServiceServer> = self.servers.difference(&has).collect();
+        let more: Vec<&ServiceServer> =
+            has.difference(&self.servers).filter(|server| !self.spare.contains(server)).collect();
         let mut sentences = Vec::new();
         if !lacks.is_empty() {
             sentences.push(format!(
@@ -137,17 +138,20 @@ impl Table {
     }
 }
 
-fn named(places: &[&Place]) -> String {
-    let names = places.iter().take(NAMED).map(|(service, server)| format!("{server} of {service}"));
+fn named(servers: &[&ServiceServer]) -> String {
+    let names = servers
+        .iter()
+        .take(MAX_NAMED_SERVERS)
+        .map(|(service, server)| format!("{server} of {service}"));
     let names = names.collect::<Vec<_>>().join(", ");
-    match places.len().saturating_sub(NAMED) {
+    match servers.len().saturating_sub(MAX_NAMED_SERVERS) {
         0 => names,
         more => format!("{names} and {more} more"),
     }
 }
 
 /// `-t 10.0.0.50:80 -r 10.0.1.11:80 -m -w 1`
-fn server_of_rule(words: &[&str]) -> Option<Place> {
+fn server_of_rule(words: &[&str]) -> Option<ServiceServer> {
     let [kind, service, rest @ ..] = words else { return None };
     let name = match *kind {
         "-t" => ServiceName::At(Protocol::Tcp, service.parse().ok()?),
@@ -254,14 +258,17 @@ virtual_server fwmark 1 {
     #[test]
     fn what_the_kernel_lacks_or_has_beyond_is_named() {
         let table = Table::read(KEEPALIVED.split("virtual_server fwmark").next().unwrap()).unwrap();
-        let told =
+        let messages =
             table.differences(&[web(&["10.0.1.11:80", "10.0.1.77:80", "10.0.1.99:80"])], "k.conf");
-        assert_eq!(told.len(), 2, "{told:?}");
+        assert_eq!(messages.len(), 2, "{messages:?}");
         assert!(
-            told[0].contains("does not have 10.0.1.12:80 of tcp 10.0.0.50:80, which k.conf"),
-            "{told:?}"
+            messages[0].contains("does not have 10.0.1.12:80 of tcp 10.0.0.50:80, which k.conf"),
+            "{messages:?}"
         );
-        assert!(told[1].contains("LVS has 10.0.1.77:80 of tcp 10.0.0.50:80, which"), "{told:?}");
+        assert!(
+            messages[1].contains("LVS has 10.0.1.77:80 of tcp 10.0.0.50:80, which"),
+            "{messages:?}"
+        );
     }
 
     #[test]

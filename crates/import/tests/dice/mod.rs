@@ -1,4 +1,4 @@
-//! Files that dice write: every keyword, odd spacing, repeated, misplaced.
+//! Generates random configurations: every keyword, with odd spacing, repeated or misplaced.
 
 /// Dice that fall the same way for the same seed.
 pub(crate) struct Dice(u64);

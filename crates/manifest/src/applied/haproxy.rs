@@ -1,12 +1,12 @@
-//! A real HAProxy and what it has loaded, in both ways in which it is run: with a master process
-//! (`-W`; the packages' units), reloaded by SIGUSR2, and alone, replaced by `-sf`.
+//! Tests with a real HAProxy in both modes: with a master process (`-W`, as in the packaged units) and reloaded by
+//! SIGUSR2, and standalone and replaced with `-sf`.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use super::tests::{ask, names, settle, wait_for};
 use super::*;
-use crate::{Outside, Scanner, Settings, Variables, Wanted};
+use crate::{ExternalInputs, RawScanSettings, Scanner, Settings, Variables};
 
 const PROGRAM: &str = "/usr/sbin/haproxy";
 const NONE: [&str; 0] = [];
@@ -27,7 +27,7 @@ impl Haproxy {
         }
         let directory = tempfile::tempdir().unwrap();
         let at = directory.path();
-        let wanted = Wanted {
+        let wanted = RawScanSettings {
             files: vec![at.join("*.cfg").display().to_string()],
             ignore: Vec::new(),
             digest_only: Vec::new(),
@@ -112,7 +112,10 @@ impl Haproxy {
     /// What is not applied: to one that has looked before, and to one that has not.
     fn unapplied(&mut self) -> (Vec<String>, Vec<String>) {
         let mut new = Scanner::new(self.scanner.settings().clone());
-        (names(&self.scanner.scan(&Outside::default())), names(&new.scan(&Outside::default())))
+        (
+            names(&self.scanner.scan(&ExternalInputs::default())),
+            names(&new.scan(&ExternalInputs::default())),
+        )
     }
 
     fn is_applied(&mut self, what: &str) {
@@ -151,7 +154,7 @@ fn with_a_master_process_its_newest_worker_counts() {
     haproxy.answers("two");
     assert!(haproxy.scanner.reloaded());
     haproxy.is_applied("reloaded");
-    let Look::Alive(master) = look(haproxy.pid()) else { panic!("it runs") };
+    let ProcessLookup::Alive(master) = look(haproxy.pid()) else { panic!("it runs") };
     assert_eq!(master.children().count(), 2, "the old worker lingers");
     drop(held);
 
@@ -182,7 +185,7 @@ fn alone_the_process_of_the_pid_file_counts() {
     haproxy.write("three");
     haproxy.signal(rustix::process::Signal::TERM);
     let pid_file = haproxy.path("pid");
-    wait_for("its end", || matches!(running(&pid_file), Running::Nothing(_)));
+    wait_for("its end", || matches!(running(&pid_file), BalancerState::Nothing(_)));
     assert_eq!(haproxy.unapplied().0, NONE, "nothing runs");
     fs::remove_file(pid_file).unwrap();
 }

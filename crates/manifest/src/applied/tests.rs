@@ -4,7 +4,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use super::*;
-use crate::{EntryName, Manifest, Outside, Scanner, Settings, Variables, Wanted};
+use crate::{EntryName, ExternalInputs, Manifest, RawScanSettings, Scanner, Settings, Variables};
 
 #[test]
 fn what_was_loaded_of_a_file() {
@@ -12,7 +12,7 @@ fn what_was_loaded_of_a_file() {
     let load = Load { balancer: Pid::from_raw(1).unwrap(), started: 100 };
     let early = load.over_by() - Duration::from_secs(1);
     let late = load.over_by() + Duration::from_secs(1);
-    let before = |content, loaded| Some(Before { content, loaded });
+    let before = |content, loaded| Some(PreviousScan { content, loaded });
     let rows = [
         ("first look, older than the load", new, early, None, false, Some(new)),
         ("first look, newer", new, late, None, false, None),
@@ -50,7 +50,7 @@ fn processes_are_read_whatever_their_name() {
 fn pid_files_of_every_kind() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("pid");
-    assert!(matches!(running(&path), Running::Nothing(_)), "none");
+    assert!(matches!(running(&path), BalancerState::Nothing(_)), "none");
     for (text, expected) in [
         ("", "no process id"),
         ("x\n", "no process id"),
@@ -59,31 +59,31 @@ fn pid_files_of_every_kind() {
     ] {
         fs::write(&path, text).unwrap();
         assert!(
-            matches!(running(&path), Running::Unknown(why) if why.contains(expected)),
+            matches!(running(&path), BalancerState::Unknown(why) if why.contains(expected)),
             "{text:?}"
         );
     }
     let mut child = Command::new("true").spawn().unwrap();
     fs::write(&path, format!("{}\n", child.id())).unwrap();
     wait_for("the end of a child that nobody waited for", || {
-        matches!(running(&path), Running::Nothing(_))
+        matches!(running(&path), BalancerState::Nothing(_))
     });
     child.wait().unwrap();
-    assert!(matches!(running(&path), Running::Nothing(_)), "ended");
+    assert!(matches!(running(&path), BalancerState::Nothing(_)), "ended");
     fs::write(&path, format!(" {} \nmore", std::process::id())).unwrap();
-    let Running::Since(load) = running(&path) else { panic!("this process runs") };
+    let BalancerState::Since(load) = running(&path) else { panic!("this process runs") };
     let age = clock_now().duration_since(load.over_by()).unwrap();
     assert!(age < Duration::from_secs(600), "started {age:?} ago");
     fs::remove_file(&path).unwrap();
     symlink("pid", &path).unwrap();
-    assert!(matches!(running(&path), Running::Unknown(_)), "a link to itself");
+    assert!(matches!(running(&path), BalancerState::Unknown(_)), "a link to itself");
 }
 
 #[test]
 fn a_load_is_over_just_after_its_process_started() {
     let before = clock_now();
     let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-    let Look::Alive(process) = look(Pid::from_child(&child)) else { panic!("it sleeps") };
+    let ProcessLookup::Alive(process) = look(Pid::from_child(&child)) else { panic!("it sleeps") };
     let load = Load { balancer: process.pid, started: process.started };
     child.kill().unwrap();
     child.wait().unwrap();
@@ -114,7 +114,7 @@ pub(super) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
 /// Waits until a change made now is certainly later than the last load: both the start of a process
 /// and the time of a file are told in ticks of some milliseconds.
 pub(super) fn settle(pid_file: &Path) {
-    let Running::Since(load) = running(pid_file) else { panic!("it runs") };
+    let BalancerState::Since(load) = running(pid_file) else { panic!("it runs") };
     let ticks = Duration::from_millis(20);
     wait_for("the next tick", || clock_now() > load.over_by() + ticks);
 }
@@ -149,7 +149,7 @@ impl Nginx {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let wanted = Wanted {
+        let wanted = RawScanSettings {
             files: vec![format!("{at}/conf/*"), format!("{at}/nginx.conf")],
             ignore: vec!["^# ignored".to_owned()],
             digest_only: Vec::new(),
@@ -174,12 +174,12 @@ impl Nginx {
 
     /// The names of what is not applied.
     fn unapplied(&mut self) -> Vec<String> {
-        names(&self.scanner.scan(&Outside::default()))
+        names(&self.scanner.scan(&ExternalInputs::default()))
     }
 
     /// The same, of a scanner that has seen nothing before.
     fn unapplied_at_first_sight(&self) -> Vec<String> {
-        names(&Scanner::new(self.scanner.settings().clone()).scan(&Outside::default()))
+        names(&Scanner::new(self.scanner.settings().clone()).scan(&ExternalInputs::default()))
     }
 
     fn signal(&self, signal: rustix::process::Signal) {
@@ -200,7 +200,9 @@ impl Nginx {
 
     /// The workers that are not shutting down.
     fn workers(&self) -> Vec<i32> {
-        let Look::Alive(master) = look(Pid::from_child(&self.master)) else { return Vec::new() };
+        let ProcessLookup::Alive(master) = look(Pid::from_child(&self.master)) else {
+            return Vec::new();
+        };
         let title = |process: &Process| about(process.pid, "cmdline").unwrap_or_default();
         let current = |process: &Process| {
             title(process).contains("worker process") && !title(process).contains("shutting")
@@ -339,5 +341,5 @@ fn an_old_worker_of_nginx_that_lingers_does_not_count() {
 }
 
 fn look_alive(pid: i32) -> bool {
-    matches!(look(Pid::from_raw(pid).unwrap()), Look::Alive(_))
+    matches!(look(Pid::from_raw(pid).unwrap()), ProcessLookup::Alive(_))
 }

@@ -1,4 +1,4 @@
-//! A pull that an earlier version began, and did not end: an upgrade may come at any moment.
+//! Recovery of a pull that an earlier version left unfinished, because an upgrade can happen at any time.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -36,7 +36,7 @@ fn the_record_of_an_earlier_version_leads_to_a_whole_tree() {
     for (stage, outcome, is_old) in [
         ("swapping", back(false), true),
         ("reloading", back(true), true),
-        ("committed", Recovered::Kept, false),
+        ("committed", Recovered::Committed, false),
         // In these nothing was exchanged yet, or all that was is settled.
         ("staging", Recovered::Cleaned, false),
         ("clearing", Recovered::Cleaned, false),
@@ -46,7 +46,7 @@ fn the_record_of_an_earlier_version_leads_to_a_whole_tree() {
         let world = World::new();
         left_at(&world, stage);
         assert_eq!(recover(&world.state()).unwrap(), outcome, "{stage}");
-        settled(&world.state()).unwrap();
+        confirm_reload(&world.state()).unwrap();
         let own = |path: &str| fs::read_to_string(world.own().join(path)).ok();
         let processes = if is_old { "worker_processes 1;\n" } else { "worker_processes 2;\n" };
         assert_eq!(own("nginx.conf").as_deref(), Some(processes), "{stage}");

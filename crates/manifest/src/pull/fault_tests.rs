@@ -94,7 +94,7 @@ fn full_later(world: &World) {
     assert_eq!(recover(&world.state()).unwrap(), owed);
     fs::remove_file(&filler).unwrap();
     assert_eq!(recover(&world.state()).unwrap(), owed);
-    settled(&world.state()).unwrap();
+    confirm_reload(&world.state()).unwrap();
     assert_eq!(recover(&world.state()).unwrap(), Recovered::Nothing);
 }
 

@@ -1,4 +1,4 @@
-//! Two nodes' trees in a temporary directory, and a scan that is plain enough to be believed.
+//! Test fixture: the files of two nodes in a temporary directory, and a simple reference scan.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::{Plan, PullError, STAGING, Setup, Staging, Substitutions, Swapped};
-use crate::{EntryName, Manifest, Outside, Rules, Scanner, Settings, Variables, Wanted};
+use super::{Plan, PullContext, PullError, STAGING_DIR, Staging, Substitutions, Swapped};
+use crate::{
+    EntryName, ExternalInputs, Manifest, RawScanSettings, Rules, Scanner, Settings, Variables,
+};
 
 /// Everything below a directory. Lines that begin with `#node` are dropped, `*.key` never travels.
 fn settings(tree: &str, node: &str) -> Settings {
-    let wanted = Wanted {
+    let wanted = RawScanSettings {
         files: vec![format!("{tree}/**/*"), format!("!{tree}/excluded/**")],
         ignore: vec!["^#node".to_owned()],
         digest_only: Vec::new(),
@@ -30,7 +32,7 @@ pub(super) fn rules() -> Rules {
 
 /// A file or a link, as it is on disk, in everything that a rollback has to bring back.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Kept {
+pub(super) struct FileSnapshot {
     pub(super) content: Vec<u8>,
     mode: u32,
     owner: (u32, u32),
@@ -89,17 +91,17 @@ impl World {
         settings(&self.root(), "lb-b")
     }
 
-    pub(super) fn setup(&self) -> Setup {
+    pub(super) fn setup(&self) -> PullContext {
         let variables = |node: &str| Variables { node: node.to_owned(), links: Vec::new() };
         let substitutions = Substitutions::new(&variables("lb-a"), &variables("lb-b"));
         let settings = Arc::new(self.settings());
-        Setup { state: self.state(), settings, theirs: rules(), substitutions }
+        PullContext { state: self.state(), settings, theirs: rules(), substitutions }
     }
 
     /// Entries of a tree, all named as if they were this node's.
     pub(super) fn scan(&self, tree: &Path) -> Manifest {
         let tree = tree.to_str().unwrap();
-        let manifest = Scanner::new(settings(tree, "lb-b")).scan(&Outside::default());
+        let manifest = Scanner::new(settings(tree, "lb-b")).scan(&ExternalInputs::default());
         let named = |name: EntryName| match name {
             EntryName::File(path) => EntryName::File(path.replacen(tree, &self.root(), 1)),
             name @ (EntryName::Shared | EntryName::Command(_) | EntryName::Package(_)) => name,
@@ -138,7 +140,7 @@ impl World {
 
     /// Whether nothing of a pull is left.
     pub(super) fn assert_clean(&self) {
-        assert!(!self.own().join(STAGING).exists(), "staged files are left");
+        assert!(!self.own().join(STAGING_DIR).exists(), "staged files are left");
         let pull = self.state().join("pull");
         let left: Vec<_> = fs::read_dir(pull).into_iter().flatten().flatten().collect();
         let known = ["previous", "displaced"];
@@ -163,7 +165,7 @@ pub(super) fn link(tree: &Path, path: &str, text: &str) {
 }
 
 /// All files and links of a tree, by their paths in it; staged ones are not seen.
-pub(super) fn files(tree: &Path) -> BTreeMap<String, Kept> {
+pub(super) fn files(tree: &Path) -> BTreeMap<String, FileSnapshot> {
     let mut found = BTreeMap::new();
     let mut open = vec![tree.to_owned()];
     while let Some(directory) = open.pop() {
@@ -171,7 +173,7 @@ pub(super) fn files(tree: &Path) -> BTreeMap<String, Kept> {
             let path = entry.unwrap().path();
             let about = fs::symlink_metadata(&path).unwrap();
             if about.is_dir() {
-                if path.file_name().unwrap() != STAGING {
+                if path.file_name().unwrap() != STAGING_DIR {
                     open.push(path);
                 }
                 continue;
@@ -181,7 +183,7 @@ pub(super) fn files(tree: &Path) -> BTreeMap<String, Kept> {
                 Err(_) if about.is_file() => fs::read(&path).unwrap(),
                 Err(_) => Vec::new(),
             };
-            let kept = Kept {
+            let kept = FileSnapshot {
                 content,
                 mode: about.mode(),
                 owner: (about.uid(), about.gid()),
@@ -202,7 +204,7 @@ pub(super) fn directories(tree: &Path) -> Vec<String> {
     while let Some(directory) = open.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
-            let staged = path.file_name().unwrap() == STAGING;
+            let staged = path.file_name().unwrap() == STAGING_DIR;
             if fs::symlink_metadata(&path).unwrap().is_dir() && !staged {
                 found.push(path.strip_prefix(tree).unwrap().to_str().unwrap().to_owned());
                 open.push(path);

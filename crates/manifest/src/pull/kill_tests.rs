@@ -1,4 +1,4 @@
-//! A pull that is killed at every step, and recovered: the tree is the old one or the new one.
+//! Kills a pull at every step, and checks that recovery yields either the old or the new tree.
 
 use std::env;
 use std::fs;
@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use super::fixture::{Kept, World, directories, example_in, files};
+use super::fixture::{FileSnapshot, World, directories, example_in, files};
 use super::*;
 use crate::compare;
 
@@ -38,7 +38,7 @@ fn child() {
         let recovered = recover(&world.state()).unwrap();
         if matches!(recovered, Recovered::RolledBack(RolledBack { reload: true, .. })) {
             load(&world, "old");
-            settled(&world.state()).unwrap();
+            confirm_reload(&world.state()).unwrap();
         }
         return;
     }
@@ -51,7 +51,7 @@ fn child() {
         swapped.commit().unwrap();
     } else if swapped.rollback().unwrap().reload {
         load(&world, "old");
-        settled(&world.state()).unwrap();
+        confirm_reload(&world.state()).unwrap();
     }
 }
 
@@ -72,7 +72,7 @@ fn is_killed(world: &World, way: &str, at: u64) -> bool {
 
 /// The tree as it was before.
 struct Before {
-    files: std::collections::BTreeMap<String, Kept>,
+    files: std::collections::BTreeMap<String, FileSnapshot>,
     directories: Vec<String>,
 }
 
@@ -96,7 +96,7 @@ fn assert_whole(world: &World, before: &Before, what: &str) -> &'static str {
     if new {
         let kept = world.state().join("pull/previous/files");
         let kept = files(&kept.join(world.root().trim_start_matches('/')));
-        let content = |kept: &Kept| kept.content.clone();
+        let content = |kept: &FileSnapshot| kept.content.clone();
         for (path, file) in
             before.files.iter().filter(|(path, _)| REPLACED.contains(&path.as_str()))
         {
@@ -123,13 +123,13 @@ fn killed_at_every_step_the_tree_is_whole() {
                 assert_eq!(back.displaced, Vec::<String>::new());
                 if back.reload {
                     load(&world, "old");
-                    settled(&world.state()).unwrap();
+                    confirm_reload(&world.state()).unwrap();
                 }
             }
             let tree = assert_whole(&world, &before, &format!("{way}, killed at {at}"));
             match recovered {
                 Recovered::RolledBack(_) => assert_eq!(tree, "old"),
-                Recovered::Kept => assert_eq!(tree, "new"),
+                Recovered::Committed => assert_eq!(tree, "new"),
                 Recovered::Nothing | Recovered::Cleaned => {}
             }
             assert_eq!(recover(&world.state()).unwrap(), Recovered::Nothing);

@@ -1,17 +1,17 @@
-//! Node-specific lines: what a rule drops stays this node's own.
+//! Preserves this node's node-specific (ignored) lines in a pulled file.
 
 use std::net::IpAddr;
 
 use crate::lines::{lines, split_break};
 use crate::{Rules, Variables};
 
-/// What stands for the other node in a line that is dropped, and what for this one.
+/// Replacements of the peer's name and addresses by this node's, applied to the ignored lines of a new file.
 #[derive(Clone, Debug, Default)]
 pub struct Substitutions(Vec<(String, String)>);
 
 impl Substitutions {
-    /// From the other node's name and addresses of links to this one's. Where this node has fewer
-    /// links, its last is used.
+    /// Maps the peer's name and link addresses to this node's. If this node has fewer links, its last link is
+    /// reused.
     #[must_use]
     pub fn new(theirs: &Variables, own: &Variables) -> Self {
         let mut pairs = vec![(theirs.node.clone(), own.node.clone())];

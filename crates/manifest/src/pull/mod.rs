@@ -1,4 +1,4 @@
-//! Repair: makes this node's files those of the master, or leaves them as they were.
+//! Pull (repair): replaces this node's files with the master's, either completely or not at all.
 //!
 //! ```text
 //!   Plan::new -> Staging::begin -> add … -> finish -> Staged::swap -> Swapped
@@ -9,67 +9,64 @@
 //!                                                              commit, or rollback
 //! ```
 //!
-//! Nothing here runs a program or asks a peer: the surroundings fetch contents and run commands
-//! between the stages, on a thread that may block.
+//! This module neither runs programs nor contacts peers. Between the stages, the caller fetches contents and runs
+//! commands, on a thread that may block.
 //!
-//! * **Beside**: the new files are written into a directory `.vipward-pull` of each pattern's fixed
-//!   directory, so that a rename, and no copy, brings them into place. (The state directory cannot
-//!   serve: it is another file system, or another mount of it, on most machines.)
-//! * **Atomic**: a record in the state directory names every change before the first one is made.
-//!   Each file is exchanged with its successor in one step; what comes out must be what was
-//!   compared, or everything goes back. Whatever happens in between, [`recover`] makes one whole
-//!   tree of it, the old one, or once committed the new one. Between the first rename and the last
-//!   the disk shows some of both for a moment: the running balancer has read its files long ago.
-//! * **Tested in place**: `pull_test` sees the new tree where the balancer will read it. A mount of
-//!   its own for the test would take rights that the daemon does not have.
-//! * **Beneath**: a file is reached from its pattern's fixed directory, component by component,
-//!   never through a symbolic link.
+//! - **Staging**: new files are written to `.vipward-pull` in each pattern's fixed directory, so that a rename
+//!   installs them. The state directory is unsuitable: on most machines it is a different file system or mount.
+//! - **Atomicity**: a record in the state directory lists every change before the first is made. Each file is
+//!   exchanged atomically; if the replaced file is not the one that was compared, everything is rolled back. After
+//!   an interruption, [`recover`] restores the old tree, or completes the new one if it was committed. Between the
+//!   first and last rename the disk briefly holds files of both; the running load balancer read its files earlier.
+//! - **Testing in place**: `pull_test` sees the new tree at its final path. A separate mount would require
+//!   privileges that the daemon lacks.
+//! - **Confinement**: paths are resolved from the pattern's fixed directory, one component at a time, and never
+//!   through a symbolic link.
 
+mod crash_point;
+mod location;
 mod merge;
-mod place;
 mod plan;
 mod record;
 mod stage;
-mod step;
 mod swap;
+mod transaction;
 mod undo;
-mod work;
 
 use std::io;
 
 pub use merge::Substitutions;
-pub use plan::{Plan, Refusal, Wanted};
-pub use stage::{Setup, Staged, Staging};
-pub use swap::{Kept, Swapped};
-pub use undo::{Recovered, RolledBack, recover, settled};
+pub use plan::{Plan, PlanError, PullItem};
+pub use stage::{PullContext, Staged, Staging};
+pub use swap::{CommitOutcome, Swapped};
+pub use undo::{Recovered, RolledBack, confirm_reload, recover};
 
 use crate::printable;
 
-/// The directory of staged files below a pattern's fixed directory. No scan may see it.
-pub const STAGING: &str = ".vipward-pull";
+/// The name of the staging directory in a pattern's fixed directory. Scans must skip it.
+pub const STAGING_DIR: &str = ".vipward-pull";
 
-/// Why a pull did not happen.
+/// The reason why a pull failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PullError {
-    /// The files are as before. The same will be refused again, until either node's files change.
+    /// The pull was rejected and the files are unchanged. A retry fails too, until either node's files change.
     #[error("{0}")]
     Refused(String),
-    /// The files are as before. Something of this machine failed, and may be mended.
+    /// A local operation failed and the files are unchanged. A retry may succeed once the cause is fixed.
     #[error("{what}: {source}")]
     Failed {
-        /// What was tried, as the beginning of a sentence.
+        /// The failed operation, as the start of a sentence.
         what: String,
-        /// What came of it.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The files could not be brought back: some may be old and some new. The record is kept, and
-    /// [`recover`] tries again.
+    /// The rollback failed, so old and new files may be mixed. The record is kept, and [`recover`] retries.
     #[error("{what}; the earlier files could not all be brought back, and are kept: {source}")]
     Torn {
-        /// What was tried.
+        /// The failed operation, as the start of a sentence.
         what: String,
-        /// What came of it.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
@@ -94,6 +91,8 @@ fn changed_meanwhile(path: &str) -> PullError {
 }
 
 #[cfg(test)]
+mod concurrent_tests;
+#[cfg(test)]
 mod earlier_tests;
 #[cfg(test)]
 mod fault_tests;
@@ -101,8 +100,6 @@ mod fault_tests;
 mod fixture;
 #[cfg(test)]
 mod kill_tests;
-#[cfg(test)]
-mod meanwhile_tests;
 #[cfg(test)]
 mod plan_tests;
 #[cfg(test)]

@@ -1,44 +1,45 @@
-//! What would make this node equal to the master, or why nothing of this kind would.
+//! Plans the file changes that bring this node in sync with the master, or explains why a pull cannot.
 
 use std::fmt;
 use std::path::Path;
 
-use super::STAGING;
-use super::place::Place;
+use super::STAGING_DIR;
+use super::location::FileLocation;
 use crate::compare::is_removed;
 use crate::read::is_named_as_key;
 use crate::{
-    Aspect, Difference, Entry, EntryName, FileFacts, Hash, Kind, Manifest, Settings, compare,
+    Aspect, Difference, DifferenceKind, Entry, EntryName, FileFacts, Hash, Manifest, Settings,
+    compare,
 };
 
-/// Most files of one pull.
-const MOST_FILES: usize = 20_000;
-/// Largest file, in bytes.
-pub(super) const LARGEST: u64 = 16 << 20;
-/// Most bytes of one pull.
-const MOST_BYTES: u64 = 256 << 20;
-/// Most reasons that a refusal names.
-const MOST_REASONS: usize = 5;
-/// Deepest path below a pattern's fixed directory.
-const DEEPEST: usize = 64;
-/// Mode bits that lend a program its owner's rights. None comes from a peer.
-const LENT_RIGHTS: u32 = 0o6000;
+/// The maximum number of files in one pull.
+const MAX_FILES: usize = 20_000;
+/// The maximum size of a pulled file, in bytes.
+pub(super) const MAX_FILE_SIZE: u64 = 16 << 20;
+/// The maximum number of bytes in one pull.
+const MAX_TOTAL_SIZE: u64 = 256 << 20;
+/// The maximum number of reasons in a [`PlanError`].
+const MAX_REASONS: usize = 5;
+/// The maximum depth of a path below a pattern's fixed directory.
+const MAX_DEPTH: usize = 64;
+/// The setuid and setgid bits, which are never accepted from a peer.
+const SETID_BITS: u32 = 0o6000;
 
-/// What is to be done to this node's files.
+/// The changes that a pull makes to this node's files.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub(super) changes: Vec<Change>,
     /// What the other node has; what this one must have in the end.
     pub(super) theirs: Manifest,
     /// What follows from the changes by itself: a command's output, a link's content.
-    follows: Vec<EntryName>,
+    dependent_entries: Vec<EntryName>,
 }
 
 /// What is to be done to one file.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     pub(super) path: String,
-    pub(super) place: Place,
+    pub(super) place: FileLocation,
     /// What this node has there now.
     pub(super) here: Option<Entry>,
     pub(super) wanted: Action,
@@ -56,9 +57,9 @@ pub(super) enum Action {
 
 impl Change {
     /// The content that it needs from the other node.
-    pub(super) fn wanted(&self) -> Option<Wanted> {
+    pub(super) fn wanted(&self) -> Option<PullItem> {
         match &self.wanted {
-            Action::Write { digest, size, .. } => Some(Wanted {
+            Action::Write { digest, size, .. } => Some(PullItem {
                 name: EntryName::File(self.path.clone()),
                 digest: *digest,
                 size: *size,
@@ -68,32 +69,32 @@ impl Change {
     }
 }
 
-/// A content that is to be fetched, and given to [`super::Staging::add`].
+/// A file whose content must be fetched from the peer and passed to [`super::Staging::add`].
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Wanted {
-    /// The entry.
+pub struct PullItem {
+    /// The name of the entry.
     pub name: EntryName,
-    /// Its digest in the other node's manifest.
+    /// The entry's digest in the peer's manifest.
     pub digest: Hash,
-    /// Its size in bytes.
+    /// The content's size in bytes.
     pub size: u64,
 }
 
-/// Why a pull cannot make the nodes equal, so that nothing of it is done.
+/// The reasons why a pull cannot bring the nodes in sync. No part of such a pull is performed.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Refusal {
-    /// Entries and reasons: the first few.
+pub struct PlanError {
+    /// The first few offending entries, each with its reason.
     pub reasons: Vec<(EntryName, String)>,
-    /// How many there are.
+    /// The total number of reasons, including those omitted from `reasons`.
     pub total: usize,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for PlanError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "a pull cannot make this node equal: ")?;
         for (index, (name, reason)) in self.reasons.iter().enumerate() {
             let comma = if index > 0 { "; " } else { "" };
-            write!(formatter, "{comma}{} {reason}", name.words())?;
+            write!(formatter, "{comma}{} {reason}", name.describe())?;
         }
         match self.total.saturating_sub(self.reasons.len()) {
             0 => Ok(()),
@@ -102,15 +103,15 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for PlanError {}
 
 impl Plan {
-    /// What must change here for `own` to become `theirs`.
+    /// Plans the changes that turn `own` into `theirs`.
     ///
     /// # Errors
     ///
-    /// A plan that cannot make the nodes equal is refused as a whole.
-    pub fn new(own: &Manifest, theirs: &Manifest, settings: &Settings) -> Result<Self, Refusal> {
+    /// A pull cannot resolve every difference.
+    pub fn new(own: &Manifest, theirs: &Manifest, settings: &Settings) -> Result<Self, PlanError> {
         let mut planner =
             Planner { own, theirs, settings, plan: Self::empty(theirs), refused: vec![] };
         let differences = compare(own, theirs);
@@ -124,33 +125,33 @@ impl Plan {
     }
 
     fn empty(theirs: &Manifest) -> Self {
-        Self { changes: Vec::new(), theirs: theirs.clone(), follows: Vec::new() }
+        Self { changes: Vec::new(), theirs: theirs.clone(), dependent_entries: Vec::new() }
     }
 
-    /// What is to be fetched from the other node, in this order or another.
+    /// The files to fetch from the peer, in any order.
     #[must_use]
-    pub fn wanted(&self) -> Vec<Wanted> {
+    pub fn wanted(&self) -> Vec<PullItem> {
         self.changes.iter().filter_map(Change::wanted).collect()
     }
 
-    /// How many files it writes, links or removes. With none, the balancer has only to load what
-    /// is on disk: the stages are the same.
+    /// The number of files to write, link or remove. With 0, the load balancer only needs a reload, and the pull
+    /// goes through the same stages.
     #[must_use]
     pub fn len(&self) -> usize {
         self.changes.len()
     }
 
-    /// Whether no file changes.
+    /// Whether the plan changes no files.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// Entries that differ too, and are expected to be equal once the files are and the balancer
-    /// has loaded them. [`super::Swapped::verify`] tells whether that came true.
+    /// Other differing entries, which should match once the files are replaced and loaded.
+    /// [`super::Swapped::verify`] checks that they do.
     #[must_use]
-    pub fn follows(&self) -> &[EntryName] {
-        &self.follows
+    pub fn dependent_entries(&self) -> &[EntryName] {
+        &self.dependent_entries
     }
 }
 
@@ -168,7 +169,7 @@ impl Planner<'_> {
             EntryName::Shared => Err("is not fetched: copy the file to this node".to_owned()),
             EntryName::Package(_) => Err("is not fetched: install that version".to_owned()),
             EntryName::Command(_) => {
-                self.plan.follows.push(difference.name.clone());
+                self.plan.dependent_entries.push(difference.name.clone());
                 Ok(())
             }
             EntryName::File(path) => self.take_file(path, difference),
@@ -182,7 +183,7 @@ impl Planner<'_> {
         let loaded = there.is_none_or(|entry| !entry.unapplied);
         if loaded && is_on_disk(difference) || there.is_none() && here.is_some_and(is_removed) {
             // A reload is all, of a private key as well.
-            self.plan.follows.push(difference.name.clone());
+            self.plan.dependent_entries.push(difference.name.clone());
             return Ok(());
         }
         self.check_entries(path, [here, there])?;
@@ -194,7 +195,7 @@ impl Planner<'_> {
                     Some(text) => {
                         self.check_target(&place, text)?;
                         if links_to(here, text) {
-                            self.plan.follows.push(difference.name.clone());
+                            self.plan.dependent_entries.push(difference.name.clone());
                             return Ok(());
                         }
                         Action::Link { text: text.clone() }
@@ -213,7 +214,7 @@ impl Planner<'_> {
     }
 
     /// Where the file is: beneath the fixed directory of a declared pattern, whatever a peer says.
-    fn place(&self, path: &str) -> Result<Place, String> {
+    fn place(&self, path: &str) -> Result<FileLocation, String> {
         let components = components(path).ok_or("is no plain absolute path")?;
         let root = self.root(path).ok_or("matches no declared pattern")?;
         let fixed = self::components(root).unwrap_or_default();
@@ -222,11 +223,15 @@ impl Planner<'_> {
         if fixed.is_empty() {
             return Err("is declared by a pattern without a fixed directory: name one".to_owned());
         }
-        if below.len() > DEEPEST || below.contains(&STAGING) {
+        if below.len() > MAX_DEPTH || below.contains(&STAGING_DIR) {
             return Err("is no path that is fetched".to_owned());
         }
         let directories = directories.iter().map(|name| (*name).to_owned()).collect();
-        Ok(Place { root: format!("/{}", fixed.join("/")), directories, name: (*name).to_owned() })
+        Ok(FileLocation {
+            root: format!("/{}", fixed.join("/")),
+            directories,
+            name: (*name).to_owned(),
+        })
     }
 
     /// The fixed directory of the pattern that the path matches.
@@ -250,7 +255,7 @@ impl Planner<'_> {
         let above = Path::new(path).ancestors().skip(1).filter_map(Path::to_str);
         let mut names = above.map(|path| EntryName::File(path.to_owned()));
         let link = names.find(|name| is_link(name, self.own) || is_link(name, self.theirs));
-        link.map(|name| name.words())
+        link.map(|name| name.describe())
     }
 
     fn check_entries(&self, path: &str, entries: [Option<&Entry>; 2]) -> Result<(), String> {
@@ -273,14 +278,14 @@ impl Planner<'_> {
         if there.is_some_and(|entry| entry.unapplied) {
             return Err("is not loaded by the balancer there: reload that first".to_owned());
         }
-        if entries.into_iter().flatten().any(|entry| entry.size > LARGEST) {
-            return Err(format!("is larger than {LARGEST} bytes"));
+        if entries.into_iter().flatten().any(|entry| entry.size > MAX_FILE_SIZE) {
+            return Err(format!("is larger than {MAX_FILE_SIZE} bytes"));
         }
         Ok(())
     }
 
     /// A link may lead to what the other node declares as well, and nowhere else.
-    fn check_target(&self, place: &Place, text: &str) -> Result<(), String> {
+    fn check_target(&self, place: &FileLocation, text: &str) -> Result<(), String> {
         let path = place.path();
         let refused =
             || format!("is a link to {}, which no pattern declares there", crate::printable(text));
@@ -297,13 +302,13 @@ impl Planner<'_> {
         let commands_alone = self.plan.is_empty()
             && differences.iter().all(|found| matches!(found.name, EntryName::Command(_)));
         if commands_alone {
-            for name in self.plan.follows.drain(..) {
+            for name in self.plan.dependent_entries.drain(..) {
                 self.refused.push((name, "differs, and no file does".to_owned()));
             }
         }
         let bytes: u64 = self.plan.wanted().iter().map(|wanted| wanted.size).sum();
         if let Some(first) = self.plan.changes.first()
-            && (self.plan.len() > MOST_FILES || bytes > MOST_BYTES)
+            && (self.plan.len() > MAX_FILES || bytes > MAX_TOTAL_SIZE)
         {
             let reason = format!(
                 "and others are too much for one pull: {} files, {bytes} bytes",
@@ -313,19 +318,19 @@ impl Planner<'_> {
         }
     }
 
-    fn finish(mut self) -> Result<Plan, Refusal> {
+    fn finish(mut self) -> Result<Plan, PlanError> {
         if self.refused.is_empty() {
             return Ok(self.plan);
         }
         let total = self.refused.len();
-        self.refused.truncate(MOST_REASONS);
-        Err(Refusal { reasons: self.refused, total })
+        self.refused.truncate(MAX_REASONS);
+        Err(PlanError { reasons: self.refused, total })
     }
 }
 
 /// Whether the balancer has only to load it, here or there.
 fn is_on_disk(difference: &Difference) -> bool {
-    let Kind::Differs(aspects) = &difference.kind else { return false };
+    let DifferenceKind::Differs(aspects) = &difference.kind else { return false };
     aspects.iter().all(|aspect| matches!(aspect, Aspect::Unapplied { .. }))
 }
 
@@ -333,7 +338,7 @@ fn checked<'a>(entry: &Entry, facts: &'a FileFacts) -> Result<&'a FileFacts, Str
     if facts.digest() != entry.digest {
         return Err("has a digest there that is not that of its parts".to_owned());
     }
-    if facts.mode & LENT_RIGHTS != 0 || facts.mode > 0o7777 {
+    if facts.mode & SETID_BITS != 0 || facts.mode > 0o7777 {
         return Err(format!("has mode {:04o} there: copy it by hand", facts.mode));
     }
     Ok(facts)

@@ -1,4 +1,4 @@
-//! What is planned, and every reason not to.
+//! Tests of the planned changes, and of every reason to reject a plan.
 
 use super::fixture::World;
 use super::*;
@@ -10,7 +10,7 @@ fn refusal(world: &World, name: &EntryName, own: Option<Entry>, theirs: Option<E
         entries: entry.into_iter().map(|entry| (name.clone(), entry)).collect(),
     };
     match Plan::new(&manifest(own), &manifest(theirs), &world.settings()) {
-        Ok(plan) => format!("planned {} and {}", plan.len(), plan.follows().len()),
+        Ok(plan) => format!("planned {} and {}", plan.len(), plan.dependent_entries().len()),
         Err(refusal) => refusal.to_string().replace("a pull cannot make this node equal: ", ""),
     }
 }
@@ -49,7 +49,7 @@ fn never_reach_beyond_the_declared_globs() {
         (format!("{root}/a\0b"), "is no plain absolute path"),
         ("relative".to_owned(), "is no plain absolute path"),
         (format!("{root}/{}", "a/".repeat(100) + "a"), "is no path that is fetched"),
-        (format!("{root}/{STAGING}/0"), "matches no declared pattern"),
+        (format!("{root}/{STAGING_DIR}/0"), "matches no declared pattern"),
         (format!("{root}/excluded/x"), "matches no declared pattern"),
         (format!("{root}/cert.key"), "is touched by no pull: copy it by hand"),
         (format!("{root}/a"), ""),
@@ -57,7 +57,7 @@ fn never_reach_beyond_the_declared_globs() {
         let name = EntryName::File(path);
         let there = refusal(&world, &name, None, entry(|_| ()));
         let here = refusal(&world, &name, entry(|_| ()), None);
-        let words = name.words();
+        let words = name.describe();
         let expected = if expected.is_empty() {
             "planned 1 and 0".to_owned()
         } else {
@@ -126,7 +126,8 @@ fn that_cannot_make_the_node_equal_are_refused_with_the_reason() {
         (own(), link("b"), "is a link to b, which no pattern declares there"),
     ];
     for (own, theirs, expected) in table {
-        let found = refusal(&world, &name, own, theirs).replace(&format!("{} ", name.words()), "");
+        let found =
+            refusal(&world, &name, own, theirs).replace(&format!("{} ", name.describe()), "");
         assert_eq!(found, expected);
     }
     for (name, expected) in [

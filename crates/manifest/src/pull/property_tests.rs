@@ -1,4 +1,4 @@
-//! Random trees: a pull makes them equal or changes nothing, a rollback brings back what was.
+//! Property tests on random trees: a pull syncs them or changes nothing, and a rollback restores the original.
 
 use std::fs;
 use std::path::Path;
@@ -76,7 +76,7 @@ proptest! {
                     swapped.commit().unwrap();
                 } else {
                     swapped.rollback().unwrap();
-                    settled(&world.state()).unwrap();
+                    confirm_reload(&world.state()).unwrap();
                 }
                 commit
             }

@@ -1,4 +1,4 @@
-//! The durable record of a pull: what is being changed, and how far it has come.
+//! The durable record of a pull's changes and progress, used for crash recovery.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::place::{Identity, Place};
-use super::step::step;
-use super::{PullError, STAGING};
+use super::crash_point::step;
+use super::location::{FileLocation, Identity};
+use super::{PullError, STAGING_DIR};
 
 /// Version of the record's format.
 const FORMAT: u32 = 1;
@@ -37,7 +37,7 @@ pub(super) enum Stage {
 /// A change of one file.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(super) struct Step {
-    pub(super) place: Place,
+    pub(super) place: FileLocation,
     /// Its name in the staging directory.
     pub(super) slot: String,
     /// What was there, if anything.
@@ -53,13 +53,13 @@ pub(super) struct Record {
     /// Where the staging directories are.
     pub(super) roots: Vec<String>,
     /// Directories that are made, parents first.
-    pub(super) made: Vec<Place>,
+    pub(super) made: Vec<FileLocation>,
     pub(super) steps: Vec<Step>,
 }
 
-/// Where vipward keeps records and earlier files.
+/// The directory that holds the record and the replaced files.
 #[derive(Clone, Debug)]
-pub(super) struct Shelf(PathBuf);
+pub(super) struct RecordStore(PathBuf);
 
 impl Record {
     pub(super) fn new(roots: Vec<String>) -> Self {
@@ -67,7 +67,7 @@ impl Record {
     }
 }
 
-impl Shelf {
+impl RecordStore {
     /// Below the state directory.
     pub(super) fn of(state: &Path) -> Self {
         Self(state.join("pull"))
@@ -95,7 +95,7 @@ impl Shelf {
         let broken = |error: io::Error| {
             let what = format!(
                 "{} is not readable as the record of a pull; \
-                 compare the files, {STAGING} beside them, and remove it",
+                 compare the files, {STAGING_DIR} beside them, and remove it",
                 file.display()
             );
             PullError::torn(what, error)

@@ -1,4 +1,4 @@
-//! The first half of a pull: everything is written beside, and checked, before anything changes.
+//! The first phase of a pull: writes all new files to staging directories and verifies them, changing nothing else.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -8,38 +8,38 @@ use std::sync::Arc;
 
 use rustix::fs::{Gid, Mode, OFlags, Uid};
 
+use super::crash_point::step;
+use super::location::Identity;
 use super::merge::{Substitutions, merge};
-use super::place::Identity;
-use super::plan::{Action, Change, LARGEST, Plan, Wanted};
-use super::record::{Record, Shelf, Step};
-use super::step::step;
-use super::work::{Work, over, unreachable};
+use super::plan::{Action, Change, MAX_FILE_SIZE, Plan, PullItem};
+use super::record::{Record, RecordStore, Step};
+use super::transaction::{Transaction, over, unreachable};
 use super::{PullError, Swapped, changed_meanwhile, swap};
 use crate::accounts::Accounts;
 use crate::read::has_private_key;
 use crate::{EntryName, FileFacts, Rules, Settings, printable};
 
-/// What a pull needs besides its plan.
+/// The inputs of a pull other than its plan.
 #[derive(Clone)]
-pub struct Setup {
-    /// The state directory: of the record, and of the files that a pull replaced.
+pub struct PullContext {
+    /// The state directory, which holds the pull's record and the replaced files.
     pub state: PathBuf,
-    /// The settings of this node.
+    /// This node's scan settings.
     pub settings: Arc<Settings>,
-    /// Its rules, with the other node's variables.
+    /// This node's `ignore` rules, compiled with the peer's variables.
     pub theirs: Rules,
-    /// For node-specific lines of files that are new here.
+    /// The replacements for node-specific lines in files that are new on this node.
     pub substitutions: Substitutions,
 }
 
-/// Files are being fetched and written beside. Dropped, it is abandoned.
+/// A pull whose files are being fetched and staged. Dropping it abandons the pull.
 pub struct Staging {
     /// Taken when it is finished.
-    work: Option<Work>,
+    work: Option<Transaction>,
     changes: Vec<Pending>,
     /// Where in them a path is.
     index: BTreeMap<String, usize>,
-    setup: Setup,
+    setup: PullContext,
     accounts: Accounts,
 }
 
@@ -49,35 +49,35 @@ struct Pending {
     step: Option<Step>,
 }
 
-/// All files are beside. Dropped, it is abandoned.
+/// A pull whose files are all staged. Dropping it abandons the pull.
 pub struct Staged {
     /// Taken when it is swapped.
-    work: Option<Work>,
+    work: Option<Transaction>,
 }
 
 impl Staging {
-    /// Makes the directories beside the files.
+    /// Starts a pull by creating its record and staging directories.
     ///
     /// # Errors
     ///
-    /// Where an earlier pull was not finished (see [`super::recover`]), or this machine cannot.
-    pub fn begin(plan: Plan, setup: Setup) -> Result<Self, PullError> {
-        let shelf = Shelf::of(&setup.state);
-        if shelf.load()?.is_some() {
+    /// An earlier pull is unfinished (see [`super::recover`]), or a local operation fails.
+    pub fn begin(plan: Plan, setup: PullContext) -> Result<Self, PullError> {
+        let store = RecordStore::of(&setup.state);
+        if store.load()?.is_some() {
             let sentence = "an earlier pull was not finished; it is brought to an end first";
             return Err(PullError::Refused(sentence.to_owned()));
         }
         let read = |error| PullError::failed("cannot read the names of owners", error);
         let accounts = Accounts::read_all().map_err(read)?;
-        shelf.make()?;
+        store.make()?;
         let mut roots: Vec<String> =
             plan.changes.iter().map(|change| change.place.root.clone()).collect();
         roots.sort();
         roots.dedup();
         let record = Record::new(roots);
-        shelf.save(&record)?;
+        store.save(&record)?;
         let Plan { changes, theirs, .. } = plan;
-        let mut work = Work { shelf, record, beside: Vec::new(), theirs };
+        let mut work = Transaction { store, record, beside: Vec::new(), theirs };
         if let Err(error) = work.make_beside() {
             work.abandon();
             return Err(error);
@@ -88,20 +88,19 @@ impl Staging {
         Ok(Self { work: Some(work), changes, index, setup, accounts })
     }
 
-    /// What is still to be fetched.
+    /// The files that remain to be fetched.
     #[must_use]
-    pub fn wanted(&self) -> Vec<Wanted> {
+    pub fn wanted(&self) -> Vec<PullItem> {
         let open = self.changes.iter().filter(|change| change.step.is_none());
         open.filter_map(|change| change.change.wanted()).collect()
     }
 
-    /// Takes a content that was fetched: checks it against the other node's manifest, puts this
-    /// node's own lines into it, and writes it beside.
+    /// Verifies fetched content against the peer's manifest, merges this node's node-specific lines, and stages it.
     ///
     /// # Errors
     ///
-    /// Where the content is not what was named, or this node's file has changed; then the pull is
-    /// over, and nothing has changed.
+    /// The content does not match the manifest, or the local file has changed. The pull is then abandoned, and no
+    /// file has changed.
     pub fn add(&mut self, name: &EntryName, content: &[u8]) -> Result<(), PullError> {
         let index = match name {
             EntryName::File(path) => self.index.get(path).copied(),
@@ -112,7 +111,7 @@ impl Staging {
             pending.is_some_and(|pending| pending.change.wanted().is_some())
         };
         let Some(index) = index.filter(open) else {
-            return Err(PullError::Refused(format!("{} was not asked for", name.words())));
+            return Err(PullError::Refused(format!("{} was not asked for", name.describe())));
         };
         let taken = self.take(index, Some(content));
         if taken.is_err() {
@@ -121,11 +120,11 @@ impl Staging {
         taken
     }
 
-    /// Everything is there: makes it durable.
+    /// Completes the staging and syncs it to disk. Call it after all contents have been added.
     ///
     /// # Errors
     ///
-    /// As [`Self::add`].
+    /// As for [`Self::add`].
     pub fn finish(mut self) -> Result<Staged, PullError> {
         for index in 0..self.changes.len() {
             let fetched = self.changes.get(index).is_none_or(|change| change.step.is_some());
@@ -175,7 +174,7 @@ impl Staging {
             Action::Remove => {}
         }
         let read = |error| cannot_write(&change.path, error);
-        let new = Identity::read(beside, &slot, LARGEST + LARGEST).map_err(read)?;
+        let new = Identity::read(beside, &slot, MAX_FILE_SIZE + MAX_FILE_SIZE).map_err(read)?;
         let (old, new) = (local.map(|local| local.0), new.map(|new| new.0));
         *taken = Some(Step { place: change.place.clone(), slot, old, new });
         Ok(())
@@ -189,11 +188,11 @@ impl Drop for Staging {
 }
 
 impl Staged {
-    /// Exchanges the files: afterwards the tree is the new one, and `pull_test` can look at it.
+    /// Swaps the staged files into place, where `pull_test` can check them.
     ///
     /// # Errors
     ///
-    /// Where a file is no longer what was compared, or a rename fails: then all are as before.
+    /// A file has changed since the comparison, or a rename fails. All files are then rolled back.
     pub fn swap(mut self) -> Result<Swapped, PullError> {
         let work = self.work.take().ok_or_else(over)?;
         swap::swap(work)
@@ -208,7 +207,7 @@ impl Drop for Staged {
     }
 }
 
-impl Setup {
+impl PullContext {
     /// What is to be in the file.
     fn merge(
         &self,
@@ -272,7 +271,9 @@ fn local(change: &Change, own: &Rules) -> Result<Option<(Identity, Vec<u8>)>, Pu
     let cannot = |error: io::Error| unreachable(&change.path, error);
     let changed = || changed_meanwhile(&change.path);
     let found = match change.place.open() {
-        Ok(directory) => Identity::read(&directory, &change.place.name, LARGEST).map_err(cannot)?,
+        Ok(directory) => {
+            Identity::read(&directory, &change.place.name, MAX_FILE_SIZE).map_err(cannot)?
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(cannot(error)),
     };

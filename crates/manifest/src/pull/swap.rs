@@ -1,4 +1,4 @@
-//! The second half of a pull: the files are exchanged, and stay or go back.
+//! The second phase of a pull: swaps the files into place, then commits or rolls back.
 
 use std::fs;
 use std::io;
@@ -7,31 +7,31 @@ use std::path::Path;
 
 use rustix::fs::{Gid, Mode, Uid};
 
-use super::place::{Identity, Place, exchange, move_to, open_directory};
-use super::plan::LARGEST;
-use super::record::{Record, Shelf, Stage, Step};
-use super::step::step;
+use super::crash_point::step;
+use super::location::{FileLocation, Identity, exchange, move_to, open_directory};
+use super::plan::MAX_FILE_SIZE;
+use super::record::{Record, RecordStore, Stage, Step};
+use super::transaction::{Transaction, over};
 use super::undo::{self, RolledBack};
-use super::work::{Work, over};
 use super::{PullError, changed_meanwhile};
 use crate::{Manifest, compare, printable};
 
-/// What becomes of the earlier files where the new ones stay.
+/// The state of the cleanup after a commit.
 #[derive(Debug)]
-pub enum Kept {
-    /// They are in the state directory.
-    Whole,
-    /// Not all of them are, or something lies beside the new ones: [`super::recover`] sees to it.
-    Uncleared(PullError),
+pub enum CommitOutcome {
+    /// The replaced files are archived in the state directory.
+    Archived,
+    /// Archiving or removing the staging directories failed. [`super::recover`] completes the cleanup.
+    CleanupPending(PullError),
 }
 
-/// The tree is the new one; the old one lies beside. Dropped, it is rolled back.
+/// A pull whose new files are in place, with the old ones in the staging directories. Dropping it rolls back.
 pub struct Swapped {
     /// Taken when it is over.
-    work: Option<Work>,
+    work: Option<Transaction>,
 }
 
-pub(super) fn swap(work: Work) -> Result<Swapped, PullError> {
+pub(super) fn swap(work: Transaction) -> Result<Swapped, PullError> {
     let swapped = work.make_directories().and_then(|()| work.exchange_all());
     let mut whole = Swapped { work: Some(work) };
     match swapped {
@@ -44,71 +44,71 @@ pub(super) fn swap(work: Work) -> Result<Swapped, PullError> {
 }
 
 impl Swapped {
-    /// To be called before the balancer is told to load the new files: from here on a rollback
-    /// has to tell it again.
+    /// Records that the load balancer is about to be reloaded, so that a later rollback requests another reload.
+    /// Call it before the reload.
     ///
     /// # Errors
     ///
-    /// Where that cannot be recorded: roll back.
+    /// The record cannot be written. The caller should roll back.
     pub fn reloading(&mut self) -> Result<(), PullError> {
         let work = self.work.as_mut().ok_or_else(over)?;
         work.record.stage = Stage::Reloading;
-        work.shelf.save(&work.record)
+        work.store.save(&work.record)
     }
 
-    /// Whether this node, scanned again after the reload, has become the other.
+    /// Checks that `now`, scanned after the reload, matches the peer's manifest.
     ///
     /// # Errors
     ///
-    /// What still differs; roll back, or look again where the balancer takes its time to load.
+    /// Entries still differ. The caller should roll back, or scan again if the load balancer is slow to reload.
     pub fn verify(&self, now: &Manifest) -> Result<(), PullError> {
         let work = self.work.as_ref().ok_or_else(over)?;
         let differences = compare(now, &work.theirs);
         let sentence =
             |difference: &crate::Difference| difference.sentence("this node", "the other");
-        let told: Vec<String> = differences.iter().take(3).map(sentence).collect();
+        let examples: Vec<String> = differences.iter().take(3).map(sentence).collect();
         if differences.is_empty() {
             return Ok(());
         }
-        let (told, total) = (told.join("; "), differences.len());
-        Err(PullError::Refused(format!("after the pull {total} entries still differ: {told}")))
+        let (examples, total) = (examples.join("; "), differences.len());
+        Err(PullError::Refused(format!("after the pull {total} entries still differ: {examples}")))
     }
 
-    /// The new tree stays. What it replaced is kept in the state directory, below `pull/previous`,
-    /// until the next pull.
+    /// Makes the new files permanent. The replaced files are kept in `pull/previous` in the state directory until
+    /// the next pull.
     ///
     /// # Errors
     ///
-    /// [`PullError::Failed`]: it could not be recorded, and was rolled back instead.
-    pub fn commit(mut self) -> Result<Kept, PullError> {
+    /// [`PullError::Failed`] if the commit could not be recorded. The pull was then rolled back.
+    pub fn commit(mut self) -> Result<CommitOutcome, PullError> {
         let mut work = self.work.take().ok_or_else(over)?;
         let before = work.record.stage;
         work.record.stage = Stage::Committed;
-        if let Err(error) = work.shelf.save(&work.record) {
+        if let Err(error) = work.store.save(&work.record) {
             work.record.stage = before;
             self.work = Some(work);
             self.undo()?;
             return Err(error);
         }
-        let Work { shelf, mut record, .. } = work;
-        Ok(match undo::forward(&shelf, &mut record) {
-            Ok(()) => Kept::Whole,
-            Err(error) => Kept::Uncleared(error),
+        let Transaction { store, mut record, .. } = work;
+        Ok(match undo::forward(&store, &mut record) {
+            Ok(()) => CommitOutcome::Archived,
+            Err(error) => CommitOutcome::CleanupPending(error),
         })
     }
 
-    /// The old tree comes back.
+    /// Restores the old files.
     ///
     /// # Errors
     ///
-    /// [`PullError::Torn`]: not all of it; the record is kept.
+    /// [`PullError::Torn`] if some could not be restored. The record is kept.
     pub fn rollback(mut self) -> Result<RolledBack, PullError> {
         self.undo()
     }
 
     fn undo(&mut self) -> Result<RolledBack, PullError> {
-        let Work { shelf, mut record, .. } = self.work.take().ok_or_else(over)?;
-        undo::undo(&shelf, &mut record)
+        let Transaction { store, mut record, .. } = self.work.take().ok_or_else(over)?;
+        undo::undo(&store, &mut record)
     }
 }
 
@@ -121,7 +121,7 @@ impl Drop for Swapped {
     }
 }
 
-impl Work {
+impl Transaction {
     fn make_directories(&self) -> Result<(), PullError> {
         for made in &self.record.made {
             let failed = |error: io::Error| {
@@ -162,7 +162,7 @@ impl Work {
             (None, None) => return Ok(()),
         }
         // Larger than it was, or no file at all: changed, too.
-        let found = Identity::read(beside, &change.slot, LARGEST).ok().flatten();
+        let found = Identity::read(beside, &change.slot, MAX_FILE_SIZE).ok().flatten();
         if found.map(|found| found.0) == change.old {
             Ok(())
         } else {
@@ -172,7 +172,7 @@ impl Work {
 }
 
 /// With the mode and the owner of the directory that it is in.
-fn make_directory(parent: &OwnedFd, made: &Place) -> io::Result<()> {
+fn make_directory(parent: &OwnedFd, made: &FileLocation) -> io::Result<()> {
     let like = rustix::fs::fstat(parent)?;
     step();
     rustix::fs::mkdirat(parent, made.name.as_str(), Mode::RWXU)?;
@@ -187,12 +187,12 @@ fn make_directory(parent: &OwnedFd, made: &Place) -> io::Result<()> {
 }
 
 /// Copies what a pull replaced or removed to the state directory.
-pub(super) fn keep_previous(shelf: &Shelf, record: &Record) -> io::Result<()> {
+pub(super) fn keep_previous(store: &RecordStore, record: &Record) -> io::Result<()> {
     step();
-    let target = shelf.fresh("previous.new")?;
+    let target = store.fresh("previous.new")?;
     for change in record.steps.iter().filter(|change| change.old.is_some()) {
         let beside = undo::open_beside(&change.place.root)?;
-        if let Some(kept) = Identity::read(&beside, &change.slot, LARGEST)? {
+        if let Some(kept) = Identity::read(&beside, &change.slot, MAX_FILE_SIZE)? {
             step();
             keep(&target, &change.place.path(), &kept)?;
         }
@@ -202,7 +202,7 @@ pub(super) fn keep_previous(shelf: &Shelf, record: &Record) -> io::Result<()> {
     fs::write(target.join("changes.json"), serde_json::to_vec_pretty(&record.steps)?)?;
     rustix::fs::syncfs(fs::File::open(&target)?)?;
     step();
-    shelf.replace("previous.new", "previous")
+    store.replace("previous.new", "previous")
 }
 
 /// A copy of a file below a directory, by its whole path. The directory is for vipward's eyes.

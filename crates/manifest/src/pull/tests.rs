@@ -1,4 +1,4 @@
-//! One pull, from its plan to its end.
+//! Tests of a whole pull, from planning to commit or rollback.
 
 use std::fs;
 
@@ -52,7 +52,7 @@ fn a_rollback_brings_everything_back_as_it_was() {
         // A reload is owed until it is done.
         if reloaded {
             assert_eq!(recover(&world.state()).unwrap(), Recovered::RolledBack(back));
-            settled(&world.state()).unwrap();
+            confirm_reload(&world.state()).unwrap();
         }
         assert_eq!(recover(&world.state()).unwrap(), Recovered::Nothing);
         world.assert_clean();
@@ -67,7 +67,7 @@ fn a_plan_without_files_goes_through_the_same_stages() {
     let mut own = theirs.clone();
     own.entries.values_mut().skip(1).take(2).for_each(|entry| entry.unapplied = true);
     let plan = Plan::new(&own, &theirs, &world.settings()).unwrap();
-    assert!(plan.is_empty() && !plan.follows().is_empty());
+    assert!(plan.is_empty() && !plan.dependent_entries().is_empty());
     let mut swapped =
         Staging::begin(plan, world.setup()).unwrap().finish().unwrap().swap().unwrap();
     swapped.reloading().unwrap();

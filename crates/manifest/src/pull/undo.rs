@@ -1,4 +1,4 @@
-//! Ways back and to an end: each may be cut off anywhere and be begun again.
+//! Rollback, cleanup and crash recovery. Each operation can be interrupted at any point and repeated.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,106 +7,106 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, Dir, FileType};
 
-use super::place::{Identity, exchange, look, move_to, open_directory, open_root};
-use super::plan::LARGEST;
-use super::record::{Record, Shelf, Stage, Step};
-use super::step::step;
+use super::crash_point::step;
+use super::location::{Identity, exchange, look, move_to, open_directory, open_root};
+use super::plan::MAX_FILE_SIZE;
+use super::record::{Record, RecordStore, Stage, Step};
 use super::swap::{keep, keep_previous};
-use super::{PullError, STAGING};
+use super::{PullError, STAGING_DIR};
 use crate::printable;
 
-/// The old tree is back.
+/// The result of a successful rollback.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct RolledBack {
-    /// The balancer may have loaded the new files: it must be told to load the old ones. Call
-    /// [`settled`] when it has; until then [`recover`] says so again.
+    /// Whether the load balancer must be reloaded, because it may have loaded the new files. Call
+    /// [`confirm_reload`] afterwards; until then, [`recover`] repeats the request.
     pub reload: bool,
-    /// Files that somebody else changed while the pull ran. They are kept in the state directory,
-    /// below `pull/displaced`.
+    /// Files that another process changed during the pull. They are kept in `pull/displaced` in the state
+    /// directory.
     pub displaced: Vec<String>,
 }
 
-/// What there was to bring to an end.
+/// The action that [`recover`] took.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Recovered {
-    /// Nothing.
+    /// No pull was unfinished.
     Nothing,
-    /// A pull that had changed nothing yet, or was over but for what lay beside.
+    /// Staging directories were removed, of a pull that had changed nothing or was otherwise complete.
     Cleaned,
-    /// A pull under way: the old tree is back.
+    /// An interrupted pull was rolled back.
     RolledBack(RolledBack),
-    /// A pull that was committed: the new tree stays.
-    Kept,
+    /// A committed pull was completed, and its files remain.
+    Committed,
 }
 
-/// Brings to an end what an earlier life of this process, or an earlier pull, left. To be called
-/// at the start, before the first scan; before each pull; and after every error of
-/// [`super::Staged::swap`], [`super::Swapped::commit`] or [`super::Swapped::rollback`]: what it
-/// returns tells whether the balancer must load its files again.
+/// Completes or rolls back an unfinished pull. The result shows whether the load balancer must be reloaded.
+///
+/// Call it at startup before the first scan, before each pull, and after any error from [`super::Staged::swap`],
+/// [`super::Swapped::commit`] or [`super::Swapped::rollback`].
 ///
 /// # Errors
 ///
-/// [`PullError::Torn`] where the tree could not be made whole; call it again.
+/// [`PullError::Torn`] if the files could not be made consistent. Call it again.
 pub fn recover(state: &Path) -> Result<Recovered, PullError> {
-    let shelf = Shelf::of(state);
-    let Some(mut record) = shelf.load()? else {
-        shelf.tidy()?;
+    let store = RecordStore::of(state);
+    let Some(mut record) = store.load()? else {
+        store.tidy()?;
         return Ok(Recovered::Nothing);
     };
     match record.stage {
         Stage::Staging => {
             clear_all(&record)?;
-            shelf.remove()?;
+            store.remove()?;
             Ok(Recovered::Cleaned)
         }
-        Stage::Swapping | Stage::Reloading => undo(&shelf, &mut record).map(Recovered::RolledBack),
-        Stage::Committed => forward(&shelf, &mut record).map(|()| Recovered::Kept),
+        Stage::Swapping | Stage::Reloading => undo(&store, &mut record).map(Recovered::RolledBack),
+        Stage::Committed => forward(&store, &mut record).map(|()| Recovered::Committed),
         Stage::Clearing => {
             clear_all(&record)?;
-            shelf.remove()?;
+            store.remove()?;
             Ok(Recovered::Cleaned)
         }
         Stage::ClearingOwed | Stage::Owed => {
-            owe(&shelf, &mut record)?;
+            owe(&store, &mut record)?;
             let owed = RolledBack { reload: true, displaced: Vec::new() };
             Ok(Recovered::RolledBack(owed))
         }
     }
 }
 
-/// The balancer has loaded the old files again, after a rollback that asked for it.
+/// Records that the load balancer was reloaded, as [`RolledBack::reload`] requested.
 ///
 /// # Errors
 ///
-/// Where that cannot be recorded: it will be asked for again.
-pub fn settled(state: &Path) -> Result<(), PullError> {
-    let shelf = Shelf::of(state);
-    match shelf.load()? {
-        Some(record) if record.stage == Stage::Owed => shelf.remove(),
+/// The record cannot be updated. The reload will then be requested again.
+pub fn confirm_reload(state: &Path) -> Result<(), PullError> {
+    let store = RecordStore::of(state);
+    match store.load()? {
+        Some(record) if record.stage == Stage::Owed => store.remove(),
         Some(_) | None => Ok(()),
     }
 }
 
 /// The new tree stays: keeps the old one, and removes what lies beside.
-pub(super) fn forward(shelf: &Shelf, record: &mut Record) -> Result<(), PullError> {
+pub(super) fn forward(store: &RecordStore, record: &mut Record) -> Result<(), PullError> {
     let failed = |error| {
         let what = "the new files are in place, but the earlier ones could not be kept";
         PullError::failed(what, error)
     };
-    keep_previous(shelf, record).map_err(failed)?;
+    keep_previous(store, record).map_err(failed)?;
     record.stage = Stage::Clearing;
-    shelf.save(record)?;
+    store.save(record)?;
     clear_all(record)?;
-    shelf.remove()
+    store.remove()
 }
 
 /// The old tree comes back.
-pub(super) fn undo(shelf: &Shelf, record: &mut Record) -> Result<RolledBack, PullError> {
+pub(super) fn undo(store: &RecordStore, record: &mut Record) -> Result<RolledBack, PullError> {
     let reload = record.stage == Stage::Reloading;
     let mut displaced = Vec::new();
     let mut failure = None;
     for change in record.steps.iter().rev() {
-        match undo_one(shelf, change) {
+        match undo_one(store, change) {
             Ok(false) => {}
             Ok(true) => displaced.push(change.place.path()),
             // As many as possible are brought back.
@@ -120,26 +120,26 @@ pub(super) fn undo(shelf: &Shelf, record: &mut Record) -> Result<RolledBack, Pul
     sync(record).map_err(|error| PullError::torn("cannot write", error))?;
     // The tree is back. Where cleaning up fails (a full disk), the record stays as it is, and
     // `recover` does all this again.
-    let _ = end_undo(shelf, record, reload);
+    let _ = end_undo(store, record, reload);
     Ok(RolledBack { reload, displaced })
 }
 
-fn end_undo(shelf: &Shelf, record: &mut Record, reload: bool) -> Result<(), PullError> {
+fn end_undo(store: &RecordStore, record: &mut Record, reload: bool) -> Result<(), PullError> {
     record.stage = if reload { Stage::ClearingOwed } else { Stage::Clearing };
-    shelf.save(record)?;
+    store.save(record)?;
     if reload {
-        return owe(shelf, record);
+        return owe(store, record);
     }
     clear_all(record)?;
-    shelf.remove()
+    store.remove()
 }
 
 /// Clears; the record stays, and says that the balancer must load the old tree.
-fn owe(shelf: &Shelf, record: &mut Record) -> Result<(), PullError> {
+fn owe(store: &RecordStore, record: &mut Record) -> Result<(), PullError> {
     clear_all(record)?;
     if record.stage != Stage::Owed {
         record.stage = Stage::Owed;
-        shelf.save(record)?;
+        store.save(record)?;
     }
     Ok(())
 }
@@ -148,7 +148,7 @@ fn owe(shelf: &Shelf, record: &mut Record) -> Result<(), PullError> {
 /// one, and it is kept.
 ///
 /// The new file is told by its inode: vipward made it, beside, on that file system.
-fn undo_one(shelf: &Shelf, change: &Step) -> io::Result<bool> {
+fn undo_one(store: &RecordStore, change: &Step) -> io::Result<bool> {
     let Some(beside) = ignore_missing(open_beside(&change.place.root))? else {
         // The whole root is gone, and what was beside with it.
         return Ok(false);
@@ -185,27 +185,27 @@ fn undo_one(shelf: &Shelf, change: &Step) -> io::Result<bool> {
         // What somebody else had put there is beside already.
         (None | Some(_), Some(_)) => {}
     }
-    displace(shelf, &beside, change)
+    displace(store, &beside, change)
 }
 
 fn gone(change: &Step) -> io::Error {
     let path = printable(&change.place.path());
     io::Error::other(format!(
-        "the earlier {path} is no longer in {STAGING}, or its directory is gone"
+        "the earlier {path} is no longer in {STAGING_DIR}, or its directory is gone"
     ))
 }
 
 /// Keeps what was in the new file's place, if it is not the new file as it was written.
-fn displace(shelf: &Shelf, beside: &OwnedFd, change: &Step) -> io::Result<bool> {
+fn displace(store: &RecordStore, beside: &OwnedFd, change: &Step) -> io::Result<bool> {
     if look(beside, &change.slot)?.is_none() {
         return Ok(false);
     }
-    let found = Identity::read(beside, &change.slot, LARGEST)?;
+    let found = Identity::read(beside, &change.slot, MAX_FILE_SIZE)?;
     let Some(found) = found.filter(|found| Some(&found.0) != change.new.as_ref()) else {
         return Ok(false);
     };
     step();
-    keep(&shelf.path("displaced"), &change.place.path(), &found)?;
+    keep(&store.path("displaced"), &change.place.path(), &found)?;
     Ok(true)
 }
 
@@ -241,7 +241,7 @@ pub(super) fn sync(record: &Record) -> io::Result<()> {
 }
 
 pub(super) fn open_beside(root: &str) -> io::Result<OwnedFd> {
-    open_directory(&open_root(root)?, STAGING)
+    open_directory(&open_root(root)?, STAGING_DIR)
 }
 
 /// Removes the staging directories.
@@ -252,7 +252,7 @@ pub(super) fn clear_all(record: &Record) -> Result<(), PullError> {
             None => Ok(()),
         });
         cleared.map_err(|error| {
-            PullError::failed(format!("cannot remove {}/{STAGING}", printable(root)), error)
+            PullError::failed(format!("cannot remove {}/{STAGING_DIR}", printable(root)), error)
         })?;
     }
     Ok(())
@@ -260,7 +260,7 @@ pub(super) fn clear_all(record: &Record) -> Result<(), PullError> {
 
 /// Removes the staging directory of a root, if there is one. It holds files and links only.
 pub(super) fn clear(root: &OwnedFd) -> io::Result<()> {
-    let Some(beside) = ignore_missing(open_directory(root, STAGING))? else { return Ok(()) };
+    let Some(beside) = ignore_missing(open_directory(root, STAGING_DIR))? else { return Ok(()) };
     let mut names = Vec::new();
     for entry in Dir::read_from(&beside)? {
         let entry = entry?;
@@ -273,7 +273,7 @@ pub(super) fn clear(root: &OwnedFd) -> io::Result<()> {
         rustix::fs::unlinkat(&beside, &name, AtFlags::empty())?;
     }
     step();
-    rustix::fs::unlinkat(root, STAGING, AtFlags::REMOVEDIR)?;
+    rustix::fs::unlinkat(root, STAGING_DIR, AtFlags::REMOVEDIR)?;
     step();
     Ok(rustix::fs::fsync(root)?)
 }

@@ -3,19 +3,19 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::PathBuf;
 
 use super::*;
-use crate::{Refused, Shared, Variables, Wanted, content};
+use crate::{ContentError, RawScanSettings, SharedConfigEntry, Variables, content};
 
 /// A directory with files, and what is said about it.
 struct Tree {
     directory: tempfile::TempDir,
-    wanted: Wanted,
+    wanted: RawScanSettings,
 }
 
 impl Tree {
     fn new(files: &[(&str, &str)]) -> Self {
         // In memory: many small files on a busy disk would take their time.
         let directory = tempfile::tempdir_in("/dev/shm").unwrap();
-        let wanted = Wanted {
+        let wanted = RawScanSettings {
             files: vec![format!("{}/**/*", directory.path().display())],
             ignore: Vec::new(),
             digest_only: Vec::new(),
@@ -49,7 +49,7 @@ impl Tree {
     }
 
     fn scan(&self) -> Manifest {
-        self.scanner().scan(&Outside::default())
+        self.scanner().scan(&ExternalInputs::default())
     }
 
     fn entry(&self, name: &str) -> Entry {
@@ -91,9 +91,9 @@ fn what_is_compared_of_a_file() {
     for (what, change, equal) in change {
         let tree = Tree::new(&[("a", "one")]);
         let mut scanner = tree.scanner();
-        let before = scanner.scan(&Outside::default());
+        let before = scanner.scan(&ExternalInputs::default());
         change(&tree);
-        let after = scanner.scan(&Outside::default());
+        let after = scanner.scan(&ExternalInputs::default());
         assert_eq!(before.digest() == after.digest(), equal, "{what}");
         assert_eq!(after, tree.scan(), "{what}: what is remembered is what there is");
     }
@@ -151,9 +151,9 @@ fn a_change_at_the_end_of_a_link_is_seen() {
     fs::write(elsewhere.path().join("b"), "b").unwrap();
     symlink(elsewhere.path().join("b"), tree.path("link")).unwrap();
     let mut scanner = tree.scanner();
-    let before = scanner.scan(&Outside::default());
+    let before = scanner.scan(&ExternalInputs::default());
     fs::write(elsewhere.path().join("b"), "c").unwrap();
-    assert_ne!(scanner.scan(&Outside::default()).digest(), before.digest());
+    assert_ne!(scanner.scan(&ExternalInputs::default()).digest(), before.digest());
 }
 
 #[test]
@@ -178,11 +178,11 @@ fn what_is_no_file_is_never_opened() {
 fn a_problem_makes_a_node_differ_from_every_other() {
     let tree = Tree::new(&[("a", "one")]);
     symlink("/proc/self/mem", tree.path("broken")).unwrap();
-    let other = Wanted {
+    let other = RawScanSettings {
         variables: Variables { node: "lb-b".to_owned(), links: Vec::new() },
         ..tree.wanted.clone()
     };
-    let scan = || Scanner::new(Settings::parse(&other).unwrap()).scan(&Outside::default());
+    let scan = || Scanner::new(Settings::parse(&other).unwrap()).scan(&ExternalInputs::default());
     let (here, there) = (tree.scan(), scan());
     let problems: Vec<_> = here.problems().collect();
     let sentence = "it could not be read: Input/output error (os error 5)";
@@ -236,18 +236,18 @@ fn too_many_files_or_bytes_are_a_problem() {
     let tree = Tree::new(&[("a", "1234"), ("b/c", "1234"), ("d", "1234")]);
     let files = "more than 2 files match: narrow the patterns, or leave some out by `!`";
     let rows = [
-        (Bounds { files: 3, bytes: 12 }, None),
-        (Bounds { files: 2, bytes: 12 }, Some(files)),
-        (Bounds { files: 3, bytes: 11 }, Some("with it, all files have more than 11 bytes")),
+        (Limits { files: 3, bytes: 12 }, None),
+        (Limits { files: 2, bytes: 12 }, Some(files)),
+        (Limits { files: 3, bytes: 11 }, Some("with it, all files have more than 11 bytes")),
     ];
     for (bounds, expected) in rows {
-        let scan = || Scanner { bounds, ..tree.scanner() }.scan(&Outside::default());
+        let scan = || Scanner { bounds, ..tree.scanner() }.scan(&ExternalInputs::default());
         let manifest = scan();
         let problems: Vec<_> = manifest.problems().map(|(_, problem)| problem).collect();
         assert_eq!(problems, expected.into_iter().collect::<Vec<_>>(), "{bounds:?}");
         assert_eq!(scan().digest(), manifest.digest(), "always the same");
     }
-    assert_eq!((BOUNDS.files, BOUNDS.bytes), (20_000, 1 << 30));
+    assert_eq!((LIMITS.files, LIMITS.bytes), (20_000, 1 << 30));
 }
 
 #[test]
@@ -258,16 +258,16 @@ fn ten_thousand_small_files_are_read_once() {
         fs::write(tree.path(&format!("{at}")), format!("{at}")).unwrap();
     }
     let mut scanner = tree.scanner();
-    let first = scanner.scan(&Outside::default());
+    let first = scanner.scan(&ExternalInputs::default());
     assert_eq!(first.entries.len(), files + 1);
     // Until they have settled, they may be read again; then none is.
-    std::thread::sleep(SETTLED);
-    scanner.scan(&Outside::default());
+    std::thread::sleep(SETTLE_PERIOD);
+    scanner.scan(&ExternalInputs::default());
     let walk = walk(&scanner.settings.files, files);
     assert_eq!(scanner.read_changed(&walk.found).len(), 0);
-    assert_eq!(scanner.scan(&Outside::default()), first);
+    assert_eq!(scanner.scan(&ExternalInputs::default()), first);
     fs::write(tree.path("77"), "changed").unwrap();
-    let again = scanner.scan(&Outside::default());
+    let again = scanner.scan(&ExternalInputs::default());
     let differ = first.entries.iter().filter(|(name, entry)| again.entries[*name] != **entry);
     assert_eq!(differ.map(|(name, _)| name).collect::<Vec<_>>(), [&tree.name("77")]);
 }
@@ -279,7 +279,7 @@ fn a_change_too_quick_for_the_clock_is_seen() {
     for at in 1..300 {
         tree.write("a", &format!("{at:04}"));
         let content =
-            scanner.scan(&Outside::default()).entries[&tree.name("a")].file.clone().unwrap();
+            scanner.scan(&ExternalInputs::default()).entries[&tree.name("a")].file.clone().unwrap();
         assert_eq!(content.content, Hash::of(format!("{at:04}").as_bytes()));
     }
 }
@@ -312,7 +312,7 @@ fn files_that_come_and_go_while_scanning_do_no_harm() {
     meanwhile(change, || {
         let mut scanner = tree.scanner();
         for _ in 0..300 {
-            let manifest = scanner.scan(&Outside::default());
+            let manifest = scanner.scan(&ExternalInputs::default());
             assert!(manifest.entries.contains_key(&tree.name("stays")));
             for (name, problem) in manifest.problems() {
                 assert_eq!(problem, "it keeps changing while it is read", "{name:?}");
@@ -333,9 +333,9 @@ fn nothing_read_of_a_changing_file_is_remembered() {
             let file = fs::File::options().write(true).open(tree.path("a")).unwrap();
             std::io::Write::write_all(&mut &file, &vec![letter; 128 << 10]).unwrap();
         };
-        meanwhile(write, || (0..5).for_each(|_| drop(scanner.scan(&Outside::default()))));
+        meanwhile(write, || (0..5).for_each(|_| drop(scanner.scan(&ExternalInputs::default()))));
         write(usize::from(round));
-        let manifest = scanner.scan(&Outside::default());
+        let manifest = scanner.scan(&ExternalInputs::default());
         let facts = manifest.entries[&tree.name("a")].file.clone().unwrap();
         assert_eq!(facts.content, Hash::of(&vec![b'a' + round; 128 << 10]), "round {round}");
     }
@@ -346,34 +346,36 @@ fn keys_never_travel() {
     let key = "-----BEGIN EC PRIVATE KEY-----\n";
     let tree = Tree::new(&[("a", "one"), ("key.pem", key), ("b.key", "x"), ("ssl/c", "x")]);
     let declared = format!("{}/ssl/*", tree.directory.path().display());
-    let tree =
-        Tree { wanted: Wanted { digest_only: vec![declared], ..tree.wanted.clone() }, ..tree };
+    let tree = Tree {
+        wanted: RawScanSettings { digest_only: vec![declared], ..tree.wanted.clone() },
+        ..tree
+    };
     symlink("b.key", tree.path("link")).unwrap();
     let manifest = tree.scan();
-    let outside = Outside::default();
+    let outside = ExternalInputs::default();
     for (name, secret) in
         [("a", false), ("key.pem", true), ("b.key", true), ("ssl/c", true), ("link", true)]
     {
         let entry = &manifest.entries[&tree.name(name)];
         assert_eq!(entry.digest_only, secret, "{name}");
         let told = content(&tree.settings(), &outside, &manifest, &tree.name(name), entry.digest);
-        assert_eq!(told == Err(Refused::DigestOnly), secret, "{name}: {told:?}");
+        assert_eq!(told == Err(ContentError::DigestOnly), secret, "{name}: {told:?}");
     }
     // What became a key since the manifest was made is not told either.
     let digest = manifest.entries[&tree.name("a")].digest;
     tree.write("a", key);
     let told = content(&tree.settings(), &outside, &manifest, &tree.name("a"), digest);
-    assert_eq!(told, Err(Refused::DigestOnly));
+    assert_eq!(told, Err(ContentError::DigestOnly));
 }
 
 #[test]
 fn contents_are_told_only_as_the_manifest_has_them() {
     let tree = Tree::new(&[("a", "one\n# lb-a\n"), ("gone", "x")]);
-    let wanted = Wanted { ignore: vec!["# {{node}}".to_owned()], ..tree.wanted.clone() };
+    let wanted = RawScanSettings { ignore: vec!["# {{node}}".to_owned()], ..tree.wanted.clone() };
     let tree = Tree { wanted, ..tree };
     symlink("nowhere", tree.path("dangling")).unwrap();
-    let outside = Outside {
-        shared: Shared { digest: Hash::of(b"{}"), text: "{}".to_owned() },
+    let outside = ExternalInputs {
+        shared: SharedConfigEntry { digest: Hash::of(b"{}"), text: "{}".to_owned() },
         commands: [
             ("nginx -v".to_owned(), Ok(b"nginx 1.22\n# lb-a\n".to_vec())),
             ("hang".to_owned(), Err("it did not end within 5 s".to_owned())),
@@ -393,19 +395,19 @@ fn contents_are_told_only_as_the_manifest_has_them() {
     assert_eq!(told(&command("nginx -v")).unwrap(), b"nginx 1.22\n# lb-a\n");
     assert_eq!(manifest.entries[&command("nginx -v")].digest, Hash::of(b"nginx 1.22\n"));
     assert_eq!(told(&EntryName::Package("nginx".to_owned())).unwrap(), b"1.22.1-9");
-    let refused = Refused::None("it did not end within 5 s".to_owned());
+    let refused = ContentError::None("it did not end within 5 s".to_owned());
     assert_eq!(told(&command("hang")), Err(refused));
-    assert!(matches!(told(&tree.name("dangling")), Err(Refused::None(_))));
+    assert!(matches!(told(&tree.name("dangling")), Err(ContentError::None(_))));
 
     tree.write("a", "two\n");
-    assert_eq!(told(&tree.name("a")), Err(Refused::Changed));
+    assert_eq!(told(&tree.name("a")), Err(ContentError::Changed));
     fs::remove_file(tree.path("gone")).unwrap();
-    assert_eq!(told(&tree.name("gone")), Err(Refused::Gone));
+    assert_eq!(told(&tree.name("gone")), Err(ContentError::Gone));
     let digest = manifest.entries[&tree.name("a")].digest;
     for (name, digest, expected) in [
-        (tree.name("a"), Hash::default(), Refused::Changed),
-        (EntryName::File("/etc/shadow".to_owned()), digest, Refused::Gone),
-        (tree.name("../../../etc/shadow"), digest, Refused::Gone),
+        (tree.name("a"), Hash::default(), ContentError::Changed),
+        (EntryName::File("/etc/shadow".to_owned()), digest, ContentError::Gone),
+        (tree.name("../../../etc/shadow"), digest, ContentError::Gone),
     ] {
         assert_eq!(
             content(&settings, &outside, &manifest, &name, digest),
@@ -418,9 +420,9 @@ fn contents_are_told_only_as_the_manifest_has_them() {
 #[test]
 fn without_consistency_the_digest_is_that_of_the_shared_part() {
     let tree = Tree::new(&[("a", "one")]);
-    let wanted = Wanted { files: Vec::new(), ..tree.wanted.clone() };
-    let shared = Shared { digest: Hash::of(b"{}"), text: "{}".to_owned() };
-    let outside = Outside { shared, ..Outside::default() };
+    let wanted = RawScanSettings { files: Vec::new(), ..tree.wanted.clone() };
+    let shared = SharedConfigEntry { digest: Hash::of(b"{}"), text: "{}".to_owned() };
+    let outside = ExternalInputs { shared, ..ExternalInputs::default() };
     let manifest = Scanner::new(Settings::parse(&wanted).unwrap()).scan(&outside);
     assert_eq!(manifest.digest(), Hash::of(b"{}"));
 }
@@ -430,13 +432,13 @@ fn patterns_that_find_nothing_are_told() {
     let tree = Tree::new(&[("a.conf", "")]);
     let patterns = ["absent/**/*", "*.conf", "*.cnf", "{a,b}.conf"];
     let files = patterns.map(|pattern| tree.path(pattern).display().to_string());
-    let wanted = Wanted { files: files.to_vec(), ..tree.wanted.clone() };
+    let wanted = RawScanSettings { files: files.to_vec(), ..tree.wanted.clone() };
     let mut scanner = Scanner::new(Settings::parse(&wanted).unwrap());
-    assert_eq!(scanner.scan(&Outside::default()).problems().count(), 0);
+    assert_eq!(scanner.scan(&ExternalInputs::default()).problems().count(), 0);
     let remarks = scanner.remarks();
     assert_eq!(remarks.len(), 2, "{remarks:?}");
     assert!(remarks[0].contains(&files[0]) && remarks[1].contains(&files[2]), "{remarks:?}");
     std::fs::write(tree.path("b.cnf"), "").unwrap();
-    scanner.scan(&Outside::default());
+    scanner.scan(&ExternalInputs::default());
     assert_eq!(scanner.remarks().len(), 1);
 }

@@ -1,4 +1,4 @@
-//! A file by descriptors of its directories: nobody can lead a path elsewhere meanwhile.
+//! Accesses files through directory descriptors, so that a concurrent change cannot redirect a path.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -8,9 +8,9 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// Where a file is.
+/// The location of a file, relative to a pattern's fixed directory.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(super) struct Place {
+pub(super) struct FileLocation {
     /// The pattern's fixed directory.
     pub(super) root: String,
     /// The names of the directories below it.
@@ -19,7 +19,7 @@ pub(super) struct Place {
     pub(super) name: String,
 }
 
-impl Place {
+impl FileLocation {
     pub(super) fn path(&self) -> String {
         let mut path = self.root.clone();
         for name in self.directories.iter().chain([&self.name]) {

@@ -1,24 +1,24 @@
-//! What the groups look at, and what runs when they change: `[[checks]]` and `[hooks]`.
+//! Translates tracked scripts, processes and interfaces into `[[checks]]`, and notify commands into `[hooks]`.
 
 use std::time::Duration;
 
-use crate::checks::{Kind, found, hidden, operator, shell};
-use crate::instance::{Instance, Track, Tracked};
+use crate::checks::{CheckKind, found, hidden, operator, shell};
+use crate::command::{NotifyEvent, ScriptCommand};
+use crate::instance::{Track, TrackKind, VrrpInstance};
+use crate::merge::{MergedGroup, Owner};
 use crate::node::{Node, Process, Script};
-use crate::note::{Note, Place, Refusal, Weight, shown};
-use crate::plan::{Check, Effect, Gaps, Group, Hooks, Noted, name};
-use crate::run::{Moment, Run};
-use crate::units::{Owner, Unit};
+use crate::note::{ConfLocation, ImportError, Note, NoteKind, shown};
+use crate::plan::{Annotated, Check, Effect, Gaps, Group, Hooks, name};
 
-const CHECKS_MAX: usize = 64;
-const WEIGHT_MAX: u8 = 253;
-const HOOKS_MAX: usize = 16;
-const TIMES_MAX: u32 = 100;
-const INTERVAL_MAX: Duration = Duration::from_secs(3600);
-const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+const MAX_CHECKS: usize = 64;
+const MAX_WEIGHT: u8 = 253;
+const MAX_HOOKS: usize = 16;
+const MAX_RISE_FALL: u32 = 100;
+const MAX_INTERVAL: Duration = Duration::from_secs(3600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What groups look at in the same way.
-struct Wanted<'a> {
+/// One health check, shared by the groups that track the same object with the same effect.
+struct SharedCheck<'a> {
     track: &'a Track,
     node: &'a Node,
     effect: Effect,
@@ -29,13 +29,13 @@ struct Wanted<'a> {
 
 /// The checks of all groups.
 pub(crate) fn checks(
-    units: &[Unit<'_>],
+    units: &[MergedGroup<'_>],
     nodes: &[Node],
     groups: &[Group],
     gaps: &mut Gaps,
-) -> Result<Vec<Check>, Refusal> {
+) -> Result<Vec<Check>, ImportError> {
     let own: Vec<Vec<Track>> = units.iter().map(|unit| own_interfaces(unit, nodes)).collect();
-    let mut wanted: Vec<Wanted<'_>> = Vec::new();
+    let mut wanted: Vec<SharedCheck<'_>> = Vec::new();
     for ((unit, group), own) in units.iter().zip(groups).zip(&own) {
         let mut here: Vec<&Track> = Vec::new();
         for (index, (part, node)) in unit.parts.iter().zip(nodes).enumerate() {
@@ -45,18 +45,18 @@ pub(crate) fn checks(
                     continue;
                 }
                 here.push(track);
-                let looks = |part: &crate::units::Part<'_>| {
+                let looks = |part: &crate::merge::NodeGroup<'_>| {
                     part.tracks().any(|it| it.what == track.what && it.name == track.name)
                 };
                 let parts = unit.parts.iter().zip(nodes);
                 let others = parts
                     .filter(|(part, _)| part.as_ref().is_some_and(|part| !looks(part)))
                     .map(|(_, node)| node.name.as_str());
-                let others = if track.is_own { Vec::new() } else { others.collect() };
+                let others = if track.implicit { Vec::new() } else { others.collect() };
                 let effect = match u8::try_from(track.weight.unsigned_abs()) {
                     Ok(0) => Effect::Fatal,
-                    Ok(weight) => Effect::Weight(weight.min(WEIGHT_MAX)),
-                    Err(_) => Effect::Weight(WEIGHT_MAX),
+                    Ok(weight) => Effect::Weight(weight.min(MAX_WEIGHT)),
+                    Err(_) => Effect::Weight(MAX_WEIGHT),
                 };
                 let same = wanted.iter_mut().find(|it| {
                     let track_of = &it.track;
@@ -67,19 +67,23 @@ pub(crate) fn checks(
                 });
                 match same {
                     Some(same) => same.groups.push(group),
-                    None => {
-                        wanted.push(Wanted { track, node, effect, others, groups: vec![group] })
-                    }
+                    None => wanted.push(SharedCheck {
+                        track,
+                        node,
+                        effect,
+                        others,
+                        groups: vec![group],
+                    }),
                 }
             }
         }
     }
-    if wanted.len() > CHECKS_MAX {
+    if wanted.len() > MAX_CHECKS {
         let why = format!(
-            "{} checks, and vipward has at most {CHECKS_MAX}: put several into one script",
+            "{} checks, and vipward has at most {MAX_CHECKS}: put several into one script",
             wanted.len()
         );
-        return Err(Refusal::whole(why));
+        return Err(ImportError::whole(why));
     }
     let mut checks: Vec<Check> = Vec::new();
     for wanted in &wanted {
@@ -91,9 +95,9 @@ pub(crate) fn checks(
 
 /// keepalived gives the address up when the interface of an instance fails. Where there is only one, nobody hears the node
 /// then, and another takes over. Where there are several it takes a check.
-fn own_interfaces(unit: &Unit<'_>, nodes: &[Node]) -> Vec<Track> {
+fn own_interfaces(unit: &MergedGroup<'_>, nodes: &[Node]) -> Vec<Track> {
     let Some(node) = nodes.first() else { return Vec::new() };
-    let speaks = |instance: &Instance| instance.interface.clone();
+    let speaks = |instance: &VrrpInstance| instance.interface.clone();
     let mut all: Vec<String> = node.instances.iter().filter_map(speaks).collect();
     all.sort_unstable();
     all.dedup();
@@ -103,13 +107,13 @@ fn own_interfaces(unit: &Unit<'_>, nodes: &[Node]) -> Vec<Track> {
         let Some(name) = instance.interface.clone() else { continue };
         if !tracks.iter().any(|it| it.name == name) {
             tracks.push(Track {
-                what: Tracked::Interface,
+                what: TrackKind::Interface,
                 name,
                 weight: 0,
                 reverse: false,
                 at: instance.at.clone(),
                 own_weight: false,
-                is_own: true,
+                implicit: true,
             });
         }
     }
@@ -117,7 +121,7 @@ fn own_interfaces(unit: &Unit<'_>, nodes: &[Node]) -> Vec<Track> {
 }
 
 fn check(
-    wanted: &Wanted<'_>,
+    wanted: &SharedCheck<'_>,
     nodes: &[Node],
     groups: usize,
     taken: &[String],
@@ -125,28 +129,28 @@ fn check(
 ) -> Option<Check> {
     let track = wanted.track;
     let script = |node: &'_ Node| node.scripts.iter().find(|it| it.name == track.name).cloned();
-    let mut named = Noted::new(name(&track.name, taken));
+    let mut named = Annotated::new(name(&track.name, taken));
     if named.value != track.name {
-        named = named.note(Note::told(
+        named = named.note(Note::info(
             &track.at,
             format!("{} is no name for vipward, or taken", shown(&track.name)),
         ));
     }
     let mut check = match track.what {
-        Tracked::Script => {
+        TrackKind::Script => {
             let script = script(wanted.node)?;
             named = named.lines(&script.at, script.end);
             of_script(named, &script, track, nodes)
         }
-        Tracked::Process => {
+        TrackKind::Process => {
             let process = wanted.node.processes.iter().find(|it| it.name == track.name)?;
             named = named.lines(&process.at, process.end);
             of_process(named, process, track, gaps)
         }
-        Tracked::Interface => {
+        TrackKind::Interface => {
             named = named.at(Some(&track.at));
-            let kind = Noted::new(Kind::Interface(track.name.clone()));
-            plain(named, reversed(kind, track), Noted::new(Duration::from_secs(1)))
+            let kind = Annotated::new(CheckKind::Interface(track.name.clone()));
+            plain(named, reversed(kind, track), Annotated::new(Duration::from_secs(1)))
         }
     };
     check.effect = effect(wanted);
@@ -164,33 +168,39 @@ fn check(
     Some(check)
 }
 
-fn plain(name: Noted<String>, kind: Noted<Kind>, interval: Noted<Duration>) -> Check {
-    let effect = Noted::new(Effect::Fatal);
+fn plain(
+    name: Annotated<String>,
+    kind: Annotated<CheckKind>,
+    interval: Annotated<Duration>,
+) -> Check {
+    let effect = Annotated::new(Effect::Fatal);
     Check { name, kind, interval, timeout: None, rise: 1, fall: 1, effect, groups: Vec::new() }
 }
 
 /// A process or interface that must not be there.
-fn reversed(kind: Noted<Kind>, track: &Track) -> Noted<Kind> {
+fn reversed(kind: Annotated<CheckKind>, track: &Track) -> Annotated<CheckKind> {
     if !track.reverse {
         return kind;
     }
     let line = match &kind.value {
-        Kind::Process(name) => format!("! pidof {name}"),
-        Kind::Interface(name) => format!("! grep -q 1 /sys/class/net/{name}/carrier"),
-        Kind::Unit(_) | Kind::Tcp(_) | Kind::Http(_) | Kind::Command(_) => return kind,
+        CheckKind::Process(name) => format!("! pidof {name}"),
+        CheckKind::Interface(name) => format!("! grep -q 1 /sys/class/net/{name}/carrier"),
+        CheckKind::Unit(_) | CheckKind::Tcp(_) | CheckKind::Http(_) | CheckKind::Command(_) => {
+            return kind;
+        }
     };
-    let command = Kind::Command(vec!["/bin/sh".to_owned(), "-c".to_owned(), line]);
-    Noted { value: command, ..kind }.aside("\"reverse\": it fails while this is there")
+    let command = CheckKind::Command(vec!["/bin/sh".to_owned(), "-c".to_owned(), line]);
+    Annotated { value: command, ..kind }.aside("\"reverse\": it fails while this is there")
 }
 
-fn of_script(name: Noted<String>, script: &Script, track: &Track, nodes: &[Node]) -> Check {
+fn of_script(name: Annotated<String>, script: &Script, track: &Track, nodes: &[Node]) -> Check {
     let found = found(&script.command, track.reverse);
-    let mut kind = Noted::new(found.kind);
-    if found.remark.is_none() && !matches!(kind.value, Kind::Command(_)) {
+    let mut kind = Annotated::new(found.kind);
+    if found.remark.is_none() && !matches!(kind.value, CheckKind::Command(_)) {
         kind = kind.aside(&shown(&script.command.line));
     }
     kind = kind.note(found.remark.map(|why| {
-        Note::told(&script.command_at, format!("{}: {why}", shown(&script.command.line)))
+        Note::info(&script.command_at, format!("{}: {why}", shown(&script.command.line)))
     }));
     kind = kind.note(found.warning.map(|why| Note::warning(&script.command_at, why)));
     for node in nodes {
@@ -205,27 +215,27 @@ fn of_script(name: Noted<String>, script: &Script, track: &Track, nodes: &[Node]
             kind = kind.note(Note::warning(&other.command_at, why));
         }
     }
-    let mut interval = Noted::new(script.interval.min(INTERVAL_MAX));
+    let mut interval = Annotated::new(script.interval.min(MAX_INTERVAL));
     if interval.value < script.interval {
-        interval = interval.note(Note::told(&script.at, "longer than vipward's longest, an hour"));
+        interval = interval.note(Note::info(&script.at, "longer than vipward's longest, an hour"));
     }
     let wanted = found.timeout.or(script.timeout).unwrap_or(interval.value);
-    let mut timeout = Noted::new(wanted.min(interval.value).min(TIMEOUT_MAX));
+    let mut timeout = Annotated::new(wanted.min(interval.value).min(MAX_TIMEOUT));
     if found.timeout.is_some() {
         timeout = timeout.aside("the command's own limit");
     } else if script.timeout.is_some_and(|wanted| wanted > timeout.value) {
-        timeout = timeout.note(Note::told(&script.at, "vipward's timeout is at most the interval"));
+        timeout = timeout.note(Note::info(&script.at, "vipward's timeout is at most the interval"));
     } else if script.timeout.is_none() {
         timeout = timeout.aside("keepalived's default: the interval");
     }
-    let (rise, fall) = (script.rise.min(TIMES_MAX), script.fall.min(TIMES_MAX));
+    let (rise, fall) = (script.rise.min(MAX_RISE_FALL), script.fall.min(MAX_RISE_FALL));
     Check { timeout: Some(timeout), rise, fall, ..plain(name, kind, interval) }
 }
 
-fn of_process(name: Noted<String>, process: &Process, track: &Track, gaps: &mut Gaps) -> Check {
+fn of_process(name: Annotated<String>, process: &Process, track: &Track, gaps: &mut Gaps) -> Check {
     let program = process.process.first().map_or("", String::as_str);
     let program = program.rsplit('/').next().unwrap_or(program);
-    let mut kind = reversed(Noted::new(Kind::Process(program.to_owned())), track);
+    let mut kind = reversed(Annotated::new(CheckKind::Process(program.to_owned())), track);
     if process.quorum > 1 {
         let why = format!(
             "quorum {}: vipward asks for one process; take a command that counts",
@@ -234,22 +244,22 @@ fn of_process(name: Noted<String>, process: &Process, track: &Track, gaps: &mut 
         kind = kind.note(Note::new(gaps.next(), Some(&process.at), why));
     }
     if process.process.len() > 1 {
-        kind = kind.note(Note::told(&process.at, "its arguments are not compared, only its name"));
+        kind = kind.note(Note::info(&process.at, "its arguments are not compared, only its name"));
     }
     let interval = match &process.delay {
         Some(delay) => {
-            Noted::new(delay.value.min(INTERVAL_MAX)).at(delay.at.as_ref()).aside("delay")
+            Annotated::new(delay.value.min(MAX_INTERVAL)).at(delay.at.as_ref()).aside("delay")
         }
-        None => Noted::new(Duration::from_secs(1)),
+        None => Annotated::new(Duration::from_secs(1)),
     };
     plain(name, kind, interval)
 }
 
 /// What a failure does, and whether it ever did.
-fn effect(wanted: &Wanted<'_>) -> Noted<Effect> {
-    let mut noted = Noted::new(wanted.effect);
+fn effect(wanted: &SharedCheck<'_>) -> Annotated<Effect> {
+    let mut noted = Annotated::new(wanted.effect);
     let Effect::Weight(weight) = wanted.effect else {
-        let why = match wanted.track.is_own {
+        let why = match wanted.track.implicit {
             true => "an instance speaks by it: keepalived gives the address up while it fails",
             false => "no weight: keepalived gives the address up while it fails",
         };
@@ -266,7 +276,7 @@ fn effect(wanted: &Wanted<'_>) -> Noted<Effect> {
             // Only the better node has nopreempt: the other takes over from it, and keeps the address.
             noted.value = Effect::Fatal;
             let why = "a weight that moved the address, as the other node has no nopreempt: here that takes fatal = true";
-            noted = noted.note(Note::told(&wanted.track.at, why));
+            noted = noted.note(Note::info(&wanted.track.at, why));
             continue;
         }
         if !group.preempt.value {
@@ -299,9 +309,9 @@ fn effect(wanted: &Wanted<'_>) -> Noted<Effect> {
 
 /// The commands that are not there to move an address.
 pub(crate) fn hooks(
-    units: &[Unit<'_>],
+    units: &[MergedGroup<'_>],
     groups: &[Group],
-    movers: &[Place],
+    movers: &[ConfLocation],
     notes: &mut Vec<Note>,
 ) -> Hooks {
     let mut hooks = Hooks::default();
@@ -314,13 +324,13 @@ pub(crate) fn hooks(
                 priority: if owner.priority == 0 { priority } else { owner.priority },
                 ..owner
             };
-            let (master, backup) = match notify.moment {
-                Moment::Master => (true, false),
-                Moment::Backup => (false, true),
-                Moment::Any => (true, true),
+            let (master, backup) = match notify.event {
+                NotifyEvent::Master => (true, false),
+                NotifyEvent::Backup => (false, true),
+                NotifyEvent::Any => (true, true),
             };
             if !notify.user.is_empty() {
-                notes.push(Note::told(
+                notes.push(Note::info(
                     &notify.at,
                     format!("the user {} behind the command is dropped", shown(&notify.user)),
                 ));
@@ -331,7 +341,7 @@ pub(crate) fn hooks(
                 [true, false].into_iter().filter(|it| if *it { master } else { backup })
             {
                 let (command, note) =
-                    command(&notify.command, notify.moment, on_master, owner, &notify.at);
+                    command(&notify.command, notify.event, on_master, owner, &notify.at);
                 match all.iter_mut().find(|it| it.0 == on_master && it.1 == command) {
                     Some(same) if same.2.contains(&index) => {}
                     Some(same) => same.2.push(index),
@@ -339,7 +349,7 @@ pub(crate) fn hooks(
                 }
             }
         }
-        let commands = |part: &crate::units::Part<'_>| -> Vec<Vec<String>> {
+        let commands = |part: &crate::merge::NodeGroup<'_>| -> Vec<Vec<String>> {
             let own = part.notify().filter(|(notify, _)| !movers.contains(&notify.at));
             own.map(|(notify, _)| notify.command.words.clone()).collect()
         };
@@ -353,15 +363,15 @@ pub(crate) fn hooks(
         let command =
             if of.len() == groups.len() { command } else { for_groups(&command, &of, groups) };
         let list = if on_master { &mut hooks.on_master } else { &mut hooks.on_backup };
-        if list.len() == HOOKS_MAX {
+        if list.len() == MAX_HOOKS {
             let why = format!(
-                "left out: vipward runs at most {HOOKS_MAX} commands; put several into one script"
+                "left out: vipward runs at most {MAX_HOOKS} commands; put several into one script"
             );
-            notes.push(Note { weight: Weight::Warning, text: why, ..note });
+            notes.push(Note { kind: NoteKind::Warning, text: why, ..note });
             continue;
         }
         list.push(
-            Noted::new(command)
+            Annotated::new(command)
                 .at(note.at.as_ref())
                 .note(Some(note).filter(|note| !note.text.is_empty())),
         );
@@ -377,15 +387,15 @@ pub(crate) fn hooks(
 
 /// One command as vipward is to run it, with the arguments that `notify` adds.
 fn command(
-    run: &Run,
-    moment: Moment,
+    run: &ScriptCommand,
+    event: NotifyEvent,
     on_master: bool,
     owner: Owner<'_>,
-    at: &Place,
+    at: &ConfLocation,
 ) -> (Vec<String>, Note) {
     let state = if on_master { "MASTER" } else { "BACKUP" };
     let more = [owner.kind, owner.name, state, &owner.priority.to_string()].map(str::to_owned);
-    let more = if moment == Moment::Any { more.to_vec() } else { Vec::new() };
+    let more = if event == NotifyEvent::Any { more.to_vec() } else { Vec::new() };
     if let Some(operator) = operator(&run.line) {
         let why = format!(
             "keepalived starts no shell, so \"{operator}\" was an argument. Here it does what it \
@@ -397,9 +407,11 @@ fn command(
         }
         return (words.into_iter().chain(more).collect(), Note::warning(at, why));
     }
-    let why = match moment {
-        Moment::Any => "with the arguments that \"notify\" adds; the last is this file's priority",
-        Moment::Master | Moment::Backup => "",
+    let why = match event {
+        NotifyEvent::Any => {
+            "with the arguments that \"notify\" adds; the last is this file's priority"
+        }
+        NotifyEvent::Master | NotifyEvent::Backup => "",
     };
     let words = run.words.iter().cloned().chain(more).collect();
     (words, Note { at: Some(at.clone()), ..Note::aside(why) })

@@ -1,4 +1,4 @@
-//! A pull under way: its record, and the directories beside the files.
+//! The state that all stages of a pull share.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,24 +6,24 @@ use std::os::fd::OwnedFd;
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 
-use super::place::{Place, exchange, look, open_directory, open_root};
-use super::record::{Record, Shelf, Stage, Step};
-use super::step::step;
-use super::{PullError, STAGING, changed_meanwhile, undo};
+use super::crash_point::step;
+use super::location::{FileLocation, exchange, look, open_directory, open_root};
+use super::record::{Record, RecordStore, Stage, Step};
+use super::{PullError, STAGING_DIR, changed_meanwhile, undo};
 use crate::{Manifest, printable};
 
-/// A pull under way.
-pub(super) struct Work {
-    pub(super) shelf: Shelf,
+/// A pull in progress: its record and its open staging directories.
+pub(super) struct Transaction {
+    pub(super) store: RecordStore,
     pub(super) record: Record,
     /// Of each root of the record, its staging directory.
     pub(super) beside: Vec<OwnedFd>,
     pub(super) theirs: Manifest,
 }
 
-impl Work {
+impl Transaction {
     /// The staging directory of the root that the place is below.
-    pub(super) fn beside(&self, place: &Place) -> Result<&OwnedFd, PullError> {
+    pub(super) fn beside(&self, place: &FileLocation) -> Result<&OwnedFd, PullError> {
         let index = self.record.roots.iter().position(|root| *root == place.root);
         index.and_then(|index| self.beside.get(index)).ok_or_else(over)
     }
@@ -31,16 +31,16 @@ impl Work {
     pub(super) fn make_beside(&mut self) -> Result<(), PullError> {
         for root in &self.record.roots {
             let cannot = |error: io::Error| {
-                PullError::failed(format!("cannot write into {root}/{STAGING}"), error)
+                PullError::failed(format!("cannot write into {root}/{STAGING_DIR}"), error)
             };
             let directory = open_root(root).map_err(cannot)?;
             // Nothing of anybody: no record tells of it.
             undo::clear(&directory).map_err(cannot)?;
             step();
-            rustix::fs::mkdirat(&directory, STAGING, Mode::RWXU)
+            rustix::fs::mkdirat(&directory, STAGING_DIR, Mode::RWXU)
                 .map_err(|error| cannot(error.into()))?;
             step();
-            let beside = open_directory(&directory, STAGING).map_err(cannot)?;
+            let beside = open_directory(&directory, STAGING_DIR).map_err(cannot)?;
             try_exchange(&beside).map_err(|error| {
                 let what = format!("the file system of {root} cannot exchange two files");
                 PullError::failed(what, error)
@@ -65,21 +65,24 @@ impl Work {
         }
         self.record.steps = steps;
         self.record.stage = Stage::Swapping;
-        self.shelf.save(&self.record)
+        self.store.save(&self.record)
     }
 
     /// Removes what lies beside. What cannot be removed now, [`super::recover`] tries again.
     pub(super) fn abandon(self) {
-        let Self { shelf, record, beside, .. } = self;
+        let Self { store, record, beside, .. } = self;
         drop(beside);
         if undo::clear_all(&record).is_ok() {
-            let _ = shelf.remove();
+            let _ = store.remove();
         }
     }
 }
 
 /// Directories on the way to the file that are not there yet.
-fn find_missing_directories(step: &Step, found: &mut BTreeSet<Place>) -> Result<(), PullError> {
+fn find_missing_directories(
+    step: &Step,
+    found: &mut BTreeSet<FileLocation>,
+) -> Result<(), PullError> {
     let place = &step.place;
     let cannot = |error: io::Error| unreachable(&place.path(), error);
     let mut directory = open_root(&place.root).map_err(cannot)?;
@@ -95,7 +98,7 @@ fn find_missing_directories(step: &Step, found: &mut BTreeSet<Place>) -> Result<
         for (depth, name) in missing {
             let directories = place.directories.iter().take(depth).cloned().collect();
             let (root, name) = (place.root.clone(), name.clone());
-            found.insert(Place { root, directories, name });
+            found.insert(FileLocation { root, directories, name });
         }
         break;
     }

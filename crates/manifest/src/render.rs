@@ -1,11 +1,11 @@
-//! A [`DiffDocument`] as a person reads it: a unified diff with the nodes' names in it.
+//! Renders a [`DiffDocument`] as a unified diff labelled with the nodes' names.
 
 use std::fmt::Write as _;
 
 use anstyle::{AnsiColor, Style};
 
 use crate::printable::printable;
-use crate::{Aspect, ContentDiff, DiffDocument, EntryDiff, EntryName, Hunk, Kind, Side};
+use crate::{Aspect, ContentDiff, DiffDocument, DifferenceKind, EntryDiff, EntryName, Hunk, Side};
 
 const REMOVED: Style = AnsiColor::Red.on_default();
 const ADDED: Style = AnsiColor::Green.on_default();
@@ -14,11 +14,10 @@ const HEADER: Style = Style::new().bold();
 const PLAIN: Style = Style::new();
 
 impl DiffDocument {
-    /// The document as text, with colours or without. Nothing of what a peer sent reaches a
-    /// terminal unescaped.
+    /// Renders the document as text, optionally with ANSI colours. All text from a peer is escaped.
     #[must_use]
-    pub fn paint(&self, colour: bool) -> String {
-        let mut page = Page { text: String::new(), colour };
+    pub fn render(&self, colour: bool) -> String {
+        let mut page = Renderer { text: String::new(), colour };
         if self.equal {
             page.line(PLAIN, &format!("{} and {} are equal", self.here, self.there));
         }
@@ -26,16 +25,16 @@ impl DiffDocument {
             if index > 0 {
                 page.line(PLAIN, "");
             }
-            self.paint_entry(entry, &mut page);
+            self.render_entry(entry, &mut page);
         }
         page.text
     }
 
-    fn paint_entry(&self, entry: &EntryDiff, page: &mut Page) {
+    fn render_entry(&self, entry: &EntryDiff, page: &mut Renderer) {
         page.line(HEADER, &entry.sentence);
         let aspects: &[Aspect] = match &entry.difference.kind {
-            Kind::Differs(aspects) => aspects,
-            Kind::OnlyHere | Kind::OnlyThere => &[],
+            DifferenceKind::Differs(aspects) => aspects,
+            DifferenceKind::OnlyHere | DifferenceKind::OnlyThere => &[],
         };
         for aspect in aspects {
             if let Some((here, there)) = sides(aspect) {
@@ -45,10 +44,10 @@ impl DiffDocument {
         }
         match &entry.content {
             ContentDiff::Hidden => {}
-            ContentDiff::Same => self.paint_same(aspects, page),
+            ContentDiff::Same => self.render_same(aspects, page),
             ContentDiff::Lines { hunks, ignored_here, ignored_there, left_out } => {
-                self.paint_names(entry, page);
-                hunks.iter().for_each(|hunk| paint_hunk(hunk, page));
+                self.render_names(entry, page);
+                hunks.iter().for_each(|hunk| render_hunk(hunk, page));
                 if *left_out > 0 {
                     page.line(HUNK, &format!("… {left_out} more lines are not shown"));
                 }
@@ -61,10 +60,10 @@ impl DiffDocument {
                 }
             }
             ContentDiff::Binary { here, there } => {
-                self.paint_sizes("binary contents differ", *here, *there, page);
+                self.render_sizes("binary contents differ", *here, *there, page);
             }
             ContentDiff::TooLarge { here, there } => {
-                self.paint_sizes("the contents are too large to be shown", *here, *there, page);
+                self.render_sizes("the contents are too large to be shown", *here, *there, page);
             }
             ContentDiff::Unavailable { why } => {
                 page.line(HUNK, &format!("the lines cannot be shown: {}", printable(why)));
@@ -72,30 +71,30 @@ impl DiffDocument {
         }
     }
 
-    fn paint_same(&self, aspects: &[Aspect], page: &mut Page) {
+    fn render_same(&self, aspects: &[Aspect], page: &mut Renderer) {
         if aspects.contains(&Aspect::Content) {
             page.line(HUNK, "no line differs any more: it changed meanwhile");
         }
     }
 
-    fn paint_names(&self, entry: &EntryDiff, page: &mut Page) {
+    fn render_names(&self, entry: &EntryDiff, page: &mut Renderer) {
         let name = match &entry.difference.name {
             EntryName::File(path) => printable(path),
             name @ (EntryName::Shared | EntryName::Command(_) | EntryName::Package(_)) => {
-                format!(" {}", name.words())
+                format!(" {}", name.describe())
             }
         };
         let header = |node: &str, absent| {
             if absent { "/dev/null".to_owned() } else { format!("{node}:{name}") }
         };
         let kind = &entry.difference.kind;
-        let here = header(&self.here, matches!(kind, Kind::OnlyThere));
-        let there = header(&self.there, matches!(kind, Kind::OnlyHere));
+        let here = header(&self.here, matches!(kind, DifferenceKind::OnlyThere));
+        let there = header(&self.there, matches!(kind, DifferenceKind::OnlyHere));
         page.line(HEADER, &format!("--- {here}"));
         page.line(HEADER, &format!("+++ {there}"));
     }
 
-    fn paint_sizes(&self, what: &str, here: Option<u64>, there: Option<u64>, page: &mut Page) {
+    fn render_sizes(&self, what: &str, here: Option<u64>, there: Option<u64>, page: &mut Renderer) {
         let size = |node: &str, size: Option<u64>| match size {
             Some(size) => format!("{size} bytes on {node}"),
             None => format!("none on {node}"),
@@ -130,7 +129,7 @@ fn sides(aspect: &Aspect) -> Option<(String, String)> {
     }
 }
 
-fn paint_hunk(hunk: &Hunk, page: &mut Page) {
+fn render_hunk(hunk: &Hunk, page: &mut Renderer) {
     let count = |side| {
         hunk.lines.iter().filter(|line| line.side == side || line.side == Side::Both).count()
     };
@@ -150,12 +149,12 @@ fn paint_hunk(hunk: &Hunk, page: &mut Page) {
     }
 }
 
-struct Page {
+struct Renderer {
     text: String,
     colour: bool,
 }
 
-impl Page {
+impl Renderer {
     fn line(&mut self, style: Style, text: &str) {
         // The text may come from a document that somebody else wrote.
         let text = printable(text);

@@ -1,4 +1,4 @@
-//! Places where a test ends the process. In a program that ships, nothing.
+//! Crash points at which tests kill the process. They do nothing outside tests.
 
 /// Called before each change to the disk.
 #[cfg(not(test))]

@@ -1,4 +1,4 @@
-//! What a manifest has besides files: handed in by the surroundings, which run the programs.
+//! Manifest entries other than files. The caller runs the commands and supplies the results.
 
 use std::collections::BTreeMap;
 
@@ -6,34 +6,33 @@ use crate::read::has_private_key;
 use crate::settings::Settings;
 use crate::{Entry, EntryName, Hash};
 
-/// The most that a command may have printed.
-pub const LARGEST_OUTPUT: usize = 1 << 20;
+/// The maximum size of a command's output, in bytes.
+pub const MAX_ENTRY_OUTPUT_SIZE: usize = 1 << 20;
 
-/// What the surroundings know of a node's configuration.
+/// The parts of a node's configuration that the caller supplies to a scan.
 #[derive(Clone, Debug, Default)]
-pub struct Outside {
+pub struct ExternalInputs {
     /// The part of vipward's own configuration that all nodes share.
-    pub shared: Shared,
-    /// What each command printed, by the command as it is configured.
-    pub commands: BTreeMap<String, Outcome<Vec<u8>>>,
-    /// The installed version of each package.
-    pub packages: BTreeMap<String, Outcome<String>>,
+    pub shared: SharedConfigEntry,
+    /// The output of each command, by configured command line.
+    pub commands: BTreeMap<String, ExternalResult<Vec<u8>>>,
+    /// The installed version of each package, by name.
+    pub packages: BTreeMap<String, ExternalResult<String>>,
 }
 
 /// The part of vipward's own configuration that all nodes share.
 #[derive(Clone, Debug, Default)]
-pub struct Shared {
-    /// What it is compared by.
+pub struct SharedConfigEntry {
+    /// The digest by which nodes compare it.
     pub digest: Hash,
-    /// Its canonical text.
+    /// The canonical text of the shared settings.
     pub text: String,
 }
 
-/// What came of a command or a question: or why nothing did, in one sentence ("it did not end
-/// within 5 s").
-pub type Outcome<T> = Result<T, String>;
+/// The result of a command or package query. The error is one sentence, such as "it did not end within 5 s".
+pub type ExternalResult<T> = Result<T, String>;
 
-impl Outside {
+impl ExternalInputs {
     pub(crate) fn entries(&self, settings: &Settings) -> Vec<(EntryName, Entry)> {
         let size = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
         let shared = Entry::new(self.shared.digest, size(self.shared.text.len()));
@@ -41,8 +40,8 @@ impl Outside {
         for (command, outcome) in &self.commands {
             let name = EntryName::Command(command.clone());
             let entry = match outcome {
-                Ok(output) if output.len() > LARGEST_OUTPUT => {
-                    let why = format!("it printed more than {} MiB", LARGEST_OUTPUT >> 20);
+                Ok(output) if output.len() > MAX_ENTRY_OUTPUT_SIZE => {
+                    let why = format!("it printed more than {} MiB", MAX_ENTRY_OUTPUT_SIZE >> 20);
                     Entry::problem(&settings.node, &name, why)
                 }
                 Ok(output) => Entry {

@@ -1,4 +1,4 @@
-//! One exchange: reads a query, waits as long as the engine says, writes the answer.
+//! Handles one EC2 request: reads the query, waits as the engine planned, and writes the response.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,29 +17,29 @@ use super::record::Caller;
 use super::reply::Reply;
 use super::server::{CloudState, boot_time};
 
-/// How many calls can be on their way to taking effect, connections counted in.
-const TASKS_MAX: usize = 10_000;
+/// The maximum number of tasks, counting delayed calls and connections.
+const MAX_TASKS: usize = 10_000;
 
-/// The largest body that is read.
-const BODY_MAX: usize = 1024 * 1024;
+/// The maximum size of a request body, in bytes.
+const MAX_BODY_SIZE: usize = 1024 * 1024;
 
 /// How long a body may take to come.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a call stays unanswered that is never answered: no client waits as long.
-pub(crate) const NEVER: Duration = Duration::from_secs(600);
+/// How long an unanswered call keeps its connection open. No client waits this long.
+pub(crate) const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The connection is to be closed without an answer.
+/// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
 #[error("closed without an answer")]
-pub(crate) struct Closed;
+pub(crate) struct ClosedError;
 
 /// Answers one EC2 call.
 pub(crate) async fn answer(
     request: HttpRequest<Incoming>,
     source: IpAddr,
     shared: Arc<CloudState>,
-) -> Result<Response<Body>, Closed> {
+) -> Result<Response<Body>, ClosedError> {
     let caller =
         Caller { access_key: access_key(request.headers()), source: Some(source.to_canonical()) };
     let parameters = match parameters(request).await {
@@ -50,7 +50,7 @@ pub(crate) async fn answer(
     carry_out(plan, shared).await
 }
 
-async fn carry_out(plan: Plan, shared: Arc<CloudState>) -> Result<Response<Body>, Closed> {
+async fn carry_out(plan: Plan, shared: Arc<CloudState>) -> Result<Response<Body>, ClosedError> {
     let Plan { request_id, action, sequence, effect, answer } = plan;
     let effect_after = effect.as_ref().map(|effect| effect.after);
     let mut landing = Box::pin(land(effect, sequence, Arc::clone(&shared)));
@@ -63,18 +63,18 @@ async fn carry_out(plan: Plan, shared: Arc<CloudState>) -> Result<Response<Body>
         PlannedAnswer::Closed { after } => {
             wait(after, effect_after, &mut landing).await;
             shared.engine().answered(boot_time(), sequence, "closed");
-            return Err(Closed);
+            return Err(ClosedError);
         }
         PlannedAnswer::Never => {
-            let _effect = tokio::join!(landing, tokio::time::sleep(NEVER));
-            return Err(Closed);
+            let _effect = tokio::join!(landing, tokio::time::sleep(UNANSWERED_TIMEOUT));
+            return Err(ClosedError);
         }
     };
-    let (status, told, xml) = match &result {
+    let (status, code, xml) = match &result {
         Ok(reply) => (200, "ok", reply.to_xml(&action, &request_id)),
         Err(error) => (error.status, error.code.as_ref(), error.to_xml(&request_id)),
     };
-    shared.engine().answered(boot_time(), sequence, told);
+    shared.engine().answered(boot_time(), sequence, code);
     Ok(document(status, &request_id, xml))
 }
 
@@ -107,7 +107,7 @@ async fn land(
     if effect.after.is_zero() {
         return shared.land(sequence, &effect);
     }
-    if shared.tasks.len() > TASKS_MAX {
+    if shared.tasks.len() > MAX_TASKS {
         let error = Ec2Error::unavailable();
         shared.engine().refused(boot_time(), sequence, &error);
         return Err(error);
@@ -130,7 +130,7 @@ async fn parameters(request: HttpRequest<Incoming>) -> Result<Parameters, Status
         return Err(StatusCode::METHOD_NOT_ALLOWED);
     }
     let query = request.uri().query().unwrap_or_default().to_owned();
-    let read = Limited::new(request.into_body(), BODY_MAX).collect();
+    let read = Limited::new(request.into_body(), MAX_BODY_SIZE).collect();
     let body: Bytes = match tokio::time::timeout(BODY_TIMEOUT, read).await {
         Ok(Ok(body)) => body.to_bytes(),
         Ok(Err(_)) => return Err(StatusCode::PAYLOAD_TOO_LARGE),

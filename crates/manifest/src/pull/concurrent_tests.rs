@@ -1,4 +1,4 @@
-//! Somebody else at work on the same files.
+//! Tests of a pull while another process changes the same files.
 
 use std::fs;
 
@@ -125,7 +125,7 @@ fn a_staging_directory_that_leads_out_is_not_followed() {
     let outside = tempfile::tempdir().unwrap();
     write(outside.path(), "0", "precious\n", 0o644);
     let plan = world.plan();
-    std::os::unix::fs::symlink(outside.path(), world.own().join(STAGING)).unwrap();
+    std::os::unix::fs::symlink(outside.path(), world.own().join(STAGING_DIR)).unwrap();
     assert!(Staging::begin(plan, world.setup()).is_err());
     assert_eq!(files(outside.path()).len(), 1);
 }

@@ -1,7 +1,7 @@
-//! What EC2 does with the private addresses of interfaces: assigned, moved, taken off.
+//! Assigns, moves and unassigns the secondary private IP addresses of network interfaces (ENIs).
 //!
-//! A secondary address is on one interface of its subnet at a time. An interface's subnet is the
-//! /24 of its primary address; one that was adopted is in any.
+//! Within a subnet, a secondary address belongs to one interface at a time. An interface's subnet is the /24 of its
+//! primary address. An automatically created interface accepts addresses of any subnet.
 
 use std::net::Ipv4Addr;
 
@@ -10,10 +10,10 @@ use vipward_core::Timestamp;
 use super::call::Assign;
 use super::ec2_error::Ec2Error;
 use super::reply::Reply;
-use super::state::{Cloud, HISTORY_MAX, Interface};
+use super::state::{Cloud, Interface, MAX_HISTORY};
 
-/// How many addresses an interface can have: more than any instance type allows.
-const ADDRESSES_MAX: usize = 256;
+/// The maximum number of addresses on an interface: more than any instance type allows.
+const MAX_ADDRESSES: usize = 256;
 
 impl Interface {
     /// Its addresses as they were at a point in time.
@@ -42,7 +42,7 @@ impl Interface {
     }
 
     fn set(&mut self, now: Timestamp, ips: Vec<Ipv4Addr>) {
-        if self.past.len() >= HISTORY_MAX {
+        if self.past.len() >= MAX_HISTORY {
             self.past.pop_front();
         }
         let before = std::mem::replace(&mut self.private_ips, ips);
@@ -73,7 +73,7 @@ impl Cloud {
                 next.push(*ip);
             }
         }
-        if next.len() > ADDRESSES_MAX {
+        if next.len() > MAX_ADDRESSES {
             return Err(Ec2Error::private_address_limit_exceeded(id));
         }
         let (subnet, instance) = (interface.subnet(), interface.instance.clone());

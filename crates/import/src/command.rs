@@ -1,50 +1,50 @@
-//! Commands: when they run, and of which words they are.
+//! Parses `notify*` and `script` commands, and splits them into arguments.
 
-use crate::note::{Place, Refusal, shown};
+use crate::note::{ConfLocation, ImportError, shown};
 use crate::tree::Entry;
 
-/// When a command runs.
+/// The state change on which a notify command runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Moment {
-    /// `notify_master`
+pub enum NotifyEvent {
+    /// Transition to master: `notify_master`.
     Master,
-    /// `notify_backup`, `notify_fault` and `notify_stop`
+    /// Any other transition: `notify_backup`, `notify_fault` and `notify_stop`.
     Backup,
-    /// `notify`: always, and told of the state
+    /// Every transition, with the new state as an argument: `notify`.
     Any,
 }
 
-/// A command, as keepalived runs it: without a shell.
+/// A command as keepalived runs it, without a shell.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Run {
-    /// As it was written.
+pub struct ScriptCommand {
+    /// The command line as written.
     pub line: String,
-    /// Program and arguments.
+    /// The program and its arguments.
     pub words: Vec<String>,
 }
 
-/// A command that runs when the state changes.
+/// A command that runs on a state change.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Notify {
-    /// When.
-    pub moment: Moment,
-    /// What.
-    pub command: Run,
-    /// Its line.
-    pub at: Place,
-    /// The user and group that it ran as.
+    /// The state change that triggers the command.
+    pub event: NotifyEvent,
+    /// The command to run.
+    pub command: ScriptCommand,
+    /// The line that defines the command.
+    pub at: ConfLocation,
+    /// The user and group that keepalived runs the command as. Empty if not given.
     pub user: String,
 }
 
 /// The commands of an instance or a sync group: of each keyword the first.
-pub(crate) fn notifies(entry: &Entry) -> Result<Vec<Notify>, Refusal> {
+pub(crate) fn notifies(entry: &Entry) -> Result<Vec<Notify>, ImportError> {
     let mut seen: Vec<&str> = Vec::new();
     let mut found = Vec::new();
     for entry in &entry.body {
-        let moment = match entry.keyword() {
-            "notify_master" => Moment::Master,
-            "notify_backup" | "notify_fault" | "notify_stop" => Moment::Backup,
-            "notify" => Moment::Any,
+        let event = match entry.keyword() {
+            "notify_master" => NotifyEvent::Master,
+            "notify_backup" | "notify_fault" | "notify_stop" => NotifyEvent::Backup,
+            "notify" => NotifyEvent::Any,
             _ => continue,
         };
         entry.value()?;
@@ -53,22 +53,25 @@ pub(crate) fn notifies(entry: &Entry) -> Result<Vec<Notify>, Refusal> {
         }
         seen.push(entry.keyword());
         let (command, user) = command(entry)?;
-        found.push(Notify { moment, command, at: entry.at.clone(), user });
+        found.push(Notify { event, command, at: entry.at.clone(), user });
     }
     Ok(found)
 }
 
 /// The program and its arguments in a line like `script "..."`, and what stands behind them.
-pub(crate) fn command(entry: &Entry) -> Result<(Run, String), Refusal> {
+pub(crate) fn command(entry: &Entry) -> Result<(ScriptCommand, String), ImportError> {
     let broken =
-        || Refusal::at(&entry.at, format!("a quote is not closed in {}", shown(&entry.text)));
+        || ImportError::at(&entry.at, format!("a quote is not closed in {}", shown(&entry.text)));
     let line = split(&entry.text).ok_or_else(broken)?;
     let whole = line.get(1).map_or("", String::as_str);
     let words = split(whole).ok_or_else(broken)?;
     if words.first().is_none_or(String::is_empty) {
-        return Err(Refusal::at(&entry.at, format!("{} names no program", shown(&entry.text))));
+        return Err(ImportError::at(&entry.at, format!("{} names no program", shown(&entry.text))));
     }
-    Ok((Run { line: whole.trim().to_owned(), words }, line.get(2..).unwrap_or_default().join(" ")))
+    Ok((
+        ScriptCommand { line: whole.trim().to_owned(), words },
+        line.get(2..).unwrap_or_default().join(" "),
+    ))
 }
 
 /// Splits at blanks; both kinds of quotes and backslashes protect them.

@@ -1,21 +1,21 @@
-//! Which instances of the nodes' files are the same, and which move together.
+//! Matches instances across the nodes' files, and merges those that fail over together into groups.
 
-use crate::instance::{Instance, Track};
+use crate::command::Notify;
+use crate::instance::{Track, VrrpInstance};
 use crate::node::{Node, SyncGroup};
-use crate::note::Place;
-use crate::run::Notify;
+use crate::note::ConfLocation;
 
-/// What one node's file says of a group: an instance, or a sync group with all of its instances.
+/// A group as one node's file defines it: an instance, or a sync group with all its instances.
 #[derive(Clone, Debug)]
-pub(crate) struct Part<'a> {
+pub(crate) struct NodeGroup<'a> {
     pub(crate) name: &'a str,
-    pub(crate) at: Place,
+    pub(crate) at: ConfLocation,
     pub(crate) end: usize,
     pub(crate) sync: Option<&'a SyncGroup>,
-    pub(crate) instances: Vec<&'a Instance>,
+    pub(crate) instances: Vec<&'a VrrpInstance>,
 }
 
-impl<'a> Part<'a> {
+impl<'a> NodeGroup<'a> {
     /// What it looks at; what two instances look at, once.
     pub(crate) fn tracks(&self) -> impl Iterator<Item = &'a Track> + use<'a> {
         let group = self.sync.into_iter().flat_map(|group| &group.tracks);
@@ -52,23 +52,23 @@ pub(crate) struct Owner<'a> {
     pub(crate) priority: u8,
 }
 
-/// A group, with what each node's file says of it.
+/// A group with its definition in each node's file.
 #[derive(Clone, Debug)]
-pub(crate) struct Unit<'a> {
+pub(crate) struct MergedGroup<'a> {
     pub(crate) name: String,
-    pub(crate) parts: Vec<Option<Part<'a>>>,
+    pub(crate) parts: Vec<Option<NodeGroup<'a>>>,
 }
 
-impl<'a> Unit<'a> {
-    pub(crate) fn first(&self) -> Option<&Part<'a>> {
+impl<'a> MergedGroup<'a> {
+    pub(crate) fn first(&self) -> Option<&NodeGroup<'a>> {
         self.parts.iter().flatten().next()
     }
 
     /// For each of its instances what each node's file says of it.
-    pub(crate) fn columns(&self) -> Vec<Vec<Option<&'a Instance>>> {
+    pub(crate) fn columns(&self) -> Vec<Vec<Option<&'a VrrpInstance>>> {
         let Some(first) = self.first() else { return Vec::new() };
-        let column = |(index, instance): (usize, &&Instance)| {
-            let same = |part: &Part<'a>| {
+        let column = |(index, instance): (usize, &&VrrpInstance)| {
+            let same = |part: &NodeGroup<'a>| {
                 let named = part.instances.iter().find(|it| it.name == instance.name);
                 let numbered =
                     || part.instances.iter().find(|it| it.router_id == instance.router_id);
@@ -81,8 +81,8 @@ impl<'a> Unit<'a> {
 }
 
 /// The groups of one file, in its order.
-fn parts(node: &Node) -> Vec<Part<'_>> {
-    let mut parts: Vec<Part<'_>> = Vec::new();
+fn parts(node: &Node) -> Vec<NodeGroup<'_>> {
+    let mut parts: Vec<NodeGroup<'_>> = Vec::new();
     for instance in &node.instances {
         let sync = node.groups.iter().find(|group| group.members.contains(&instance.name));
         let known = parts.iter_mut().find(|part| {
@@ -94,14 +94,14 @@ fn parts(node: &Node) -> Vec<Part<'_>> {
         }
         let (name, at, end) = sync
             .map_or((&instance.name, &instance.at, instance.end), |it| (&it.name, &it.at, it.end));
-        parts.push(Part { name, at: at.clone(), end, sync, instances: vec![instance] });
+        parts.push(NodeGroup { name, at: at.clone(), end, sync, instances: vec![instance] });
     }
     parts
 }
 
 /// Joins the files: by `virtual_router_id`, by which keepalived's nodes know each other, else by name.
-pub(crate) fn units(nodes: &[Node]) -> Vec<Unit<'_>> {
-    let mut units: Vec<Unit<'_>> = Vec::new();
+pub(crate) fn units(nodes: &[Node]) -> Vec<MergedGroup<'_>> {
+    let mut units: Vec<MergedGroup<'_>> = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
         let mut rest = Vec::new();
         let all = parts(node);
@@ -113,7 +113,7 @@ pub(crate) fn units(nodes: &[Node]) -> Vec<Unit<'_>> {
             }
         }
         for part in rest {
-            let shares = |unit: &Unit<'_>| {
+            let shares = |unit: &MergedGroup<'_>| {
                 let free = unit.parts.get(index).is_some_and(Option::is_none);
                 free && unit.first().is_some_and(|first| share_an_id(first, &part))
             };
@@ -125,7 +125,7 @@ pub(crate) fn units(nodes: &[Node]) -> Vec<Unit<'_>> {
                 Some(unit) => put(unit, index, part),
                 None => {
                     let mut unit =
-                        Unit { name: part.name.to_owned(), parts: vec![None; nodes.len()] };
+                        MergedGroup { name: part.name.to_owned(), parts: vec![None; nodes.len()] };
                     put(&mut unit, index, part);
                     units.push(unit);
                 }
@@ -135,20 +135,20 @@ pub(crate) fn units(nodes: &[Node]) -> Vec<Unit<'_>> {
     units
 }
 
-fn ids<'a>(part: &Part<'a>) -> impl Iterator<Item = &'a String> + use<'a> {
+fn ids<'a>(part: &NodeGroup<'a>) -> impl Iterator<Item = &'a String> + use<'a> {
     part.instances.clone().into_iter().filter_map(|it| it.router_id.as_ref())
 }
 
-fn share_an_id(one: &Part<'_>, other: &Part<'_>) -> bool {
+fn share_an_id(one: &NodeGroup<'_>, other: &NodeGroup<'_>) -> bool {
     ids(one).any(|id| ids(other).any(|other| other == id))
 }
 
 /// Whether two instances of one name may be one: not where their numbers say otherwise.
-fn are_same(one: &Part<'_>, other: &Part<'_>) -> bool {
+fn are_same(one: &NodeGroup<'_>, other: &NodeGroup<'_>) -> bool {
     ids(one).next().is_none() || ids(other).next().is_none() || share_an_id(one, other)
 }
 
-fn put<'a>(unit: &mut Unit<'a>, index: usize, part: Part<'a>) {
+fn put<'a>(unit: &mut MergedGroup<'a>, index: usize, part: NodeGroup<'a>) {
     if let Some(slot) = unit.parts.get_mut(index) {
         *slot = Some(part);
     }

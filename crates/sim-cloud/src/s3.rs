@@ -1,4 +1,4 @@
-//! As much of S3 as a storage arbiter needs: small objects, read whole, and written under a condition.
+//! The subset of S3 that a storage arbiter needs: reads and conditional writes of small objects.
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/conditional-writes.html>.
 
@@ -14,15 +14,15 @@ use hyper::header::{ETAG, HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::{Method, Request, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
 
-use super::exchange::{Closed, NEVER, access_key};
 use super::faults::Answer;
+use super::handler::{ClosedError, UNANSWERED_TIMEOUT, access_key};
 use super::record::Caller;
 use super::server::{CloudState, boot_time};
 
-/// The largest object.
-const LARGEST: usize = 64 * 1024;
-/// How many there can be.
-const MOST: usize = 10_000;
+/// The maximum object size in bytes.
+const MAX_OBJECT_SIZE: usize = 64 * 1024;
+/// The maximum number of objects.
+const MAX_OBJECTS: usize = 10_000;
 
 /// What there is, by bucket and key as one path. Every bucket exists.
 #[derive(Debug, Default)]
@@ -34,31 +34,31 @@ struct Object {
     etag: String,
 }
 
-/// Status and code of S3's errors.
-type Refusal = (StatusCode, &'static str);
+/// The HTTP status and code of an S3 error.
+type S3Error = (StatusCode, &'static str);
 
-const GONE: Refusal = (StatusCode::NOT_FOUND, "NoSuchKey");
-const CHANGED: Refusal = (StatusCode::PRECONDITION_FAILED, "PreconditionFailed");
+const NO_SUCH_KEY: S3Error = (StatusCode::NOT_FOUND, "NoSuchKey");
+const PRECONDITION_FAILED: S3Error = (StatusCode::PRECONDITION_FAILED, "PreconditionFailed");
 
 impl Objects {
-    fn get(&self, path: &str) -> Result<Object, Refusal> {
-        self.0.get(path).cloned().ok_or(GONE)
+    fn get(&self, path: &str) -> Result<Object, S3Error> {
+        self.0.get(path).cloned().ok_or(NO_SUCH_KEY)
     }
 
-    fn put(&mut self, path: &str, body: Bytes, headers: &HeaderMap) -> Result<Object, Refusal> {
+    fn put(&mut self, path: &str, body: Bytes, headers: &HeaderMap) -> Result<Object, S3Error> {
         let present = self.0.get(path).map(|object| object.etag.as_str());
         match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
-            (Some(_), _) if present.is_none() => return Err(GONE),
+            (Some(_), _) if present.is_none() => return Err(NO_SUCH_KEY),
             (Some(wanted), _) if present.map(str::as_bytes) != Some(wanted.as_bytes()) => {
-                return Err(CHANGED);
+                return Err(PRECONDITION_FAILED);
             }
             (_, Some(wanted)) if wanted != "*" => {
                 return Err((StatusCode::NOT_IMPLEMENTED, "NotImplemented"));
             }
-            (_, Some(_)) if present.is_some() => return Err(CHANGED),
+            (_, Some(_)) if present.is_some() => return Err(PRECONDITION_FAILED),
             (_, _) => {}
         }
-        if self.0.len() >= MOST {
+        if self.0.len() >= MAX_OBJECTS {
             return Err((StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));
         }
         // Equal contents have equal tags, as in S3.
@@ -78,7 +78,7 @@ pub(crate) async fn answer(
     request: Request<Incoming>,
     source: IpAddr,
     shared: Arc<CloudState>,
-) -> Result<Response<Body>, Closed> {
+) -> Result<Response<Body>, ClosedError> {
     let access_key = access_key(request.headers());
     let caller = Caller { access_key, source: Some(source.to_canonical()) };
     let (head, body) = request.into_parts();
@@ -87,13 +87,13 @@ pub(crate) async fn answer(
         Method::PUT => "PutObject",
         _ => return Ok(refusal((StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed"))),
     };
-    let Ok(body) = Limited::new(body, LARGEST).collect().await else {
+    let Ok(body) = Limited::new(body, MAX_OBJECT_SIZE).collect().await else {
         return Ok(refusal((StatusCode::BAD_REQUEST, "EntityTooLarge")));
     };
     let (fault, throttled) = shared.engine().meets(boot_time(), &caller, action);
     if fault.black_hole == Some(true) {
-        tokio::time::sleep(NEVER).await;
-        return Err(Closed);
+        tokio::time::sleep(UNANSWERED_TIMEOUT).await;
+        return Err(ClosedError);
     }
     tokio::time::sleep(fault.latency.unwrap_or_default()).await;
     if throttled {
@@ -112,10 +112,10 @@ pub(crate) async fn answer(
     match fault.answer.unwrap_or_default() {
         Answer::Normal => {}
         Answer::Error => return Ok(refusal((StatusCode::INTERNAL_SERVER_ERROR, "InternalError"))),
-        Answer::Closed => return Err(Closed),
+        Answer::Closed => return Err(ClosedError),
         Answer::Never => {
-            tokio::time::sleep(NEVER).await;
-            return Err(Closed);
+            tokio::time::sleep(UNANSWERED_TIMEOUT).await;
+            return Err(ClosedError);
         }
     }
     Ok(done.map_or_else(refusal, |object| shown(action, object)))
@@ -130,7 +130,7 @@ fn shown(action: &str, object: Object) -> Response<Body> {
     response
 }
 
-fn refusal((status, code): Refusal) -> Response<Body> {
+fn refusal((status, code): S3Error) -> Response<Body> {
     let xml = format!("<Error><Code>{code}</Code><Message>{status}</Message></Error>");
     let mut response = Response::new(Body::from(xml));
     *response.status_mut() = status;
@@ -151,7 +151,7 @@ mod tests {
             }
             objects.put("/b/k", Bytes::from_static(body.as_bytes()), &headers)
         };
-        let refused = |put: Result<Object, Refusal>| put.unwrap_err().1;
+        let refused = |put: Result<Object, S3Error>| put.unwrap_err().1;
         // Given no object, then only one that demands none is written,
         assert_eq!(refused(put("1", Some((IF_MATCH, "\"x\"")))), "NoSuchKey");
         let first = put("1", Some((IF_NONE_MATCH, "*"))).unwrap().etag;
