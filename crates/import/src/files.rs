@@ -13,6 +13,12 @@ use crate::{ConfFile, FileResolver};
 const MAX_FILE_SIZE: u64 = 1 << 20;
 /// Where keepalived's files are on a machine.
 const HOME: &str = "/etc/keepalived";
+/// Wildcards match as in glob(3), which keepalived uses.
+pub(crate) const MATCH_OPTIONS: MatchOptions = MatchOptions {
+    case_sensitive: true,
+    require_literal_separator: true,
+    require_literal_leading_dot: true,
+};
 
 /// The reason why a file cannot be read. The message is meant to follow the file's name.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +56,9 @@ pub enum IncludeError {
         /// The copy of a machine's `/` that was searched, if any.
         root: Option<PathBuf>,
     },
+    /// The pattern uses unsupported syntax or an undefined variable, or selects too much.
+    #[error("the pattern is not supported, or matches too much")]
+    TooComplex,
     /// A path that the pattern selects cannot be read.
     #[error("{} {error}", shown(&.path.display().to_string()))]
     Unreadable {
@@ -165,22 +174,17 @@ fn is_below(path: &Path, folder: &Path) -> bool {
 
 /// The files that fit a pattern, in the order of their names.
 fn matching(pattern: &Path, folder: &Path) -> Vec<PathBuf> {
-    let options = MatchOptions {
-        case_sensitive: true,
-        require_literal_separator: true,
-        require_literal_leading_dot: true,
-    };
     // Of the folder's own name nothing is a pattern.
     let Ok(rest) = pattern.strip_prefix(folder) else { return Vec::new() };
     let rest = rest.components().filter(|part| *part != Component::CurDir).collect::<PathBuf>();
     let whole =
         format!("{}/{}", Pattern::escape(&folder.to_string_lossy()), rest.to_string_lossy());
-    let found = glob_with(&whole, options).into_iter().flatten().filter_map(Result::ok);
+    let found = glob_with(&whole, MATCH_OPTIONS).into_iter().flatten().filter_map(Result::ok);
     found.filter(|path| path.is_file() && is_below(path, folder)).collect()
 }
 
 /// `a{b,c}d` is `abd` and `acd`.
-fn alternatives(pattern: &str) -> Vec<String> {
+pub(crate) fn alternatives(pattern: &str) -> Vec<String> {
     const MAX_ALTERNATIVES: usize = 64;
     let mut all = vec![pattern.to_owned()];
     while let Some(index) =

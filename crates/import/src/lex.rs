@@ -17,6 +17,10 @@ const MAX_WORK: usize = 16 << 20;
 const MAX_DEPTH: usize = 16;
 /// The maximum number of files for one node.
 const MAX_FILES: usize = 256;
+/// Replaces [`MAX_LINES`] as the limit on steps in [`visit`], which stores no tokens.
+const MAX_VISIT_STEPS: usize = 4_000_000;
+/// The maximum number of `@host` names in [`visit`], whose caller reads the file again for each.
+const MAX_VISIT_HOSTS: usize = 16;
 
 /// What stands between two braces or line ends.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -48,20 +52,27 @@ pub(crate) fn lines(
     node: &str,
     resolver: &dyn FileResolver,
 ) -> Result<Lines, ImportError> {
-    let mut lexer = Lexer {
-        node,
-        resolver,
-        defined: BTreeMap::new(),
-        defining: None,
-        pending: Vec::new(),
-        is_rest: false,
-        done: Lines::default(),
-        steps: 0,
-        work: 0,
-        files: 0,
-    };
+    let mut lexer = Lexer::new(node, resolver, None);
     lexer.file(text, 0)?;
     Ok(lexer.done)
+}
+
+/// Receives the tokens of a file.
+type Visitor<'a> = &'a mut dyn FnMut(Line) -> Result<(), ImportError>;
+
+/// Passes each token to `visitor`, and returns the names in `@host` conditions.
+///
+/// This is for reading the virtual servers of a file in use, so it is more lenient than [`lines`]: placeholders,
+/// unclosed quotes, long lines and unrelated `~SEQ` lines are accepted. `$_INSTANCE` is not expanded.
+pub(crate) fn visit<'a>(
+    text: &ConfFile,
+    node: &'a str,
+    resolver: &'a dyn FileResolver,
+    visitor: Visitor<'a>,
+) -> Result<Vec<String>, ImportError> {
+    let mut lexer = Lexer::new(node, resolver, Some(visitor));
+    lexer.file(text, 0)?;
+    Ok(lexer.done.names)
 }
 
 struct Lexer<'a> {
@@ -79,9 +90,38 @@ struct Lexer<'a> {
     steps: usize,
     work: usize,
     files: usize,
+    /// The number of bytes processed to expand definitions.
+    expanded: usize,
+    /// Set by [`visit`].
+    visitor: Option<Visitor<'a>>,
 }
 
-impl Lexer<'_> {
+impl<'a> Lexer<'a> {
+    fn new(node: &'a str, resolver: &'a dyn FileResolver, visitor: Option<Visitor<'a>>) -> Self {
+        Self {
+            node,
+            resolver,
+            defined: BTreeMap::new(),
+            defining: None,
+            pending: Vec::new(),
+            is_rest: false,
+            done: Lines::default(),
+            steps: 0,
+            work: 0,
+            files: 0,
+            expanded: 0,
+            visitor,
+        }
+    }
+
+    fn is_strict(&self) -> bool {
+        self.visitor.is_none()
+    }
+
+    fn max_steps(&self) -> usize {
+        if self.is_strict() { MAX_LINES } else { MAX_VISIT_STEPS }
+    }
+
     fn file(&mut self, text: &ConfFile, depth: usize) -> Result<(), ImportError> {
         let file: Arc<str> = text.name.as_str().into();
         self.files += 1;
@@ -97,14 +137,18 @@ impl Lexer<'_> {
             let at = ConfLocation { file: Arc::clone(&file), line: index + 1 };
             let line = line.trim_end_matches('\r');
             // Editors of Windows begin a file with it.
-            let line = line.strip_prefix('\u{feff}').map_or(line, |rest| {
+            let line = line.strip_prefix('\u{feff}').filter(|_| self.is_strict()).map_or(line, |rest| {
                 let why = "the line begins with a byte order mark, and so keepalived does not know \
                            its first word; read \
                            without it";
                 self.done.notes.push(Note::warning(&at, why));
                 rest
             });
-            let (line, goes_on) = without_comment(line);
+            let (mut line, goes_on) = without_comment(line);
+            if !self.is_strict() && line.matches('"').count() % 2 == 1 {
+                // An unclosed quote must not hide the braces or the comment after it.
+                line = without_comment(&line.replace('"', "'")).0;
+            }
             if let Some(name) = self.defining.take() {
                 if !line.is_empty() {
                     self.defined.entry(name.clone()).or_default().push(line);
@@ -112,6 +156,7 @@ impl Lexer<'_> {
                 self.defining = goes_on.then_some(name);
                 continue;
             }
+            let goes_on = goes_on && (self.is_strict() || line.contains('$'));
             let line = if goes_on { format!("{line}\\") } else { line };
             let base = self.pending.len();
             self.pending.push((at, line));
@@ -127,13 +172,13 @@ impl Lexer<'_> {
     fn line(&mut self, at: &ConfLocation, line: String, depth: usize) -> Result<(), ImportError> {
         self.steps += 1;
         self.work += line.len();
-        if self.steps > MAX_LINES || self.work > MAX_WORK {
+        if self.steps > self.max_steps() || self.work > MAX_WORK {
             return Err(ImportError::at(
                 at,
                 format!("more than {MAX_LINES} lines: is it the right file?"),
             ));
         }
-        if line.len() > MAX_LINE_LENGTH {
+        if line.len() > MAX_LINE_LENGTH && (self.is_strict() || line.contains('$')) {
             let why =
                 format!("a line of more than {} KiB: is it the right file?", MAX_LINE_LENGTH >> 10);
             return Err(ImportError::at(at, why));
@@ -141,12 +186,15 @@ impl Lexer<'_> {
         // What stands behind a brace was looked at with its line, but for what is replaced in it.
         let is_new = !std::mem::take(&mut self.is_rest) || line.contains(['$', '@']);
         let Some(line) = self.resolved(at, line)? else { return Ok(()) };
-        if line.starts_with("<<<<<<< ") {
+        if self.is_strict() && line.starts_with("<<<<<<< ") {
             let why = "a merge was left undecided here, and keepalived reads both sides: correct the \
                        file, and import it again";
             self.done.notes.push(Note::warning(at, why));
         }
-        if is_new && let Some(placeholder) = placeholder(&line) {
+        if self.is_strict()
+            && is_new
+            && let Some(placeholder) = placeholder(&line)
+        {
             return Err(unfilled(at, placeholder));
         }
         if line.starts_with("include")
@@ -177,7 +225,11 @@ impl Lexer<'_> {
                 Token::Words(words, text.to_owned())
             }
         };
-        self.done.lines.push(Line { at: at.clone(), token });
+        let line = Line { at: at.clone(), token };
+        match &mut self.visitor {
+            Some(visitor) => visitor(line)?,
+            None => self.done.lines.push(line),
+        }
         Ok(())
     }
 
@@ -191,7 +243,12 @@ impl Lexer<'_> {
             .resolver
             .include(&at.file, pattern)
             .map_err(|why| ImportError::at(at, format!("include {}: {why}", shown(pattern))))?;
-        texts.iter().try_for_each(|text| self.file(text, depth + 1))
+        texts.iter().try_for_each(|text| self.file(text, depth + 1)).map_err(|mut error| {
+            if !self.is_strict() {
+                error.at.get_or_insert_with(|| at.clone());
+            }
+            error
+        })
     }
 
     /// The line as it is for this node, with definitions in place; none if it says nothing to it.
@@ -207,6 +264,10 @@ impl Lexer<'_> {
                 let (others, name) =
                     name.strip_prefix('^').map_or((false, name), |name| (true, name));
                 if !name.is_empty() && !self.done.names.iter().any(|known| known == name) {
+                    if !self.is_strict() && self.done.names.len() == MAX_VISIT_HOSTS {
+                        let why = format!("conditions for more than {MAX_VISIT_HOSTS} hosts");
+                        return Err(ImportError::at(at, why));
+                    }
                     self.done.names.push(name.to_owned());
                 }
                 if (name == self.node) == others || rest.trim().is_empty() {
@@ -223,26 +284,34 @@ impl Lexer<'_> {
                 self.defined.insert(name.to_owned(), lines);
                 return Ok(None);
             }
-            if line.starts_with("~SEQ") || line.starts_with("~LST") {
+            let repeats = line.starts_with("~SEQ") || line.starts_with("~LST");
+            if repeats && (self.is_strict() || may_repeat_servers(&line)) {
                 let why = "repeats itself, which is not read here: write the lines out that it \
                            stands for";
                 return Err(ImportError::at(at, format!("{} {why}", shown(&line))));
             }
             let replaced = self.replaced(at, &line);
-            if replaced.len() > MAX_LINE_LENGTH || self.pending.len() > MAX_LINES {
+            let changed = replaced != line;
+            if changed {
+                self.expanded += line.len();
+            }
+            if (changed && replaced.len() > MAX_LINE_LENGTH)
+                || self.pending.len() > MAX_LINES
+                || self.expanded > MAX_WORK
+            {
                 return Err(ImportError::at(
                     at,
                     "the definitions in this line never end: does one contain itself?",
                 ));
             }
             self.steps += 1;
-            if self.steps > MAX_LINES {
+            if self.steps > self.max_steps() {
                 return Err(ImportError::at(
                     at,
                     "the definitions in this line never end: does one contain itself?",
                 ));
             }
-            if replaced == line {
+            if !changed {
                 return Ok(Some(line));
             }
             line = replaced;
@@ -263,7 +332,12 @@ impl Lexer<'_> {
                 continue;
             };
             let behind = after.get(end..).unwrap_or_default();
-            match self.value(at, name) {
+            let value = self.value(at, name);
+            self.expanded += value.iter().flatten().map(|line| line.len() + 1).sum::<usize>();
+            if self.expanded > MAX_WORK {
+                return done;
+            }
+            match value {
                 // Several lines have a meaning at the end of a line only.
                 Some(lines) if lines.len() < 2 || behind.is_empty() => {
                     let mut lines = lines.into_iter();
@@ -290,14 +364,22 @@ impl Lexer<'_> {
         }
         let folder = || at.file.rsplit_once('/').map_or(".", |(folder, _)| folder).to_owned();
         match name {
-            "_INSTANCE" => Some(vec![self.node.to_owned()]),
+            "_INSTANCE" if self.is_strict() => Some(vec![self.node.to_owned()]),
             "_PWD" => Some(vec![folder()]),
             _ => None,
         }
     }
 }
 
-const INCLUDES: [&str; 6] = ["include", "includer", "includem", "includew", "includeb", "includea"];
+/// Whether a `~SEQ` or `~LST` line could affect the virtual servers.
+fn may_repeat_servers(line: &str) -> bool {
+    let statement = line.split_once(')').map_or(line, |(_, statement)| statement.trim_start());
+    statement.starts_with(['$', '@', '~'])
+        || ["_server", "protocol", "include"].iter().any(|word| line.contains(word))
+}
+
+pub(crate) const INCLUDES: [&str; 6] =
+    ["include", "includer", "includem", "includew", "includeb", "includea"];
 
 /// `$NAME=value`.
 fn definition(line: &str) -> Option<(&str, &str)> {

@@ -2,6 +2,8 @@
 //!
 //! Input and output are plain text. No script is run and no service is queried. Other files are read only through a
 //! [`FileResolver`], such as [`DiskResolver`].
+//!
+//! [`virtual_servers()`] is for the daemon: it lists the LVS servers of the local file and of the files it includes.
 
 mod checks;
 mod cluster;
@@ -9,6 +11,7 @@ mod command;
 mod files;
 mod groups;
 mod hooks;
+mod host_files;
 mod instance;
 mod lex;
 mod links;
@@ -19,6 +22,7 @@ mod plan;
 mod template;
 mod tracking;
 mod tree;
+mod virtual_servers;
 mod write;
 
 use std::collections::BTreeMap;
@@ -28,6 +32,7 @@ pub use command::{Notify, NotifyEvent, ScriptCommand};
 pub use files::{ConfReadError, DiskResolver, IncludeError, read_conf};
 pub use instance::{Located, Track, TrackKind, VirtualAddress, VrrpInstance};
 pub use note::{ConfLocation, ImportError, Note, NoteKind};
+pub use virtual_servers::{VirtualProtocol, VirtualServer, VirtualService, virtual_servers};
 
 /// The `keepalived.conf` of one node, or one that all nodes share.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -346,5 +346,5 @@ fn read_table(path: &Path) -> Result<Table, String> {
     read.map_err(|error| {
         format!("{shown} cannot be read, so LVS's table is not compared with it: {error}")
     })?;
-    Table::read(&text).map_err(|unread| format!("{shown}: {unread}"))
+    Table::read(path, &text).map_err(|unread| format!("{shown}: {unread}"))
 }

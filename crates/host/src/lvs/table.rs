@@ -4,6 +4,9 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use vipward_import::{ImportError, VirtualProtocol, VirtualService, virtual_servers};
 
 use super::ipvs::{Protocol, Service, ServiceName};
 
@@ -23,20 +26,25 @@ pub(super) struct Table {
 
 /// The line that prevents a file from being compared.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("line {line} is not understood ({what}), so LVS's table is not compared with it")]
+#[error(
+    "line {line}{} is not understood ({what}), so LVS's table is not compared with it",
+    .included.as_ref().map(|file| format!(" of {file}")).unwrap_or_default()
+)]
 pub(super) struct TableError {
     line: usize,
+    /// The file that contains the line, if it is an included one.
+    included: Option<String>,
     what: String,
 }
 
 impl Table {
-    /// Reads either kind of file.
-    pub(super) fn read(text: &str) -> Result<Self, TableError> {
+    /// Parses `text`, the content of the file at `path`, in either format. Blocks to read included files.
+    pub(super) fn read(path: &Path, text: &str) -> Result<Self, TableError> {
         let rules =
             text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         match rules {
             Some(first) if first.starts_with('-') => Self::of_rules(text),
-            _ => Self::of_keepalived(text),
+            _ => Self::of_keepalived(path, text),
         }
     }
 
@@ -46,70 +54,29 @@ impl Table {
         for (line, rule) in (1..).zip(text.lines()) {
             let words: Vec<&str> = rule.split_whitespace().collect();
             let ["-a", service @ ..] = words.as_slice() else { continue };
-            let unread = || TableError { line, what: rule.trim().to_owned() };
+            let unread = || TableError { line, included: None, what: rule.trim().to_owned() };
             table.servers.insert(server_of_rule(service).ok_or_else(unread)?);
         }
         Ok(table)
     }
 
     /// The parts of `keepalived.conf` that its checker uses.
-    fn of_keepalived(text: &str) -> Result<Self, TableError> {
+    fn of_keepalived(path: &Path, text: &str) -> Result<Self, TableError> {
+        let servers =
+            virtual_servers(path, text).map_err(|ImportError { at, text }| TableError {
+                line: at.as_ref().map_or(1, |at| at.line),
+                included: at
+                    .map(|at| at.file.to_string())
+                    .filter(|file| *file != path.to_string_lossy()),
+                what: text,
+            })?;
         let mut table = Self::default();
-        let mut depth = 0_u32;
-        let mut service: Option<(ServiceName, u32)> = None;
-        let mut found: Vec<(IpAddr, Option<u16>, bool)> = Vec::new();
-        for (line, said) in (1..).zip(text.lines()) {
-            let said = said.split(['#', '!']).next().unwrap_or_default();
-            let spaced = said.replace('{', " { ").replace('}', " } ");
-            let words: Vec<&str> = spaced.split_whitespace().collect();
-            let unread = |what: &str| TableError { line, what: what.to_owned() };
-            match words.as_slice() {
-                [first, ..] if first.starts_with(['@', '$']) || *first == "include" => {
-                    return Err(unread(first));
-                }
-                ["virtual_server", name @ ..] => {
-                    let name = service_of_keepalived(name).ok_or_else(|| unread(said.trim()))?;
-                    service = Some((name, depth));
-                }
-                ["protocol", protocol, ..] => {
-                    if let Some((ServiceName::At(is, _), _)) = &mut service {
-                        *is = match *protocol {
-                            "UDP" => Protocol::Udp,
-                            "SCTP" => Protocol::Sctp,
-                            _ => Protocol::Tcp,
-                        };
-                    }
-                }
-                [kind @ ("real_server" | "sorry_server"), ip, port @ ..] if service.is_some() => {
-                    let ip = ip.parse().map_err(|_| unread(said.trim()))?;
-                    let port = port.first().and_then(|port| port.parse().ok());
-                    found.push((ip, port, *kind == "sorry_server"));
-                }
-                _ => {}
-            }
-            for word in words {
-                match word {
-                    "{" => depth += 1,
-                    "}" => {
-                        depth = depth.saturating_sub(1);
-                        if let Some((name, _)) = service.take_if(|(_, at)| *at == depth) {
-                            found.drain(..).for_each(|server| table.add(name, server));
-                        }
-                    }
-                    _ => {}
-                }
-            }
+        for server in servers {
+            let name = service_name(server.service);
+            table.servers.extend(server.real_servers.into_iter().map(|address| (name, address)));
+            table.spare.extend(server.sorry_servers.into_iter().map(|address| (name, address)));
         }
         Ok(table)
-    }
-
-    fn add(&mut self, name: ServiceName, (ip, port, spare): (IpAddr, Option<u16>, bool)) {
-        let server = (name, SocketAddr::new(ip, port.unwrap_or(name.port())));
-        if spare {
-            self.spare.insert(server)
-        } else {
-            self.servers.insert(server)
-        };
     }
 
     /// In what the kernel's table differs, a sentence each.
@@ -166,15 +133,12 @@ fn server_of_rule(words: &[&str]) -> Option<ServiceServer> {
     Some((name, server.parse().ok().or_else(alone)?))
 }
 
-/// `10.0.0.50 80 {`, or `fwmark 1 {`
-fn service_of_keepalived(words: &[&str]) -> Option<ServiceName> {
-    match words {
-        ["fwmark", mark, ..] => Some(ServiceName::Mark(mark.parse().ok()?)),
-        [ip, port, ..] => {
-            let at = SocketAddr::new(ip.parse().ok()?, port.parse().ok()?);
-            Some(ServiceName::At(Protocol::Tcp, at))
-        }
-        _ => None,
+fn service_name(service: VirtualService) -> ServiceName {
+    match service {
+        VirtualService::Address(VirtualProtocol::Tcp, at) => ServiceName::At(Protocol::Tcp, at),
+        VirtualService::Address(VirtualProtocol::Udp, at) => ServiceName::At(Protocol::Udp, at),
+        VirtualService::Address(VirtualProtocol::Sctp, at) => ServiceName::At(Protocol::Sctp, at),
+        VirtualService::FirewallMark(mark) => ServiceName::Mark(mark),
     }
 }
 
@@ -216,6 +180,25 @@ virtual_server fwmark 1 {
 }
 ";
 
+    const VARIABLES: &str = "\
+$VIP=10.0.0.50
+$POOL= \\
+    real_server 10.0.1.11 80 { } \\
+    real_server 10.0.1.12 80 { }
+@lb-a priority 150
+virtual_server ${VIP} 80 {
+    sorry_server 10.0.1.99 80
+    $POOL
+}
+include marked.con?
+";
+    const MARKED: &str = "virtual_server fwmark 1 {\n    real_server 10.0.1.11 {\n    }\n}\n";
+
+    /// Reads `text` as the only file in a directory.
+    fn read(text: &str) -> Result<Table, TableError> {
+        Table::read(&tempfile::tempdir().unwrap().path().join("keepalived.conf"), text)
+    }
+
     fn service(name: ServiceName, servers: &[&str]) -> Service {
         let server = |at: &&str| Server {
             at: at.parse().unwrap(),
@@ -241,7 +224,7 @@ virtual_server fwmark 1 {
 
     #[test]
     fn both_kinds_of_file_name_the_same_servers() {
-        let (rules, keepalived) = (Table::read(RULES).unwrap(), Table::read(KEEPALIVED).unwrap());
+        let (rules, keepalived) = (read(RULES).unwrap(), read(KEEPALIVED).unwrap());
         assert_eq!(rules.servers, keepalived.servers);
         assert_eq!((rules.servers.len(), keepalived.spare.len()), (3, 1));
         let marked = service(ServiceName::Mark(1), &["10.0.1.11:0"]);
@@ -251,13 +234,13 @@ virtual_server fwmark 1 {
 
     #[test]
     fn a_server_without_a_port_has_that_of_its_service() {
-        let alone = Table::read("-a -t 10.0.0.50:81 -r 10.0.1.11 -m").unwrap();
-        assert_eq!(alone, Table::read("-a -t 10.0.0.50:81 -r 10.0.1.11:81 -m").unwrap());
+        let alone = read("-a -t 10.0.0.50:81 -r 10.0.1.11 -m").unwrap();
+        assert_eq!(alone, read("-a -t 10.0.0.50:81 -r 10.0.1.11:81 -m").unwrap());
     }
 
     #[test]
     fn what_the_kernel_lacks_or_has_beyond_is_named() {
-        let table = Table::read(KEEPALIVED.split("virtual_server fwmark").next().unwrap()).unwrap();
+        let table = read(KEEPALIVED.split("virtual_server fwmark").next().unwrap()).unwrap();
         let messages =
             table.differences(&[web(&["10.0.1.11:80", "10.0.1.77:80", "10.0.1.99:80"])], "k.conf");
         assert_eq!(messages.len(), 2, "{messages:?}");
@@ -274,22 +257,39 @@ virtual_server fwmark 1 {
     #[test]
     fn what_a_file_leaves_to_others_is_not_compared() {
         for (text, line) in [
-            ("include /etc/keepalived/conf.d/*.conf", 1),
+            ("include conf.d/*.conf", 1),
             ("global_defs {\n}\nvirtual_server group web {\n}", 3),
-            ("$VIP=10.0.0.50", 1),
+            ("$VIP=10.0.0.50\n$UNDEFINED", 2),
+            ("virtual_server fwmark 1 {\n@lb-a real_server 10.0.1.11 { }\n}", 2),
             ("-A -t www:http -s rr\n-a -t www:http -r a:http -m", 2),
         ] {
-            assert_eq!(Table::read(text).unwrap_err().line, line, "{text}");
+            assert_eq!(read(text).unwrap_err().line, line, "{text}");
         }
-        assert_eq!(Table::read(""), Ok(Table::default()));
+        assert_eq!(read(""), Ok(Table::default()));
+    }
+
+    #[test]
+    fn included_files_and_variables_are_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("keepalived.conf");
+        let included = directory.path().join("marked.conf");
+        std::fs::write(&included, MARKED).unwrap();
+        assert_eq!(Table::read(&path, VARIABLES).unwrap(), read(KEEPALIVED).unwrap());
+
+        std::fs::write(&included, "\nvirtual_server group web {\n}\n").unwrap();
+        let message = Table::read(&path, VARIABLES).unwrap_err().to_string();
+        assert!(message.starts_with(&format!("line 2 of {} is", included.display())), "{message}");
     }
 
     #[test]
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_tables() {
-        vary(&[RULES, KEEPALIVED], |text| {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("keepalived.conf");
+        std::fs::write(directory.path().join("marked.conf"), MARKED).unwrap();
+        vary(&[RULES, KEEPALIVED, VARIABLES], |text| {
             if let Ok(text) = std::str::from_utf8(text) {
-                let _ = Table::read(text)
+                let _ = Table::read(&path, text)
                     .map(|table| table.differences(&[web(&["10.0.1.11:80"])], "x"));
             }
         });
