@@ -262,7 +262,7 @@ fn compared(files: &BTreeMap<String, String>) -> usize {
 #[test]
 fn samples_mean_to_us_what_they_mean_to_keepalived() {
     if let Some(why) = absent() {
-        eprintln!("SKIP: {why}");
+        vipward_test_support::skip(&why);
         return;
     }
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
@@ -281,7 +281,7 @@ fn samples_mean_to_us_what_they_mean_to_keepalived() {
 #[test]
 fn written_by_dice_files_mean_to_us_what_they_mean_to_keepalived() {
     if let Some(why) = absent() {
-        eprintln!("SKIP: {why}");
+        vipward_test_support::skip(&why);
         return;
     }
     let seed = std::env::var("VIPWARD_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);

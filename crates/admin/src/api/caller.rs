@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::net::unix::UCred;
 use tokio::time::timeout;
+use vipward_manifest::Accounts;
 
 /// How long to wait for the user name lookup before falling back to the numeric UID.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
@@ -33,7 +34,7 @@ impl Caller {
         let Self::Process(Some(credentials)) = self else { return "unknown".into() };
         let (uid, pid) = (credentials.uid(), credentials.pid());
         let asked = async {
-            let users = tokio::fs::read_to_string("/etc/passwd").await.unwrap_or_default();
+            let users = tokio::task::spawn_blocking(Accounts::read).await.unwrap_or_default();
             let login = match pid {
                 Some(pid) => tokio::fs::read_to_string(format!("/proc/{pid}/loginuid")).await.ok(),
                 None => None,
@@ -41,19 +42,12 @@ impl Caller {
             let login = login.and_then(|text| text.trim().parse().ok());
             named(&users, uid, login)
         };
-        timeout(LOOKUP_TIMEOUT, asked).await.unwrap_or_else(|_| named("", uid, None))
+        timeout(LOOKUP_TIMEOUT, asked).await.unwrap_or_else(|_| named(&Accounts::default(), uid, None))
     }
 }
 
-fn named(users: &str, uid: u32, login: Option<u32>) -> String {
-    let name = |uid: u32| {
-        let found = users.lines().find_map(|line| {
-            let mut fields = line.split(':');
-            let name = fields.next()?;
-            (fields.nth(1)?.parse() == Ok(uid)).then(|| name.to_owned())
-        });
-        found.unwrap_or_else(|| format!("uid {uid}"))
-    };
+fn named(users: &Accounts, uid: u32, login: Option<u32>) -> String {
+    let name = |uid: u32| users.user_name(uid).map_or_else(|| format!("uid {uid}"), str::to_owned);
     match login.filter(|login| *login != uid && *login != UNSET_LOGIN_UID) {
         Some(login) => format!("{} as {}", name(login), name(uid)),
         None => name(uid),
@@ -68,6 +62,7 @@ mod tests {
     fn a_user_is_called_by_name_and_by_the_one_that_logged_in() {
         let users =
             "root:x:0:0:root:/root:/bin/bash\nalice:x:1000:1000::/home/alice:/bin/sh\nbroken\n";
+        let users = &Accounts::parse(users, "");
         assert_eq!(named(users, 1000, None), "alice");
         assert_eq!(named(users, 0, Some(1000)), "alice as root");
         assert_eq!(named(users, 0, Some(UNSET_LOGIN_UID)), "root");

@@ -22,7 +22,7 @@ impl Haproxy {
     /// `None` where there is no HAProxy.
     fn start(with_master: bool) -> Option<Self> {
         if !Path::new(PROGRAM).exists() {
-            eprintln!("skipped: there is no HAProxy");
+            vipward_test_support::skip("there is no HAProxy");
             return None;
         }
         let directory = tempfile::tempdir().unwrap();

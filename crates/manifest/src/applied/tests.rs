@@ -254,7 +254,7 @@ pub(super) fn ask(socket: &Path) -> io::Result<String> {
 #[test]
 fn nginx_and_what_it_has_loaded() {
     let Some(mut nginx) = Nginx::start(2) else {
-        return eprintln!("skipped: there is no Nginx");
+        return vipward_test_support::skip("there is no Nginx");
     };
     let none: [&str; 0] = [];
     assert_eq!(nginx.unapplied(), none, "started with it");
@@ -323,7 +323,7 @@ fn nginx_and_what_it_has_loaded() {
 #[test]
 fn an_old_worker_of_nginx_that_lingers_does_not_count() {
     let Some(mut nginx) = Nginx::start(1) else {
-        return eprintln!("skipped: there is no Nginx");
+        return vipward_test_support::skip("there is no Nginx");
     };
     use std::io::Write as _;
     let mut held = std::os::unix::net::UnixStream::connect(nginx.path("socket")).unwrap();

@@ -14,7 +14,7 @@ use super::*;
 /// Runs `child` as the case, after the shell commands; `$W` is the world's directory.
 fn run(world: &World, case: &str, commands: &str, prefix: &[&str]) {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("left out: {case}: it takes root");
+        vipward_test_support::skip("it needs root");
         return;
     }
     let script = format!("set -e; {commands}; exec {} \"$@\"", prefix.join(" "));
