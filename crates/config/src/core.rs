@@ -1,16 +1,16 @@
-//! From the configuration to what the core's decisions rest on.
+//! Converts the configuration to the subset that `vipward_core` uses.
 
 use vipward_core as core;
 
-use super::typed::{Address, Config, Repair, UnknownNode};
+use super::typed::{Address, Config, Repair, UnknownNodeError};
 
 impl Config {
-    /// What the core of the node `me` rests its decisions on.
+    /// The core's configuration for the node named `me`.
     ///
     /// # Errors
     ///
-    /// [`UnknownNode`] if there is no such node.
-    pub fn core(&self, me: &str) -> Result<core::Config, UnknownNode> {
+    /// [`UnknownNodeError`] if there is no such node.
+    pub fn core(&self, me: &str) -> Result<core::Config, UnknownNodeError> {
         let (id, me) = self.node(me)?;
         let count = |links: usize| u8::try_from(links).unwrap_or(u8::MAX);
         let nodes = self.nodes.iter().map(|node| core::NodeConfig {

@@ -8,8 +8,8 @@ use super::raw::{
     RawArbiter, RawCheck, RawConfig, RawConsistency, RawDrills, RawGroup, RawHooks, RawLvs, RawNode,
 };
 
-/// What each node may have for itself.
-const OWN: [&str; 4] = ["node", "admin", "state", "telemetry"];
+/// The top-level keys that may differ between nodes.
+const NODE_LOCAL_KEYS: [&str; 4] = ["node", "admin", "state", "telemetry"];
 
 /// SHA-256 of the canonical JSON of the file without `node`, `[admin]`, `[state]`, `[telemetry]`
 /// and `security.tls`: certificates lie where each machine's tools put them, and TLS is turned on
@@ -65,7 +65,7 @@ pub(super) fn canonical(raw: &RawConfig) -> Result<Value, serde_json::Error> {
     drop_defaults(&mut value, &serde_json::to_value(default)?);
     value.sort_all_objects();
     if let Some(table) = value.as_object_mut() {
-        OWN.iter().for_each(|key| drop(table.remove(*key)));
+        NODE_LOCAL_KEYS.iter().for_each(|key| drop(table.remove(*key)));
     }
     Ok(value)
 }

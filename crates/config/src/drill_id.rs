@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::Offset;
 use vipward_core::DrillKind;
 
-/// The ID of a drill: `20261215-100312-crash`.
+/// The ID of a drill requested at the Unix time `asked_at`, such as `20261215-100312-crash` (in UTC).
 #[must_use]
 pub fn drill_id(asked_at: u64, kind: DrillKind) -> String {
     let at = i64::try_from(asked_at).ok().and_then(|at| Timestamp::from_second(at).ok());

@@ -1,32 +1,36 @@
-//! The configuration file: text to `RawConfig` to [`Config`].
+//! Parses and validates `vipward.toml`.
 //!
 //! ```text
-//!  text ── read ──> RawConfig ── rules ──> Config ── core(me) ──> vipward_core::Config
-//!           │ keys, types, bounds   │ between keys
-//!           └─────────> Findings <──┘   all errors at once, each with key and line
+//!  text ── read ──> RawConfig ── validate ──> Config ── core(me) ──> vipward_core::Config
+//!           │ keys, types, bounds   │ constraints between keys
+//!           └──────> Diagnostics <──┘   all errors in one pass, each with its key and line
 //! ```
 //!
-//! * `raw`: the file as written; every key, its meaning and its bounds stand there once.
-//! * `schema`: the JSON Schema, made of `raw`. `read`: checks a file against it.
-//! * `syntax`: what helps where a text is no TOML. `shell`: what only a shell would do with a command.
-//! * `rules`: the rules between keys, and what is not in this version.
-//! * `core`: from there to the core's part. `show`: what was understood, defaults filled in. `digest`: what nodes compare. `machine`: what only the machine itself can tell.
+//! * `raw`, `scalars`: the file as written, with each key's description and bounds.
+//! * `schema`: the JSON Schema, generated from `raw`.
+//! * `read`: checks a file against the schema.
+//! * `syntax`, `shell`: hints for invalid TOML, and for shell syntax in commands.
+//! * `validate`: constraints between keys, and unsupported features.
+//! * `core`: conversion to the core's configuration.
+//! * `effective`: the configuration with defaults filled in.
+//! * `digest`: the digest that nodes compare.
+//! * `host`: checks against the local host.
 
 mod core;
 mod digest;
 mod drill_id;
-mod leaf;
-mod machine;
+mod effective;
+mod host;
 pub mod prevention;
 mod problem;
 mod raw;
 mod read;
-mod rules;
+mod scalars;
 mod schema;
 mod shell;
-mod show;
 mod syntax;
 mod typed;
+mod validate;
 mod window;
 
 #[cfg(test)]
@@ -37,48 +41,49 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 pub use drill_id::drill_id;
-pub use leaf::{Destination, share};
-pub use machine::{
-    Machine, hostname, machine_problems, missing_addresses, port_problems, resolve_auto,
+pub use effective::{EffectiveConfig, RenderError, load_effective};
+pub use host::{
+    HostIdentity, file_problems, hostname, missing_addresses, port_problems, resolve_auto,
 };
-use problem::Findings;
-pub use problem::{ConfigErrors, Problem};
+use problem::Diagnostics;
+pub use problem::{ConfigErrors, ConfigProblem};
+pub use scalars::{Destination, ScalarError, parse_percentage};
 pub use schema::schema;
-pub use show::{Understood, understand};
 pub use typed::*;
 pub use window::Window;
 
-/// The largest file that is read; a full cluster's has a few kilobytes.
-const FILE_MAX: u64 = 1 << 20;
+/// The maximum size of the file. A complete cluster configuration takes a few kilobytes.
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Reads a configuration. `file_name` is what errors and warnings call it.
+/// Parses and validates a configuration. `file_name` is used in errors and warnings.
 ///
 /// # Errors
 ///
-/// [`ConfigErrors`]: everything wrong with it, each with its key and line.
+/// [`ConfigErrors`] with every problem found, each with its key and line.
 pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigErrors> {
-    let mut findings = Findings::new(file_name);
-    let config = read::read(text, &mut findings).and_then(|raw| rules::apply(&raw, &mut findings));
-    if let (Some(config), true) = (config, findings.errors.is_empty()) {
+    let mut diagnostics = Diagnostics::new(file_name);
+    let config =
+        read::read(text, &mut diagnostics).and_then(|raw| validate::apply(&raw, &mut diagnostics));
+    if let (Some(config), true) = (config, diagnostics.errors.is_empty()) {
         return Ok(config);
     }
-    if findings.errors.is_empty() {
-        findings.error("", "is not a whole configuration");
+    if diagnostics.errors.is_empty() {
+        diagnostics.error("", "is not a whole configuration");
     }
-    findings.errors.sort_by_key(Problem::line);
-    Err(ConfigErrors(findings.errors))
+    diagnostics.errors.sort_by_key(ConfigProblem::line);
+    Err(ConfigErrors(diagnostics.errors))
 }
 
-/// Reads the configuration file at `path`.
+/// Reads, parses and validates the configuration file at `path`.
 ///
 /// # Errors
 ///
-/// [`ConfigErrors`]: that it cannot be read, or everything wrong with it.
+/// [`ConfigErrors`] if the file cannot be read or is invalid.
 pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
     let name = path.display().to_string();
     match text(path) {
         Ok(text) => parse(&text, &name),
-        Err(fault) => Err(ConfigErrors(vec![Problem::of_file(&name, fault)])),
+        Err(fault) => Err(ConfigErrors(vec![ConfigProblem::of_file(&name, fault)])),
     }
 }
 
@@ -89,9 +94,9 @@ fn text(path: &Path) -> Result<String, String> {
     }
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(unreadable)?;
-    let length = file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if u64::try_from(length).unwrap_or(u64::MAX) > FILE_MAX {
-        return Err(format!("is larger than {FILE_MAX} bytes; is it the right file?"));
+    let length = file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if u64::try_from(length).unwrap_or(u64::MAX) > MAX_FILE_BYTES {
+        return Err(format!("is larger than {MAX_FILE_BYTES} bytes; is it the right file?"));
     }
     String::from_utf8(bytes).map_err(|error| syntax::encoding_fault(error.as_bytes()))
 }

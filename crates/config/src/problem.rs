@@ -1,36 +1,36 @@
-//! What is wrong with a file, and where.
+//! Configuration errors and warnings, with their source locations.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// One thing wrong: the place, and a sentence with the remedy.
+/// One error or warning: its location, and a message that includes the remedy.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Problem {
+pub struct ConfigProblem {
     file: String,
     line: Option<usize>,
     path: String,
     message: String,
 }
 
-impl Problem {
+impl ConfigProblem {
     /// A problem with the file as a whole.
     pub(super) fn of_file(file: &str, message: impl Into<String>) -> Self {
         Self { file: file.to_owned(), line: None, path: String::new(), message: message.into() }
     }
 
-    /// The line of the file, counted from 1; `None` where it concerns the whole file.
+    /// The line number, counted from 1; `None` if the problem concerns the whole file.
     #[must_use]
     pub fn line(&self) -> Option<usize> {
         self.line
     }
 
-    /// The key, like `groups[0].priority.lb-c`; empty where it concerns the whole file.
+    /// The key, such as `groups[0].priority.lb-c`; empty if the problem concerns the whole file.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// What is wrong and what to do.
+    /// The description of the problem and its remedy.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.message
@@ -38,7 +38,7 @@ impl Problem {
 }
 
 /// `vipward.toml:12: groups[0].priority.lb-c: no such node; ...`
-impl fmt::Display for Problem {
+impl fmt::Display for ConfigProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.file)?;
         if let Some(line) = self.line {
@@ -51,16 +51,16 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Everything wrong with a file, in the order of its lines, so that one edit can mend it all.
+/// All errors in a file, sorted by line, so that one edit can fix them all.
 ///
-/// Displayed as one line each, `error: FILE:LINE: KEY: SENTENCE`.
+/// Each is displayed on its own line, as `error: FILE:LINE: KEY: MESSAGE`.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub struct ConfigErrors(pub(super) Vec<Problem>);
+pub struct ConfigErrors(pub(super) Vec<ConfigProblem>);
 
 impl ConfigErrors {
-    /// The problems, at least one.
+    /// The errors. There is at least one.
     #[must_use]
-    pub fn problems(&self) -> &[Problem] {
+    pub fn problems(&self) -> &[ConfigProblem] {
         &self.0
     }
 }
@@ -75,14 +75,14 @@ impl fmt::Display for ConfigErrors {
     }
 }
 
-/// The line of every key in a file.
+/// The line number of every key in a file.
 #[derive(Clone, Debug)]
-pub(super) struct Places {
+pub(super) struct KeyLocations {
     file: String,
     lines: BTreeMap<String, usize>,
 }
 
-impl Places {
+impl KeyLocations {
     pub(super) fn new(file: &str) -> Self {
         Self { file: file.to_owned(), lines: BTreeMap::new() }
     }
@@ -116,8 +116,8 @@ impl Places {
         }
     }
 
-    pub(super) fn problem(&self, path: &str, message: impl Into<String>) -> Problem {
-        Problem {
+    pub(super) fn problem(&self, path: &str, message: impl Into<String>) -> ConfigProblem {
+        ConfigProblem {
             file: self.file.clone(),
             line: self.line(path),
             path: path.to_owned(),
@@ -126,26 +126,26 @@ impl Places {
     }
 }
 
-/// What reading a file found so far.
+/// The errors, warnings and key locations collected while reading a file.
 #[derive(Debug)]
-pub(super) struct Findings {
-    pub(super) places: Places,
-    pub(super) errors: Vec<Problem>,
-    pub(super) warnings: Vec<Problem>,
+pub(super) struct Diagnostics {
+    pub(super) locations: KeyLocations,
+    pub(super) errors: Vec<ConfigProblem>,
+    pub(super) warnings: Vec<ConfigProblem>,
 }
 
-impl Findings {
+impl Diagnostics {
     pub(super) fn new(file: &str) -> Self {
-        Self { places: Places::new(file), errors: Vec::new(), warnings: Vec::new() }
+        Self { locations: KeyLocations::new(file), errors: Vec::new(), warnings: Vec::new() }
     }
 
     pub(super) fn error(&mut self, path: &str, message: impl Into<String>) {
-        self.errors.push(self.places.problem(path, message));
+        self.errors.push(self.locations.problem(path, message));
     }
 
     /// An error at a line where no key is known.
     pub(super) fn error_at(&mut self, line: usize, message: impl Into<String>) {
-        let mut problem = Problem::of_file(&self.places.file, message);
+        let mut problem = ConfigProblem::of_file(&self.locations.file, message);
         problem.line = Some(line);
         self.errors.push(problem);
     }
@@ -155,7 +155,7 @@ impl Findings {
     }
 
     pub(super) fn warn(&mut self, path: &str, message: impl Into<String>) {
-        self.warnings.push(self.places.problem(path, message));
+        self.warnings.push(self.locations.problem(path, message));
     }
 }
 
@@ -167,8 +167,7 @@ pub(super) fn join(path: &str, key: &str) -> String {
     if bare { format!("{path}{dot}{key}") } else { format!("{path}{dot}{key:?}") }
 }
 
-/// The one of `known` that `word` is a slip of the pen from, if one is closer than all others: of two it may
-/// be either.
+/// The entry of `known` that `word` is probably a typo of; `None` if no entry is close, or two are equally close.
 pub(super) fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let allowed = 1 + word.chars().count() / 4;
     let lower = word.to_lowercase();
@@ -188,7 +187,7 @@ pub(super) fn did_you_mean<'a>(word: &str, known: impl IntoIterator<Item = &'a s
     closest(word, known).map_or_else(String::new, |name| format!(" (did you mean \"{name}\"?)"))
 }
 
-/// A list for a sentence: `a`, `a or b`, `a, b or c`.
+/// Joins alternatives for a message: `a`, `a or b`, `a, b or c`.
 pub(super) fn either(words: &[String]) -> String {
     match words {
         [] => String::new(),
@@ -197,10 +196,10 @@ pub(super) fn either(words: &[String]) -> String {
     }
 }
 
-/// A value of the file for a sentence: quoted, escaped, and not endless.
+/// Quotes, escapes and truncates a value for a message.
 pub(super) fn shown(text: &str) -> String {
-    const LONGEST: usize = 60;
-    let cut: String = text.chars().take(LONGEST).collect();
+    const MAX_CHARS: usize = 60;
+    let cut: String = text.chars().take(MAX_CHARS).collect();
     let dots = if cut.len() < text.len() { "..." } else { "" };
     format!("{cut:?}{dots}")
 }

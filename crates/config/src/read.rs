@@ -1,8 +1,8 @@
-//! File text to [`RawConfig`], guided by the JSON Schema: every unknown key, wrong type, missing
-//! key and broken bound is found in one pass, with its line.
+//! Parses text into a [`RawConfig`], guided by the JSON Schema. One pass finds every unknown key, wrong type, missing
+//! key and out-of-range value, with its line.
 //!
-//! Serde alone would stop at the first. What is wrong is reported and left out, so that the
-//! rules between keys are still checked on the rest.
+//! Serde alone would stop at the first error. Invalid values are reported and omitted, so that the remaining keys can
+//! still be validated against each other.
 
 use std::sync::LazyLock;
 
@@ -10,35 +10,35 @@ use serde_json::{Map, Value};
 use toml::Spanned;
 use toml::de::{DeArray, DeInteger, DeTable, DeValue};
 
-use super::leaf::{Kind, Size, Span, url_remark};
-use super::problem::{Findings, closest, did_you_mean, either, join, shown};
+use super::problem::{Diagnostics, closest, did_you_mean, either, join, shown};
 use super::raw::RawConfig;
+use super::scalars::{HumanDuration, Kind, Size, url_warning};
 use super::schema::schema;
 use super::syntax::first_fault;
 
-/// The schema, and the table that each of its keys belongs to: made once, which takes longer than to read a file.
-static KNOWN: LazyLock<(Value, Vec<(String, String)>)> = LazyLock::new(|| {
+/// The schema, and the table that each key belongs to. Cached, because building it takes longer than reading a file.
+static SCHEMA_INDEX: LazyLock<(Value, Vec<(String, String)>)> = LazyLock::new(|| {
     let (schema, mut homes) = (schema(), Vec::new());
     find_homes(&schema, "", &mut homes);
     (schema, homes)
 });
 
-/// Reads a file as far as it can be read; the rest is in the findings.
-pub(super) fn read(text: &str, findings: &mut Findings) -> Option<RawConfig> {
+/// Reads the valid parts of a file, and reports the rest in `diagnostics`.
+pub(super) fn read(text: &str, diagnostics: &mut Diagnostics) -> Option<RawConfig> {
     let (document, faults) = DeTable::parse_recoverable(text);
     let lines = Lines::of(text);
-    findings.places.insert("", 1);
+    diagnostics.locations.insert("", 1);
     if let Some((at, fault)) = first_fault(text, &faults) {
-        findings.error_at(lines.line(at), fault);
+        diagnostics.error_at(lines.line(at), fault);
         return None;
     }
-    let (schema, homes) = &*KNOWN;
-    let mut reader = Reader { findings, lines, homes, misplaced: Vec::new() };
+    let (schema, homes) = &*SCHEMA_INDEX;
+    let mut reader = Reader { diagnostics, lines, homes, misplaced: Vec::new() };
     let table = reader.table("", document.get_ref(), schema);
     match serde_json::from_value(Value::Object(table)) {
         Ok(raw) => Some(raw),
         Err(error) => {
-            findings.error("", format!("cannot be read: {error}"));
+            diagnostics.error("", format!("cannot be read: {error}"));
             None
         }
     }
@@ -72,7 +72,7 @@ fn find_homes(schema: &Value, table: &str, homes: &mut Vec<(String, String)>) {
 }
 
 struct Reader<'a> {
-    findings: &'a mut Findings,
+    diagnostics: &'a mut Diagnostics,
     lines: Lines,
     homes: &'a [(String, String)],
     /// Keys that belong above all tables, and stand in one.
@@ -88,14 +88,14 @@ impl Reader<'_> {
         let mut meant = Vec::new();
         for (key, value) in table {
             let path = join(path, key.get_ref());
-            self.findings.places.insert(&path, self.lines.line(key.span().start));
+            self.diagnostics.locations.insert(&path, self.lines.line(key.span().start));
             // A table of names, such as a group's priorities, ends where the next one begins.
             let listed = properties.contains_key(key.get_ref().as_ref()) || others.is_none();
             let home = self.homes.iter().find(|(name, _)| name == key.get_ref().as_ref());
             if let (false, false, Some((_, home))) = (listed, value.get_ref().is_integer(), home) {
                 let message =
                     format!("belongs in [{home}]: put it above the table that it stands in");
-                self.findings.error(&path, message);
+                self.diagnostics.error(&path, message);
                 continue;
             }
             match properties.get(key.get_ref().as_ref()).or(others) {
@@ -113,7 +113,7 @@ impl Reader<'_> {
             let is_elsewhere = path.is_empty() && self.misplaced.iter().any(|key| key == name);
             if !table.contains_key(name) && !meant.contains(&name) && !is_elsewhere {
                 let meaning = properties.get(name).map_or_else(String::new, first_sentence);
-                self.findings.error(&join(path, name), format!("is missing; {meaning}"));
+                self.diagnostics.error(&join(path, name), format!("is missing; {meaning}"));
             }
         }
         read
@@ -140,7 +140,7 @@ impl Reader<'_> {
                 format!("; known here: {}", names.join(", "))
             }
         };
-        self.findings.error(path, format!("unknown key{hint}"));
+        self.diagnostics.error(path, format!("unknown key{hint}"));
         meant
     }
 
@@ -166,15 +166,15 @@ impl Reader<'_> {
                 let first = path.rsplit(['.', ']']).next().unwrap_or_default();
                 let name = format!("{first}.{}", dotted(table).unwrap_or_default());
                 let message = format!("a name with dots is written in quotes: {name:?}");
-                self.findings.error(path, message);
+                self.diagnostics.error(path, message);
                 None
             }
             (DeValue::Table(_), "array") if has_tables(schema) => {
-                self.findings.error(path, format!("is a list: write it as [[{path}]]"));
+                self.diagnostics.error(path, format!("is a list: write it as [[{path}]]"));
                 None
             }
             (DeValue::Array(_), "object") if !path.contains('.') => {
-                self.findings.error(path, format!("is one table: write it as [{path}]"));
+                self.diagnostics.error(path, format!("is one table: write it as [{path}]"));
                 None
             }
             (found, _) => {
@@ -194,7 +194,7 @@ impl Reader<'_> {
             DeValue::Array(_) => "an array".to_owned(),
             DeValue::Table(_) => "a table".to_owned(),
         };
-        self.findings.error(path, format!("must be {}, not {found}", either(expected)));
+        self.diagnostics.error(path, format!("must be {}, not {found}", either(expected)));
     }
 
     /// Values of one of several types.
@@ -249,7 +249,7 @@ impl Reader<'_> {
             Some(other) => self.wrong_type(&path_of_kind, other, &[quoted(&kinds)]),
             None => {
                 let message = format!("is missing; it is one of {}", quoted(&kinds));
-                self.findings.error(&path_of_kind, message);
+                self.diagnostics.error(&path_of_kind, message);
             }
         }
         None
@@ -261,7 +261,7 @@ impl Reader<'_> {
         }
         let hint = did_you_mean(text, words.iter().map(String::as_str));
         let message = format!("must be {}, not {}{hint}", quoted(words), shown(text));
-        self.findings.error(path, message);
+        self.diagnostics.error(path, message);
         None
     }
 
@@ -272,7 +272,7 @@ impl Reader<'_> {
         let mut whole = true;
         for (index, item) in array.iter().enumerate() {
             let path = format!("{path}[{index}]");
-            self.findings.places.insert(&path, self.lines.line(item.span().start));
+            self.diagnostics.locations.insert(&path, self.lines.line(item.span().start));
             let value = self.value(&path, item, items).filter(|value| match (kind, value) {
                 (Some(kind), Value::String(text)) => self.kind(&path, kind, text),
                 (Some(_) | None, _) => true,
@@ -300,9 +300,9 @@ impl Reader<'_> {
     fn kind(&mut self, path: &str, kind: Kind, text: &str) -> bool {
         let fault = kind.fault(text);
         if let Err(fault) = &fault {
-            self.findings.error(path, format!("{} {fault}", shown(text)));
-        } else if let Some(remark) = url_remark(text).filter(|_| kind == Kind::Url) {
-            self.findings.warn(path, format!("{} {remark}", shown(text)));
+            self.diagnostics.error(path, format!("{} {fault}", shown(text)));
+        } else if let Some(remark) = url_warning(text).filter(|_| kind == Kind::Url) {
+            self.diagnostics.warn(path, format!("{} {remark}", shown(text)));
         }
         fault.is_ok()
     }
@@ -316,11 +316,11 @@ impl Reader<'_> {
         let inside = if kind == Kind::Size {
             within::<Size>(text, least, most)
         } else {
-            within::<Span>(text, least, most)
+            within::<HumanDuration>(text, least, most)
         };
         if !inside {
             let message = format!("must be {least} to {most}, not {}", shown(text));
-            self.findings.error(path, message);
+            self.diagnostics.error(path, message);
         }
         inside
     }
@@ -332,7 +332,7 @@ impl Reader<'_> {
         let value = i64::from_str_radix(integer.as_str(), integer.radix()).ok();
         let value = value.filter(|value| (least..=most).contains(value));
         if value.is_none() {
-            self.findings.error(path, format!("must be {least} to {most}, not {integer}"));
+            self.diagnostics.error(path, format!("must be {least} to {most}, not {integer}"));
         }
         value.map(Value::from)
     }
@@ -359,7 +359,7 @@ impl Reader<'_> {
             }
             (_, _) => return true,
         };
-        self.findings.error(path, fault);
+        self.diagnostics.error(path, fault);
         false
     }
 }

@@ -5,11 +5,11 @@ use serde_json::{Map, Value};
 
 use super::raw::RawConfig;
 
-/// The JSON Schema of the configuration file, for editors and for checks elsewhere.
+/// The JSON Schema of the configuration file, for editors and external validation.
 ///
-/// `x-kind` says what a string must be beyond its `pattern`; `x-minimum` and `x-maximum` bound
-/// durations and sizes. `x-change` says whether a change takes a reload or a restart, for a key and for all keys
-/// below it that have none of their own.
+/// `x-kind` names a string's format beyond its `pattern`. `x-minimum` and `x-maximum` bound durations and sizes.
+/// `x-change` states whether a change requires a reload or a restart; nested keys inherit it unless they have their
+/// own.
 #[must_use]
 pub fn schema() -> Value {
     let settings =

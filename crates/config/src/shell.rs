@@ -1,6 +1,6 @@
-//! What only a shell would do with a command. None reads those of the file, so it is text for the program.
+//! Detects shell syntax in configured commands. They run without a shell, so the program would receive it literally.
 
-use super::leaf::Command;
+use super::scalars::Command;
 
 /// Programs that read their argument after `-c` as a shell does.
 const SHELLS: [&str; 7] = ["sh", "bash", "dash", "ash", "ksh", "zsh", "busybox"];
@@ -10,7 +10,7 @@ const BUILTINS: [&str; 11] =
 /// What stands between commands, or begins a redirection.
 const OPERATORS: [char; 5] = ['|', ';', '<', '>', '`'];
 
-/// What of a command only a shell understands, and how to give it to one: a sentence.
+/// A warning, with a remedy, if `command` would only work in a shell or needs `sudo`.
 pub(super) fn remark(command: &Command) -> Option<String> {
     let (line, words) = match command {
         Command::Line(line) => (line.clone(), words(line)),

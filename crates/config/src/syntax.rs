@@ -1,4 +1,4 @@
-//! What is wrong with a text that is no TOML, and what to type instead.
+//! Messages for TOML syntax errors and encoding errors, with suggested fixes.
 
 use toml::de::Error;
 
@@ -18,7 +18,7 @@ const LOOKALIKES: [(char, &str); 12] = [
     ('＝', "="),
 ];
 
-/// The first fault, where it is, and what helps: the others follow from it.
+/// The offset and message of the first syntax error. Later errors are consequences of it.
 pub(super) fn first_fault(text: &str, faults: &[Error]) -> Option<(usize, String)> {
     let start = |fault: &Error| fault.span().map_or(0, |span| span.start);
     let fault = faults.iter().min_by_key(|fault| start(fault))?;
@@ -96,7 +96,7 @@ fn help(message: &str, line: &str) -> Option<String> {
     Some(help)
 }
 
-/// What is wrong with bytes that are no text as the file is to have it.
+/// The message for a file that is not valid UTF-8.
 pub(super) fn encoding_fault(bytes: &[u8]) -> String {
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
         return "is UTF-16 text: save it as UTF-8".to_owned();

@@ -1,5 +1,4 @@
-//! The configuration that the program runs on: only [`parse`](super::parse) makes one, so it
-//! cannot be wrong.
+//! The validated configuration. Only [`parse`](super::parse) constructs a [`Config`].
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,333 +11,333 @@ use vipward_core::{
 };
 use vipward_sys::http::HttpTarget;
 
-use super::leaf::Destination;
-use super::problem::{Places, Problem, did_you_mean, either};
+use super::problem::{ConfigProblem, KeyLocations, did_you_mean, either};
+use super::scalars::Destination;
 use super::window::Window;
-use crate::prevention::{Rules, Signal, StatusPage};
+use crate::prevention::{Signal, SignalRules, StatusPage};
 
-/// A whole configuration file, checked.
+/// A complete, validated configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Name of the cluster.
+    /// The cluster's name.
     pub cluster: String,
-    /// Which node this machine is.
+    /// Which node this host is.
     pub node: NodeChoice,
-    /// The protocol's durations.
+    /// The protocol's intervals and timeouts.
     pub timing: Timing,
-    /// How long a node that came back must be well before it is like the others again.
+    /// How long a returning node must be healthy before it is treated like the others again.
     pub probation: Duration,
-    /// How long a node may be away and be taken back without probation.
+    /// How long a node may be absent and still return without probation.
     pub restart_grace: Duration,
-    /// What a stopped master does with its groups.
+    /// What a master does with its groups when it is stopped.
     pub on_stop: OnStop,
-    /// File with the cluster's keys.
+    /// The file that contains the cluster's keys.
     pub key_file: PathBuf,
-    /// This node's certificate, if the links are encrypted.
+    /// The TLS settings, if peer links are encrypted.
     pub tls: Option<Tls>,
-    /// Every voter, by [`NodeId`]: sorted by name, unless [`Config::in_places_of`] says otherwise.
+    /// All voters, indexed by [`NodeId`]. Sorted by name, unless reordered by [`Config::with_node_ids_of`].
     pub nodes: Vec<Node>,
-    /// The groups, in the order of the file: the first keeps the reference (rule: reference).
+    /// The groups, in file order. The first determines the reference configuration (rule: reference).
     pub groups: Vec<Group>,
-    /// The cloud.
+    /// The cloud API settings.
     pub cloud: Cloud,
-    /// The third vote of two balancers without a third machine.
+    /// The tiebreaker for two load balancers without a witness, if configured.
     pub arbiter: Option<Arbiter>,
-    /// Budgets against moving to and fro.
+    /// The rate limits that damp flapping.
     pub limits: Limits,
-    /// The health checks of every balancer; see [`Config::checks_of`].
+    /// The health checks of all load balancers; see [`Config::checks_of`].
     pub checks: Vec<Check>,
-    /// What must be equal on all balancers beside this file.
+    /// What must match on all load balancers, in addition to this file.
     pub consistency: Consistency,
-    /// LVS, if it is the balancer.
+    /// The LVS settings, if LVS is the load balancer.
     pub lvs: Option<Lvs>,
-    /// Moves in good time.
+    /// The proactive failover settings.
     pub prevention: Prevention,
-    /// Faults made on purpose, if they are allowed.
+    /// The failover drill settings, if drills are enabled.
     pub drills: Option<Drills>,
-    /// The operator's commands.
+    /// The commands to run on role changes and alarms.
     pub hooks: Hooks,
-    /// Where operators and tools ask.
+    /// The admin API's endpoints.
     pub admin: Admin,
-    /// What this node keeps on disk.
+    /// The settings for persistent state.
     pub state: State,
-    /// What it tells of itself.
+    /// The logging and telemetry settings.
     pub telemetry: Telemetry,
-    /// SHA-256 of the shared part, in its canonical form.
+    /// The SHA-256 digest of the canonical form of the settings that all nodes must share.
     pub digest: Digest,
-    /// The same as text, for people who compare it.
+    /// That canonical form as indented JSON, for comparing nodes.
     pub canonical: String,
-    /// What is accepted, but has no effect.
-    pub warnings: Vec<Problem>,
-    pub(super) places: Places,
+    /// Problems that do not prevent the configuration from being used.
+    pub warnings: Vec<ConfigProblem>,
+    pub(super) locations: KeyLocations,
 }
 
-/// Which node this machine is.
+/// How the local node is identified.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum NodeChoice {
-    /// To be found out; see [`resolve_auto`](super::resolve_auto).
+    /// Detect it; see [`resolve_auto`](super::resolve_auto).
     Auto,
-    /// This one, which is in the list of nodes.
+    /// The name of a configured node.
     Named(String),
 }
 
 /// Mutual TLS between nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Tls {
-    /// This node's certificate.
+    /// The path of this node's certificate.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The path of the certificate's private key.
     pub key: PathBuf,
-    /// The authority of all nodes' certificates.
+    /// The path of the CA certificate that all nodes' certificates are verified against.
     pub ca: PathBuf,
-    /// Whether nodes without TLS are refused.
+    /// Whether peers without TLS are rejected.
     pub required: bool,
 }
 
-/// One voter.
+/// A voting member of the cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Whether it only votes.
+    /// Whether the node is a witness, which votes but never becomes master.
     pub witness: bool,
-    /// Where others reach it, one for each independent path: at least one.
+    /// The addresses at which peers reach the node, one per independent network path. There is at least one.
     pub links: Vec<SocketAddr>,
-    /// Where it listens, if that is elsewhere; else empty.
+    /// The addresses that the node binds, if they differ from `links`; otherwise empty.
     pub listen: Vec<SocketAddr>,
-    /// Its instance, if the file names it.
+    /// The node's EC2 instance ID, if configured.
     pub instance_id: Option<String>,
-    /// Its network interface, if the file names it.
+    /// The ID of the node's network interface (ENI), if configured.
     pub network_interface_id: Option<String>,
-    /// What the operator's programs call it, if the file says so.
+    /// The node's identifier for external address commands, if configured.
     pub cloud_id: Option<String>,
-    /// Whether it was taken out of the file while this process runs, and keeps its id.
+    /// Whether the node was removed from the file while this process was running. It keeps its [`NodeId`].
     pub gone: bool,
-    /// Its key in the file.
+    /// The key of the node's entry in the file.
     pub(super) path: String,
 }
 
-/// Addresses that move together.
+/// A set of addresses that fail over together.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Group {
-    /// Its name.
+    /// The group's name.
     pub name: String,
-    /// By [`NodeId`]; `None` where the node cannot hold the group.
+    /// The priorities, indexed by [`NodeId`]; `None` for a node that cannot become master of the group.
     pub priorities: Vec<Option<Priority>>,
-    /// Whether a better node takes a living master's place.
+    /// Whether a node with a higher priority takes over from a running master.
     pub preempt: bool,
-    /// For how long it must have been better.
+    /// How long a node must have had the higher priority before it preempts.
     pub preempt_delay: Duration,
-    /// What a master without a majority does with the addresses.
+    /// What a master does with the addresses when it loses quorum.
     pub on_isolation: OnIsolation,
-    /// How connections live on when it moves as planned, if they do.
-    pub seamless: Option<Seamless>,
-    /// What moves.
+    /// The connection draining settings for switchovers, if enabled.
+    pub seamless: Option<ConnectionDraining>,
+    /// The group's addresses.
     pub addresses: Vec<Address>,
 }
 
-/// How connections outlive a planned move.
+/// The settings for keeping established connections alive after a switchover.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Seamless {
-    /// For how long.
+pub struct ConnectionDraining {
+    /// How long connections are drained.
     pub drain: Duration,
-    /// Those of these TCP ports.
+    /// The TCP ports whose connections are drained.
     pub ports: Vec<u16>,
 }
 
-/// One address of a group.
+/// A virtual IP or route that belongs to a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Address {
-    /// An elastic IP.
+    /// An Elastic IP (EIP).
     ElasticIp {
-        /// Its allocation.
+        /// The EIP's allocation ID.
         allocation_id: String,
-        /// By node's name, the private address that it is bound to; the primary one if absent.
+        /// The private address to associate the EIP with, by node name. The default is the primary address.
         private_ip: BTreeMap<String, Ipv4Addr>,
     },
-    /// A secondary private address of the subnet that the balancers share.
+    /// A secondary private address in the subnet that the load balancers share.
     SecondaryIp {
         /// The address.
         ip: Ipv4Addr,
-        /// The kernel's interface; the one with the network interface's MAC if absent.
+        /// The interface to configure the address on. The default is the one with the ENI's MAC address.
         interface: Option<String>,
     },
-    /// A destination in one route table; each table of a route is an address of the group.
+    /// A route in one route table. A route configured for several tables becomes one address per table.
     Route {
-        /// Where it leads to.
+        /// The route's destination.
         destination: Destination,
-        /// The table.
+        /// The route table's ID.
         route_table: String,
-        /// What the master's loopback interface has: the destination, if it is a single address,
-        /// once for all of its tables.
+        /// The address to configure on the master's loopback interface: the destination, if it is a single address. Set
+        /// for only one of the route's tables.
         on_loopback: Option<Ipv4Addr>,
     },
-    /// One that the holder's kernel announces.
+    /// A layer 2 VIP, which the master announces on the local segment.
     Announced {
         /// The address.
         ip: IpAddr,
-        /// The kernel's interface, if the file names it.
+        /// The interface to configure the address on, if specified.
         interface: Option<String>,
     },
-    /// One that an operator's program moves.
+    /// An address that an external command moves.
     Command {
-        /// What the program calls it.
+        /// The command's identifier for the address.
         id: String,
-        /// The program and its first arguments: not empty.
+        /// The program and its leading arguments. Not empty.
         program: Vec<String>,
-        /// How a claim that lands late is refused.
+        /// How a delayed claim is rejected.
         fencing: Fencing,
-        /// Whether each hold has a mark of its own.
+        /// Whether each assignment has its own assignment ID.
         marked: bool,
     },
 }
 
-/// The cloud that holds the addresses.
+/// The settings for the cloud API that moves addresses.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Cloud {
-    /// Who is asked.
+    /// Which API is used.
     pub provider: Provider,
-    /// The region, if the file names it.
+    /// The region, if configured.
     pub region: Option<String>,
-    /// How long one call may take.
+    /// The timeout of one API call.
     pub call_timeout: Duration,
     /// How addresses are claimed.
     pub claim: ClaimMode,
 }
 
-/// Who is asked to move addresses.
+/// The cloud API that moves addresses.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Provider {
-    /// EC2, or what speaks its API.
+    /// EC2, or a compatible API.
     Aws {
-        /// The API's URL; the SDK's own rules when absent.
+        /// The API's URL. If absent, the SDK resolves it.
         endpoint_url: Option<String>,
     },
-    /// A simulated cloud.
+    /// The EC2 simulator.
     Simulated {
-        /// Its URL.
+        /// The simulator's URL.
         endpoint_url: String,
     },
 }
 
-/// A third vote in storage.
+/// A tiebreaker vote that is kept in cloud storage.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Arbiter {
-    /// What keeps the record.
+    /// Where the arbiter's record is stored.
     pub store: ArbiterStore,
-    /// How long its vote lasts.
+    /// How long the arbiter's vote is valid.
     pub lease: Duration,
-    /// What the names of the objects or items begin with.
+    /// The prefix of the object or item names.
     pub prefix: String,
-    /// The API's URL; the SDK's own rules when absent.
+    /// The API's URL. If absent, the SDK resolves it.
     pub endpoint_url: Option<String>,
 }
 
-/// What keeps the arbiter's record.
+/// The service that stores the arbiter's record.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ArbiterStore {
-    /// S3.
+    /// Amazon S3.
     S3 {
-        /// The bucket.
+        /// The bucket's name.
         bucket: String,
     },
-    /// `DynamoDB`.
+    /// Amazon `DynamoDB`.
     DynamoDb {
-        /// The table.
+        /// The table's name.
         table: String,
     },
 }
 
-/// Budgets against moving to and fro.
+/// The rate limits that damp flapping.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Limits {
-    /// Moves of a group in an hour.
+    /// The maximum number of moves of a group per hour.
     pub moves_per_hour: u32,
-    /// Repairs of an address in a minute.
+    /// The maximum number of repairs of an address per minute.
     pub repairs: u32,
 }
 
-/// One health check.
+/// A health check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Check {
-    /// Its name.
+    /// The check's name.
     pub name: String,
-    /// What is tried.
+    /// What the check tests.
     pub kind: CheckKind,
-    /// Time from one run to the next.
+    /// The time between runs.
     pub interval: Duration,
-    /// When a run counts as failed: at most `interval`.
+    /// The time after which a run counts as failed. At most `interval`.
     pub timeout: Duration,
-    /// So many passes in a row make it pass.
+    /// The number of consecutive successes after which the check is healthy.
     pub rise: u32,
-    /// So many failures in a row make it fail.
+    /// The number of consecutive failures after which the check is unhealthy.
     pub fall: u32,
-    /// What failing does.
+    /// The effect of the check being unhealthy.
     pub effect: CheckEffect,
-    /// For which groups; empty means all.
+    /// The groups that the check applies to; empty means all.
     pub groups: Vec<GroupId>,
 }
 
-/// What a health check tries.
+/// The condition that a health check tests.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum CheckKind {
-    /// A GET answers 2xx or 3xx.
+    /// A GET request returns a 2xx or 3xx status.
     Http {
-        /// Plain `http://`.
+        /// The URL. Only `http://` is supported.
         url: HttpTarget,
     },
-    /// A connection is accepted.
+    /// A TCP connection is accepted.
     Tcp {
-        /// By this address.
+        /// The address to connect to.
         addr: SocketAddr,
     },
-    /// A command exits with 0.
+    /// A command exits with status 0.
     Command {
-        /// Program and arguments: not empty.
+        /// The program and its arguments. Not empty.
         argv: Vec<String>,
-        /// Why it can hardly do what was meant, if so.
+        /// A warning, if the command is unlikely to work as intended.
         remark: Option<String>,
     },
-    /// A process runs.
+    /// A process is running.
     Process {
-        /// Its name.
+        /// The process's name.
         name: String,
     },
     /// A network interface can pass packets.
     Interface {
-        /// Its name.
+        /// The interface's name.
         name: String,
     },
     /// A systemd unit is active.
     Unit {
-        /// Its name, with its type: `nginx.service`.
+        /// The unit's name, including its type, such as `nginx.service`.
         name: String,
     },
 }
 
-/// What must be equal on all balancers, for one to be elected.
+/// The configuration consistency check: what must match on a load balancer for it to be eligible as master.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Consistency {
-    /// Files, as shell patterns.
+    /// Glob patterns of the files to compare.
     pub files: Vec<String>,
-    /// Those of which only the hash travels, as shell patterns.
+    /// Glob patterns of the files of which only the hash is transmitted.
     pub digest_only: Vec<String>,
-    /// Lines that may differ, as regular expressions with variables.
+    /// Regular expressions, with variables, for lines that may differ.
     pub ignore: Vec<String>,
-    /// Commands whose output counts, each a program and its arguments: not empty.
+    /// The commands whose output is compared, each a non-empty argument vector.
     pub commands: Vec<Vec<String>>,
-    /// Packages whose version counts.
+    /// The packages whose versions are compared.
     pub packages: Vec<String>,
-    /// The balancer's: what is newer than its last load is not applied.
+    /// The load balancer's PID file. Changes made after the load balancer last loaded its files count as not applied.
     pub pid_file: Option<PathBuf>,
-    /// Whether a quarantined node may lead when nobody else is left.
+    /// Whether a quarantined node may become master when no other node is available.
     pub last_resort: bool,
-    /// What a node that differs does about it.
+    /// How a node repairs drift.
     pub repair: Repair,
 }
 
 impl Consistency {
-    /// The same, with the file that LVS's table is made from.
+    /// Adds the file that defines the LVS table to the compared files.
     pub(super) fn with_table_of(mut self, lvs: Option<&Lvs>) -> Self {
         let file = lvs.and_then(|lvs| lvs.file.as_ref()).map(|file| file.display().to_string());
         self.files.extend(file.filter(|file| !self.files.contains(file)));
@@ -346,63 +345,63 @@ impl Consistency {
     }
 }
 
-/// LVS, where it is the balancer.
+/// The settings for using LVS as the load balancer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Lvs {
-    /// Whose nodes are the directors.
+    /// The group whose nodes are the directors.
     pub group: GroupId,
-    /// Whether they tell each other of their connections: there are two then.
+    /// Whether the directors synchronize their connections. This requires exactly two directors.
     pub sync: bool,
-    /// The UDP port by which they do.
+    /// The UDP port of the tunnel for connection synchronization.
     pub port: u16,
-    /// What the table is made from.
+    /// The file that defines the LVS table.
     pub file: Option<PathBuf>,
-    /// Whether any scheduler is welcome.
+    /// Whether to accept schedulers that may send an unknown connection to a different backend.
     pub any_scheduler: bool,
 }
 
-/// Moves in good time.
+/// The settings for proactive failover.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Prevention {
-    /// What a node does when its machine declines.
+    /// How a node reacts when its host degrades.
     pub mode: PreventionMode,
-    /// Whether it hands over when the cloud announces that its machine goes.
+    /// Whether to switch over when the cloud announces that the instance will go away.
     pub notices: bool,
-    /// Where the balancer tells of its connections.
+    /// Where the load balancer reports its connection count.
     pub balancer: Option<StatusPage>,
-    /// The most that Nginx can have.
+    /// Nginx's connection limit.
     pub connections: Option<u32>,
-    /// What is behind the balancer.
+    /// The backends whose reachability is monitored.
     pub backends: Vec<SocketAddr>,
-    /// When a signal is raised.
-    pub rules: Rules,
-    /// Those that the file names.
+    /// The rules that raise signals.
+    pub rules: SignalRules,
+    /// The signals that the file configures explicitly.
     pub named: Vec<Signal>,
 }
 
-/// Faults made on purpose.
+/// The settings for failover drills.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drills {
-    /// What clients ask.
+    /// The client-facing URL that is probed during a drill.
     pub probe: HttpTarget,
-    /// The balancer's ports.
+    /// The load balancer's ports.
     pub ports: Vec<u16>,
-    /// When they are allowed.
+    /// When drills are allowed; `None` means at any time.
     pub window: Option<Window>,
-    /// For how long clients may be without service.
+    /// The longest acceptable client outage.
     pub max_outage: Duration,
-    /// After so long a drill ends early.
+    /// A drill is aborted if the client outage lasts this long.
     pub abort_after: Duration,
     /// How long a group must have kept its master before a drill may start.
     pub settle_time: Duration,
-    /// Who is asked for alerts.
+    /// The URLs of the Alertmanagers to query for alerts.
     pub alertmanagers: Vec<String>,
-    /// Those that should fire.
+    /// The alerts that each kind of drill is expected to fire.
     pub alerts: Vec<(DrillKind, Vec<String>)>,
 }
 
 impl Drills {
-    /// The alerts that a fault should fire.
+    /// The alerts that a drill of this kind is expected to fire.
     #[must_use]
     pub fn alerts_of(&self, kind: DrillKind) -> &[String] {
         let found = self.alerts.iter().find(|(of, _)| *of == kind);
@@ -410,102 +409,102 @@ impl Drills {
     }
 }
 
-/// What a node does when its machine declines.
+/// How a node reacts when its host degrades.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PreventionMode {
-    /// It does not look.
+    /// The host is not monitored.
     Off,
-    /// It says what it would have done.
+    /// Degradation is reported, but does not trigger a switchover.
     Watch,
-    /// It hands over.
+    /// Degradation triggers a switchover.
     Act,
 }
 
-/// What a node that differs does about it.
+/// How a node repairs configuration drift.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub enum Repair {
-    /// Nothing.
+    /// Drift is not repaired.
     #[default]
     Off,
-    /// Fetches the master's files.
+    /// The node fetches the master's files.
     Pull {
-        /// Run before they are kept.
+        /// The command that validates the fetched files before they are kept.
         test: Option<Vec<String>>,
-        /// Run after.
+        /// The command to run afterwards.
         reload: Option<Vec<String>>,
     },
 }
 
-/// The operator's commands, each a program and its arguments: not empty. By when they are run.
+/// The commands to run on each event, each a non-empty argument vector.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Hooks {
-    /// This node became Master.
+    /// Run when this node becomes master.
     pub on_master: Vec<Vec<String>>,
-    /// Another leads.
+    /// Run when this node becomes a standby of a different master.
     pub on_backup: Vec<Vec<String>>,
-    /// This node lost its majority, or gave its mastership up, and serves on.
+    /// Run when this node loses quorum or resigns as master, but keeps serving.
     pub on_holding: Vec<Vec<String>>,
-    /// An alarm was raised.
+    /// Run when an alarm is raised.
     pub on_alarm: Vec<Vec<String>>,
 }
 
-/// Where operators and tools ask.
+/// The admin API's endpoints.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Admin {
-    /// Unix socket for operators.
+    /// The path of the Unix socket for operator commands.
     pub socket: PathBuf,
-    /// Read-only HTTP.
+    /// The address of the read-only HTTP listener.
     pub listen: SocketAddr,
-    /// Further names of the node, to which that answers.
+    /// Additional host names that the HTTP listener accepts.
     pub hosts: Vec<String>,
 }
 
-/// What a node keeps on disk.
+/// The settings for a node's persistent state.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct State {
-    /// Directory of the terms and the journal.
+    /// The directory for the election terms and the journal.
     pub directory: PathBuf,
-    /// Bytes at which the journal is rotated.
+    /// The size in bytes at which the journal is rotated.
     pub journal_size: u64,
 }
 
-/// What a node tells of itself.
+/// The logging and telemetry settings.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Telemetry {
-    /// The form of log lines.
+    /// The log format.
     pub log: LogFormat,
-    /// The least level that is logged.
+    /// The minimum log level.
     pub level: Level,
-    /// Where traces and metrics are sent.
+    /// The OTLP endpoint for traces and metrics.
     pub otlp_endpoint: Option<String>,
 }
 
-/// The form of log lines.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LogFormat {
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// For reading.
+    /// Human-readable text.
     Text,
 }
 
-/// The least level that is logged.
+/// The minimum level that is logged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Level {
-    /// Only what failed.
+    /// Failures only.
     Error,
-    /// And what is odd.
+    /// Warnings and above.
     Warn,
-    /// And what happened.
+    /// Normal events and above.
     Info,
-    /// And why.
+    /// Diagnostic details and above.
     Debug,
-    /// Everything.
+    /// All messages.
     Trace,
 }
 
 impl Level {
-    /// The name, as filters of log lines spell it.
+    /// The level's name in log filters.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -527,7 +526,7 @@ impl Group {
 }
 
 impl Cloud {
-    /// The API's URL, if the file names it.
+    /// The API's URL, if configured.
     #[must_use]
     pub fn endpoint_url(&self) -> Option<&str> {
         match &self.provider {
@@ -538,16 +537,16 @@ impl Cloud {
 }
 
 impl Node {
-    /// Where it listens on its own machine, each with the key that says so.
+    /// The addresses that the node binds, each with the key that configures it.
     pub(super) fn listens(&self) -> impl Iterator<Item = (String, SocketAddr)> {
         let key = if self.listen.is_empty() { "links" } else { "listen" };
-        let own = self.own_links().iter().enumerate();
+        let own = self.bind_addresses().iter().enumerate();
         own.map(move |(index, at)| (format!("{}.{key}[{index}]", self.path), *at))
     }
 
-    /// Where it listens on its own machine.
+    /// The addresses that the node binds: `listen` if set, otherwise `links`.
     #[must_use]
-    pub fn own_links(&self) -> &[SocketAddr] {
+    pub fn bind_addresses(&self) -> &[SocketAddr] {
         if self.listen.is_empty() { &self.links } else { &self.listen }
     }
 
@@ -557,8 +556,7 @@ impl Node {
         links.join(",")
     }
 
-    /// Every link to a peer: the own address, which is bound, and the peer's. Where one side has
-    /// fewer, its last is used.
+    /// The local and remote address of every link to `peer`. If one side has fewer addresses, its last is reused.
     pub fn links_to(&self, peer: &Self) -> impl Iterator<Item = (SocketAddr, SocketAddr)> {
         let of =
             |links: &[SocketAddr], index: usize| links.get(index).or_else(|| links.last()).copied();
@@ -567,35 +565,35 @@ impl Node {
     }
 }
 
-/// A name that no node of the file has.
+/// No configured node has the requested name.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("no node is named {name:?}{hint}; the nodes are {nodes}")]
-pub struct UnknownNode {
+pub struct UnknownNodeError {
     name: String,
     hint: String,
     nodes: String,
 }
 
 impl Config {
-    /// The node of that name.
+    /// Looks up a node by name.
     ///
     /// # Errors
     ///
-    /// [`UnknownNode`] if there is none.
-    pub fn node(&self, name: &str) -> Result<(NodeId, &Node), UnknownNode> {
+    /// [`UnknownNodeError`] if there is no such node.
+    pub fn node(&self, name: &str) -> Result<(NodeId, &Node), UnknownNodeError> {
         let mut nodes = (0..).map(NodeId).zip(&self.nodes).filter(|(_, node)| !node.gone);
         let found = nodes.find(|(_, node)| node.name == name);
-        found.ok_or_else(|| UnknownNode {
+        found.ok_or_else(|| UnknownNodeError {
             name: name.to_owned(),
             hint: did_you_mean(name, self.nodes.iter().map(|node| node.name.as_str())),
             nodes: self.node_names(),
         })
     }
 
-    /// Something wrong with what a key of the file names, like `security.tls.cert`.
+    /// Creates a problem located at `key`, such as `security.tls.cert`.
     #[must_use]
-    pub fn problem(&self, key: &str, message: impl Into<String>) -> Problem {
-        self.places.problem(key, message)
+    pub fn problem(&self, key: &str, message: impl Into<String>) -> ConfigProblem {
+        self.locations.problem(key, message)
     }
 
     pub(super) fn node_names(&self) -> String {
@@ -604,11 +602,10 @@ impl Config {
         either(&names).replace(" or ", " and ")
     }
 
-    /// The same configuration, with each node in the place that it has in `before`: places are ids,
-    /// and those last as long as the process. Who comes is put after all others; who is gone leaves
-    /// its place taken.
+    /// Reorders the nodes so that each keeps the [`NodeId`] that it has in `before`, because IDs must be stable for the
+    /// lifetime of the process. New nodes are appended, and removed nodes remain as [`Node::gone`].
     #[must_use]
-    pub fn in_places_of(mut self, before: &Self) -> Self {
+    pub fn with_node_ids_of(mut self, before: &Self) -> Self {
         let same = |a: &Node, b: &Node| (&a.name, &a.links) == (&b.name, &b.links);
         let mut left: Vec<(usize, Node)> =
             std::mem::take(&mut self.nodes).into_iter().enumerate().collect();
@@ -630,12 +627,12 @@ impl Config {
         self
     }
 
-    /// The same configuration, for the node of that name (`--node`).
+    /// Selects the local node by name, as `--node` does.
     ///
     /// # Errors
     ///
-    /// [`UnknownNode`] if there is none.
-    pub fn for_node(mut self, name: &str) -> Result<Self, UnknownNode> {
+    /// [`UnknownNodeError`] if there is no such node.
+    pub fn for_node(mut self, name: &str) -> Result<Self, UnknownNodeError> {
         self.node(name)?;
         self.node = NodeChoice::Named(name.to_owned());
         Ok(self)
@@ -647,7 +644,7 @@ impl Config {
         self.groups.iter().any(|group| group.includes(node))
     }
 
-    /// Whether files, commands or packages of `node` are compared beside this file.
+    /// Whether the consistency check compares any files, commands or packages on `node`.
     #[must_use]
     pub fn scans(&self, node: &Node) -> bool {
         let Consistency { files, commands, packages, .. } = &self.consistency;
@@ -655,8 +652,7 @@ impl Config {
         !(node.witness || nothing)
     }
 
-    /// The health checks that a node runs of itself: those of the groups that it may hold. A witness has nothing
-    /// to check.
+    /// The health checks that a node runs: those of the groups that it may become master of. A witness runs none.
     pub fn checks_of(&self, id: NodeId) -> impl Iterator<Item = &Check> {
         let holds = move |group: &GroupId| {
             let group = self.groups.get(group.index());

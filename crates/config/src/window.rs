@@ -1,4 +1,4 @@
-//! A time of the week, as in "Mon..Thu 09:00-16:00".
+//! Weekly time windows, such as "Mon..Thu 09:00-16:00".
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,10 +7,12 @@ use jiff::Timestamp;
 use jiff::civil::Weekday;
 use jiff::tz::Offset;
 
-const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-const DAY: u16 = 24 * 60;
+use super::scalars::ScalarError;
 
-/// Some days of the week, and the same hours of each, in UTC.
+const DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+const MINUTES_PER_DAY: u16 = 24 * 60;
+
+/// A range of hours in UTC, repeated on selected days of the week.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Window {
     days: [bool; 7],
@@ -21,7 +23,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// Whether that is in it.
+    /// Whether `at` is inside the window.
     #[must_use]
     pub fn contains(&self, at: Timestamp) -> bool {
         let at = Offset::UTC.to_datetime(at);
@@ -47,11 +49,14 @@ impl fmt::Display for Window {
 }
 
 impl FromStr for Window {
-    type Err = String;
+    type Err = ScalarError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let how =
-            || "is no time of the week: write it like \"Mon..Thu 09:00-16:00\", in UTC".to_owned();
+    fn from_str(text: &str) -> Result<Self, ScalarError> {
+        let how = || {
+            ScalarError(
+                "is no time of the week: write it like \"Mon..Thu 09:00-16:00\", in UTC".to_owned(),
+            )
+        };
         let (days, hours) = match text.trim().split_once(' ') {
             Some((days, hours)) => (Some(days), hours.trim()),
             None => (None, text.trim()),
@@ -59,12 +64,15 @@ impl FromStr for Window {
         let minute = |text: &str| {
             let (hour, minute) = text.trim().split_once(':')?;
             let (hour, minute) = (hour.parse::<u16>().ok()?, minute.parse::<u16>().ok()?);
-            (hour * 60 + minute <= DAY && hour <= 24 && minute < 60).then_some(hour * 60 + minute)
+            (hour * 60 + minute <= MINUTES_PER_DAY && hour <= 24 && minute < 60)
+                .then_some(hour * 60 + minute)
         };
         let (from, until) = hours.split_once('-').ok_or_else(how)?;
         let (from, until) = (minute(from).ok_or_else(how)?, minute(until).ok_or_else(how)?);
         if from >= until {
-            return Err("ends before it begins: a window lies within one day".to_owned());
+            return Err(ScalarError(
+                "ends before it begins: a window lies within one day".to_owned(),
+            ));
         }
         let mut window =
             Self { days: [days.is_none(); 7], from, until, text: text.trim().to_owned() };

@@ -1,14 +1,14 @@
-//! The program's clock.
+//! The monotonic clock that all of vipward's timers and leases use.
 
 use rustix::time::{ClockId, clock_gettime};
 use vipward_core::Timestamp;
 
-/// Now, on `CLOCK_BOOTTIME`: it counts suspended time, which `std::time::Instant` on Linux does
-/// not, and nobody can set it.
+/// The current time on `CLOCK_BOOTTIME`, which cannot be set and, unlike `std::time::Instant` on Linux, includes time
+/// spent suspended.
 #[must_use]
 pub fn now() -> Timestamp {
     #[cfg(feature = "mutations")]
-    if let Some(wall) = by_wall::now() {
+    if let Some(wall) = wall_clock::now() {
         return wall;
     }
     let time = clock_gettime(ClockId::Boottime);
@@ -18,26 +18,26 @@ pub fn now() -> Timestamp {
 }
 
 #[cfg(feature = "mutations")]
-pub use by_wall::choose;
+pub use wall_clock::enable_mutation;
 
-/// A deliberate fault of the lab's: time by the wall clock, which anybody can set.
+/// A mutation for the lab's tests: use the wall clock, which can be set.
 #[cfg(feature = "mutations")]
-mod by_wall {
+mod wall_clock {
     use std::sync::OnceLock;
     use std::time::{SystemTime, UNIX_EPOCH};
 
     use vipward_core::Timestamp;
 
-    static CHOSEN: OnceLock<()> = OnceLock::new();
+    static ENABLED: OnceLock<()> = OnceLock::new();
 
-    /// Turns that fault on. Whether `name` is its name.
-    pub fn choose(name: &str) -> bool {
-        name == "wall-clock" && CHOSEN.set(()).is_ok()
+    /// Enables the wall-clock mutation if `name` is `wall-clock`. Returns whether this call enabled it.
+    pub fn enable_mutation(name: &str) -> bool {
+        name == "wall-clock" && ENABLED.set(()).is_ok()
     }
 
     /// The wall clock as the C library tells it, which is where the lab sets it for one process.
     pub(super) fn now() -> Option<Timestamp> {
-        CHOSEN.get()?;
+        ENABLED.get()?;
         #[allow(clippy::disallowed_methods)] // That is the fault.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Some(Timestamp::from_nanos(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)))

@@ -1,20 +1,20 @@
-//! Durations as people write them.
+//! Parsing of human-readable durations.
 
 use std::time::Duration;
 
 use humantime::DurationError;
 
-/// So many digits are enough for thousands of years in seconds. With more the parts of a duration may
-/// overflow, and `humantime` 2.4 panics at some of these (`u64::MAX` seconds and 1000 ms).
-const DIGITS: usize = 11;
+/// Enough digits for thousands of years in seconds. With more, the parts of a duration may overflow, and `humantime`
+/// 2.4 panics on some such inputs (`u64::MAX` seconds and 1000 ms).
+const MAX_DIGITS: usize = 11;
 
-/// A number and a unit, like "200ms", "5s" or "1m 30s".
+/// Parses a duration such as "200ms", "5s" or "1m 30s".
 ///
 /// # Errors
 ///
-/// Whatever else it is.
+/// If the text is not a duration, or has too many digits.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
-    if text.chars().filter(char::is_ascii_digit).count() > DIGITS {
+    if text.chars().filter(char::is_ascii_digit).count() > MAX_DIGITS {
         return Err(DurationError::NumberOverflow);
     }
     humantime::parse_duration(text)

@@ -1,4 +1,5 @@
-//! A GET on a connection of its own: a kept one would hide that nothing accepts any more.
+//! A minimal HTTP GET client. Each request opens a new connection, because a reused one would hide that the server has
+//! stopped accepting connections.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::str::FromStr;
@@ -13,9 +14,9 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
-use crate::keyed_lock::Turns;
+use crate::keyed_lock::KeyedLock;
 
-/// Where a GET goes: an `http://` URL.
+/// The `http://` URL of a GET request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct HttpTarget {
     host: String,
@@ -25,7 +26,7 @@ pub struct HttpTarget {
     path: String,
 }
 
-/// A URL that cannot be checked.
+/// The text is not an `http://` URL with a host and without user information.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0:?} is no http:// URL with a host; https is not supported for checks")]
 pub struct HttpTargetError(String);
@@ -82,20 +83,20 @@ pub enum HttpError {
     Io(#[from] io::Error),
 }
 
-/// The most that an answer's head may take.
-const LONGEST_HEAD: usize = 64 << 10;
+/// The maximum size of a response's status line and headers.
+const MAX_HEAD_BYTES: usize = 64 << 10;
 
-/// Without DNS a name takes longer than its check.
-static LOOKUPS: Turns = Turns::new();
+/// Allows one lookup per host name at a time: if DNS is down, a lookup outlasts the check that started it.
+static LOOKUP_LOCKS: KeyedLock = KeyedLock::new();
 
 async fn resolve(target: &HttpTarget) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = (target.host.clone(), target.port);
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
-    let turn = LOOKUPS.take(&host).await;
+    let permit = LOOKUP_LOCKS.lock(&host).await;
     let looked_up = spawn_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         (host.as_str(), port).to_socket_addrs().map(Iterator::collect)
     });
     looked_up.await.map_err(io::Error::other)?
@@ -109,7 +110,7 @@ async fn open(target: &HttpTarget) -> Result<(Requests, Driver, Request<Empty<By
     let stream = TcpStream::connect(resolve(target).await?.as_slice()).await?;
     let mut client = hyper::client::conn::http1::Builder::new();
     let (requests, connection) =
-        client.max_buf_size(LONGEST_HEAD).handshake(TokioIo::new(stream)).await?;
+        client.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await?;
     let request = Request::get(&target.path)
         .header(HOST, &target.authority)
         .header(USER_AGENT, "vipward")
@@ -119,20 +120,22 @@ async fn open(target: &HttpTarget) -> Result<(Requests, Driver, Request<Empty<By
     Ok((requests, connection, request))
 }
 
-/// The text that answers a GET with 200: no more than so many bytes.
+/// Sends a GET request and returns the response body as text.
 ///
 /// # Errors
 ///
-/// What the way there met, or another status.
-pub async fn text_of(target: &HttpTarget, most: usize) -> io::Result<String> {
+/// If the request fails, the status is not 200, or the body is longer than `max_bytes`.
+pub async fn get_text(target: &HttpTarget, max_bytes: usize) -> io::Result<String> {
     let (mut requests, connection, request) = open(target).await.map_err(io::Error::other)?;
     let read = async {
         let answer = requests.send_request(request).await.map_err(io::Error::other)?;
         if answer.status() != StatusCode::OK {
             return Err(io::Error::other(format!("status {}", answer.status().as_u16())));
         }
-        let body =
-            Limited::new(answer.into_body(), most).collect().await.map_err(io::Error::other)?;
+        let body = Limited::new(answer.into_body(), max_bytes)
+            .collect()
+            .await
+            .map_err(io::Error::other)?;
         Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
     };
     // What ends the connection shows in the answer.
@@ -140,7 +143,7 @@ pub async fn text_of(target: &HttpTarget, most: usize) -> io::Result<String> {
     text
 }
 
-/// Passes on 2xx and 3xx. The body is not waited for.
+/// Sends a GET request and succeeds on a 2xx or 3xx status, without waiting for the body.
 ///
 /// # Errors
 ///

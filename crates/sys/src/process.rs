@@ -1,6 +1,7 @@
-//! Programs that the operator names, for checks, hooks and comparisons: run without a shell, in a process
-//! group of their own, and with nothing of the daemon's environment but `PATH`. That may hold
-//! cloud credentials, which are no business of a check.
+//! Runs operator-configured commands for health checks, hooks and consistency checks.
+//!
+//! A command runs without a shell and in its own process group. It inherits only `PATH` from the daemon's environment,
+//! which may contain cloud credentials.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -18,56 +19,56 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::keyed_lock::Turns;
+use crate::keyed_lock::KeyedLock;
 
-/// Where programs are looked for when the daemon's own environment does not say.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// How often a program that was asked to end is looked at.
-const POLL: Duration = Duration::from_millis(20);
-/// How long the kernel may take to end what was killed; it may hang on a disk.
-const REAP: Duration = Duration::from_secs(1);
-/// A program whose disk does not answer hangs while it is started.
-static STARTING: Turns = Turns::new();
-/// Reads that are still made when a program has ended, without waiting: a pipe has 64 KiB.
-const LAST_READS: usize = 32;
+/// The search path to use if the daemon's environment has no `PATH`.
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// The longest interval between polls for the exit of a process.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long to wait for a killed process, which may be blocked on disk I/O.
+const REAP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Allows one spawn per command at a time: spawning hangs if the executable's disk does not respond.
+static SPAWN_LOCKS: KeyedLock = KeyedLock::new();
+/// The maximum number of non-blocking reads after a process has exited. A pipe holds 64 KiB.
+const MAX_FINAL_READS: usize = 32;
 
-/// A running program. Dropped while it runs, its whole process group is killed.
-pub struct Program {
+/// A running child process. Dropping it while it runs kills its whole process group.
+pub struct ChildProcess {
     child: Child,
     /// `None` once its leader was waited for: its number may belong to another from there on.
     group: Option<Pid>,
 }
 
-impl Program {
-    /// Starts a program with an empty stdin. What is heard of it goes to `output`. On a thread
-    /// of its own: the kernel reads the program from its disk first, which may hang.
+impl ChildProcess {
+    /// Spawns a process with an empty stdin, and sends the streams that `capture` selects to `output`. Spawning uses a
+    /// separate thread, because reading the executable from disk may hang.
     pub async fn start(
         argv: &[String],
         environment: &[(&'static str, String)],
         output: PipeWriter,
-        heard: Heard,
+        capture: CaptureMode,
     ) -> io::Result<Self> {
-        let outlets = match heard {
-            Heard::All => [output.try_clone()?.into(), output.into()],
-            Heard::Errors => [Stdio::null(), output.into()],
+        let outlets = match capture {
+            CaptureMode::Combined => [output.try_clone()?.into(), output.into()],
+            CaptureMode::StderrOnly => [Stdio::null(), output.into()],
         };
         Self::start_into(argv, environment, outlets).await
     }
 
-    /// The same, with its standard output and its errors.
+    /// Like [`Self::start`], with explicit destinations for stdout and stderr.
     async fn start_into(
         argv: &[String],
         environment: &[(&'static str, String)],
         outlets: [Stdio; 2],
     ) -> io::Result<Self> {
-        let turn = STARTING.take(&argv.join(" ")).await;
+        let permit = SPAWN_LOCKS.lock(&argv.join(" ")).await;
         let (argv, environment) = (argv.to_vec(), environment.to_vec());
-        let (tell, started) = oneshot::channel();
+        let (sender, started) = oneshot::channel();
         let runtime = Handle::current();
         // None of the runtime's: the more of those there are, the more memory their work keeps.
         std::thread::Builder::new().name("start".to_owned()).spawn(move || {
-            let (_turn, _inside) = (turn, runtime.enter());
-            let _ = tell.send(Self::start_now(&argv, &environment, outlets)); // Else it is killed.
+            let (_permit, _inside) = (permit, runtime.enter());
+            let _ = sender.send(Self::start_now(&argv, &environment, outlets)); // Else it is killed.
         })?;
         started.await.map_err(io::Error::other)?
     }
@@ -81,7 +82,7 @@ impl Program {
             return Err(io::Error::other("the command is empty"));
         };
         let mut command = Command::new(program);
-        let path = std::env::var_os("PATH").unwrap_or_else(|| OsString::from(PATH));
+        let path = std::env::var_os("PATH").unwrap_or_else(|| OsString::from(DEFAULT_PATH));
         command.args(arguments).process_group(0).kill_on_drop(true);
         command.env_clear().env("PATH", path).envs(environment.iter().cloned());
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
@@ -90,14 +91,14 @@ impl Program {
         if let Some(pid) = pid
             && is_protected()
         {
-            expose(pid, 0);
+            set_oom_score_adj(pid, 0);
         }
         Ok(Self { child, group: pid })
     }
 
     /// Waits for its end.
-    async fn wait(&mut self, leftovers: Leftovers) -> io::Result<ExitStatus> {
-        if leftovers == Leftovers::Killed {
+    async fn wait(&mut self, orphans: OrphanPolicy) -> io::Result<ExitStatus> {
+        if orphans == OrphanPolicy::Kill {
             self.ended().await;
             self.signal(Signal::KILL);
         }
@@ -106,13 +107,12 @@ impl Program {
         status
     }
 
-    /// Asks the whole group to end, and kills what is left of it when the leader has ended or
-    /// `grace` is over.
-    pub async fn end(mut self, grace: Duration) {
+    /// Sends `SIGTERM` to the process group, then `SIGKILL` once the leader has exited or `grace_period` has passed.
+    pub async fn terminate(mut self, grace_period: Duration) {
         self.signal(Signal::TERM);
-        let _ = timeout(grace, self.ended()).await; // It is killed either way.
+        let _ = timeout(grace_period, self.ended()).await; // It is killed either way.
         self.signal(Signal::KILL);
-        if timeout(REAP, self.child.wait()).await.is_ok() {
+        if timeout(REAP_TIMEOUT, self.child.wait()).await.is_ok() {
             self.group = None;
         }
     }
@@ -127,15 +127,15 @@ impl Program {
     async fn ended(&self) {
         let Some(pid) = self.group else { return };
         let look = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let mut pause = POLL / 20;
+        let mut pause = POLL_INTERVAL / 20;
         while matches!(waitid(WaitId::Pid(pid), look), Ok(None)) {
             sleep(pause).await;
-            pause = (pause * 2).min(POLL);
+            pause = (pause * 2).min(POLL_INTERVAL);
         }
     }
 }
 
-impl Drop for Program {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
     }
@@ -147,90 +147,93 @@ fn is_protected() -> bool {
     score.trim().parse::<i32>().is_ok_and(|score| score < 0)
 }
 
-/// Takes that protection from a program, which has inherited it: one that leaks is to go before the balancer. Whoever
-/// may not do so has not got it either.
-fn expose(program: Pid, score: i32) {
+/// Resets the OOM protection that a child has inherited, so that a leaking child is killed before the load balancer. A
+/// process that may not do this does not have the protection either.
+fn set_oom_score_adj(program: Pid, score: i32) {
     let path = format!("/proc/{}/oom_score_adj", program.as_raw_nonzero());
     if let Err(error) = fs::write(&path, score.to_string()) {
         tracing::debug!(%error, path, "a program keeps the daemon's protection from the kernel's out-of-memory killer");
     }
 }
 
-/// What becomes of what a program started itself, and left running.
+/// How to treat descendants that are still running when a process exits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Leftovers {
-    /// It is left alone: it may be meant to go on.
-    Left,
-    /// It ends with the program.
-    Killed,
+pub enum OrphanPolicy {
+    /// Leave them running, which may be intended.
+    Keep,
+    /// Kill the process group.
+    Kill,
 }
 
-/// What is heard of a program.
+/// Which output streams of a process are captured.
 #[derive(Clone, Copy, Debug)]
-pub enum Heard {
-    /// What it prints, errors where they came.
-    All,
-    /// Errors.
-    Errors,
+pub enum CaptureMode {
+    /// Stdout and stderr, interleaved.
+    Combined,
+    /// Stderr only. Stdout is discarded.
+    StderrOnly,
 }
 
-/// How long a program may take, what it may say, and what may be left of it.
+/// The time limits, output limit and cleanup policy of a process.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Before its process group is asked to end.
-    pub run: Duration,
-    /// From there to being killed.
-    pub grace: Duration,
-    /// So many bytes may be heard before it is ended.
-    pub most: u64,
-    pub leftovers: Leftovers,
-    pub heard: Heard,
+pub struct ProcessLimits {
+    /// How long the process may run before its group receives `SIGTERM`.
+    pub timeout: Duration,
+    /// The time between `SIGTERM` and `SIGKILL`.
+    pub grace_period: Duration,
+    /// The process is terminated if its captured output exceeds this many bytes.
+    pub max_output_bytes: u64,
+    /// How to treat descendants that outlive the process.
+    pub orphans: OrphanPolicy,
+    /// Which output streams are captured.
+    pub capture: CaptureMode,
 }
 
-/// How a program ended.
+/// The result of running a process.
 #[derive(Debug)]
-pub enum End {
-    /// By itself, or by a signal.
+pub enum ProcessOutcome {
+    /// The process exited, or was killed by a signal from elsewhere.
     Exited(ExitStatus),
-    /// It was ended with all that it had started; why.
-    Ended(&'static str),
-    /// It said more than it may, and was ended.
-    Full,
-    /// It could not be started.
+    /// The process group was terminated for the given reason: timeout or cancellation.
+    Terminated(&'static str),
+    /// The process was terminated for exceeding [`ProcessLimits::max_output_bytes`].
+    OutputLimitExceeded,
+    /// The process could not be started or waited for.
     NotStarted(io::Error),
 }
 
-/// What a program said.
+/// The last bytes of a process's output.
 #[derive(Debug)]
-pub struct Said {
+pub struct OutputTail {
     /// The last of it.
     last: VecDeque<u8>,
-    kept: usize,
-    /// How many bytes it was in all.
-    pub length: u64,
+    tail_bytes: usize,
+    /// The size of the whole output, including the bytes that were discarded.
+    pub total_bytes: u64,
 }
 
-/// Runs a program to its end, or to the end of its time, or until `ending`. Of what it says the
-/// last `kept` bytes are kept, errors where they came.
+/// Runs a command until it exits, exceeds a limit, or `cancel` is cancelled. Returns the outcome and the last
+/// `tail_bytes` bytes of the captured output.
 pub async fn run(
     argv: &[String],
     environment: &[(&'static str, String)],
-    kept: usize,
-    limits: Limits,
-    ending: &CancellationToken,
-) -> (End, Said) {
-    run_started(start_piped(argv, environment, limits.heard), kept, limits, ending).await
+    tail_bytes: usize,
+    limits: ProcessLimits,
+    cancel: &CancellationToken,
+) -> (ProcessOutcome, OutputTail) {
+    run_started(start_piped(argv, environment, limits.capture), tail_bytes, limits, cancel).await
 }
 
-/// The same, with what it prints and then its errors, each by itself.
-pub async fn run_apart(
+/// Like [`run`], but returns stdout and stderr separately, in that order. The output limit applies only to stdout, and
+/// [`ProcessLimits::capture`] is ignored.
+pub async fn run_split_output(
     argv: &[String],
     environment: &[(&'static str, String)],
-    kept: usize,
-    limits: Limits,
-    ending: &CancellationToken,
-) -> (End, Said, Said) {
-    let mut errors = Said { last: VecDeque::new(), kept, length: 0 };
+    tail_bytes: usize,
+    limits: ProcessLimits,
+    cancel: &CancellationToken,
+) -> (ProcessOutcome, OutputTail, OutputTail) {
+    let mut errors = OutputTail { last: VecDeque::new(), tail_bytes, total_bytes: 0 };
     let piped = || {
         let (reader, writer) = io::pipe()?;
         Ok((Receiver::from_owned_fd(reader.into())?, Stdio::from(writer)))
@@ -238,19 +241,19 @@ pub async fn run_apart(
     let ((output, into_output), (mut pipe, into_errors)) = match (piped(), piped()) {
         (Ok(output), Ok(errors)) => (output, errors),
         (Err(error), _) | (_, Err(error)) => {
-            let said = Said { last: VecDeque::new(), kept, length: 0 };
-            return (End::NotStarted(error), said, errors);
+            let tail = OutputTail { last: VecDeque::new(), tail_bytes, total_bytes: 0 };
+            return (ProcessOutcome::NotStarted(error), tail, errors);
         }
     };
     let start = async {
         let outlets = [into_output, into_errors];
-        Ok((Program::start_into(argv, environment, outlets).await?, output))
+        Ok((ChildProcess::start_into(argv, environment, outlets).await?, output))
     };
-    let running = run_started(start, kept, limits, ending);
+    let running = run_started(start, tail_bytes, limits, cancel);
     tokio::pin!(running);
     let mut buffer = [0; 4096];
     let mut open = true;
-    let (end, said) = loop {
+    let (end, tail) = loop {
         tokio::select! {
             ended = &mut running => break ended,
             read = pipe.read(&mut buffer), if open => match read {
@@ -259,69 +262,69 @@ pub async fn run_apart(
             }
         }
     };
-    errors.rest(&pipe);
-    (end, said, errors)
+    errors.drain_pipe(&pipe);
+    (end, tail, errors)
 }
 
 async fn run_started(
-    start: impl Future<Output = io::Result<(Program, Receiver)>>,
-    kept: usize,
-    limits: Limits,
-    ending: &CancellationToken,
-) -> (End, Said) {
-    let mut said = Said { last: VecDeque::new(), kept, length: 0 };
+    start: impl Future<Output = io::Result<(ChildProcess, Receiver)>>,
+    tail_bytes: usize,
+    limits: ProcessLimits,
+    cancel: &CancellationToken,
+) -> (ProcessOutcome, OutputTail) {
+    let mut tail = OutputTail { last: VecDeque::new(), tail_bytes, total_bytes: 0 };
     let started = tokio::select! {
         started = start => started,
-        () = sleep(limits.run) => Err(io::Error::other("it did not start in time")),
-        () = ending.cancelled() => Err(io::Error::other("the daemon ended")),
+        () = sleep(limits.timeout) => Err(io::Error::other("it did not start in time")),
+        () = cancel.cancelled() => Err(io::Error::other("the daemon ended")),
     };
     let (mut program, mut pipe) = match started {
         Ok(started) => started,
-        Err(error) => return (End::NotStarted(error), said),
+        Err(error) => return (ProcessOutcome::NotStarted(error), tail),
     };
     let ended = tokio::select! {
-        status = said.listen(&mut program, &mut pipe, limits) => Ok(status),
-        () = sleep(limits.run) => Err("it ran longer than its limit"),
-        () = ending.cancelled() => Err("the daemon ended"),
+        status = tail.read_until_exit(&mut program, &mut pipe, limits) => Ok(status),
+        () = sleep(limits.timeout) => Err("it ran longer than its limit"),
+        () = cancel.cancelled() => Err("the daemon ended"),
     };
     let end = match ended {
-        Ok(Ok(Some(status))) => End::Exited(status),
+        Ok(Ok(Some(status))) => ProcessOutcome::Exited(status),
         Ok(Ok(None)) => {
-            program.end(limits.grace).await;
-            End::Full
+            program.terminate(limits.grace_period).await;
+            ProcessOutcome::OutputLimitExceeded
         }
-        Ok(Err(error)) => End::NotStarted(error),
+        Ok(Err(error)) => ProcessOutcome::NotStarted(error),
         Err(why) => {
-            program.end(limits.grace).await;
-            End::Ended(why)
+            program.terminate(limits.grace_period).await;
+            ProcessOutcome::Terminated(why)
         }
     };
-    said.rest(&pipe);
-    (end, said)
+    tail.drain_pipe(&pipe);
+    (end, tail)
 }
 
 async fn start_piped(
     argv: &[String],
     environment: &[(&'static str, String)],
-    heard: Heard,
-) -> io::Result<(Program, Receiver)> {
+    capture: CaptureMode,
+) -> io::Result<(ChildProcess, Receiver)> {
     let (reader, writer) = io::pipe()?;
     let pipe = Receiver::from_owned_fd(reader.into())?;
-    Ok((Program::start(argv, environment, writer, heard).await?, pipe))
+    Ok((ChildProcess::start(argv, environment, writer, capture).await?, pipe))
 }
 
-impl Said {
-    /// Listens until the program has ended. Whatever it left running may keep the pipe. `None`: it says more
-    /// than it may.
-    async fn listen(
+impl OutputTail {
+    /// Reads output until the process exits; its descendants may keep the pipe open for longer. Returns `None` if the
+    /// output limit is exceeded.
+    async fn read_until_exit(
         &mut self,
-        program: &mut Program,
+        program: &mut ChildProcess,
         pipe: &mut Receiver,
-        limits: Limits,
+        limits: ProcessLimits,
     ) -> io::Result<Option<ExitStatus>> {
         let mut buffer = [0; 4096];
         let mut open = true;
-        let ended = program.wait(limits.leftovers);
+        let ended = program.wait(limits.orphans);
         tokio::pin!(ended);
         loop {
             tokio::select! {
@@ -330,7 +333,7 @@ impl Said {
                     Ok(0) | Err(_) => open = false,
                     Ok(length) => {
                         self.add(buffer.get(..length).unwrap_or_default());
-                        if self.length > limits.most {
+                        if self.total_bytes > limits.max_output_bytes {
                             return Ok(None);
                         }
                     }
@@ -339,10 +342,10 @@ impl Said {
         }
     }
 
-    /// Takes what is in the pipe, and waits for nothing.
-    fn rest(&mut self, pipe: &Receiver) {
+    /// Reads the bytes that are already in the pipe, without waiting.
+    fn drain_pipe(&mut self, pipe: &Receiver) {
         let mut buffer = [0; 4096];
-        for _ in 0..LAST_READS {
+        for _ in 0..MAX_FINAL_READS {
             match pipe.try_read(&mut buffer) {
                 Ok(0) | Err(_) => return,
                 Ok(length) => self.add(buffer.get(..length).unwrap_or_default()),
@@ -351,17 +354,17 @@ impl Said {
     }
 
     fn add(&mut self, bytes: &[u8]) {
-        self.length += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        self.total_bytes += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         self.last.extend(bytes);
-        self.last.drain(..self.last.len().saturating_sub(self.kept));
+        self.last.drain(..self.last.len().saturating_sub(self.tail_bytes));
     }
 
-    /// The bytes that were kept.
+    /// The retained bytes.
     pub fn bytes(self) -> Vec<u8> {
         self.last.into()
     }
 
-    /// The same as text.
+    /// The retained bytes as trimmed text, with invalid UTF-8 replaced.
     pub fn text(self) -> String {
         String::from_utf8_lossy(&self.bytes()).trim().to_owned()
     }
@@ -375,12 +378,13 @@ mod tests {
     async fn a_program_is_killed_before_the_balancer() {
         let (reader, writer) = io::pipe().unwrap();
         let sleep = ["sleep".to_owned(), "20".to_owned()];
-        let program = Program::start(&sleep, &[], writer, Heard::All).await.unwrap();
+        let program =
+            ChildProcess::start(&sleep, &[], writer, CaptureMode::Combined).await.unwrap();
         let pid = program.group.unwrap();
-        expose(pid, 345);
+        set_oom_score_adj(pid, 345);
         let path = format!("/proc/{}/oom_score_adj", pid.as_raw_nonzero());
         assert_eq!(fs::read_to_string(path).unwrap().trim(), "345");
-        program.end(Duration::ZERO).await;
+        program.terminate(Duration::ZERO).await;
         drop(reader);
     }
 }

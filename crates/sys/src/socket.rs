@@ -1,4 +1,4 @@
-//! Sockets of this node: where it listens, and what its connections need on any network.
+//! TCP socket setup: listening before an address is assigned, and limiting the segment size.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,11 +7,11 @@ use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
 
-/// The payload of a packet that every path carries: IPv6 asks for 1,280 bytes, of which it and TCP take 60.
-const SEGMENT: u32 = 1_220;
+/// A segment size that fits every path: IPv6's minimum MTU is 1,280 bytes, of which the IPv6 and TCP headers take 60.
+const MAX_SEGMENT_BYTES: u32 = 1_220;
 
-/// Listens on an address, which this machine may not have yet: it may come by DHCP after the daemon has started.
-/// So many connections wait in the kernel for their turn.
+/// Listens on `address`, even if this host does not have it yet: DHCP may assign it after the daemon has started.
+/// `backlog` is the length of the kernel's accept queue.
 pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
@@ -26,10 +26,10 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     socket.listen(backlog)
 }
 
-/// Keeps the packets of a connection small, in both directions: some paths drop large ones and tell nobody. Before
-/// it is made. Best effort: most networks need it not.
-pub fn keep_packets_small(socket: &TcpSocket) {
-    if let Err(error) = SockRef::from(socket).set_tcp_mss(SEGMENT) {
+/// Limits the TCP segment size in both directions, because some paths silently drop large packets. Call this before
+/// connecting. A failure is only logged, since most networks do not need the limit.
+pub fn limit_segment_size(socket: &TcpSocket) {
+    if let Err(error) = SockRef::from(socket).set_tcp_mss(MAX_SEGMENT_BYTES) {
         tracing::debug!(%error, "a connection's packets cannot be kept small");
     }
 }
@@ -61,7 +61,7 @@ mod tests {
     async fn packets_stay_small_both_ways() {
         let listener = listen("127.0.0.1:0".parse().unwrap(), 8).unwrap();
         let socket = TcpSocket::new_v4().unwrap();
-        keep_packets_small(&socket);
+        limit_segment_size(&socket);
         let (client, served) =
             tokio::join!(socket.connect(listener.local_addr().unwrap()), listener.accept());
         let (mut client, (mut served, _)) = (client.unwrap(), served.unwrap());
@@ -71,7 +71,7 @@ mod tests {
         wrote.unwrap();
         read.unwrap();
         for end in [&client, &served] {
-            assert!(SockRef::from(end).tcp_mss().unwrap() <= SEGMENT);
+            assert!(SockRef::from(end).tcp_mss().unwrap() <= MAX_SEGMENT_BYTES);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! For tests: what others rely on. `docs/interfaces.md` has tables that are made from the program,
-//! and `tests/compat` has what an earlier version wrote.
+//! Helpers for testing the stable interfaces: the generated tables in `docs/interfaces.md`, and the files in
+//! `tests/compat` that an earlier version wrote.
 
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
@@ -8,29 +8,31 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-/// The first thing that `old` says and `new` does not; `new` may say more.
-pub fn lost(old: &Value, new: &Value) -> Option<String> {
+/// Describes the first value of `old` that is missing or different in `new`. Objects in `new` may have additional keys.
+pub fn first_incompatibility(old: &Value, new: &Value) -> Option<String> {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => old.iter().find_map(|(key, value)| {
             let Some(now) = new.get(key) else { return Some(format!(".{key} is gone")) };
-            lost(value, now).map(|what| format!(".{key}{what}"))
+            first_incompatibility(value, now).map(|what| format!(".{key}{what}"))
         }),
-        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => (0..)
-            .zip(old.iter().zip(new))
-            .find_map(|(index, (old, new))| Some(format!("[{index}]{}", lost(old, new)?))),
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            (0..).zip(old.iter().zip(new)).find_map(|(index, (old, new))| {
+                Some(format!("[{index}]{}", first_incompatibility(old, new)?))
+            })
+        }
         _ => (old != new).then(|| format!(" was {old} and is {new}")),
     }
 }
 
-/// A file of `tests/compat`, read when the test runs: a changed one shows whether the test can fail.
-pub fn earlier(name: &str) -> String {
+/// Reads a fixture from `tests/compat`. It is read at run time, so editing it shows whether a test can fail.
+pub fn read_compat_fixture(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/compat/b801aa4").join(name);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Compares a table of the page with what the program says; writes it there if `VIPWARD_RENEW` is
-/// set.
-pub fn on_the_page(name: &str, table: &str) {
+/// Asserts that the generated table `name` in `docs/interfaces.md` equals `table`. If `VIPWARD_RENEW` is set, updates
+/// the file instead.
+pub fn assert_documented_table(name: &str, table: &str) {
     static PAGE: Mutex<()> = Mutex::new(());
     let _alone = PAGE.lock().unwrap_or_else(PoisonError::into_inner);
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/interfaces.md");
@@ -54,8 +56,8 @@ pub fn on_the_page(name: &str, table: &str) {
     );
 }
 
-/// A Markdown table of the keys of a JSON document.
-pub fn keys_of<T: JsonSchema>() -> String {
+/// A Markdown table of the required keys in `T`'s JSON form, with their types and descriptions.
+pub fn json_key_table<T: JsonSchema>() -> String {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     let settings = settings.with(|settings| settings.inline_subschemas = true);
     let schema = settings.into_generator().into_root_schema_for::<T>().to_value();

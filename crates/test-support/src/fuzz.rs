@@ -1,17 +1,17 @@
-//! For tests: variations of what a parser reads, each made from a seed. `tests/fuzz` runs them.
+//! A small deterministic mutation fuzzer for parsers. `tests/fuzz` runs the tests that use it.
 
 use std::fs;
 
 use vipward_core::Random;
 
-/// So many inputs, unless `VIPWARD_FUZZ` says otherwise.
-const EXECUTIONS: u64 = 20_000;
-/// No input is longer: what is read from the network is not either.
-const LONGEST: usize = 64 << 10;
-/// How much more memory the process may have at any time than at the beginning.
-const MEMORY_KIB: u64 = 64 << 10;
-/// What numbers and words are replaced by.
-const ODD: [&str; 24] = [
+/// The number of inputs, unless `VIPWARD_FUZZ` is set.
+const DEFAULT_EXECUTIONS: u64 = 20_000;
+/// The maximum input size, which also bounds input from the network.
+const MAX_INPUT_BYTES: usize = 64 << 10;
+/// The maximum growth of the process's peak memory use during a run.
+const MAX_MEMORY_GROWTH_KIB: u64 = 64 << 10;
+/// Edge cases that replace numbers and words.
+const EDGE_CASES: [&str; 24] = [
     "0",
     "-1",
     "1e999",
@@ -38,10 +38,10 @@ const ODD: [&str; 24] = [
     "<a/>",
 ];
 
-/// Says which input it was, if the test ends in a panic.
-struct Told<'a>(u64, &'a [u8]);
+/// Prints the case number and the input if the test panics.
+struct PanicReporter<'a>(u64, &'a [u8]);
 
-impl Drop for Told<'_> {
+impl Drop for PanicReporter<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self(case, input) = self;
@@ -54,29 +54,30 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Gives the parser variations of the samples.
-pub fn vary<S: AsRef<[u8]>>(samples: &[S], mut parse: impl FnMut(&[u8])) {
+/// Calls `parse` with mutations of `samples`, and asserts that memory use stays bounded. `VIPWARD_FUZZ` sets the number
+/// of inputs, and `VIPWARD_FUZZ_CASE` replays a single one.
+pub fn fuzz_parser<S: AsRef<[u8]>>(samples: &[S], mut parse: impl FnMut(&[u8])) {
     let cases = match setting("VIPWARD_FUZZ_CASE") {
         Some(case) => case..case + 1,
-        None => 0..setting("VIPWARD_FUZZ").unwrap_or(EXECUTIONS),
+        None => 0..setting("VIPWARD_FUZZ").unwrap_or(DEFAULT_EXECUTIONS),
     };
-    let before = most_memory();
+    let before = peak_memory_kib();
     for case in cases {
         let mut random = Random::new(case.wrapping_mul(0x9e37_79b9));
         let mut input = pick(&mut random, samples).to_vec();
         for _ in 0..=random.below(6) {
             change(&mut random, &mut input, samples);
         }
-        input.truncate(LONGEST);
-        let told = Told(case, &input);
-        parse(told.1);
+        input.truncate(MAX_INPUT_BYTES);
+        let reporter = PanicReporter(case, &input);
+        parse(reporter.1);
     }
-    let grown = most_memory().saturating_sub(before);
-    assert!(grown < MEMORY_KIB, "{grown} KiB more than at the beginning");
+    let grown = peak_memory_kib().saturating_sub(before);
+    assert!(grown < MAX_MEMORY_GROWTH_KIB, "{grown} KiB more than at the beginning");
 }
 
-/// The most memory that the process has had so far, in KiB.
-fn most_memory() -> u64 {
+/// The process's peak resident memory so far, in KiB.
+fn peak_memory_kib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.trim().trim_end_matches(" kB").parse().unwrap()
@@ -126,7 +127,7 @@ fn change<S: AsRef<[u8]>>(random: &mut Random, input: &mut Vec<u8>, samples: &[S
         }
         4 => input.truncate(at(random, input.len() + 1)),
         _ => {
-            let odd = ODD[at(random, ODD.len())];
+            let odd = EDGE_CASES[at(random, EDGE_CASES.len())];
             input.splice(word(random, input), odd.bytes());
         }
     }

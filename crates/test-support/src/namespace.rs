@@ -1,4 +1,4 @@
-//! For tests: a network namespace of their own.
+//! Runs tests in their own network namespace.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Set in the process that runs inside.
-const INSIDE: &str = "VIPWARD_TEST_NAMESPACE";
-const LONGEST: Duration = Duration::from_secs(60);
+const INSIDE_VARIABLE: &str = "VIPWARD_TEST_NAMESPACE";
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the calling test's body in a new network namespace, by starting the test program again inside one. `without`
 /// names capabilities to drop, such as `-net_raw`. The test is skipped if no namespace can be created.
 pub fn isolated(without: Option<&str>, test: impl Future<Output = ()>) {
-    if std::env::var_os(INSIDE).is_some() {
+    if std::env::var_os(INSIDE_VARIABLE).is_some() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async { timeout(LONGEST, test).await.expect("the test hangs") });
+        runtime.block_on(async { timeout(TEST_TIMEOUT, test).await.expect("the test hangs") });
         return;
     }
     let makes = |flags: &&[&str]| {
@@ -28,7 +28,7 @@ pub fn isolated(without: Option<&str>, test: impl Future<Output = ()>) {
     let thread = std::thread::current();
     let path = thread.name().expect("the test harness names the thread after the test");
     let mut command = Command::new("unshare");
-    command.args(flags).env(INSIDE, "1");
+    command.args(flags).env(INSIDE_VARIABLE, "1");
     if let Some(capabilities) = without {
         let flag = |name| format!("--{name}={capabilities}");
         command.arg("setpriv").args([flag("bounding-set"), flag("inh-caps")]);
@@ -36,26 +36,26 @@ pub fn isolated(without: Option<&str>, test: impl Future<Output = ()>) {
     command.arg(std::env::current_exe().unwrap());
     command.args([path, "--exact", "--nocapture", "--test-threads=1"]);
     let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let complained = String::from_utf8_lossy(&output.stderr);
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.success() && said.contains("test result: ok. 1 passed"),
-        "in the namespace: {}\n{said}\n{complained}",
+        output.status.success() && stdout.contains("test result: ok. 1 passed"),
+        "in the namespace: {}\n{stdout}\n{stderr}",
         output.status
     );
 }
 
-/// Runs `ip` with these arguments.
+/// Runs `ip` with whitespace-separated arguments and returns its stdout. Panics if the command fails.
 #[track_caller]
 pub fn ip(arguments: &str) -> String {
     let output = Command::new("ip").args(arguments.split_whitespace()).output().unwrap();
-    let complained = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "ip {arguments}: {complained}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "ip {arguments}: {stderr}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// A pair of Ethernet interfaces; what leaves one arrives at the other.
-pub fn pair(name: &str, peer: &str) {
+/// Creates a veth pair and brings both ends up.
+pub fn veth_pair(name: &str, peer: &str) {
     ip(&format!("link add {name} type veth peer name {peer}"));
     ip(&format!("link set {name} up"));
     ip(&format!("link set {peer} up"));

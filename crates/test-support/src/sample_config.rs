@@ -1,7 +1,7 @@
-//! A valid configuration file for tests to vary.
+//! A valid configuration file for tests to modify.
 
-/// A file without a fault.
-pub const GOOD: &str = r#"cluster = "web-prod"
+/// A valid configuration with two load balancers and a witness.
+pub const VALID_CONFIG: &str = r#"cluster = "web-prod"
 node = "lb-a"
 [timing]
 heartbeat_interval = "200ms"
@@ -41,8 +41,8 @@ journal_size = "64MiB"
 log = "json"
 "#;
 
-/// The file with one piece of its text exchanged.
-pub fn with(old: &str, new: &str) -> String {
-    assert!(GOOD.contains(old), "{old} is not in the file");
-    GOOD.replacen(old, new, 1)
+/// [`VALID_CONFIG`] with the first occurrence of `old` replaced by `new`. Panics if `old` does not occur.
+pub fn config_with(old: &str, new: &str) -> String {
+    assert!(VALID_CONFIG.contains(old), "{old} is not in the file");
+    VALID_CONFIG.replacen(old, new, 1)
 }

@@ -1,180 +1,214 @@
-//! From which value on, and after how long, something is raised. The defaults stand here once; the operator's file
-//! changes some.
+//! The thresholds and durations at which host signals are raised: the defaults, and overrides from the configuration.
 
 use std::time::Duration;
 
 use vipward_core::DegradationSignal;
 
-use super::signal::{Load, Signal};
+use super::signal::{LoadSignal, Signal};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// When one signal is raised.
+/// The rule for one signal.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rule {
-    /// Whether it is looked at.
+pub struct SignalRule {
+    /// Whether the signal is monitored.
     pub watched: bool,
-    /// Whether it is a reason to hand over: of a decline only.
+    /// Whether the raised signal justifies a switchover. Only degradation signals can.
     pub moves: bool,
-    /// What raises it.
-    pub limit: Limit,
+    /// The condition that raises the signal.
+    pub trigger: Trigger,
 }
 
-/// What raises a signal.
+/// The condition that raises a signal.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Limit {
-    /// A share that stays high, or will soon be the whole.
+pub enum Trigger {
+    /// A fraction stays above a threshold, or is forecast to reach 100% soon.
     Level {
-        /// From here on.
-        at: f64,
-        /// For so long.
+        /// The threshold, from 0 to 1.
+        threshold: f64,
+        /// How long the value must stay at or above the threshold.
         hold: Duration,
-        /// Below that it is over.
-        over: Over,
-        /// The same ahead of time.
-        fills: &'static [Fill],
+        /// The value below which the signal clears.
+        clear: ClearThreshold,
+        /// Forecasts that raise the signal before the threshold is reached.
+        forecasts: &'static [FillForecast],
     },
-    /// Something that happens.
+    /// Counted events occur.
     Events {
-        /// In so many minutes in a row; 0: at once.
+        /// The number of consecutive minutes that must have an event; 0 raises the signal immediately.
         minutes: u32,
-        /// Over when it has not happened for so long.
+        /// The signal clears after this long without an event.
         quiet: Duration,
     },
 }
 
-/// Below which value a level is over.
+/// The value below which a raised level signal clears.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Over {
-    /// Five points below the limit.
-    FivePoints,
-    /// At half of it.
+pub enum ClearThreshold {
+    /// Five percentage points below the threshold.
+    FivePointsBelow,
+    /// Half of the threshold.
     Half,
 }
 
-/// Something that fills up steadily.
+/// A condition on a resource that is filling up steadily.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Fill {
-    /// It counts from this level on.
+pub struct FillForecast {
+    /// The minimum level at which the forecast applies.
     pub floor: f64,
-    /// Full within so long; it is watched for as long.
+    /// The resource must be forecast to be full within this time. The trend is measured over the same period.
     pub within: Duration,
-    /// This has to be so for that long.
+    /// How long the forecast must persist.
     pub hold: Duration,
 }
 
-/// Memory that leaks slowly, or fast.
-const MEMORY: &[Fill] = &[
-    Fill { floor: 0.75, within: Duration::from_secs(1800), hold: Duration::from_secs(300) },
-    Fill { floor: 0.80, within: Duration::from_secs(600), hold: MINUTE },
+/// Forecasts for a slow and a fast memory leak.
+const MEMORY_FORECASTS: &[FillForecast] = &[
+    FillForecast { floor: 0.75, within: Duration::from_secs(1800), hold: Duration::from_secs(300) },
+    FillForecast { floor: 0.80, within: Duration::from_secs(600), hold: MINUTE },
 ];
-const DISK: &[Fill] =
-    &[Fill { floor: 0.85, within: Duration::from_secs(1800), hold: Duration::from_secs(300) }];
+const DISK_FORECASTS: &[FillForecast] = &[FillForecast {
+    floor: 0.85,
+    within: Duration::from_secs(1800),
+    hold: Duration::from_secs(300),
+}];
 
-impl Rule {
-    /// What holds unless the file says otherwise.
+impl SignalRule {
+    /// The default rule for `signal`.
     #[must_use]
-    pub fn of(signal: Signal) -> Self {
-        let level =
-            |at, minutes, over, fills| Limit::Level { at, hold: MINUTE * minutes, over, fills };
+    pub fn default_for(signal: Signal) -> Self {
+        let level = |threshold, minutes, clear, forecasts| Trigger::Level {
+            threshold,
+            hold: MINUTE * minutes,
+            clear,
+            forecasts,
+        };
         // Of what can be waited for, an hour without is enough.
-        let limit = match signal {
+        let trigger = match signal {
             Signal::Degradation(DegradationSignal::Memory) => {
-                level(0.90, 5, Over::FivePoints, MEMORY)
+                level(0.90, 5, ClearThreshold::FivePointsBelow, MEMORY_FORECASTS)
             }
-            Signal::Degradation(DegradationSignal::MemoryStall) => level(0.10, 1, Over::Half, &[]),
-            Signal::Degradation(DegradationSignal::DiskStall) => level(0.80, 2, Over::Half, &[]),
+            Signal::Degradation(DegradationSignal::MemoryStall) => {
+                level(0.10, 1, ClearThreshold::Half, &[])
+            }
+            Signal::Degradation(DegradationSignal::DiskStall) => {
+                level(0.80, 2, ClearThreshold::Half, &[])
+            }
             Signal::Degradation(DegradationSignal::DiskErrors) => {
-                Limit::Events { minutes: 0, quiet: MINUTE * 60 }
+                Trigger::Events { minutes: 0, quiet: MINUTE * 60 }
             }
             Signal::Degradation(DegradationSignal::DiskFull) => {
-                level(0.95, 5, Over::FivePoints, DISK)
+                level(0.95, 5, ClearThreshold::FivePointsBelow, DISK_FORECASTS)
             }
-            Signal::Degradation(DegradationSignal::Steal) => level(0.10, 10, Over::Half, &[]),
+            Signal::Degradation(DegradationSignal::Steal) => {
+                level(0.10, 10, ClearThreshold::Half, &[])
+            }
             // The median of a minute takes half of one already.
-            Signal::Degradation(DegradationSignal::Backends) => {
-                Limit::Level { at: 0.33, hold: MINUTE / 2, over: Over::Half, fills: &[] }
+            Signal::Degradation(DegradationSignal::Backends) => Trigger::Level {
+                threshold: 0.33,
+                hold: MINUTE / 2,
+                clear: ClearThreshold::Half,
+                forecasts: &[],
+            },
+            Signal::Degradation(DegradationSignal::Link) => {
+                level(0.05, 1, ClearThreshold::Half, &[])
             }
-            Signal::Degradation(DegradationSignal::Link) => level(0.05, 1, Over::Half, &[]),
-            Signal::Load(Load::Connections | Load::Conntrack | Load::EnaConntrack) => {
-                level(0.80, 5, Over::FivePoints, &[])
+            Signal::Load(
+                LoadSignal::Connections | LoadSignal::Conntrack | LoadSignal::EnaConntrack,
+            ) => level(0.80, 5, ClearThreshold::FivePointsBelow, &[]),
+            Signal::Load(LoadSignal::BalancerBusy) => {
+                level(0.90, 5, ClearThreshold::FivePointsBelow, &[])
             }
-            Signal::Load(Load::BalancerBusy) => level(0.90, 5, Over::FivePoints, &[]),
-            Signal::Load(Load::Cpu) => level(0.50, 10, Over::Half, &[]),
-            Signal::Load(Load::ConntrackDrops | Load::EnaDrops | Load::Listen) => {
-                Limit::Events { minutes: 3, quiet: MINUTE * 10 }
-            }
+            Signal::Load(LoadSignal::Cpu) => level(0.50, 10, ClearThreshold::Half, &[]),
+            Signal::Load(
+                LoadSignal::ConntrackDrops | LoadSignal::EnaDrops | LoadSignal::Listen,
+            ) => Trigger::Events { minutes: 3, quiet: MINUTE * 10 },
         };
-        Self { watched: true, moves: matches!(signal, Signal::Degradation(_)), limit }
+        Self { watched: true, moves: matches!(signal, Signal::Degradation(_)), trigger }
     }
 
-    /// The value from which on it is raised, of a share.
+    /// The threshold; `None` for a signal that counts events.
     #[must_use]
     pub fn level(&self) -> Option<f64> {
-        match self.limit {
-            Limit::Level { at, .. } => Some(at),
-            Limit::Events { .. } => None,
+        match self.trigger {
+            Trigger::Level { threshold, .. } => Some(threshold),
+            Trigger::Events { .. } => None,
         }
     }
 }
 
-/// What an operator says of one signal.
+/// The operator's changes to the default rule of one signal.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Adjustment {
-    /// Not looked at.
+pub struct RuleOverride {
+    /// Whether to stop monitoring the signal.
     pub off: bool,
-    /// Raised from here on.
+    /// A different threshold, from 0 to 1.
     pub level: Option<f64>,
-    /// After so long.
+    /// A different time for which the value must stay at or above the threshold.
     pub hold: Option<Duration>,
-    /// Whether it is a reason to hand over.
+    /// Whether the raised signal justifies a switchover.
     pub moves: Option<bool>,
 }
 
-/// The rules in force, one for each signal.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Rules(Vec<Rule>);
+/// Why an override does not apply to a signal. The message is meant to follow the signal's key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum RuleOverrideError {
+    /// `move = true` was set for a load signal.
+    #[error(
+        "cannot move anything: it follows the addresses, and the other node would have it a minute \
+         later; take `move` out"
+    )]
+    MoveOnLoadSignal,
+    /// `level` or `hold` was set for a signal that counts events.
+    #[error("is counted, and has neither `level` nor `hold`; take them out")]
+    LevelOnEventSignal,
+}
 
-impl Default for Rules {
+/// The effective rule of every signal.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SignalRules(Vec<SignalRule>);
+
+impl Default for SignalRules {
     fn default() -> Self {
-        Self(Signal::ALL.map(Rule::of).into())
+        Self(Signal::ALL.map(SignalRule::default_for).into())
     }
 }
 
-impl Rules {
-    /// That of one signal.
-    pub fn each(&self) -> impl Iterator<Item = (Signal, &Rule)> {
+impl SignalRules {
+    /// Every signal with its rule, in the order of [`Signal::ALL`].
+    pub fn each(&self) -> impl Iterator<Item = (Signal, &SignalRule)> {
         Signal::ALL.into_iter().zip(&self.0)
     }
 
-    /// That of one signal.
+    /// The rule for `signal`.
     #[must_use]
-    pub fn of(&self, signal: Signal) -> Rule {
-        self.0.get(signal.index()).cloned().unwrap_or_else(|| Rule::of(signal))
+    pub fn of(&self, signal: Signal) -> SignalRule {
+        self.0.get(signal.index()).cloned().unwrap_or_else(|| SignalRule::default_for(signal))
     }
 
-    /// Changes one.
+    /// Applies an override to the rule for `signal`.
     ///
     /// # Errors
     ///
-    /// The end of a sentence: what it cannot have.
-    pub fn adjust(&mut self, signal: Signal, change: &Adjustment) -> Result<(), &'static str> {
+    /// [`RuleOverrideError`] if the override does not apply to this kind of signal.
+    pub fn adjust(
+        &mut self,
+        signal: Signal,
+        change: &RuleOverride,
+    ) -> Result<(), RuleOverrideError> {
         let Some(rule) = self.0.get_mut(signal.index()) else { return Ok(()) };
         if change.moves == Some(true) && matches!(signal, Signal::Load(_)) {
-            return Err(
-                "cannot move anything: it follows the addresses, and the other node would have it a minute \
-                        later; take `move` out",
-            );
+            return Err(RuleOverrideError::MoveOnLoadSignal);
         }
-        match &mut rule.limit {
-            Limit::Level { at, hold, .. } => {
-                *at = change.level.unwrap_or(*at);
+        match &mut rule.trigger {
+            Trigger::Level { threshold, hold, .. } => {
+                *threshold = change.level.unwrap_or(*threshold);
                 *hold = change.hold.unwrap_or(*hold);
             }
-            Limit::Events { .. } if change.level.is_some() || change.hold.is_some() => {
-                return Err("is counted, and has neither `level` nor `hold`; take them out");
+            Trigger::Events { .. } if change.level.is_some() || change.hold.is_some() => {
+                return Err(RuleOverrideError::LevelOnEventSignal);
             }
-            Limit::Events { .. } => {}
+            Trigger::Events { .. } => {}
         }
         rule.moves = change.moves.unwrap_or(rule.moves);
         rule.watched = !change.off;

@@ -1,41 +1,41 @@
-//! What is sensed, by name; and one reading of all of it.
+//! The monitored host signals, and a sample of their values.
 
 use vipward_core::DegradationSignal;
 
-/// What is sensed.
+/// A monitored host signal.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Signal {
-    /// Wrong with this machine: another may be better off.
+    /// A problem with this host, which a different node may not have.
     Degradation(DegradationSignal),
-    /// Too much to do: whoever has the addresses has it.
-    Load(Load),
+    /// Overload, which would follow the VIPs to any node.
+    Load(LoadSignal),
 }
 
-/// What follows the addresses.
+/// A signal of overload. A switchover does not help, because the load follows the VIPs.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Load {
-    /// Connections of the balancer.
+pub enum LoadSignal {
+    /// The load balancer's connections, relative to its limit.
     Connections,
-    /// How busy HAProxy says that it is.
+    /// The fraction of time that HAProxy reports being busy.
     BalancerBusy,
-    /// Connections that the kernel tracks.
+    /// The usage of the kernel's connection tracking table.
     Conntrack,
-    /// Packets that the kernel dropped, as it could track no more.
+    /// Packets dropped because the kernel's connection tracking table was full.
     ConntrackDrops,
-    /// Connections that the security group tracks.
+    /// The usage of the security group's connection tracking allowance.
     EnaConntrack,
-    /// Packets that EC2 dropped beyond the instance's allowances.
+    /// Packets that EC2 dropped because the instance exceeded its allowances.
     EnaDrops,
-    /// Connections that no listener had room for.
+    /// Connections dropped because a listen queue overflowed.
     Listen,
-    /// Processes wait for a processor.
+    /// The fraction of time that processes wait for a CPU.
     Cpu,
 }
 
 impl Signal {
-    /// How many there are.
+    /// The number of signals.
     pub const COUNT: usize = 16;
-    /// Every one, in the order of tables and recordings.
+    /// All signals, in the order used by tables and recordings.
     pub const ALL: [Self; Self::COUNT] = [
         Self::Degradation(DegradationSignal::Memory),
         Self::Degradation(DegradationSignal::MemoryStall),
@@ -45,14 +45,14 @@ impl Signal {
         Self::Degradation(DegradationSignal::Steal),
         Self::Degradation(DegradationSignal::Backends),
         Self::Degradation(DegradationSignal::Link),
-        Self::Load(Load::Connections),
-        Self::Load(Load::BalancerBusy),
-        Self::Load(Load::Conntrack),
-        Self::Load(Load::ConntrackDrops),
-        Self::Load(Load::EnaConntrack),
-        Self::Load(Load::EnaDrops),
-        Self::Load(Load::Listen),
-        Self::Load(Load::Cpu),
+        Self::Load(LoadSignal::Connections),
+        Self::Load(LoadSignal::BalancerBusy),
+        Self::Load(LoadSignal::Conntrack),
+        Self::Load(LoadSignal::ConntrackDrops),
+        Self::Load(LoadSignal::EnaConntrack),
+        Self::Load(LoadSignal::EnaDrops),
+        Self::Load(LoadSignal::Listen),
+        Self::Load(LoadSignal::Cpu),
     ];
 
     /// The name in the configuration, the journal, the metrics and recordings.
@@ -60,42 +60,42 @@ impl Signal {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Degradation(decline) => decline.as_str(),
-            Self::Load(Load::Connections) => "connections",
-            Self::Load(Load::BalancerBusy) => "balancer-busy",
-            Self::Load(Load::Conntrack) => "conntrack",
-            Self::Load(Load::ConntrackDrops) => "conntrack-drops",
-            Self::Load(Load::EnaConntrack) => "ena-conntrack",
-            Self::Load(Load::EnaDrops) => "ena-drops",
-            Self::Load(Load::Listen) => "listen",
-            Self::Load(Load::Cpu) => "cpu",
+            Self::Load(LoadSignal::Connections) => "connections",
+            Self::Load(LoadSignal::BalancerBusy) => "balancer-busy",
+            Self::Load(LoadSignal::Conntrack) => "conntrack",
+            Self::Load(LoadSignal::ConntrackDrops) => "conntrack-drops",
+            Self::Load(LoadSignal::EnaConntrack) => "ena-conntrack",
+            Self::Load(LoadSignal::EnaDrops) => "ena-drops",
+            Self::Load(LoadSignal::Listen) => "listen",
+            Self::Load(LoadSignal::Cpu) => "cpu",
         }
     }
 
-    /// The one of that name.
+    /// The signal whose [`Signal::as_str`] is `name`.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
     }
 
-    /// Its place in [`Signal::ALL`].
+    /// The signal's index in [`Signal::ALL`].
     #[must_use]
     pub fn index(self) -> usize {
         Self::ALL.iter().position(|it| *it == self).unwrap_or_default()
     }
 }
 
-/// One reading of everything: shares from 0 to 1, and of what is counted, how often it happened since the last.
+/// One reading of all signals: a fraction from 0 to 1 for a level, or the number of events since the previous sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Sample([Option<f64>; Signal::COUNT]);
+pub struct SignalSample([Option<f64>; Signal::COUNT]);
 
-impl Sample {
-    /// What was read of `signal`; `None` where that cannot be read.
+impl SignalSample {
+    /// The value of `signal`; `None` if it is unavailable.
     #[must_use]
     pub fn get(&self, signal: Signal) -> Option<f64> {
         self.0.get(signal.index()).copied().flatten()
     }
 
-    /// Notes what was read.
+    /// Records the value of `signal`. A value that is not finite counts as unavailable.
     pub fn set(&mut self, signal: Signal, value: Option<f64>) {
         if let Some(place) = self.0.get_mut(signal.index()) {
             *place = value.filter(|value| value.is_finite());
@@ -110,8 +110,8 @@ mod tests {
     #[test]
     fn each_has_a_name_of_its_own() {
         for (index, signal) in Signal::ALL.into_iter().enumerate() {
-            assert_eq!((signal.index(), Signal::named(signal.as_str())), (index, Some(signal)));
+            assert_eq!((signal.index(), Signal::from_name(signal.as_str())), (index, Some(signal)));
         }
-        assert_eq!(Signal::named("load"), None);
+        assert_eq!(Signal::from_name("load"), None);
     }
 }

@@ -1,9 +1,9 @@
-//! `[arbiter]`: a third vote in storage.
+//! `[arbiter]`: a tiebreaker vote in cloud storage.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Kind, Span};
+use crate::scalars::{HumanDuration, Kind};
 
 /// `[arbiter]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -21,7 +21,7 @@ pub(crate) struct RawArbiter {
     /// How long the record's vote lasts: how long a balancer that took it and went silent keeps the
     /// other one out.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1min"))]
-    pub lease: Span,
+    pub lease: HumanDuration,
     /// What the names of the objects or items begin with, such as `vipward/`.
     #[schemars(length(min = 1, max = 200))]
     pub prefix: Option<String>,
@@ -37,7 +37,7 @@ impl Default for RawArbiter {
             kind: None,
             bucket: None,
             table: None,
-            lease: Span::from_secs(5),
+            lease: HumanDuration::from_secs(5),
             prefix: None,
             endpoint_url: None,
         }

@@ -1,4 +1,4 @@
-//! Who votes, who may hold what, and how fast: what makes the cluster.
+//! The tables that define the cluster: timing, security, nodes and groups.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Command, Kind, Span};
+use crate::scalars::{Command, HumanDuration, Kind};
 
 /// `[timing]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -15,21 +15,21 @@ use crate::leaf::{Command, Kind, Span};
 pub(crate) struct RawTiming {
     /// Time between two heartbeats: VRRP's advertisement interval.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10s"))]
-    pub heartbeat_interval: Span,
+    pub heartbeat_interval: HumanDuration,
     /// So many heartbeats make the lease, `misses * heartbeat_interval`: how long a silent master
     /// is waited for.
     #[schemars(range(min = 2, max = 10))]
     pub misses: u32,
     /// How long a node that came back must be well, and stands behind all others.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
-    pub probation: Span,
+    pub probation: HumanDuration,
     /// How often addresses are compared with the cloud when nothing happens.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
-    pub reconcile_interval: Span,
+    pub reconcile_interval: HumanDuration,
     /// How long a node may be away and be taken back without probation; and for how long
     /// `on_stop = "hold"` keeps its groups for it.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
-    pub restart_grace: Span,
+    pub restart_grace: HumanDuration,
     /// Whether refused connections are evidence of a crash, so that nobody waits for the lease.
     /// Switch it off where a proxy or firewall refuses connections in a node's name.
     pub crash_detection: bool,
@@ -40,11 +40,11 @@ pub(crate) struct RawTiming {
 impl Default for RawTiming {
     fn default() -> Self {
         Self {
-            heartbeat_interval: Span::from_millis(200),
+            heartbeat_interval: HumanDuration::from_millis(200),
             misses: 3,
-            probation: Span::from_secs(30),
-            reconcile_interval: Span::from_secs(30),
-            restart_grace: Span::from_secs(15),
+            probation: HumanDuration::from_secs(30),
+            reconcile_interval: HumanDuration::from_secs(30),
+            restart_grace: HumanDuration::from_secs(15),
             crash_detection: true,
             on_stop: RawOnStop::Handover,
         }
@@ -170,7 +170,7 @@ pub(crate) struct RawGroup {
     /// How long a node must have been better before it takes a living master's place.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
-    pub preempt_delay: Span,
+    pub preempt_delay: HumanDuration,
     /// What a master without a majority does.
     #[schemars(extend("x-change" = "reload"))]
     pub on_isolation: RawOnIsolation,
@@ -181,7 +181,7 @@ pub(crate) struct RawGroup {
     /// How long connections of before a planned move may go on.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
-    pub drain: Span,
+    pub drain: HumanDuration,
     /// The TCP ports of the service whose connections live on.
     #[schemars(length(min = 1, max = 16))]
     #[schemars(extend("x-change" = "reload"))]
@@ -198,10 +198,10 @@ impl Default for RawGroup {
             name: None,
             priority: None,
             preempt: false,
-            preempt_delay: Span::from_secs(60),
+            preempt_delay: HumanDuration::from_secs(60),
             on_isolation: RawOnIsolation::Hold,
             seamless: false,
-            drain: Span::from_secs(300),
+            drain: HumanDuration::from_secs(300),
             ports: vec![80, 443],
             addresses: Vec::new(),
         }

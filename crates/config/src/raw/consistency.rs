@@ -1,11 +1,11 @@
-//! What must be equal on all nodes beside this file.
+//! `[consistency]`: what must match on all nodes, in addition to this file.
 
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Command, Kind};
+use crate::scalars::{Command, Kind};
 
 /// `[consistency]`
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]

@@ -1,11 +1,11 @@
-//! Faults made on purpose.
+//! `[drills]`: failover drills.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Kind, Span, Window};
+use crate::scalars::{HumanDuration, Kind, Window};
 
 /// `[drills]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -21,13 +21,13 @@ pub(crate) struct RawDrills {
     pub window: Option<Window>,
     /// For how long clients may be without service.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
-    pub max_outage: Span,
+    pub max_outage: HumanDuration,
     /// A drill ends early when they have been for so long.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
-    pub abort_after: Span,
+    pub abort_after: HumanDuration,
     /// How long a group must have kept its master before a drill may start.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
-    pub settle_time: Span,
+    pub settle_time: HumanDuration,
     /// Alertmanagers that are asked whether somebody would have been told.
     #[schemars(length(max = 8), extend("x-item-kind" = Kind::Url))]
     pub alertmanager: Vec<String>,
@@ -41,9 +41,9 @@ impl Default for RawDrills {
             probe: None,
             ports: Vec::new(),
             window: None,
-            max_outage: Span::from_secs(5),
-            abort_after: Span::from_secs(30),
-            settle_time: Span::from_secs(3600),
+            max_outage: HumanDuration::from_secs(5),
+            abort_after: HumanDuration::from_secs(30),
+            settle_time: HumanDuration::from_secs(3600),
             alertmanager: Vec::new(),
             alerts: BTreeMap::new(),
         }

@@ -1,9 +1,9 @@
-//! The operator's commands.
+//! `[hooks]`: commands to run on role changes and alarms.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::Command;
+use crate::scalars::Command;
 
 /// `[hooks]`
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]

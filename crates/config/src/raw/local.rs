@@ -1,4 +1,4 @@
-//! What each node may have for itself.
+//! The tables that may differ between nodes: `[admin]`, `[state]` and `[telemetry]`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Kind, Size};
+use crate::scalars::{Kind, Size};
 
 /// `[admin]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]

@@ -1,11 +1,11 @@
-//! LVS, where it is the balancer.
+//! `[lvs]`: LVS as the load balancer.
 
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::Kind;
+use crate::scalars::Kind;
 
 /// `[lvs]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]

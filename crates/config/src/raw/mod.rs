@@ -1,9 +1,8 @@
-//! The file as written: one struct a table. Names, descriptions, bounds and kinds of value stand
-//! here once; the JSON Schema is made of them, and `read` checks a file against that schema.
+//! The file as written, with one struct per table. Key names, descriptions, bounds and formats are defined only here.
+//! The JSON Schema is generated from them, and `read` checks a file against that schema.
 //!
-//! Reading, a value that is wrong is reported and left out, so that the rest can still be
-//! checked. That is why everything here is optional or has a default; what must be there says
-//! `required`.
+//! An invalid value is reported and omitted, so that the rest can still be checked. Every field is therefore optional
+//! or has a default, and mandatory keys are marked `required`.
 
 mod arbiter;
 mod cluster;
@@ -27,7 +26,7 @@ pub(super) use prevention::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::leaf::{Command, Kind, Span};
+use super::scalars::{Command, HumanDuration, Kind};
 
 /// The configuration of a vipward cluster: the same file on every node.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -135,7 +134,7 @@ pub(super) struct RawCloud {
     /// How long one call may take.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1min"))]
     #[schemars(extend("x-change" = "reload"))]
-    pub call_timeout: Span,
+    pub call_timeout: HumanDuration,
     /// How addresses are claimed.
     #[schemars(extend("x-change" = "reload"))]
     pub claim: RawClaim,
@@ -147,7 +146,7 @@ impl Default for RawCloud {
             provider: RawProvider::Aws,
             region: None,
             endpoint_url: None,
-            call_timeout: Span::from_secs(5),
+            call_timeout: HumanDuration::from_secs(5),
             claim: RawClaim::Fast,
         }
     }
@@ -215,10 +214,10 @@ pub(super) struct RawCheck {
     pub interface: Option<String>,
     /// Time from one run to the next.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
-    pub interval: Span,
+    pub interval: HumanDuration,
     /// When a run counts as failed: 500ms when absent, or `interval` if that is shorter.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
-    pub timeout: Option<Span>,
+    pub timeout: Option<HumanDuration>,
     /// So many passes in a row make it pass.
     #[schemars(range(min = 1, max = 100))]
     pub rise: u32,
@@ -245,7 +244,7 @@ impl Default for RawCheck {
             process: None,
             unit: None,
             interface: None,
-            interval: Span::from_secs(1),
+            interval: HumanDuration::from_secs(1),
             timeout: None,
             rise: 2,
             fall: 3,

@@ -1,4 +1,4 @@
-//! Moves in good time, while all is well.
+//! `[prevention]`: proactive failover.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::leaf::{Kind, Share, Span};
+use crate::scalars::{HumanDuration, Kind, Percentage};
 
 /// `[prevention]`
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -69,10 +69,10 @@ pub(crate) enum RawSignal {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawRule {
     /// Raised from here on.
-    pub level: Option<Share>,
+    pub level: Option<Percentage>,
     /// After so long.
     #[schemars(extend("x-minimum" = "10s", "x-maximum" = "1day"))]
-    pub hold: Option<Span>,
+    pub hold: Option<HumanDuration>,
     /// Whether it is a reason to hand over.
     #[serde(rename = "move")]
     pub moves: Option<bool>,

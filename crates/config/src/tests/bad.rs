@@ -1,4 +1,4 @@
-//! Every rule, broken: one sentence with the place and the remedy.
+//! Invalid files: each violation produces one message with its location and remedy.
 
 use super::*;
 
@@ -7,7 +7,7 @@ type Row<'a> = (&'a str, &'a str, &'a str, &'a str);
 
 fn check(rows: &[Row<'_>]) {
     for (old, new, start, end) in rows {
-        let errors = bad(&with(old, new));
+        let errors = bad(&config_with(old, new));
         let [error] = errors.as_slice() else { panic!("{new}: {errors:#?}") };
         let told = error.strip_prefix("vipward.toml:").unwrap_or(error);
         assert!(told.starts_with(start), "{new}:\n  {error}\nis not\n  {start}");
@@ -150,12 +150,12 @@ fn nodes() {
         ),
         (two, "", "8: nodes: two voters without an arbiter", "role = \"witness\""),
     ]);
-    let errors = bad(&with("10.0.2.5:7400", "[2001:db8::5]:7400"));
+    let errors = bad(&config_with("10.0.2.5:7400", "[2001:db8::5]:7400"));
     assert!(
         errors[0].contains("cannot speak to") && errors[0].contains("same order"),
         "{errors:?}"
     );
-    let errors = bad(&with("10.0.2.5:7400", "127.0.0.1:7400"));
+    let errors = bad(&config_with("10.0.2.5:7400", "127.0.0.1:7400"));
     assert!(errors[0].contains("127.0.0.1:7400 cannot speak to 10.0."), "{errors:?}");
 }
 
@@ -217,7 +217,7 @@ fn groups() {
         ("[cloud]", "preempt_delay = \"2days\"\n[cloud]", "24: groups[0].preempt_delay: ", "1day"),
     ]);
     // A key that is too far off to be guessed is missing as well.
-    let errors = bad(&with("priority = {", "prio = {"));
+    let errors = bad(&config_with("priority = {", "prio = {"));
     assert!(errors[0].contains(":20: groups[0].priority: is missing"), "{errors:#?}");
     assert!(errors[1].contains(":22: groups[0].prio: unknown key"), "{errors:#?}");
 }
@@ -278,7 +278,7 @@ fn arbiters() {
     )]);
     let witness =
         "[[nodes]]\nname = \"witness\"\nrole = \"witness\"\nlinks = [\"10.0.2.5:7400\"]\n";
-    let two = GOOD.replace(witness, "");
+    let two = VALID_CONFIG.replace(witness, "");
     let told = |old: &str, new: &str| {
         let errors = bad(&two.replace(old, new));
         let [error] = errors.as_slice() else { panic!("{new}: {errors:#?}") };
@@ -328,7 +328,7 @@ fn certificates() {
     let tls = "tls = { cert = \"/a\", key = \"/b\" }\n[[nodes]]";
     check(&[("[[nodes]]", tls, "8: security.tls.ca: is missing", "")]);
     let tls = "tls = { cert = \"/a\", key = \"/b\", ca = \"/c\" }\n[[nodes]]";
-    let told = bad(&with("[[nodes]]", tls).replace("\"witness\"\nrole", "\"5\"\nrole"));
+    let told = bad(&config_with("[[nodes]]", tls).replace("\"witness\"\nrole", "\"5\"\nrole"));
     assert!(told[0].contains("5 cannot be a DNS name"), "{told:?}");
 }
 
@@ -413,12 +413,12 @@ fn connections_are_kept_for_one_elastic_ip_and_two_balancers() {
 #[test]
 fn addresses_that_a_program_moves() {
     let address = "{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }";
-    let ids = with("name = \"lb-a\"", "name = \"lb-a\"\ncloud_id = \"42\"")
+    let ids = config_with("name = \"lb-a\"", "name = \"lb-a\"\ncloud_id = \"42\"")
         .replace("name = \"lb-b\"", "name = \"lb-b\"\ncloud_id = \"43\"");
-    let refused = |text: &str, places: &[&str]| {
+    let refused = |text: &str, locations: &[&str]| {
         let errors = bad(text);
-        assert_eq!(errors.len(), places.len(), "{errors:#?}");
-        for (error, place) in errors.iter().zip(places) {
+        assert_eq!(errors.len(), locations.len(), "{errors:#?}");
+        for (error, place) in errors.iter().zip(locations) {
             assert!(error.contains(place), "{error}\nlacks\n{place}");
         }
     };
@@ -439,7 +439,7 @@ fn addresses_that_a_program_moves() {
         refused(&ids.replace(address, &command(keys)), &[told]);
     }
     // Who can hold it is known to the program, each by an id of its own.
-    let nameless = with(address, &command(good));
+    let nameless = config_with(address, &command(good));
     refused(&nameless, &["nodes[0].cloud_id: is missing", "nodes[1].cloud_id: is missing"]);
     let same = ids.replace("\"43\"", "\"42\"").replace(address, &command(good));
     refused(&same, &["nodes[1].cloud_id: duplicate 42"]);
@@ -471,10 +471,10 @@ fn announced_addresses() {
     ] {
         check(&[(address, &new, start, end)]);
     }
-    let quick = with("heartbeat_interval = \"200ms\"", "heartbeat_interval = \"10ms\"");
+    let quick = config_with("heartbeat_interval = \"200ms\"", "heartbeat_interval = \"10ms\"");
     let short = bad(&quick.replace(address, &format!("[{announced}]")));
     assert!(short.iter().any(|it| it.contains("make that 50ms or longer")), "{short:#?}");
-    let config = good(&with(address, &format!("[{announced}]")));
+    let config = good(&config_with(address, &format!("[{announced}]")));
     assert_eq!(config.groups[0].on_isolation, vipward_core::OnIsolation::Release);
     let kinds = &config.core("lb-a").expect("a node").groups[0].addresses;
     assert_eq!(*kinds, [vipward_core::AddressKind::Announced]);
@@ -514,7 +514,7 @@ fn secondary_addresses() {
         "\n[[groups]]\nname = \"b\"\npriority = {{ lb-b = 1, lb-a = 2 }}\naddresses = [{}]\n[cloud]",
         secondary("10.0.1.50")
     );
-    let text = with(address, &secondary("10.0.1.50")).replace("\n[cloud]", &again);
+    let text = config_with(address, &secondary("10.0.1.50")).replace("\n[cloud]", &again);
     let errors = bad(&text);
     assert!(errors[0].contains(":27: groups[1].addresses[0]: duplicate 10.0.1.50"), "{errors:?}");
     // and not while an elastic IP stays bound to it.
@@ -548,13 +548,13 @@ fn cloud_admin_and_telemetry() {
         ("log = \"json\"", "otlp_endpoint = \"x:1\"", "38: telemetry.otlp_endpoint: ", ""),
         ("/etc/vipward/cluster.key", "", "7: security.key_file: \"\" is no path", ""),
     ]);
-    let errors = bad(&with("listen = \"127.0.0.1:7401\"", &long));
+    let errors = bad(&config_with("listen = \"127.0.0.1:7401\"", &long));
     assert!(errors[0].contains(":34: admin.socket: has 108 bytes"), "{errors:?}");
 }
 
 #[test]
 fn all_errors_come_at_once_in_the_order_of_the_lines() {
-    let text = with("misses = 3", "mises = 3")
+    let text = config_with("misses = 3", "mises = 3")
         .replace("200ms", "1ms")
         .replace("lb-b = 100", "lb-x = 100")
         .replace("10.0.2.5:7400", "10.0.2.5")
@@ -576,16 +576,16 @@ fn all_errors_come_at_once_in_the_order_of_the_lines() {
 #[test]
 fn one_wrong_value_makes_no_further_errors() {
     // Given a node without a readable name, its priority is not blamed as well.
-    let errors = bad(&with("name = \"lb-b\"", "name = \"lb b\""));
+    let errors = bad(&config_with("name = \"lb-b\"", "name = \"lb b\""));
     assert_eq!(errors.len(), 1, "{errors:#?}");
-    let errors = bad(&with("lb-a = 200, lb-b = 100", "lb-a = 900"));
+    let errors = bad(&config_with("lb-a = 200, lb-b = 100", "lb-a = 900"));
     assert_eq!(errors.len(), 1, "{errors:#?}");
 }
 
 #[test]
 fn hostile_text_is_shown_short_and_escaped() {
     let long = "x".repeat(100_000);
-    let errors = bad(&with("web-prod", &format!("\\u001b[31m{long}")));
+    let errors = bad(&config_with("web-prod", &format!("\\u001b[31m{long}")));
     assert!(errors[0].len() < 300 && !errors[0].contains('\u{1b}'), "{}", errors[0]);
     let nested = format!("x = {}{}", "[".repeat(10_000), "]".repeat(10_000));
     assert!(!bad(&nested).is_empty());
@@ -604,7 +604,7 @@ fn files_that_cannot_be_read() {
     assert!(told(&file).contains("is larger than 1048576 bytes"));
     std::fs::write(&file, "").expect("a file");
     assert!(told(&file).contains("vipward.toml:1: nodes: is missing"));
-    std::fs::write(&file, GOOD).expect("a file");
+    std::fs::write(&file, VALID_CONFIG).expect("a file");
     assert!(load(&file).is_ok());
 }
 
@@ -619,7 +619,7 @@ fn what_cannot_be_compared() {
         ("commands = [\"nginx '-V\"]", "consistency.commands[0]: ", ""),
     ];
     for (text, start, end) in rows {
-        let errors = bad(&with("[limits]", &consistency(text)));
+        let errors = bad(&config_with("[limits]", &consistency(text)));
         let [error] = errors.as_slice() else { panic!("{text}: {errors:#?}") };
         assert!(error.contains(start) && error.contains(end), "{text}: {error}");
     }

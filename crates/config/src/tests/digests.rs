@@ -1,4 +1,4 @@
-//! What the digest counts, and what not.
+//! Which changes affect the digest.
 
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ fn what_each_node_may_have_for_itself_does_not_count() {
         ("64MiB", "128MiB"),
         ("log = \"json\"", "log = \"text\"\nlevel = \"debug\""),
     ] {
-        assert_eq!(digest(GOOD), digest(&with(old, new)), "{new}");
+        assert_eq!(digest(VALID_CONFIG), digest(&config_with(old, new)), "{new}");
     }
 }
 
@@ -33,12 +33,12 @@ fn spelling_and_written_defaults_do_not_count() {
         ),
         ("name = \"lb-b\"", "role = \"balancer\"\nname = 'lb-b'"),
     ] {
-        assert_eq!(digest(GOOD), digest(&with(old, new)), "{new}");
+        assert_eq!(digest(VALID_CONFIG), digest(&config_with(old, new)), "{new}");
     }
     let http = "http = \"http://127.0.0.1:80/healthz\"";
     assert_eq!(
-        digest(&with(http, "command = [\"a\", \"b c\"]")),
-        digest(&with(http, "command = \"a 'b c'\""))
+        digest(&config_with(http, "command = [\"a\", \"b c\"]")),
+        digest(&config_with(http, "command = \"a 'b c'\""))
     );
 }
 
@@ -57,21 +57,21 @@ fn everything_shared_counts() {
         ("fatal = true", "weight = 5"),
         ("[cloud]", "[consistency]\nlast_resort = true\n[cloud]"),
     ] {
-        assert_ne!(digest(GOOD), digest(&with(old, new)), "{new}");
+        assert_ne!(digest(VALID_CONFIG), digest(&config_with(old, new)), "{new}");
     }
 }
 
 /// A digest that changed for the same file would quarantine the nodes of a rolling upgrade.
 #[test]
 fn the_digest_of_a_known_file_stays() {
-    let shown = digest(GOOD).to_string();
+    let shown = digest(VALID_CONFIG).to_string();
     assert_eq!(shown, "sha256:a8e1fb881f1be99f743b6bc9ccaa51f4db12605ea1fe5792daddc220f74eee3a");
 }
 
-/// The tables of [`GOOD`], each as a header and its lines.
+/// The tables of [`VALID_CONFIG`], each as a header and its lines.
 fn tables() -> Vec<(String, Vec<String>)> {
     let mut tables = vec![(String::new(), Vec::new())];
-    for line in GOOD.lines() {
+    for line in VALID_CONFIG.lines() {
         if line.starts_with('[') {
             tables.push((line.to_owned(), Vec::new()));
         } else if let Some((_, lines)) = tables.last_mut() {
@@ -109,7 +109,7 @@ proptest! {
 
     #[test]
     fn order_and_comments_do_not_count(text in rewritten()) {
-        prop_assert_eq!(digest(&text), digest(GOOD));
+        prop_assert_eq!(digest(&text), digest(VALID_CONFIG));
     }
 }
 
@@ -118,7 +118,8 @@ fn the_order_of_groups_counts_for_the_first_keeps_the_reference() {
     let group = |name: &str| {
         format!("[[groups]]\nname = \"{name}\"\npriority = {{ lb-a = 1, lb-b = 2 }}\n")
     };
-    let file =
-        |first: &str, second: &str| with("[cloud]", &(group(first) + &group(second) + "[cloud]"));
+    let file = |first: &str, second: &str| {
+        config_with("[cloud]", &(group(first) + &group(second) + "[cloud]"))
+    };
     assert_ne!(digest(&file("x", "y")), digest(&file("y", "x")));
 }

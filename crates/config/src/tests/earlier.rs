@@ -1,9 +1,9 @@
-//! Files that were written for an earlier version: each key is still there, and takes what it took.
+//! Backward compatibility: every key of an earlier version still exists and accepts the same values.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use vipward_test_support::compat_fixtures::{earlier, lost};
+use vipward_test_support::compat_fixtures::{first_incompatibility, read_compat_fixture};
 
 use super::*;
 
@@ -11,7 +11,7 @@ use super::*;
 const FILES: [&str; 3] = ["config/witness.toml", "config/s3.toml", "config/dynamodb.toml"];
 
 fn schema_of_then() -> Value {
-    serde_json::from_str(&earlier("schema.json")).unwrap()
+    serde_json::from_str(&read_compat_fixture("schema.json")).unwrap()
 }
 
 #[test]
@@ -53,9 +53,9 @@ fn narrower(path: &str, old: &Value, new: &Value, faults: &mut Vec<String>) {
                     }
                 }
             }
-            "default" => {
-                faults.extend(lost(before, after).map(|it| format!("{path}: default{it}")))
-            }
+            "default" => faults.extend(
+                first_incompatibility(before, after).map(|it| format!("{path}: default{it}")),
+            ),
             "minimum" | "minLength" | "minItems" | "x-minimum" if size(after) <= size(before) => {}
             "maximum" | "maxLength" | "maxItems" | "x-maximum" if size(after) >= size(before) => {}
             _ if after == before => {}
@@ -86,14 +86,14 @@ fn choice(schema: &Value) -> &Value {
 
 fn size(bound: &Value) -> u128 {
     let Some(text) = bound.as_str() else { return bound.as_u64().unwrap().into() };
-    let bytes = text.parse::<leaf::Size>().map(|size| size.0.into());
+    let bytes = text.parse::<scalars::Size>().map(|size| size.0.into());
     bytes.unwrap_or_else(|_| vipward_sys::duration::parse(text).unwrap().as_nanos())
 }
 
 #[test]
 fn files_with_every_key_of_an_earlier_version_are_good() {
     let mut used = BTreeSet::new();
-    for text in FILES.map(earlier) {
+    for text in FILES.map(read_compat_fixture) {
         let warnings = good(&text).warnings;
         assert!(warnings.is_empty(), "{warnings:?}");
         keys_of_file("", &toml::from_str(&text).unwrap(), &mut used);

@@ -1,4 +1,4 @@
-//! Files without a fault, and what comes of them.
+//! Valid files, and the configurations that they produce.
 
 use std::time::Duration;
 
@@ -108,7 +108,7 @@ fn what_is_left_out_has_the_contracts_defaults() {
 #[test]
 fn the_core_gets_nodes_by_name_priorities_by_node_and_links_by_the_longer_side() {
     // Given a file whose nodes are not in order, and a witness with one link of two,
-    let text = with("name = \"lb-a\"", "name = \"lb-z\"").replace("lb-a =", "lb-z =");
+    let text = config_with("name = \"lb-a\"", "name = \"lb-z\"").replace("lb-a =", "lb-z =");
     let config = good(&text.replace("node = \"lb-a\"", "node = \"lb-z\""));
     let core = config.core("lb-z").expect("a node");
     let names: Vec<_> =
@@ -129,7 +129,7 @@ fn the_core_gets_nodes_by_name_priorities_by_node_and_links_by_the_longer_side()
 
 #[test]
 fn a_node_can_be_chosen_over_the_file() {
-    let config = good(GOOD).for_node("lb-b").expect("a node");
+    let config = good(VALID_CONFIG).for_node("lb-b").expect("a node");
     assert_eq!(config.node, NodeChoice::Named("lb-b".to_owned()));
     let error = config.for_node("lb-d").expect_err("no such node").to_string();
     assert!(error.contains("no node is named \"lb-d\""), "{error}");
@@ -139,7 +139,7 @@ fn a_node_can_be_chosen_over_the_file() {
 #[test]
 fn checks_of_every_kind() {
     let http = "http = \"http://127.0.0.1:80/healthz\"\n";
-    let kind = |line: &str| good(&with(http, line)).checks[0].kind.clone();
+    let kind = |line: &str| good(&config_with(http, line)).checks[0].kind.clone();
     let argv = |words: &[&str]| CheckKind::Command {
         argv: words.iter().map(|&word| word.to_owned()).collect(),
         remark: None,
@@ -167,8 +167,8 @@ fn checks_of_every_kind() {
     }
     assert_eq!(kind("process = \"/usr/sbin/nginx\"\n"), kind("process = \"nginx\"\n"));
     // The default time-out is never longer than the interval.
-    assert_eq!(good(GOOD).checks[0].timeout, Duration::from_millis(500));
-    let text = with("interval = \"1s\"", "interval = \"200ms\"\ngroups = [\"web\"]");
+    assert_eq!(good(VALID_CONFIG).checks[0].timeout, Duration::from_millis(500));
+    let text = config_with("interval = \"1s\"", "interval = \"200ms\"\ngroups = [\"web\"]");
     let check = &good(&text).checks[0];
     assert_eq!(check.timeout, Duration::from_millis(200));
     assert_eq!(check.groups, [GroupId(0)]);
@@ -177,7 +177,7 @@ fn checks_of_every_kind() {
 
 #[test]
 fn hooks_are_argvs_and_what_only_a_shell_does_is_a_warning() {
-    let text = with(
+    let text = config_with(
         "[limits]",
         "[hooks]\non_master = [[\"/bin/a\", \"b c\"], \"d 'e f' > g\"]\non_alarm = [\"a b\"]\n\
          on_backup = []\n[limits]",
@@ -187,16 +187,16 @@ fn hooks_are_argvs_and_what_only_a_shell_does_is_a_warning() {
     assert_eq!(config.hooks.on_master, [argv(&["/bin/a", "b c"]), argv(&["d", "e f", ">", "g"])]);
     assert_eq!(config.hooks.on_alarm, [argv(&["a", "b"])]);
     assert!(config.hooks.on_backup.is_empty() && config.hooks.on_holding.is_empty());
-    let warned: Vec<&str> = config.warnings.iter().map(Problem::path).collect();
+    let warned: Vec<&str> = config.warnings.iter().map(ConfigProblem::path).collect();
     assert_eq!(warned, ["hooks.on_master[1]"]);
-    assert_eq!(good(GOOD).hooks, Hooks::default());
+    assert_eq!(good(VALID_CONFIG).hooks, Hooks::default());
 }
 
 #[test]
 fn what_is_not_in_this_version_and_harmless_is_named() {
-    assert_eq!(warnings(GOOD), [""; 0]);
+    assert_eq!(warnings(VALID_CONFIG), [""; 0]);
     let one = |old: &str, new: &str, wanted: &str| {
-        let warnings = warnings(&with(old, new));
+        let warnings = warnings(&config_with(old, new));
         assert_eq!(warnings.len(), 1, "{warnings:#?}");
         assert!(warnings[0].starts_with(&format!("vipward.toml:{wanted}")), "{warnings:?}");
     };
@@ -207,7 +207,8 @@ fn what_is_not_in_this_version_and_harmless_is_named() {
     one("eipalloc-0abc", "eipalloc-0", allocation);
     assert!(
         warnings(
-            &with("fatal = true", "weight = 50").replace("[cloud]", "preempt = true\n[cloud]")
+            &config_with("fatal = true", "weight = 50")
+                .replace("[cloud]", "preempt = true\n[cloud]")
         )
         .is_empty()
     );
@@ -216,7 +217,7 @@ fn what_is_not_in_this_version_and_harmless_is_named() {
 #[test]
 fn a_secondary_address_with_and_without_its_interface() {
     // Given a group of both kinds,
-    let config = good(&with(
+    let config = good(&config_with(
         "\"eipalloc-0abc\" }]",
         "\"eipalloc-0abc\" }, { kind = \"secondary-ip\", ip = \"10.0.1.50\" }, \
          { kind = \"secondary-ip\", ip = \"10.0.1.51\", interface = \"eth1\" }]",
@@ -236,7 +237,7 @@ fn a_secondary_address_with_and_without_its_interface() {
 
 #[test]
 fn a_route_is_an_address_in_each_of_its_tables() {
-    let config = good(&with(
+    let config = good(&config_with(
         "\"eipalloc-0abc\" }]",
         "\"eipalloc-0abc\" }, { kind = \"route\", destination = \"172.31.255.1/32\", route_tables = \
          [\"rtb-1\", \"rtb-2\"] }, { kind = \"route\", destination = \"pl-0abc\", route_tables = \
@@ -263,7 +264,7 @@ fn a_route_is_an_address_in_each_of_its_tables() {
 #[test]
 fn an_address_that_a_program_moves() {
     let file = |more: &str| {
-        let with_ids = with("name = \"lb-a\"", "name = \"lb-a\"\ncloud_id = \"42\"")
+        let with_ids = config_with("name = \"lb-a\"", "name = \"lb-a\"\ncloud_id = \"42\"")
             .replace("name = \"lb-b\"", "name = \"lb-b\"\ncloud_id = \"43\"");
         let address = "{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }";
         let program = format!(
@@ -298,7 +299,8 @@ fn an_address_that_a_program_moves() {
 
 #[test]
 fn a_simulated_cloud_has_its_url() {
-    let config = good(&with("\"aws\"", "\"simulated\"\nendpoint_url = \"http://127.0.0.1:4566\""));
+    let config =
+        good(&config_with("\"aws\"", "\"simulated\"\nendpoint_url = \"http://127.0.0.1:4566\""));
     assert_eq!(config.cloud.endpoint_url(), Some("http://127.0.0.1:4566"));
     let endpoint_url = "http://127.0.0.1:4566".to_owned();
     assert_eq!(config.cloud.provider, Provider::Simulated { endpoint_url });
@@ -306,12 +308,13 @@ fn a_simulated_cloud_has_its_url() {
 
 #[test]
 fn an_arbiter_has_a_place_and_the_core_its_lease() {
-    let two = GOOD.replace(
+    let two = VALID_CONFIG.replace(
         "[[nodes]]\nname = \"witness\"\nrole = \"witness\"\nlinks = [\"10.0.2.5:7400\"]\n",
         "",
     );
-    let with = |keys: &str| good(&two.replace("[limits]", &format!("[arbiter]\n{keys}\n[limits]")));
-    let config = with("kind = \"s3\"\nbucket = \"web-prod\"");
+    let config_with =
+        |keys: &str| good(&two.replace("[limits]", &format!("[arbiter]\n{keys}\n[limits]")));
+    let config = config_with("kind = \"s3\"\nbucket = \"web-prod\"");
     let expected = Arbiter {
         store: ArbiterStore::S3 { bucket: "web-prod".to_owned() },
         lease: Duration::from_secs(5),
@@ -325,10 +328,11 @@ fn an_arbiter_has_a_place_and_the_core_its_lease() {
     // A written default is no other configuration, and another place is.
     assert_eq!(
         config.digest,
-        with("kind = \"s3\"\nbucket = \"web-prod\"\nlease = \"5000ms\"").digest
+        config_with("kind = \"s3\"\nbucket = \"web-prod\"\nlease = \"5000ms\"").digest
     );
-    assert_ne!(config.digest, with("kind = \"s3\"\nbucket = \"web-prod-2\"").digest);
-    let config = with("kind = \"dynamodb\"\ntable = \"vip_ward\"\nlease = \"2s\"\nprefix = \"x/\"");
+    assert_ne!(config.digest, config_with("kind = \"s3\"\nbucket = \"web-prod-2\"").digest);
+    let config =
+        config_with("kind = \"dynamodb\"\ntable = \"vip_ward\"\nlease = \"2s\"\nprefix = \"x/\"");
     let arbiter = config.arbiter.expect("an arbiter");
     assert_eq!(arbiter.store, ArbiterStore::DynamoDb { table: "vip_ward".to_owned() });
     assert_eq!((arbiter.lease, &*arbiter.prefix), (Duration::from_secs(2), "x/"));
@@ -337,21 +341,21 @@ fn an_arbiter_has_a_place_and_the_core_its_lease() {
 #[test]
 fn restarts_without_a_move_and_addresses_that_can_be_in_two_places() {
     let core = |text: &str| good(text).core("lb-a").expect("a node");
-    let config = core(GOOD);
+    let config = core(VALID_CONFIG);
     assert_eq!(config.on_stop, OnStop::Handover);
     assert_eq!(config.groups[0].on_isolation, OnIsolation::Hold);
-    let held = with("misses = 3", "on_stop = \"hold\"\nrestart_grace = \"1min\"");
+    let held = config_with("misses = 3", "on_stop = \"hold\"\nrestart_grace = \"1min\"");
     assert_eq!(warnings(&held), [""; 0]);
     let config = core(&held);
     assert_eq!((config.on_stop, config.restart_grace), (OnStop::Hold, Duration::from_secs(60)));
     // A group without addresses, whose master others follow by its answer,
     let address = "[{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }]";
-    let released = with(address, "[]\non_isolation = \"release\"");
+    let released = config_with(address, "[]\non_isolation = \"release\"");
     assert_eq!(warnings(&released), [""; 0]);
     assert_eq!(core(&released).groups[0].on_isolation, OnIsolation::Release);
     // and an address that EC2 has at one interface only, which is odd.
     let secondary = "[{ kind = \"secondary-ip\", ip = \"10.0.1.50\" }]\non_isolation = \"release\"";
-    let told = warnings(&with(address, secondary));
+    let told = warnings(&config_with(address, secondary));
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].contains("groups[0].on_isolation: in EC2 a secondary address"), "{told:?}");
 }
@@ -365,11 +369,11 @@ fn an_endpoint_and_a_region_that_cannot_be_meant_are_warned_of() {
         ("region = \"Ireland\"", "cloud.region", "look like \"eu-west-1\""),
         ("region = \"eu-west\"", "cloud.region", "look like"),
     ] {
-        let config = good(&with("provider = \"aws\"", line));
+        let config = good(&config_with("provider = \"aws\"", line));
         let [warning] = config.warnings.as_slice() else { panic!("{line}: {:?}", config.warnings) };
         assert_eq!(warning.path(), path);
         assert!(warning.message().contains(shown), "{}", warning.message());
     }
-    let config = good(&with("provider = \"aws\"", "region = \"us-gov-west-1 \""));
+    let config = good(&config_with("provider = \"aws\"", "region = \"us-gov-west-1 \""));
     assert_eq!((config.cloud.region.as_deref(), config.warnings.len()), (Some("us-gov-west-1"), 0));
 }

@@ -1,4 +1,4 @@
-//! `[lvs]`: who the directors are, and what is compared of them.
+//! `[lvs]`: the choice of directors, and the files that are compared.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use vipward_core::GroupId;
 use super::*;
 
 fn with_lvs(text: &str) -> String {
-    with("[limits]", &format!("[lvs]\n{text}\n[limits]"))
+    config_with("[limits]", &format!("[lvs]\n{text}\n[limits]"))
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn the_first_groups_two_nodes_are_the_directors() {
     assert!(config.scans(&config.nodes[0]) && !config.scans(&config.nodes[2]));
     let twice = "file = \"/etc/x\"\n[consistency]\nfiles = [\"/etc/x\"]";
     assert_eq!(good(&with_lvs(twice)).consistency.files, ["/etc/x"]);
-    assert_eq!(good(GOOD).lvs, None);
+    assert_eq!(good(VALID_CONFIG).lvs, None);
 }
 
 #[test]

@@ -1,16 +1,16 @@
-//! Files in, sentences out.
+//! Tests that parse configuration text and check the result or the error messages.
 
 mod bad;
 mod digests;
 mod earlier;
+mod effective_config;
 mod good;
+mod host_checks;
 mod lvs;
-mod machines;
 mod schemas;
-mod shown;
-mod slips;
+mod typos;
 
-use vipward_test_support::sample_config::{GOOD, with};
+use vipward_test_support::sample_config::{VALID_CONFIG, config_with};
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn fuzz_configurations() {
         let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         lines.collect::<Vec<_>>().join("\n")
     });
-    vipward_test_support::fuzz::vary(&samples, |text| {
+    vipward_test_support::fuzz::fuzz_parser(&samples, |text| {
         let text = String::from_utf8_lossy(text);
         if let Err(errors) = parse(&text, "vipward.toml") {
             let _ = errors.to_string();

@@ -106,7 +106,7 @@ fn the_contracts_example_has_no_key_that_the_schema_lacks() {
         .filter(|l| !l.ends_with("# refused"))
         .fold(String::new(), |text, line| text + line + "\n");
     let config = good(&kept);
-    let named: Vec<_> = config.warnings.iter().map(Problem::path).collect();
+    let named: Vec<_> = config.warnings.iter().map(ConfigProblem::path).collect();
     assert_eq!(named, ["checks[0].weight"]);
 }
 

@@ -1,18 +1,18 @@
-//! The kernel over netlink, for the edges that need it: links, addresses, tunnels.
+//! Netlink access to links, addresses, routes and tunnels.
 
-mod changes;
+mod client;
+mod monitor;
 mod request;
 mod routing;
-mod talk;
+mod snapshot;
 mod tunnel;
-mod view;
 
-pub use changes::Changes;
-pub use request::{Netlink, is, is_refusal};
+pub use client::NetlinkClient;
+pub use monitor::ChangeMonitor;
+pub use request::{Netlink, is_errno, is_permission_denied};
 pub use routing::{GatewayRoute, MarkedTable};
-pub use talk::Talk;
-pub use tunnel::{Tunnel, TunnelOptions, Way};
-pub use view::{Held, Link, View};
+pub use snapshot::{InterfaceAddress, Link, NetworkSnapshot};
+pub use tunnel::{Tunnel, TunnelEndpoints, TunnelOptions};
 
 /// The kernel answers within microseconds, unless something holds its lock.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);

@@ -20,7 +20,7 @@ use rustix::io::Errno;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Held, Link, REQUEST_TIMEOUT, View};
+use super::{InterfaceAddress, Link, NetworkSnapshot, REQUEST_TIMEOUT};
 
 /// How often a list is read if it keeps changing while it is read.
 const MAX_DUMP_ATTEMPTS: usize = 5;
@@ -47,21 +47,21 @@ impl Netlink {
     }
 
     /// All links and addresses.
-    pub async fn view(&self) -> io::Result<View> {
+    pub async fn snapshot(&self) -> io::Result<NetworkSnapshot> {
         let mut links = LinkMessage::default();
         links.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
         let mut messages = self.dump(RouteNetlinkMessage::GetLink(links)).await?;
         messages
             .extend(self.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default())).await?);
-        let mut view = View::default();
+        let mut snapshot = NetworkSnapshot::default();
         for message in &messages {
             if let RouteNetlinkMessage::NewLink(link) = message {
-                view.links.extend(Link::read(link));
+                snapshot.links.extend(Link::read(link));
             } else if let RouteNetlinkMessage::NewAddress(address) = message {
-                view.held.extend(Held::read(address));
+                snapshot.addresses.extend(InterfaceAddress::read(address));
             }
         }
-        Ok(view)
+        Ok(snapshot)
     }
 
     /// The link of that name, if there is one.
@@ -77,7 +77,12 @@ impl Netlink {
     /// Adds a host address that is never chosen as the source of other traffic: an IPv4 address gets the scope
     /// "host", and an IPv6 address is deprecated. An existing address is not an error. With a `lifetime`, the kernel
     /// removes the address after that time unless it is added again.
-    pub async fn add(&self, link: u32, ip: IpAddr, lifetime: Option<Duration>) -> io::Result<()> {
+    pub async fn add_address(
+        &self,
+        link: u32,
+        ip: IpAddr,
+        lifetime: Option<Duration>,
+    ) -> io::Result<()> {
         let mut request = self.handle.address().add(link, ip, if ip.is_ipv4() { 32 } else { 128 });
         let message = request.message_mut();
         message.attributes.retain(|it| !matches!(it, AddressAttribute::Broadcast(_)));
@@ -97,18 +102,19 @@ impl Netlink {
     }
 
     /// Removes an address. A missing address or link is not an error.
-    pub async fn remove(&self, address: Held) -> io::Result<()> {
+    pub async fn remove_address(&self, address: InterfaceAddress) -> io::Result<()> {
         let mut adding = self.handle.address().add(address.link, address.ip, address.prefix);
         let request = self.handle.address().del(adding.message_mut().clone());
         ignoring(&[Errno::ADDRNOTAVAIL, Errno::NODEV], self.execute(request.execute()).await)
     }
 
     /// Whether this process may change addresses, tested by removing one from a link that does not exist.
-    pub async fn may_change(&self) -> io::Result<bool> {
-        let nowhere = Held { link: 0, ip: [127, 0, 0, 1].into(), prefix: 32, secondary: false };
-        match self.remove(nowhere).await {
+    pub async fn can_change_addresses(&self) -> io::Result<bool> {
+        let nowhere =
+            InterfaceAddress { link: 0, ip: [127, 0, 0, 1].into(), prefix: 32, secondary: false };
+        match self.remove_address(nowhere).await {
             Ok(()) => Ok(true),
-            Err(error) if is_refusal(&error) => Ok(false),
+            Err(error) if is_permission_denied(&error) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -157,17 +163,17 @@ impl Netlink {
 /// Turns the given errors into the default value.
 pub(super) fn ignoring<T: Default>(errnos: &[Errno], result: io::Result<T>) -> io::Result<T> {
     match result {
-        Err(error) if errnos.iter().any(|errno| is(&error, *errno)) => Ok(T::default()),
+        Err(error) if errnos.iter().any(|errno| is_errno(&error, *errno)) => Ok(T::default()),
         result => result,
     }
 }
 
 /// Whether the kernel returned that error.
-pub fn is(error: &io::Error, errno: Errno) -> bool {
+pub fn is_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno.raw_os_error())
 }
 
 /// Whether the kernel denied the request for lack of permission.
-pub fn is_refusal(error: &io::Error) -> bool {
-    is(error, Errno::PERM) || is(error, Errno::ACCESS)
+pub fn is_permission_denied(error: &io::Error) -> bool {
+    is_errno(error, Errno::PERM) || is_errno(error, Errno::ACCESS)
 }

@@ -43,7 +43,7 @@ fn route() -> RouteMessageBuilder<Ipv4Addr> {
 
 impl Netlink {
     /// The index of the link by which a packet from `from` to `to` would leave; `None` if there is no route.
-    pub async fn way_out(&self, from: Ipv4Addr, to: Ipv4Addr) -> io::Result<Option<u32>> {
+    pub async fn egress_link(&self, from: Ipv4Addr, to: Ipv4Addr) -> io::Result<Option<u32>> {
         let query = route().source_prefix(from, 32).destination_prefix(to, 32);
         Ok(self.look_up(query.build()).await?.iter().find_map(output_link))
     }
@@ -138,15 +138,15 @@ fn output_link(attribute: &RouteAttribute) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::namespace::{ip, isolated, pair};
+    use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
-    use super::super::{TunnelOptions, Way};
+    use super::super::{TunnelEndpoints, TunnelOptions};
     use super::*;
 
     #[test]
     fn marked_packets_go_through_the_tunnel_until_the_table_is_removed() {
         isolated(None, async {
-            pair("eth0", "peer0");
+            veth_pair("eth0", "peer0");
             ip("addr add 10.0.1.10/24 dev eth0");
             let (netlink, outside) = (Netlink::open().unwrap(), Ipv4Addr::new(192, 0, 2, 1));
             assert_eq!(netlink.gateway_route(outside).await.unwrap(), None);
@@ -160,11 +160,15 @@ mod tests {
             };
             assert_eq!(netlink.gateway_route(outside).await.unwrap(), Some(route));
 
-            let way = Way { from: source.into(), to: peer.into(), port: 7601 };
+            let endpoints = TunnelEndpoints { from: source.into(), to: peer.into(), port: 7601 };
             let options = TunnelOptions { mac: [2, 0, 0, 0, 0, 1], mtu: 1500 };
-            let link = netlink.make_tunnel("tunnel0", 7601, way, Some(options)).await.unwrap();
-            assert_eq!(netlink.tunnel("tunnel0", 7601).await.unwrap().unwrap().way, Some(way));
-            assert_eq!(netlink.tunnel("tunnel0", 7400).await.unwrap().unwrap().way, None);
+            let link =
+                netlink.create_tunnel("tunnel0", 7601, endpoints, Some(options)).await.unwrap();
+            assert_eq!(
+                netlink.tunnel("tunnel0", 7601).await.unwrap().unwrap().endpoints,
+                Some(endpoints)
+            );
+            assert_eq!(netlink.tunnel("tunnel0", 7400).await.unwrap().unwrap().endpoints, None);
             assert!(ip("-d link show tunnel0").contains("nolearning"));
             netlink.set_neighbour(link, peer, [2, 0, 0, 0, 0, 2]).await.unwrap();
             assert!(ip("neigh show dev tunnel0").contains("02:00:00:00:00:02 PERMANENT"));

@@ -1,4 +1,4 @@
-//! A tunnel to one other machine: VXLAN over UDP, which clouds carry where they drop multicast.
+//! Point-to-point VXLAN tunnels. They use unicast UDP, so they work in clouds that drop multicast.
 
 use std::io;
 use std::net::IpAddr;
@@ -23,22 +23,27 @@ pub struct TunnelOptions {
     pub mtu: u32,
 }
 
-/// From where to where a tunnel leads.
+/// The outer addresses and port of a tunnel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Way {
+pub struct TunnelEndpoints {
+    /// The local address.
     pub from: IpAddr,
+    /// The remote address.
     pub to: IpAddr,
+    /// The destination UDP port.
     pub port: u16,
 }
 
-/// A link that has the name of a tunnel.
+/// A link found under a tunnel's name. It may have been created by another program.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Tunnel {
+    /// The link's index.
     pub index: u32,
-    /// What was written on it since it was made.
+    /// The link's alias, as set by [`Netlink::set_label`]; empty if it has none.
     pub label: String,
-    /// `None`: it is none of ours.
-    pub way: Option<Way>,
+    /// The endpoints; `None` if the link is not one of vipward's tunnels.
+    pub endpoints: Option<TunnelEndpoints>,
+    /// Whether the link is administratively up.
     pub up: bool,
 }
 
@@ -50,19 +55,19 @@ impl Netlink {
 
     /// Creates a tunnel, brings it up, and returns its link index. It gets no address of its own, through which
     /// anyone who can send into the tunnel could reach this host's services.
-    pub async fn make_tunnel(
+    pub async fn create_tunnel(
         &self,
         name: &str,
         vni: u32,
-        way: Way,
+        endpoints: TunnelEndpoints,
         options: Option<TunnelOptions>,
     ) -> io::Result<u32> {
-        let link = LinkVxlan::new(name, vni).port(way.port);
-        let link = match way.from {
+        let link = LinkVxlan::new(name, vni).port(endpoints.port);
+        let link = match endpoints.from {
             IpAddr::V4(ip) => link.local(ip),
             IpAddr::V6(ip) => link.local6(ip),
         };
-        let mut link = match way.to {
+        let mut link = match endpoints.to {
             IpAddr::V4(ip) => link.remote(ip),
             IpAddr::V6(ip) => link.remote6(ip),
         };
@@ -85,9 +90,9 @@ impl Netlink {
         self.execute(self.handle.link().set(change.build()).execute()).await
     }
 
-    /// Lets the check of source addresses on a link heed marks: what comes by it for a marked way passes. The same as
-    /// its sysctl `src_valid_mark`, which a service whose /proc/sys is read-only cannot write.
-    pub async fn check_marked_sources(&self, link: u32) -> io::Result<()> {
+    /// Makes reverse path filtering on a link take firewall marks into account. Equivalent to the link's
+    /// `src_valid_mark` sysctl, which a service with a read-only `/proc/sys` cannot write.
+    pub async fn enable_src_valid_mark(&self, link: u32) -> io::Result<()> {
         const NESTED: u16 = 1 << 15;
         let nested = |kind: u16, inside: &[u8]| {
             let length = u16::try_from(inside.len() + 4).unwrap_or(u16::MAX);
@@ -100,12 +105,12 @@ impl Netlink {
         self.set(LinkUnspec::new_with_index(link).append_extra_attribute(attribute)).await
     }
 
-    /// Writes something on it, which goes with it.
-    pub async fn label(&self, link: u32, label: &str) -> io::Result<()> {
+    /// Sets a link's alias, which lasts as long as the link.
+    pub async fn set_label(&self, link: u32, label: &str) -> io::Result<()> {
         self.set(LinkUnspec::new_with_index(link).alias(label)).await
     }
 
-    /// Removes it. That it is gone already is no error.
+    /// Removes a tunnel. A missing link is not an error.
     pub async fn remove_tunnel(&self, link: u32) -> io::Result<()> {
         ignoring(&[Errno::NODEV], self.execute(self.handle.link().del(link).execute()).await)
     }
@@ -125,13 +130,13 @@ impl Tunnel {
         Self {
             index: header.index,
             label: label.unwrap_or_default(),
-            way: info.and_then(|data| way(data, vni)),
+            endpoints: info.and_then(|data| endpoints(data, vni)),
             up: header.flags.contains(LinkFlags::Up),
         }
     }
 }
 
-fn way(data: &[InfoVxlan], vni: u32) -> Option<Way> {
+fn endpoints(data: &[InfoVxlan], vni: u32) -> Option<TunnelEndpoints> {
     let (mut from, mut to, mut port) = (None, None, None);
     if !data.contains(&InfoVxlan::Id(vni)) {
         return None;
@@ -149,5 +154,5 @@ fn way(data: &[InfoVxlan], vni: u32) -> Option<Way> {
             port = Some(*number);
         }
     }
-    Some(Way { from: from?, to: to?, port: port? })
+    Some(TunnelEndpoints { from: from?, to: to?, port: port? })
 }

@@ -1,5 +1,4 @@
-//! Whether this machine shuts down, as systemd says by D-Bus: a daemon that is stopped then does
-//! not come back soon.
+//! Asks systemd whether the host is shutting down, in which case a stopped daemon will not return soon.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,34 +7,38 @@ use tokio::time::timeout;
 
 use super::bus::{Bus, BusError, system_bus};
 
-/// `systemctl is-system-running` (systemctl(1)); "stopping" as soon as `shutdown.target` is queued.
-const STATE: &str = "SystemState";
-const MANAGER: &str = "org.freedesktop.systemd1.Manager";
+/// The property behind `systemctl is-system-running`. It is "stopping" as soon as `shutdown.target` is queued.
+const STATE_PROPERTY: &str = "SystemState";
+const MANAGER_INTERFACE: &str = "org.freedesktop.systemd1.Manager";
 const STOPPING: &str = "stopping";
-/// There exactly where systemd is the system's manager (`sd_booted`(3)).
-const BOOTED: &str = "/run/systemd/system";
-/// A bus that lives answers within milliseconds, also on a busy machine.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// This directory exists if and only if systemd is the init system (`sd_booted`(3)).
+const RUNTIME_DIRECTORY: &str = "/run/systemd/system";
+/// A working bus responds within milliseconds, even on a busy host.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether the machine shuts down. Where systemd does not answer, though it runs, that is supposed:
-/// a handover too many costs less than a place that is kept for nobody. Without systemd nothing
-/// tells.
-pub async fn shuts_down() -> bool {
-    let is = ask(&system_bus(), Path::new(BOOTED).exists()).await;
-    if is {
+/// Whether the host is shutting down; `false` without systemd.
+///
+/// If systemd is running but does not respond, a shutdown is assumed: an unnecessary switchover costs less than
+/// reserving the master role for a node that does not return.
+pub async fn is_shutting_down() -> bool {
+    let stopping = query_shutdown(&system_bus(), Path::new(RUNTIME_DIRECTORY).exists()).await;
+    if stopping {
         tracing::info!("the machine shuts down, or systemd does not say that it does not");
     }
-    is
+    stopping
 }
 
-async fn ask(bus: &Path, booted: bool) -> bool {
+async fn query_shutdown(bus: &Path, booted: bool) -> bool {
     if !booted && !bus.exists() {
         return false;
     }
     let state = async {
-        Bus::connect(bus).await?.property("/org/freedesktop/systemd1", MANAGER, STATE).await
+        Bus::connect(bus)
+            .await?
+            .property("/org/freedesktop/systemd1", MANAGER_INTERFACE, STATE_PROPERTY)
+            .await
     };
-    match timeout(PATIENCE, state).await {
+    match timeout(QUERY_TIMEOUT, state).await {
         Ok(Ok(state)) => state == STOPPING,
         Ok(Err(error @ BusError::Refused { .. })) if !booted => {
             tracing::debug!(%error, "no systemd on this bus");
@@ -59,7 +62,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("bus");
         let bus = fake_bus::serve(&path, move |_, _| state.unwrap_or(Reply::Silence));
-        let told = ask(&path, booted).await;
+        let told = query_shutdown(&path, booted).await;
         bus.abort();
         told
     }
@@ -81,7 +84,7 @@ mod tests {
             assert_eq!(told(says, booted).await, expected, "{booted}");
         }
         let nowhere = Path::new("/nonexistent/bus");
-        assert!(ask(nowhere, true).await);
-        assert!(!ask(nowhere, false).await);
+        assert!(query_shutdown(nowhere, true).await);
+        assert!(!query_shutdown(nowhere, false).await);
     }
 }

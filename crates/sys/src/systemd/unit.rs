@@ -1,4 +1,4 @@
-//! Whether a systemd unit is active, as systemd says by D-Bus.
+//! Checks over D-Bus whether a systemd unit is active.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +22,7 @@ pub enum UnitError {
     Bus(#[from] BusError),
 }
 
-/// A unit, and the connection that is kept from run to run.
+/// A health check of one systemd unit. It reuses its bus connection between runs.
 pub struct UnitCheck {
     system_bus: PathBuf,
     object: String,
@@ -35,7 +35,7 @@ impl UnitCheck {
         Self { system_bus: system_bus.to_owned(), object: object(name), bus: None }
     }
 
-    /// Passes where `systemctl is-active` does.
+    /// Succeeds if `systemctl is-active` would.
     pub async fn run(&mut self) -> Result<(), UnitError> {
         let active = self.property("ActiveState").await?;
         if matches!(active.as_str(), "active" | "reloading" | "refreshing") {

@@ -1,4 +1,4 @@
-//! One way to ask the kernel, whatever is spoken over netlink: with a deadline.
+//! A request-response client for any netlink protocol, with a timeout.
 
 use std::fmt::Debug;
 use std::io;
@@ -13,8 +13,8 @@ use netlink_proto::{ConnectionHandle, new_connection};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A netlink socket for requests.
-pub struct Talk<T>
+/// A netlink socket that exchanges messages of type `T` with the kernel.
+pub struct NetlinkClient<T>
 where
     T: Debug + NetlinkSerializable,
 {
@@ -22,10 +22,11 @@ where
     _connection: AbortOnDropHandle<()>,
 }
 
-impl<T> Talk<T>
+impl<T> NetlinkClient<T>
 where
     T: Debug + NetlinkSerializable + NetlinkDeserializable + Send + Unpin + 'static,
 {
+    /// Opens a socket for `protocol`, such as `NETLINK_GENERIC`. Requires a Tokio runtime.
     pub fn open(protocol: isize) -> io::Result<Self> {
         let (mut connection, handle, _) = new_connection(protocol)?;
         // The last message tells a whole answer from one that a broken connection cut off.
@@ -34,22 +35,22 @@ where
         Ok(Self { handle, _connection: AbortOnDropHandle::new(tokio::spawn(connection)) })
     }
 
-    /// Sends a request and returns its replies.
-    pub async fn ask(&self, question: T, flags: u16) -> io::Result<Vec<T>> {
-        let asked = timeout(super::REQUEST_TIMEOUT, self.ask_on(question, flags)).await;
-        asked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    /// Sends a request with `flags` in addition to `NLM_F_REQUEST`, and returns its replies.
+    pub async fn request(&self, message: T, flags: u16) -> io::Result<Vec<T>> {
+        let result = timeout(super::REQUEST_TIMEOUT, self.exchange(message, flags)).await;
+        result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    async fn ask_on(&self, question: T, flags: u16) -> io::Result<Vec<T>> {
+    async fn exchange(&self, message: T, flags: u16) -> io::Result<Vec<T>> {
         let mut header = NetlinkHeader::default();
         header.flags = NLM_F_REQUEST | flags;
-        let request = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(question));
+        let request = NetlinkMessage::new(header, NetlinkPayload::InnerMessage(message));
         let kernel = SocketAddr::new(0, 0);
-        let answers = self.handle.request(request, kernel);
-        let mut answers = answers.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+        let replies = self.handle.request(request, kernel);
+        let mut replies = replies.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         let mut all = Vec::new();
-        while let Some(answer) = answers.next().await {
-            match answer.payload {
+        while let Some(reply) = replies.next().await {
+            match reply.payload {
                 NetlinkPayload::InnerMessage(message) => all.push(message),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
                 NetlinkPayload::Done(done) if done.code < 0 => {

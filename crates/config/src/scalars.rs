@@ -1,4 +1,4 @@
-//! Single values of the file: durations, sizes, commands, and the kinds of string.
+//! Scalar values of the configuration file: durations, sizes, percentages, commands and constrained strings.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,7 +11,12 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use vipward_sys::duration;
 
-/// What a string must be, beyond a string. Stands in the schema as `x-kind`.
+/// A scalar value is malformed. The message has no subject: it is meant to follow the quoted value.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{0}")]
+pub struct ScalarError(pub(super) String);
+
+/// The format that a string must have. It appears in the schema as `x-kind`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Kind {
@@ -34,7 +39,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// What is wrong with `text`, as the end of a sentence, or nothing.
+    /// Checks that `text` has this format. The error is a message that follows the quoted value.
     pub(super) fn fault(self, text: &str) -> Result<(), String> {
         match self {
             Self::Name if is_name(text) => Ok(()),
@@ -47,16 +52,16 @@ impl Kind {
             Self::Url => url_fault(text),
             Self::Socket => socket_fault(text),
             Self::Ip => text.parse::<IpAddr>().map(drop).map_err(|_| "is no IP address".to_owned()),
-            Self::Duration => text.parse::<Span>().map(drop),
+            Self::Duration => text.parse::<HumanDuration>().map(drop),
             Self::Size => text.parse::<Size>().map(drop),
             Self::InstanceId => id_fault(text, "i-"),
             Self::InterfaceId => id_fault(text, "eni-"),
             Self::AllocationId => id_fault(text, "eipalloc-"),
             Self::RouteTableId => id_fault(text, "rtb-"),
-            Self::Destination => text.parse::<Destination>().map(drop),
+            Self::Destination => Destination::parse(text).map(drop),
             Self::Word => word_fault(text),
-            Self::Share => text.parse::<Share>().map(drop),
-            Self::Window => text.parse::<Window>().map(drop),
+            Self::Share => text.parse::<Percentage>().map(drop),
+            Self::Window => text.parse::<Window>().map(drop).map_err(|error| error.0),
             Self::StatusPage if text.starts_with("unix:/") => Ok(()),
             Self::StatusPage if text.starts_with("http://") => url_fault(text),
             Self::StatusPage => {
@@ -68,8 +73,8 @@ impl Kind {
     }
 }
 
-/// What of a URL is not used, as the end of a sentence: earlier versions started with it.
-pub(super) fn url_remark(text: &str) -> Option<&'static str> {
+/// A warning about an ignored part of a URL. It is not an error, because earlier versions accepted such URLs.
+pub(super) fn url_warning(text: &str) -> Option<&'static str> {
     let url = text.parse::<hyper::Uri>().ok()?;
     let authority = url.authority()?.as_str();
     let (user, place) =
@@ -152,17 +157,17 @@ fn word_fault(text: &str) -> Result<(), String> {
     }
 }
 
-/// Where a route leads to, as EC2 knows it in a route table.
+/// The destination of a route in a VPC route table.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Destination {
-    /// The addresses of a prefix; a single one as a /32.
+    /// An IPv4 prefix. A single address is written as a /32.
     Prefix(Ipv4Net),
-    /// Those of a managed prefix list, by its id.
+    /// The ID of a managed prefix list.
     PrefixList(String),
 }
 
 impl Destination {
-    /// The address, if it is a single one.
+    /// The address, if the destination is a /32.
     #[must_use]
     pub fn host(&self) -> Option<Ipv4Addr> {
         match self {
@@ -173,9 +178,15 @@ impl Destination {
 }
 
 impl FromStr for Destination {
-    type Err = String;
+    type Err = ScalarError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ScalarError> {
+        Self::parse(text).map_err(ScalarError)
+    }
+}
+
+impl Destination {
+    fn parse(text: &str) -> Result<Self, String> {
         if text.starts_with("pl-") {
             return id_fault(text, "pl-").map(|()| Self::PrefixList(text.to_owned()));
         }
@@ -216,9 +227,9 @@ pub(super) use super::window::Window;
 
 /// A duration, written like "200ms", "1m 30s".
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Span(pub Duration);
+pub(super) struct HumanDuration(pub Duration);
 
-impl Span {
+impl HumanDuration {
     pub(super) const fn from_millis(millis: u64) -> Self {
         Self(Duration::from_millis(millis))
     }
@@ -228,7 +239,7 @@ impl Span {
     }
 }
 
-impl FromStr for Span {
+impl FromStr for HumanDuration {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -239,7 +250,7 @@ impl FromStr for Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         humantime::format_duration(self.0).fmt(f)
     }
@@ -247,9 +258,9 @@ impl fmt::Display for Span {
 
 /// A share in thousandths, written like "95%".
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Share(pub u16);
+pub(super) struct Percentage(pub u16);
 
-impl FromStr for Share {
+impl FromStr for Percentage {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -268,23 +279,23 @@ impl FromStr for Share {
     }
 }
 
-/// A share from 0 to 1, written like "95%".
+/// Parses a percentage such as "95%" into a fraction from 0 to 1.
 ///
 /// # Errors
 ///
-/// The end of a sentence.
-pub fn share(text: &str) -> Result<f64, String> {
-    text.parse().map(Share::of_one)
+/// [`ScalarError`] unless the text is a percentage from 0.1% to 100% with at most one decimal.
+pub fn parse_percentage(text: &str) -> Result<f64, ScalarError> {
+    text.parse().map(Percentage::fraction).map_err(ScalarError)
 }
 
-impl Share {
-    /// From 0 to 1.
-    pub(super) fn of_one(self) -> f64 {
+impl Percentage {
+    /// The value as a fraction from 0 to 1.
+    pub(super) fn fraction(self) -> f64 {
         f64::from(self.0) / 1_000.0
     }
 }
 
-impl fmt::Display for Share {
+impl fmt::Display for Percentage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.0 / 10, self.0 % 10) {
             (whole, 0) => write!(f, "{whole}%"),
@@ -336,8 +347,8 @@ impl fmt::Display for Size {
     }
 }
 
-/// Both are strings in the file; serialising gives each value one spelling.
-macro_rules! string_leaf {
+/// Implements serde and the schema for a type that is a string in the file. Serializing normalizes the spelling.
+macro_rules! string_scalar {
     ($type:ident, $kind:expr, $pattern:literal) => {
         impl<'de> Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -367,10 +378,10 @@ macro_rules! string_leaf {
         }
     };
 }
-string_leaf!(Span, Kind::Duration, "^[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*$");
-string_leaf!(Share, Kind::Share, "^[0-9]+(\\.[0-9])? *%$");
-string_leaf!(Window, Kind::Window, "^([A-Za-z.,]+ +)?[0-9:]+ *- *[0-9:]+$");
-string_leaf!(Size, Kind::Size, "^[0-9]+ *([KMG]iB|[kMG]?B)$");
+string_scalar!(HumanDuration, Kind::Duration, "^[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*$");
+string_scalar!(Percentage, Kind::Share, "^[0-9]+(\\.[0-9])? *%$");
+string_scalar!(Window, Kind::Window, "^([A-Za-z.,]+ +)?[0-9:]+ *- *[0-9:]+$");
+string_scalar!(Size, Kind::Size, "^[0-9]+ *([KMG]iB|[kMG]?B)$");
 
 /// A command: its arguments, or one string to be split into them as a shell would, without any
 /// expansion.

@@ -1,36 +1,36 @@
-//! Rules of `[prevention]`: which signals there are, and what can be said of each.
+//! Validates `[prevention]`: signal names and rule overrides.
 
-use super::super::problem::{Findings, did_you_mean};
+use super::super::problem::{Diagnostics, did_you_mean};
 use super::super::raw::{RawPrevention, RawPreventionMode, RawSignal};
 use super::super::typed::{Prevention, PreventionMode};
-use crate::prevention::{Adjustment, Rules, Signal};
+use crate::prevention::{RuleOverride, Signal, SignalRules};
 
-pub(super) fn prevention(raw: &RawPrevention, findings: &mut Findings) -> Prevention {
-    let (mut rules, mut named) = (Rules::default(), Vec::new());
+pub(super) fn prevention(raw: &RawPrevention, diagnostics: &mut Diagnostics) -> Prevention {
+    let (mut rules, mut named) = (SignalRules::default(), Vec::new());
     for (name, said) in &raw.signals {
         let path = format!("prevention.signals.{name}");
-        let Some(signal) = Signal::named(name) else {
+        let Some(signal) = Signal::from_name(name) else {
             let names = Signal::ALL.map(Signal::as_str);
             let hint = did_you_mean(name, names);
             let known =
                 if hint.is_empty() { format!("; known are {}", names.join(", ")) } else { hint };
-            findings.error(&path, format!("there is no signal of that name{known}"));
+            diagnostics.error(&path, format!("there is no signal of that name{known}"));
             continue;
         };
         let change = match said {
             RawSignal::Word(word) if word == "off" => {
-                Adjustment { off: true, ..Adjustment::default() }
+                RuleOverride { off: true, ..RuleOverride::default() }
             }
             RawSignal::Word(word) => {
-                findings.error(
+                diagnostics.error(
                     &path,
                     format!("must be \"off\" or a table like {{ level = \"95%\" }}, not {word:?}"),
                 );
                 continue;
             }
-            RawSignal::Rule(rule) => Adjustment {
+            RawSignal::Rule(rule) => RuleOverride {
                 off: false,
-                level: rule.level.map(|level| level.of_one()),
+                level: rule.level.map(|level| level.fraction()),
                 hold: rule.hold.map(|hold| hold.0),
                 moves: rule.moves,
             },
@@ -39,17 +39,17 @@ pub(super) fn prevention(raw: &RawPrevention, findings: &mut Findings) -> Preven
             named.push(signal);
         }
         if let Err(fault) = rules.adjust(signal, &change) {
-            findings.error(&path, fault);
+            diagnostics.error(&path, fault.to_string());
         }
     }
     if raw.connections.is_some() && raw.balancer.is_none() {
-        findings.warn(
+        diagnostics.warn(
             "prevention.connections",
             "has no effect without prevention.balancer: say where Nginx tells of its connections",
         );
     }
     let balancer = raw.balancer.as_deref().map(str::parse).transpose().unwrap_or_else(|error| {
-        findings.warn("prevention.balancer", format!("has no effect: {error}"));
+        diagnostics.warn("prevention.balancer", format!("has no effect: {error}"));
         None
     });
     Prevention {

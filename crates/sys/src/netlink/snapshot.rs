@@ -1,4 +1,4 @@
-//! What the kernel has, as far as anybody here asks.
+//! The kernel's links and addresses, reduced to the attributes that vipward uses.
 
 use std::net::IpAddr;
 
@@ -7,38 +7,46 @@ use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMe
 
 /// The kernel's links and addresses at one moment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct View {
+pub struct NetworkSnapshot {
+    /// All network interfaces.
     pub links: Vec<Link>,
-    pub held: Vec<Held>,
+    /// The addresses of all interfaces.
+    pub addresses: Vec<InterfaceAddress>,
 }
 
 /// A network interface.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Link {
+    /// The interface's index.
     pub index: u32,
+    /// The interface's name, such as `eth0`.
     pub name: String,
-    /// Of an Ethernet interface; another kind speaks no ARP.
+    /// The MAC address; `None` unless this is an Ethernet interface, since other kinds do not use ARP.
     pub mac: Option<[u8; 6]>,
-    /// Up, and its lower layer can pass packets.
+    /// Whether the interface is up and its lower layer can pass packets.
     pub running: bool,
+    /// Whether this is a loopback interface.
     pub loopback: bool,
-    /// A port of a bridge or a bond, which has the addresses in its place.
+    /// Whether this is a port of a bridge or bond. Addresses then belong on the bridge or bond.
     pub port: bool,
 }
 
-/// An address that a link has.
+/// An IP address that is configured on an interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Held {
+pub struct InterfaceAddress {
+    /// The interface's index.
     pub link: u32,
+    /// The address.
     pub ip: IpAddr,
+    /// The prefix length in bits.
     pub prefix: u8,
-    /// Of IPv4, whether it goes when the first address of its subnet goes.
+    /// Whether this is a secondary IPv4 address, which is removed together with its subnet's primary address.
     pub secondary: bool,
 }
 
-impl Held {
-    /// Whether `other` is of the subnet of this address, and of its link.
-    pub fn subnet_has(&self, other: &Self) -> bool {
+impl InterfaceAddress {
+    /// Whether `other` is on the same interface and in the same subnet, with the same prefix length.
+    pub fn shares_subnet(&self, other: &Self) -> bool {
         let ignored = |bits: u32| bits - u32::from(self.prefix).min(bits);
         let same = match (self.ip, other.ip) {
             (IpAddr::V4(own), IpAddr::V4(other)) => {
@@ -75,7 +83,7 @@ impl Link {
     }
 }
 
-impl Held {
+impl InterfaceAddress {
     pub(super) fn read(message: &AddressMessage) -> Option<Self> {
         let AddressMessage { header, attributes, .. } = message;
         // Of IPv4 `Address` is the other end's where a link has two; IPv6 has nothing else.
@@ -104,27 +112,31 @@ mod tests {
 
     #[test]
     fn a_subnet_is_of_one_link_and_one_prefix() {
-        let held = |link, ip: [u8; 4], prefix| Held {
+        let addresses = |link, ip: [u8; 4], prefix| InterfaceAddress {
             link,
             ip: IpAddr::from(ip),
             prefix,
             secondary: false,
         };
-        let first = held(2, [10, 0, 1, 10], 24);
+        let first = addresses(2, [10, 0, 1, 10], 24);
         for (other, expected) in [
-            (held(2, [10, 0, 1, 50], 24), true),
-            (held(2, [10, 0, 2, 50], 24), false),
-            (held(2, [10, 0, 1, 50], 32), false),
-            (held(3, [10, 0, 1, 50], 24), false),
+            (addresses(2, [10, 0, 1, 50], 24), true),
+            (addresses(2, [10, 0, 2, 50], 24), false),
+            (addresses(2, [10, 0, 1, 50], 32), false),
+            (addresses(3, [10, 0, 1, 50], 24), false),
         ] {
-            assert_eq!(first.subnet_has(&other), expected, "{other:?}");
+            assert_eq!(first.shares_subnet(&other), expected, "{other:?}");
         }
-        assert!(held(2, [10, 0, 1, 50], 0).subnet_has(&held(2, [192, 0, 2, 1], 0)));
-        let ipv6 =
-            |ip: &str, prefix| Held { link: 2, ip: ip.parse().unwrap(), prefix, secondary: false };
-        assert!(ipv6("2001:db8::10", 64).subnet_has(&ipv6("2001:db8::60", 64)));
-        assert!(!ipv6("2001:db8::10", 64).subnet_has(&ipv6("2001:db8:1::60", 64)));
-        assert!(ipv6("2001:db8::10", 0).subnet_has(&ipv6("fd00::1", 0)));
-        assert!(!ipv6("::a00:10a", 24).subnet_has(&held(2, [10, 0, 1, 10], 24)));
+        assert!(addresses(2, [10, 0, 1, 50], 0).shares_subnet(&addresses(2, [192, 0, 2, 1], 0)));
+        let ipv6 = |ip: &str, prefix| InterfaceAddress {
+            link: 2,
+            ip: ip.parse().unwrap(),
+            prefix,
+            secondary: false,
+        };
+        assert!(ipv6("2001:db8::10", 64).shares_subnet(&ipv6("2001:db8::60", 64)));
+        assert!(!ipv6("2001:db8::10", 64).shares_subnet(&ipv6("2001:db8:1::60", 64)));
+        assert!(ipv6("2001:db8::10", 0).shares_subnet(&ipv6("fd00::1", 0)));
+        assert!(!ipv6("::a00:10a", 24).shares_subnet(&addresses(2, [10, 0, 1, 10], 24)));
     }
 }

@@ -1,4 +1,4 @@
-//! What only the machine itself can tell: its name, its files and its ports.
+//! Checks of the configuration against the local host: its identity, files, addresses and ports.
 
 use std::fmt;
 use std::fs;
@@ -7,27 +7,27 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::problem::Problem;
+use super::problem::ConfigProblem;
 use super::typed::{Config, Node};
 
-/// This machine's hostname.
+/// The local hostname.
 #[must_use]
 pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// What a machine knows of itself.
+/// The facts that identify the local host among the configured nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Machine {
-    /// Its name.
+pub struct HostIdentity {
+    /// The hostname.
     pub hostname: String,
-    /// What its interfaces have, but for loopback.
+    /// The addresses of all interfaces except loopback.
     pub addresses: Vec<IpAddr>,
-    /// Its EC2 instance, if instance metadata told it.
+    /// The EC2 instance ID, if instance metadata (IMDS) provided one.
     pub instance_id: Option<String>,
 }
 
-impl fmt::Display for Machine {
+impl fmt::Display for HostIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let instance = match &self.instance_id {
             Some(id) => format!("instance {id}"),
@@ -40,14 +40,13 @@ impl fmt::Display for Machine {
     }
 }
 
-/// Which node a machine is: the one with its EC2 instance, else the one with a link on its own
-/// address, else the one with its hostname (the whole of it, or its first label).
+/// Resolves `node = "auto"` to a node's name. Matches the EC2 instance ID first, then the link addresses, then the
+/// hostname (in full, or its first label).
 ///
 /// # Errors
 ///
-/// A [`Problem`] if no node fits, several do, or the file gives the one that fits to another
-/// instance.
-pub fn resolve_auto(config: &Config, machine: &Machine) -> Result<String, Problem> {
+/// A [`ConfigProblem`] if no node or several nodes match, or the matching node has a different instance ID.
+pub fn resolve_auto(config: &Config, machine: &HostIdentity) -> Result<String, ConfigProblem> {
     let id = machine.instance_id.as_deref();
     if id.is_some()
         && let Some(node) = config.nodes.iter().find(|node| node.instance_id.as_deref() == id)
@@ -55,9 +54,10 @@ pub fn resolve_auto(config: &Config, machine: &Machine) -> Result<String, Proble
         return Ok(node.name.clone());
     }
     let remedy = "name it: node = \"...\", or --node";
-    let problem = |message: String| config.places.problem("node", message);
+    let problem = |message: String| config.locations.problem("node", message);
     let mut fitting: Vec<&Node> = config.nodes.iter().collect();
-    let own = |node: &&Node| node.own_links().iter().any(|at| machine.addresses.contains(&at.ip()));
+    let own =
+        |node: &&Node| node.bind_addresses().iter().any(|at| machine.addresses.contains(&at.ip()));
     fitting.retain(own);
     if fitting.len() != 1 {
         // Its address tells nothing, or not enough.
@@ -102,33 +102,35 @@ fn first_label(name: &str) -> &str {
     name.split('.').next().unwrap_or(name)
 }
 
-/// What is wrong with the files of this machine: the key file, the state directory, the
-/// directory of the operators' socket. `key_fault` says what is wrong with the text of a key file.
+/// Checks the key file, the state directory and the admin socket's directory on this host. `validate_keys` checks the
+/// key file's contents.
 #[must_use]
-pub fn machine_problems(
+pub fn file_problems(
     config: &Config,
-    key_fault: &dyn Fn(&str) -> Result<(), String>,
-) -> Vec<Problem> {
-    let place = |path: &str, fault: Option<String>| Some(config.places.problem(path, fault?));
+    validate_keys: &dyn Fn(&str) -> Result<(), String>,
+) -> Vec<ConfigProblem> {
+    let place = |path: &str, fault: Option<String>| Some(config.locations.problem(path, fault?));
     let socket_directory = config.admin.socket.parent().filter(|path| *path != Path::new(""));
     [
-        place("security.key_file", key_file_fault(&config.key_file, key_fault)),
+        place("security.key_file", key_file_fault(&config.key_file, validate_keys)),
         place("state.directory", directory_fault(&config.state.directory)),
         place("admin.socket", socket_directory.and_then(directory_fault)),
     ]
     .into_iter()
     .chain(
-        KEPT.map(|name| place("state.directory", kept_fault(&config.state.directory.join(name)))),
+        STATE_FILES.map(|name| {
+            place("state.directory", state_file_fault(&config.state.directory.join(name)))
+        }),
     )
     .flatten()
     .collect()
 }
 
-/// Files that an earlier life may have left in the state directory.
-const KEPT: [&str; 2] = ["state.json", "journal.jsonl"];
+/// The files that a previous run may have left in the state directory.
+const STATE_FILES: [&str; 2] = ["state.json", "journal.jsonl"];
 
-/// Whether one of them may not be used, as it is another user's.
-fn kept_fault(path: &Path) -> Option<String> {
+/// Reports a state file that this user may not read and write.
+fn state_file_fault(path: &Path) -> Option<String> {
     let opened = fs::OpenOptions::new().read(true).append(true).open(path);
     let denied = opened.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     let shown = path.display();
@@ -139,10 +141,13 @@ fn kept_fault(path: &Path) -> Option<String> {
     })
 }
 
-/// The largest key file: some hundred keys.
-const KEY_FILE_MAX: u64 = 64 << 10;
+/// The maximum size of the key file: several hundred keys.
+const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 
-fn key_file_fault(path: &Path, key_fault: &dyn Fn(&str) -> Result<(), String>) -> Option<String> {
+fn key_file_fault(
+    path: &Path,
+    validate_keys: &dyn Fn(&str) -> Result<(), String>,
+) -> Option<String> {
     let shown = path.display();
     let metadata = match fs::metadata(path) {
         Ok(metadata) => metadata,
@@ -167,19 +172,19 @@ fn key_file_fault(path: &Path, key_fault: &dyn Fn(&str) -> Result<(), String>) -
         ));
     }
     let mut text = String::new();
-    let read =
-        fs::File::open(path).and_then(|file| file.take(KEY_FILE_MAX).read_to_string(&mut text));
+    let read = fs::File::open(path)
+        .and_then(|file| file.take(MAX_KEY_FILE_BYTES).read_to_string(&mut text));
     match read {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Some(format!(
             "{shown} may not be read by this user; make vipward's user its owner (`chown vipward \
              {shown}`)"
         )),
         Err(error) => Some(format!("{shown} cannot be read: {error}")),
-        Ok(_) => key_fault(&text).err().map(|fault| format!("{shown}: {fault}")),
+        Ok(_) => validate_keys(&text).err().map(|fault| format!("{shown}: {fault}")),
     }
 }
 
-/// Whether files can be written there, found out by writing one.
+/// Checks that a directory is writable by writing a temporary file.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of I/O errors are an open list")]
 fn directory_fault(path: &Path) -> Option<String> {
     let shown = path.display();
@@ -216,12 +221,20 @@ fn directory_fault(path: &Path) -> Option<String> {
     })
 }
 
-/// The addresses on which the node `me` should listen, and that this machine lacks at present; `has` are those that
-/// it has.
+/// Reports each listen address of the node `me` that this host currently lacks. `host_addresses` are listed in the
+/// message.
 #[must_use]
-pub fn missing_addresses(config: &Config, me: &Node, has: &[IpAddr]) -> Vec<Problem> {
-    let has: Vec<String> = has.iter().map(ToString::to_string).collect();
-    let has = if has.is_empty() { "no address".to_owned() } else { has.join(" and ") };
+pub fn missing_addresses(
+    config: &Config,
+    me: &Node,
+    host_addresses: &[IpAddr],
+) -> Vec<ConfigProblem> {
+    let host_addresses: Vec<String> = host_addresses.iter().map(ToString::to_string).collect();
+    let host_addresses = if host_addresses.is_empty() {
+        "no address".to_owned()
+    } else {
+        host_addresses.join(" and ")
+    };
     let absent = |ip: IpAddr| {
         let bound = UdpSocket::bind((ip, 0));
         bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
@@ -229,8 +242,8 @@ pub fn missing_addresses(config: &Config, me: &Node, has: &[IpAddr]) -> Vec<Prob
     let missing = me.listens().filter(|(_, at)| absent(at.ip()));
     let problem = |(key, at): (String, SocketAddr)| {
         let message = format!(
-            "{} is no address of this machine, which has {has}: the others do not reach this node there; give it back, \
-             or correct the line on every node",
+            "{} is no address of this machine, which has {host_addresses}: the others do not reach this node \
+             there; give it back, or correct the line on every node",
             at.ip()
         );
         config.problem(&key, message)
@@ -238,13 +251,13 @@ pub fn missing_addresses(config: &Config, me: &Node, has: &[IpAddr]) -> Vec<Prob
     missing.map(problem).collect()
 }
 
-/// What is wrong with the addresses and ports on which the node `me` would listen. They are taken
-/// for a moment, so ask only where no daemon runs.
+/// Reports each peer or admin address of the node `me` that cannot be bound. The ports are bound briefly, so call this
+/// only when no daemon is running.
 #[must_use]
-pub fn port_problems(config: &Config, me: &Node) -> Vec<Problem> {
+pub fn port_problems(config: &Config, me: &Node) -> Vec<ConfigProblem> {
     me.listens()
         .chain([("admin.listen".to_owned(), config.admin.listen)])
-        .filter_map(|(path, address)| Some(config.places.problem(&path, port_fault(address)?)))
+        .filter_map(|(path, address)| Some(config.locations.problem(&path, port_fault(address)?)))
         .collect()
 }
 

@@ -1,8 +1,8 @@
-//! Rules of `[lvs]`: who the directors are.
+//! Validates `[lvs]`: which nodes are the directors.
 
 use vipward_core::GroupId;
 
-use super::super::problem::{Findings, did_you_mean};
+use super::super::problem::{Diagnostics, did_you_mean};
 use super::super::raw::RawConfig;
 use super::super::typed::{Group, Lvs, Node};
 
@@ -10,7 +10,7 @@ pub(super) fn lvs(
     raw: &RawConfig,
     nodes: &[Node],
     groups: &[Group],
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Lvs> {
     let raw = raw.lvs.as_ref()?;
     let mut ids = (0..).map(GroupId).zip(groups);
@@ -20,7 +20,7 @@ pub(super) fn lvs(
             let found = ids.find(|(_, group)| group.name == *name);
             if found.is_none() && !groups.is_empty() {
                 let hint = did_you_mean(name, groups.iter().map(|group| group.name.as_str()));
-                findings.error("lvs.group", format!("no group is named {name:?}{hint}"));
+                diagnostics.error("lvs.group", format!("no group is named {name:?}{hint}"));
             }
             found?
         }
@@ -30,7 +30,7 @@ pub(super) fn lvs(
     if raw.sync {
         let names: Vec<&str> = directors.iter().map(|node| node.name.as_str()).collect();
         if directors.len() != 2 {
-            findings.error(
+            diagnostics.error(
                 "lvs.sync",
                 format!(
                     "connects two directors, and {} has {}: {}; give two nodes a priority there, or take it out",
@@ -42,14 +42,14 @@ pub(super) fn lvs(
         }
         let ip = |node: &&Node| node.links.first().map(|link| link.ip().is_ipv4());
         if directors.iter().map(ip).any(|kind| kind != directors.first().and_then(ip)) {
-            findings.error(
+            diagnostics.error(
                 "lvs.sync",
                 "leads from one director's first link to the other's: both must be IPv4, or both IPv6",
             );
         }
     }
     if let Some(file) = raw.file.as_ref().filter(|file| !file.is_absolute()) {
-        findings.error("lvs.file", format!("{} is not absolute: begin with /", file.display()));
+        diagnostics.error("lvs.file", format!("{} is not absolute: begin with /", file.display()));
     }
     Some(Lvs {
         group: id,

@@ -1,40 +1,45 @@
-//! Rules of `[[checks]]`: what is tried, how often, and what failing does.
+//! Validates `[[checks]]`: each check's kind, timing and effect.
 
 use vipward_core::{CheckEffect, GroupId};
 use vipward_sys::http::HttpTarget;
 
-use super::super::leaf::Span;
-use super::super::problem::{Findings, did_you_mean, either};
+use super::super::problem::{Diagnostics, did_you_mean, either};
 use super::super::raw::{RawCheck, RawConfig, RawGroup};
+use super::super::scalars::HumanDuration;
 use super::super::shell;
 use super::super::typed::{Check, CheckKind};
 use super::unique;
 
-const TIMEOUT: Span = Span::from_millis(500);
+const DEFAULT_TIMEOUT: HumanDuration = HumanDuration::from_millis(500);
 
 /// Every check that could be read whole.
-pub(super) fn checks(raw: &RawConfig, findings: &mut Findings) -> Vec<Check> {
+pub(super) fn checks(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Vec<Check> {
     let checks = raw.checks.iter().enumerate();
     let checks = checks
-        .filter_map(|(index, check)| read(&format!("checks[{index}]"), check, raw, findings))
+        .filter_map(|(index, check)| read(&format!("checks[{index}]"), check, raw, diagnostics))
         .collect();
     let named = raw.checks.iter().enumerate();
     unique(
-        findings,
+        diagnostics,
         named.filter_map(|(i, check)| Some((format!("checks[{i}].name"), check.name.as_ref()?))),
         "give every check its own name",
     );
     checks
 }
 
-fn read(path: &str, raw: &RawCheck, config: &RawConfig, findings: &mut Findings) -> Option<Check> {
+fn read(
+    path: &str,
+    raw: &RawCheck,
+    config: &RawConfig,
+    diagnostics: &mut Diagnostics,
+) -> Option<Check> {
     // All are tried before the first missing one ends the check, so that each is reported.
-    let kind = kind(path, raw, findings);
-    let timeout = timeout(path, raw, findings);
-    let effect = effect(path, raw, findings);
-    let groups = groups(path, raw, config, findings);
+    let kind = kind(path, raw, diagnostics);
+    let timeout = timeout(path, raw, diagnostics);
+    let effect = effect(path, raw, diagnostics);
+    let groups = groups(path, raw, config, diagnostics);
     if effect.is_some_and(|effect| matches!(effect, CheckEffect::Weight(_))) {
-        weight_moves(path, raw, config, findings);
+        weight_moves(path, raw, config, diagnostics);
     }
     Some(Check {
         name: raw.name.clone()?,
@@ -50,21 +55,23 @@ fn read(path: &str, raw: &RawCheck, config: &RawConfig, findings: &mut Findings)
 
 const KINDS: [&str; 6] = ["http", "tcp", "command", "process", "unit", "interface"];
 
-fn kind(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKind> {
+fn kind(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<CheckKind> {
     // What the file says, be it readable or not.
-    let present: Vec<_> =
-        KINDS.into_iter().filter(|key| findings.places.has(&format!("{path}.{key}"))).collect();
+    let present: Vec<_> = KINDS
+        .into_iter()
+        .filter(|key| diagnostics.locations.has(&format!("{path}.{key}")))
+        .collect();
     match present.as_slice() {
         [] => {
-            findings.error(
+            diagnostics.error(
                 path,
                 format!("says nothing to check; add {}", either(&KINDS.map(str::to_owned))),
             );
             None
         }
-        [_] => built(path, raw, findings),
+        [_] => built(path, raw, diagnostics),
         [first, .., last] => {
-            findings.error(
+            diagnostics.error(
                 &format!("{path}.{last}"),
                 format!("{first} stands here already; a check tries one thing: make two checks"),
             );
@@ -73,7 +80,7 @@ fn kind(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKind
     }
 }
 
-fn built(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKind> {
+fn built(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<CheckKind> {
     if let Some(url) = &raw.http {
         let path = format!("{path}.http");
         let problem = match url.parse::<HttpTarget>() {
@@ -84,7 +91,7 @@ fn built(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKin
             }
             Err(error) => format!("{error}; write http://127.0.0.1:80/healthz, without a user"),
         };
-        findings.error(&path, problem);
+        diagnostics.error(&path, problem);
         return None;
     }
     if let Some(addr) = raw.tcp {
@@ -94,7 +101,7 @@ fn built(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKin
         // Processes have the file's name, wherever that is.
         let file = name.rsplit('/').next().filter(|file| !file.is_empty());
         if file.is_none() || name.contains(' ') {
-            findings.warn(
+            diagnostics.warn(
                 &format!("{path}.process"),
                 "is no process's name, so it never passes: write it without directory and arguments, like \"nginx\"",
             );
@@ -103,7 +110,7 @@ fn built(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKin
         return Some(CheckKind::Process { name: name.to_owned() });
     }
     if let Some(name) = &raw.interface {
-        is_interface(&format!("{path}.interface"), name, findings);
+        is_interface(&format!("{path}.interface"), name, diagnostics);
         return Some(CheckKind::Interface { name: name.clone() });
     }
     if let Some(name) = &raw.unit {
@@ -114,10 +121,10 @@ fn built(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckKin
     }
     let command = raw.command.as_ref()?;
     let path = format!("{path}.command");
-    let argv = command.argv().map_err(|fault| findings.error(&path, fault)).ok()?;
+    let argv = command.argv().map_err(|fault| diagnostics.error(&path, fault)).ok()?;
     let remark = of_signals(&argv).or_else(|| shell::remark(command));
     if let Some(remark) = &remark {
-        findings.warn(&path, remark.clone());
+        diagnostics.warn(&path, remark.clone());
     }
     Some(CheckKind::Command { argv, remark })
 }
@@ -153,12 +160,12 @@ fn of_signals(argv: &[String]) -> Option<String> {
 }
 
 /// Reports a name that the kernel does not take.
-pub(super) fn is_interface(path: &str, name: &str, findings: &mut Findings) {
+pub(super) fn is_interface(path: &str, name: &str, diagnostics: &mut Diagnostics) {
     let fits = |byte: u8| byte != b'/' && byte != b':' && !byte.is_ascii_whitespace();
     if (1..16).contains(&name.len()) && ![".", ".."].contains(&name) && name.bytes().all(fits) {
         return;
     }
-    findings.error(
+    diagnostics.error(
         path,
         format!(
             "{name:?} is no interface's name: those have at most 15 bytes, without `/`, `:` and \
@@ -167,10 +174,10 @@ pub(super) fn is_interface(path: &str, name: &str, findings: &mut Findings) {
     );
 }
 
-fn timeout(path: &str, raw: &RawCheck, findings: &mut Findings) -> Span {
-    let Some(timeout) = raw.timeout else { return TIMEOUT.min(raw.interval) };
+fn timeout(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> HumanDuration {
+    let Some(timeout) = raw.timeout else { return DEFAULT_TIMEOUT.min(raw.interval) };
     if timeout > raw.interval {
-        findings.error(
+        diagnostics.error(
             &format!("{path}.timeout"),
             format!(
                 "{timeout} is longer than the interval of {}, so runs would overlap; shorten it, \
@@ -182,21 +189,21 @@ fn timeout(path: &str, raw: &RawCheck, findings: &mut Findings) -> Span {
     timeout
 }
 
-fn effect(path: &str, raw: &RawCheck, findings: &mut Findings) -> Option<CheckEffect> {
-    let weighed = findings.places.has(&format!("{path}.weight"));
+fn effect(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<CheckEffect> {
+    let weighed = diagnostics.locations.has(&format!("{path}.weight"));
     match (raw.fatal, weighed) {
         (true, false) => Some(CheckEffect::Fatal),
         (false, true) => raw.weight.map(CheckEffect::Weight),
         (true, true) => {
-            findings.error(
+            diagnostics.error(
                 &format!("{path}.fatal"),
                 "a check has a weight or is fatal, not both; take one out",
             );
             None
         }
         (false, false) => {
-            if !findings.has_error(&format!("{path}.fatal")) {
-                findings.error(
+            if !diagnostics.has_error(&format!("{path}.fatal")) {
+                diagnostics.error(
                     path,
                     "failing has no effect; add weight = 1..253 (taken off the priority) or fatal \
                      = true",
@@ -211,12 +218,12 @@ fn groups(
     path: &str,
     raw: &RawCheck,
     config: &RawConfig,
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Vec<GroupId>> {
     let Some(wanted) = &raw.groups else { return Some(Vec::new()) };
     let path = format!("{path}.groups");
     let entries = wanted.iter().enumerate().map(|(i, name)| (format!("{path}[{i}]"), name));
-    unique(findings, entries.clone(), "name a group once");
+    unique(diagnostics, entries.clone(), "name a group once");
     let all: Option<Vec<&str>> =
         config.groups.as_ref()?.iter().map(|group| group.name.as_deref()).collect();
     let all = all?;
@@ -228,14 +235,14 @@ fn groups(
             let hint = did_you_mean(name, all.iter().copied());
             let names: Vec<_> = all.iter().map(|&name| name.to_owned()).collect();
             let message = format!("no such group {name:?}{hint}; take {}", either(&names));
-            findings.error(&path, message);
+            diagnostics.error(&path, message);
         }
     }
     Some(groups)
 }
 
 /// A lowered priority moves nothing where a better node takes no living master's place.
-fn weight_moves(path: &str, raw: &RawCheck, config: &RawConfig, findings: &mut Findings) {
+fn weight_moves(path: &str, raw: &RawCheck, config: &RawConfig, diagnostics: &mut Diagnostics) {
     let concerned = |group: &&RawGroup| match (&raw.groups, &group.name) {
         (Some(groups), Some(name)) => groups.contains(name),
         (None, _) => true,
@@ -251,7 +258,7 @@ fn weight_moves(path: &str, raw: &RawCheck, config: &RawConfig, findings: &mut F
         .collect();
     if !still.is_empty() {
         let still = either(&still).replace(" or ", " and ");
-        findings.warn(
+        diagnostics.warn(
             &format!("{path}.weight"),
             format!(
                 "moves nothing unless preempt = true, which {still} has not: there it only orders \

@@ -1,8 +1,8 @@
-//! The rules between keys: [`RawConfig`] to [`Config`], every broken rule reported.
+//! Validates the constraints between keys, and converts a [`RawConfig`] to a [`Config`]. Every violation is reported.
 
 mod arbiter;
 mod checks;
-mod consistency;
+mod consistency_section;
 mod drills;
 mod groups;
 mod hooks;
@@ -18,34 +18,34 @@ use rustls::pki_types::DnsName;
 use vipward_core::{ClaimMode, OnStop, Timing};
 
 use super::digest::shared;
-use super::problem::Findings;
+use super::problem::Diagnostics;
 use super::raw::{RawClaim, RawCloud, RawConfig, RawLevel, RawLog, RawOnStop, RawProvider};
 use super::typed::{
     Admin, Cloud, Config, Level, Limits, LogFormat, Node, NodeChoice, Provider, State, Telemetry,
     Tls,
 };
 
-/// Checks every rule; a configuration comes of it only if the findings have no error.
-pub(super) fn apply(raw: &RawConfig, findings: &mut Findings) -> Option<Config> {
-    let nodes = nodes::nodes(raw, findings);
-    let node = choice(raw, findings);
-    let timing = timing(raw, findings);
-    let groups = groups::groups(raw, &nodes, findings);
-    let checks = checks::checks(raw, findings);
-    let hooks = hooks::hooks(raw, findings);
-    let consistency = consistency::consistency(raw, findings);
-    let lvs = lvs::lvs(raw, &nodes, &groups, findings);
-    let prevention = prevention::prevention(&raw.prevention, findings);
-    let drills = drills::drills(raw.drills.as_ref(), findings);
-    let cloud = cloud(&raw.cloud, findings);
-    let arbiter = arbiter::arbiter(raw, findings);
-    let admin = admin(raw, &nodes, findings);
-    let tls = tls(raw, &nodes, findings);
-    if !findings.errors.is_empty() {
+/// Runs all validation. Returns a configuration only if `diagnostics` contains no error.
+pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Config> {
+    let nodes = nodes::nodes(raw, diagnostics);
+    let node = choice(raw, diagnostics);
+    let timing = timing(raw, diagnostics);
+    let groups = groups::groups(raw, &nodes, diagnostics);
+    let checks = checks::checks(raw, diagnostics);
+    let hooks = hooks::hooks(raw, diagnostics);
+    let consistency = consistency_section::consistency(raw, diagnostics);
+    let lvs = lvs::lvs(raw, &nodes, &groups, diagnostics);
+    let prevention = prevention::prevention(&raw.prevention, diagnostics);
+    let drills = drills::drills(raw.drills.as_ref(), diagnostics);
+    let cloud = cloud(&raw.cloud, diagnostics);
+    let arbiter = arbiter::arbiter(raw, diagnostics);
+    let admin = admin(raw, &nodes, diagnostics);
+    let tls = tls(raw, &nodes, diagnostics);
+    if !diagnostics.errors.is_empty() {
         return None;
     }
     let shared = shared(raw)
-        .map_err(|error| findings.error("", format!("has no canonical form: {error}")))
+        .map_err(|error| diagnostics.error("", format!("has no canonical form: {error}")))
         .ok();
     let (digest, canonical) = shared?;
     Some(Config {
@@ -76,46 +76,48 @@ pub(super) fn apply(raw: &RawConfig, findings: &mut Findings) -> Option<Config> 
             directory: raw.state.directory.clone(),
             journal_size: raw.state.journal_size.0,
         },
-        telemetry: telemetry(raw, findings),
+        telemetry: telemetry(raw, diagnostics),
         digest,
         canonical,
-        warnings: findings.warnings.clone(),
-        places: findings.places.clone(),
+        warnings: diagnostics.warnings.clone(),
+        locations: diagnostics.locations.clone(),
     })
 }
 
 /// Reports every value that an earlier entry has already.
 fn unique<T: Display + PartialEq>(
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
     entries: impl IntoIterator<Item = (String, T)>,
     remedy: &str,
 ) {
     let mut seen: Vec<(String, T)> = Vec::new();
     for (path, value) in entries {
         if let Some((first, _)) = seen.iter().find(|(_, other)| *other == value) {
-            let at =
-                findings.places.line(first).map_or_else(String::new, |l| format!(" (line {l})"));
+            let at = diagnostics
+                .locations
+                .line(first)
+                .map_or_else(String::new, |l| format!(" (line {l})"));
             let message = format!("duplicate {value}: {first}{at} has it already; {remedy}");
-            findings.error(&path, message);
+            diagnostics.error(&path, message);
         } else {
             seen.push((path, value));
         }
     }
 }
 
-fn choice(raw: &RawConfig, findings: &mut Findings) -> NodeChoice {
+fn choice(raw: &RawConfig, diagnostics: &mut Diagnostics) -> NodeChoice {
     if raw.node == "auto" {
         return NodeChoice::Auto;
     }
     if let Some(names) = nodes::names(raw)
         && let Err(fault) = nodes::known(&raw.node, &names)
     {
-        findings.error("node", fault);
+        diagnostics.error("node", fault);
     }
     NodeChoice::Named(raw.node.clone())
 }
 
-fn timing(raw: &RawConfig, findings: &mut Findings) -> Option<Timing> {
+fn timing(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Timing> {
     let timing = &raw.timing;
     Timing::new(
         timing.heartbeat_interval.0,
@@ -123,16 +125,16 @@ fn timing(raw: &RawConfig, findings: &mut Findings) -> Option<Timing> {
         timing.reconcile_interval.0,
         timing.crash_detection,
     )
-    .map_err(|error| findings.error("timing", error.to_string()))
+    .map_err(|error| diagnostics.error("timing", error.to_string()))
     .ok()
 }
 
-fn cloud(raw: &RawCloud, findings: &mut Findings) -> Option<Cloud> {
+fn cloud(raw: &RawCloud, diagnostics: &mut Diagnostics) -> Option<Cloud> {
     let endpoint_url = raw.endpoint_url.clone();
     let provider = match (raw.provider, endpoint_url) {
         (RawProvider::Aws, endpoint_url) => {
             if endpoint_url.as_deref().is_some_and(is_in_clear) {
-                findings.warn(
+                diagnostics.warn(
                     "cloud.endpoint_url",
                     "is not encrypted: whoever is on the way there reads the role's session token; take an \
                      https:// URL",
@@ -141,7 +143,7 @@ fn cloud(raw: &RawCloud, findings: &mut Findings) -> Option<Cloud> {
             Provider::Aws { endpoint_url }
         }
         (RawProvider::Simulated, Some(endpoint_url)) => {
-            findings.warn(
+            diagnostics.warn(
                 "cloud.provider",
                 "\"simulated\" is for trials: no address of a real cloud moves; take it out before clients \
                  depend on this cluster",
@@ -149,8 +151,8 @@ fn cloud(raw: &RawCloud, findings: &mut Findings) -> Option<Cloud> {
             Provider::Simulated { endpoint_url }
         }
         (RawProvider::Simulated, None) => {
-            if !findings.places.has("cloud.endpoint_url") {
-                findings.error(
+            if !diagnostics.locations.has("cloud.endpoint_url") {
+                diagnostics.error(
                     "cloud.endpoint_url",
                     "is missing; provider \"simulated\" needs the URL of its \
                      `vipward simulated-cloud`, like \"http://127.0.0.1:4566\"",
@@ -169,9 +171,9 @@ fn cloud(raw: &RawCloud, findings: &mut Findings) -> Option<Cloud> {
         // It is to be part of a host's name.
         let fits = region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if fits && !region.is_empty() {
-            findings.warn("cloud.region", message);
+            diagnostics.warn("cloud.region", message);
         } else {
-            findings.error("cloud.region", message);
+            diagnostics.error("cloud.region", message);
         }
     }
     Some(Cloud { provider, region, call_timeout: raw.call_timeout.0, claim })
@@ -194,10 +196,10 @@ fn is_region(text: &str) -> bool {
     last && before.len() >= 2 && before.into_iter().all(letters)
 }
 
-fn tls(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Option<Tls> {
+fn tls(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Option<Tls> {
     let tls = raw.security.tls.as_ref()?;
     for node in nodes.iter().filter(|node| DnsName::try_from(node.name.as_str()).is_err()) {
-        findings.error(
+        diagnostics.error(
             &node.path,
             format!(
                 "{} cannot be a DNS name, and so no certificate can have it; rename the node, or \
@@ -207,7 +209,7 @@ fn tls(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Option<Tls> 
         );
     }
     if !tls.required {
-        findings.warn(
+        diagnostics.warn(
             "security.tls.required",
             "is false: nodes without TLS are spoken to as well; take it out when all have it",
         );
@@ -220,10 +222,10 @@ fn tls(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Option<Tls> 
     })
 }
 
-/// The longest path of a Unix socket: `sun_path` has 108 bytes, the last of them zero (unix(7)).
-const SOCKET_PATH_MAX: usize = 107;
+/// The maximum length of a Unix socket path: `sun_path` has 108 bytes, including the final NUL (unix(7)).
+const MAX_SOCKET_PATH_BYTES: usize = 107;
 
-fn admin(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Admin {
+fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admin {
     let Admin { socket, listen, hosts } = Admin {
         socket: raw.admin.socket.clone(),
         listen: raw.admin.listen,
@@ -231,7 +233,7 @@ fn admin(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Admin {
     };
     for (index, host) in hosts.iter().enumerate() {
         if DnsName::try_from(host.as_str()).is_err() {
-            findings.error(
+            diagnostics.error(
                 &format!("admin.hosts[{index}]"),
                 format!("{host:?} is no name of a host; write it without scheme, port and path"),
             );
@@ -240,7 +242,7 @@ fn admin(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Admin {
     // Where a group has no addresses, health checks from elsewhere are what that port is for.
     let checked = raw.groups.iter().flatten().any(|group| group.addresses.is_empty());
     if listen.ip().is_unspecified() && !checked {
-        findings.warn(
+        diagnostics.warn(
             "admin.listen",
             format!(
                 "{listen}: whoever reaches this machine may read status, journal and metrics there; give the \
@@ -249,11 +251,11 @@ fn admin(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Admin {
         );
     }
     let length = socket.as_os_str().len();
-    if length > SOCKET_PATH_MAX {
-        findings.error(
+    if length > MAX_SOCKET_PATH_BYTES {
+        diagnostics.error(
             "admin.socket",
             format!(
-                "has {length} bytes, and the path of a Unix socket at most {SOCKET_PATH_MAX}; \
+                "has {length} bytes, and the path of a Unix socket at most {MAX_SOCKET_PATH_BYTES}; \
                  take a shorter one"
             ),
         );
@@ -263,8 +265,8 @@ fn admin(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Admin {
         link.port() == listen.port() && (all || link.ip() == listen.ip())
     };
     for node in nodes {
-        if let Some(link) = node.own_links().iter().find(clash) {
-            findings.error(
+        if let Some(link) = node.bind_addresses().iter().find(clash) {
+            diagnostics.error(
                 "admin.listen",
                 format!(
                     "{listen} takes the link {link} of {}; nodes and people need ports of their \
@@ -277,10 +279,10 @@ fn admin(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Admin {
     Admin { socket, listen, hosts }
 }
 
-fn telemetry(raw: &RawConfig, findings: &mut Findings) -> Telemetry {
+fn telemetry(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Telemetry {
     let endpoint = raw.telemetry.otlp_endpoint.as_deref();
     if endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("https:")) {
-        findings.error(
+        diagnostics.error(
             "telemetry.otlp_endpoint",
             "https is not in this version; send to a collector on this machine, which passes it on",
         );

@@ -1,4 +1,4 @@
-//! What only the machine can tell.
+//! Checks against the local host.
 
 use std::fs::Permissions;
 use std::net::TcpListener;
@@ -20,7 +20,7 @@ fn resolve(
     addresses: &[[u8; 4]],
     instance: Option<&str>,
 ) -> Result<String, String> {
-    let machine = Machine {
+    let machine = HostIdentity {
         hostname: hostname.into(),
         addresses: addresses.iter().map(|ip| (*ip).into()).collect(),
         instance_id: instance.map(str::to_owned),
@@ -84,7 +84,7 @@ fn auto_knows_a_node_by_its_address() {
 }
 
 fn in_directory(path: &Path) -> Config {
-    let text = with("/etc/vipward/cluster.key", &path.join("key").display().to_string())
+    let text = config_with("/etc/vipward/cluster.key", &path.join("key").display().to_string())
         .replace("[state]", &format!("[state]\ndirectory = \"{}\"", path.join("state").display()))
         .replace("[admin]", &format!("[admin]\nsocket = \"{}\"", path.join("admin").display()));
     good(&text)
@@ -99,7 +99,7 @@ fn key_file_and_state_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = in_directory(directory.path());
     let told = || -> Vec<String> {
-        machine_problems(&config, &key_syntax).iter().map(ToString::to_string).collect()
+        file_problems(&config, &key_syntax).iter().map(ToString::to_string).collect()
     };
     let (key, state) = (directory.path().join("key"), directory.path().join("state"));
 
@@ -132,8 +132,8 @@ fn key_file_and_state_directory() {
 /// `/proc` is a directory in which not even root can make a file.
 #[test]
 fn a_directory_that_cannot_be_written() {
-    let config = good(&with("[state]", "[state]\ndirectory = \"/proc\""));
-    let problems = machine_problems(&config, &key_syntax);
+    let config = good(&config_with("[state]", "[state]\ndirectory = \"/proc\""));
+    let problems = file_problems(&config, &key_syntax);
     let problem = problems.iter().find(|problem| problem.path() == "state.directory");
     assert!(problem.is_some_and(|problem| problem.message().contains("/proc")), "{problems:?}");
 }
@@ -142,7 +142,7 @@ fn a_directory_that_cannot_be_written() {
 fn ports_in_use_and_addresses_of_other_machines() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken = (taken.local_addr().expect("an address"), taken);
-    let text = with("127.0.0.1:7401", &taken.0.to_string())
+    let text = config_with("127.0.0.1:7401", &taken.0.to_string())
         .replace("\"10.0.1.10:7400\", \"10.0.9.10:7400\"", "\"192.0.2.1:7400\"");
     let config = good(&text);
     let (_, me) = config.node("lb-a").expect("a node");

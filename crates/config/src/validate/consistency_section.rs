@@ -1,30 +1,30 @@
-//! Rules of `[consistency]`: patterns, expressions and commands that can be used.
+//! Validates `[consistency]`: glob patterns, regular expressions and commands.
 
 use vipward_manifest::{Settings, Variables, Wanted};
 
-use super::super::leaf::Command;
-use super::super::problem::Findings;
+use super::super::problem::Diagnostics;
 use super::super::raw::{RawConfig, RawRepair};
+use super::super::scalars::Command;
 use super::super::shell;
 use super::super::typed::{Consistency, Repair};
 
-/// Expressions that fit every line.
-const EVERYTHING: [&str; 8] = ["", ".*", "^.*", "^.*$", ".*$", "^", "$", ".?"];
+/// Regular expressions that match every line.
+const MATCH_ALL_PATTERNS: [&str; 8] = ["", ".*", "^.*", "^.*$", ".*$", "^", "$", ".?"];
 
-pub(super) fn consistency(raw: &RawConfig, findings: &mut Findings) -> Option<Consistency> {
+pub(super) fn consistency(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Consistency> {
     let raw = raw.consistency.as_ref()?;
     let commands = raw.commands.iter().enumerate();
     let commands = commands
-        .filter_map(|(index, command)| argv(&format!("commands[{index}]"), command, findings))
+        .filter_map(|(index, command)| argv(&format!("commands[{index}]"), command, diagnostics))
         .collect();
     let mut one = |key: &str, command: &Option<Command>| {
-        command.as_ref().and_then(|command| argv(key, command, findings))
+        command.as_ref().and_then(|command| argv(key, command, diagnostics))
     };
     let (test, reload) = (one("pull_test", &raw.pull_test), one("pull_reload", &raw.pull_reload));
     let repair = match raw.repair {
         RawRepair::Off => Repair::Off,
         RawRepair::Pull => {
-            pull_rules(raw.files.is_empty(), test.is_none(), reload.is_none(), findings);
+            pull_rules(raw.files.is_empty(), test.is_none(), reload.is_none(), diagnostics);
             Repair::Pull { test, reload }
         }
     };
@@ -37,9 +37,9 @@ pub(super) fn consistency(raw: &RawConfig, findings: &mut Findings) -> Option<Co
         variables: Variables { node: "node".to_owned(), links: Vec::new() },
     };
     for (index, ignored) in raw.ignore.iter().enumerate() {
-        if EVERYTHING.contains(&ignored.as_str()) {
+        if MATCH_ALL_PATTERNS.contains(&ignored.as_str()) {
             let path = format!("consistency.ignore[{index}]");
-            findings.warn(
+            diagnostics.warn(
                 &path,
                 "fits every line, so that no difference is ever seen: name what differs",
             );
@@ -47,7 +47,7 @@ pub(super) fn consistency(raw: &RawConfig, findings: &mut Findings) -> Option<Co
     }
     for mistake in Settings::parse(&wanted).err().unwrap_or_default() {
         let index = mistake.index.map(|index| format!("[{index}]")).unwrap_or_default();
-        findings.error(&format!("consistency.{}{index}", mistake.key), mistake.sentence);
+        diagnostics.error(&format!("consistency.{}{index}", mistake.key), mistake.sentence);
     }
     Some(Consistency {
         files: raw.files.clone(),
@@ -61,28 +61,29 @@ pub(super) fn consistency(raw: &RawConfig, findings: &mut Findings) -> Option<Co
     })
 }
 
-fn argv(key: &str, command: &Command, findings: &mut Findings) -> Option<Vec<String>> {
+fn argv(key: &str, command: &Command, diagnostics: &mut Diagnostics) -> Option<Vec<String>> {
     let path = format!("consistency.{key}");
     if let Some(remark) = shell::remark(command) {
-        findings.warn(&path, remark);
+        diagnostics.warn(&path, remark);
     }
-    command.argv().map_err(|fault| findings.error(&path, fault)).ok()
+    command.argv().map_err(|fault| diagnostics.error(&path, fault)).ok()
 }
 
-fn pull_rules(no_files: bool, no_test: bool, no_reload: bool, findings: &mut Findings) {
+fn pull_rules(no_files: bool, no_test: bool, no_reload: bool, diagnostics: &mut Diagnostics) {
     let path = "consistency.repair";
     if no_files {
-        findings.error(path, "\"pull\" has nothing to fetch: name the files in consistency.files");
+        diagnostics
+            .error(path, "\"pull\" has nothing to fetch: name the files in consistency.files");
         return;
     }
     if no_test {
-        findings.warn(
+        diagnostics.warn(
             path,
             "\"pull\" applies files untested: set consistency.pull_test, like \"nginx -t\"",
         );
     }
     if no_reload {
-        findings.warn(
+        diagnostics.warn(
             path,
             "\"pull\" leaves files unloaded: set consistency.pull_reload, like \"systemctl reload \
              nginx\"",

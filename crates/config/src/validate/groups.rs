@@ -1,4 +1,4 @@
-//! Rules of `[[groups]]`: who may hold what.
+//! Validates `[[groups]]`: priorities and addresses.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use vipward_core::{Fencing, OnIsolation, Priority};
 
-use super::super::leaf::{Command, Destination};
-use super::super::problem::{Findings, join};
+use super::super::problem::{Diagnostics, join};
 use super::super::raw::{
     RawAddress, RawCloud, RawConfig, RawFence, RawGroup, RawOnIsolation, RawProvider, RawRole,
     RawTiming,
 };
+use super::super::scalars::{Command, Destination};
 use super::super::shell;
-use super::super::typed::{Address, Group, Node, Seamless};
+use super::super::typed::{Address, ConnectionDraining, Group, Node};
 use super::checks::is_interface;
 use super::nodes::{known, names};
 use super::unique;
 
-/// As many as the core can tell apart.
-const ADDRESSES_MAX: usize = 250;
+/// The maximum number of addresses that the core can distinguish.
+const MAX_ADDRESSES: usize = 250;
 
-/// The shortest lease under which a kernel can be told to answer until its end.
-const SHORTEST: Duration = Duration::from_millis(50);
+/// The shortest lease whose expiry the kernel can enforce for an announced address.
+const MIN_ANNOUNCED_LEASE: Duration = Duration::from_millis(50);
 
-/// What `vipward import` writes for an allocation that is to be filled in.
-const EXAMPLE: &str = "eipalloc-0";
+/// The allocation ID that `vipward import` writes as a placeholder.
+const PLACEHOLDER_ALLOCATION_ID: &str = "eipalloc-0";
 
 /// By group and address: its place in the file. A route in several tables is several addresses.
 type Entries = Vec<Vec<usize>>;
@@ -36,43 +36,43 @@ fn entry(entries: &Entries, group: usize, address: usize) -> String {
 }
 
 /// Every group that could be read whole.
-pub(super) fn groups(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -> Vec<Group> {
+pub(super) fn groups(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Vec<Group> {
     let raw_groups = raw.groups.as_deref().unwrap_or_default();
     let node_names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let (mut groups, mut entries) = (Vec::new(), Entries::new());
     for (index, raw_group) in raw_groups.iter().enumerate() {
         let path = format!("groups[{index}]");
-        members(&path, raw_group, raw, findings);
-        isolation(&path, raw_group, &raw.cloud, findings);
-        announced(&path, raw_group, &raw.timing, findings);
-        let (mut addresses, mut places) = (Vec::new(), Vec::new());
+        members(&path, raw_group, raw, diagnostics);
+        isolation(&path, raw_group, &raw.cloud, diagnostics);
+        announced(&path, raw_group, &raw.timing, diagnostics);
+        let (mut addresses, mut locations) = (Vec::new(), Vec::new());
         for (i, raw) in raw_group.addresses.iter().enumerate() {
-            let all = address(&format!("{path}.addresses[{i}]"), raw, &node_names, findings);
-            places.extend(all.iter().map(|_| i));
+            let all = address(&format!("{path}.addresses[{i}]"), raw, &node_names, diagnostics);
+            locations.extend(all.iter().map(|_| i));
             addresses.extend(all);
         }
-        if addresses.len() > ADDRESSES_MAX {
-            findings.error(
+        if addresses.len() > MAX_ADDRESSES {
+            diagnostics.error(
                 &format!("{path}.addresses"),
                 format!(
                     "are {} with each route in each of its tables, and a group has at most \
-                     {ADDRESSES_MAX}; collect destinations in a managed prefix list, or make a \
+                     {MAX_ADDRESSES}; collect destinations in a managed prefix list, or make a \
                      second group",
                     addresses.len()
                 ),
             );
         }
-        entries.push(places);
+        entries.push(locations);
         groups.extend(group(raw_group, nodes, addresses));
     }
     let named = raw_groups.iter().enumerate();
     unique(
-        findings,
+        diagnostics,
         named.filter_map(|(i, group)| Some((format!("groups[{i}].name"), group.name.as_ref()?))),
         "give every group its own name",
     );
     unique(
-        findings,
+        diagnostics,
         raw_groups.iter().enumerate().flat_map(|(i, group)| {
             let addresses = group.addresses.iter().enumerate();
             addresses.filter_map(move |(j, address)| {
@@ -81,11 +81,11 @@ pub(super) fn groups(raw: &RawConfig, nodes: &[Node], findings: &mut Findings) -
         }),
         "an address belongs to one group, and to it once",
     );
-    seamless(raw_groups, findings);
-    if findings.errors.is_empty() {
-        one_each(&groups, &entries, nodes, findings);
-        apart(&groups, &entries, nodes, findings);
-        known_to_programs(&groups, &entries, nodes, findings);
+    seamless(raw_groups, diagnostics);
+    if diagnostics.errors.is_empty() {
+        one_each(&groups, &entries, nodes, diagnostics);
+        apart(&groups, &entries, nodes, diagnostics);
+        known_to_programs(&groups, &entries, nodes, diagnostics);
     }
     groups
 }
@@ -103,40 +103,42 @@ fn group(raw: &RawGroup, nodes: &[Node], addresses: Vec<Address>) -> Option<Grou
             RawOnIsolation::Hold => OnIsolation::Hold,
             RawOnIsolation::Release => OnIsolation::Release,
         },
-        seamless: raw.seamless.then(|| Seamless { drain: raw.drain.0, ports: raw.ports.clone() }),
+        seamless: raw
+            .seamless
+            .then(|| ConnectionDraining { drain: raw.drain.0, ports: raw.ports.clone() }),
         addresses,
     })
 }
 
 /// Connections can only be passed on between two, and the kernel has one set of rules for it.
-fn seamless(raw_groups: &[RawGroup], findings: &mut Findings) {
+fn seamless(raw_groups: &[RawGroup], diagnostics: &mut Diagnostics) {
     let mut known: Option<&str> = None;
     for (index, group) in raw_groups.iter().enumerate().filter(|(_, group)| group.seamless) {
         let path = format!("groups[{index}].seamless");
         let members = group.priority.as_ref().map_or(2, BTreeMap::len);
         let elastic = matches!(group.addresses.as_slice(), [RawAddress::ElasticIp { .. }]);
         if let Some(other) = known {
-            findings.error(&path, format!("is set for {other} already; one group can have it"));
+            diagnostics.error(&path, format!("is set for {other} already; one group can have it"));
         }
         if !elastic {
-            findings.error(
+            diagnostics.error(
                 &path,
                 "is for a group with one elastic IP and nothing else; put the rest into a group of its own",
             );
         }
         if members != 2 {
-            findings
+            diagnostics
                 .error(&path, format!("is for two balancers, and {members} can hold the group"));
         }
         known = known.or(group.name.as_deref());
     }
 }
 
-fn members(path: &str, group: &RawGroup, raw: &RawConfig, findings: &mut Findings) {
+fn members(path: &str, group: &RawGroup, raw: &RawConfig, diagnostics: &mut Diagnostics) {
     let Some(priorities) = &group.priority else { return };
     let path = format!("{path}.priority");
-    if priorities.is_empty() && !findings.places.has_below(&path) {
-        findings.error(
+    if priorities.is_empty() && !diagnostics.locations.has_below(&path) {
+        diagnostics.error(
             &path,
             "names no node, so nobody could hold the group; write it like { lb-a = 200, lb-b = \
              100 }",
@@ -147,9 +149,9 @@ fn members(path: &str, group: &RawGroup, raw: &RawConfig, findings: &mut Finding
         let path = join(&path, name);
         let node = raw.nodes.iter().flatten().find(|node| node.name.as_ref() == Some(name));
         if let Err(fault) = known(name, &names) {
-            findings.error(&path, fault);
+            diagnostics.error(&path, fault);
         } else if node.is_some_and(|node| node.role == RawRole::Witness) {
-            findings.error(
+            diagnostics.error(
                 &path,
                 format!(
                     "{name} is a witness, which only votes and can hold nothing; take it out of \
@@ -159,7 +161,7 @@ fn members(path: &str, group: &RawGroup, raw: &RawConfig, findings: &mut Finding
         }
     }
     if let ([only], true) = (priorities.keys().collect::<Vec<_>>().as_slice(), names.len() > 1) {
-        findings.warn(
+        diagnostics.warn(
             &path,
             format!("only {only} can hold the group: nobody can take it over; name a second node"),
         );
@@ -168,7 +170,7 @@ fn members(path: &str, group: &RawGroup, raw: &RawConfig, findings: &mut Finding
 
 /// A master without a majority gives up only what another may have as well: of what EC2 gives to
 /// one interface at a time, nobody else could serve it.
-fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, findings: &mut Findings) {
+fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, diagnostics: &mut Diagnostics) {
     if group.on_isolation == RawOnIsolation::Hold {
         return;
     }
@@ -183,7 +185,7 @@ fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, findings: &mut Find
         return; // That is how they are.
     }
     if let Some(what) = in_one_place {
-        findings.error(
+        diagnostics.error(
             &path,
             format!(
                 "\"release\" is for addresses that can be in two places, and {what} leads to one \
@@ -195,7 +197,7 @@ fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, findings: &mut Find
         && cloud.endpoint_url.is_none()
         && !group.addresses.is_empty()
     {
-        findings.warn(
+        diagnostics.warn(
             &path,
             "in EC2 a secondary address is at one interface only: a master without a majority \
              that gives it up ends its service, and nobody else can have it; \"release\" is for \
@@ -209,29 +211,29 @@ fn is_announced(address: &RawAddress) -> bool {
 }
 
 /// Announced addresses are given up with the lease, by the kernel itself: what a cloud leads to one node only is not.
-fn announced(path: &str, group: &RawGroup, timing: &RawTiming, findings: &mut Findings) {
+fn announced(path: &str, group: &RawGroup, timing: &RawTiming, diagnostics: &mut Diagnostics) {
     if !group.addresses.iter().any(is_announced) {
         return;
     }
-    if timing.heartbeat_interval.0 * timing.misses < SHORTEST {
-        findings.error(
+    if timing.heartbeat_interval.0 * timing.misses < MIN_ANNOUNCED_LEASE {
+        diagnostics.error(
             &format!("{path}.addresses"),
             format!(
                 "are announced for as long as a lease lasts, misses * heartbeat_interval, and the kernel counts in \
-                 hundredths of a second: make that {SHORTEST:?} or longer"
+                 hundredths of a second: make that {MIN_ANNOUNCED_LEASE:?} or longer"
             ),
         );
     }
     if !group.addresses.iter().all(is_announced) {
-        findings.error(
+        diagnostics.error(
             &format!("{path}.addresses"),
             "mix announced addresses with others, which are kept and given up at other times; put the announced \
              ones into a group of their own",
         );
     }
     let written = format!("{path}.on_isolation");
-    if group.on_isolation == RawOnIsolation::Hold && findings.places.has(&written) {
-        findings.error(
+    if group.on_isolation == RawOnIsolation::Hold && diagnostics.locations.has(&written) {
+        diagnostics.error(
             &written,
             "\"hold\" would let two nodes answer for an announced address: without a majority another may have it; \
              leave this out",
@@ -259,20 +261,20 @@ fn private_ips(
     path: &str,
     raw: Option<&BTreeMap<String, String>>,
     names: &[&str],
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
 ) -> BTreeMap<String, Ipv4Addr> {
     let mut private_ips = BTreeMap::new();
     for (name, ip) in raw.into_iter().flatten() {
         let path = join(&format!("{path}.private_ip"), name);
         if let Err(fault) = known(name, names) {
-            findings.error(&path, fault);
+            diagnostics.error(&path, fault);
             continue;
         }
         match ip.parse() {
             Ok(ip) => {
                 private_ips.insert(name.clone(), ip);
             }
-            Err(_) => findings.error(
+            Err(_) => diagnostics.error(
                 &path,
                 format!(
                     "{ip:?} is no IPv4 address; give a secondary private address of the node's \
@@ -286,7 +288,7 @@ fn private_ips(
 
 /// EC2 binds one elastic IP to a private address: a second one displaces the first, and the two
 /// would fight at every node that can hold both.
-fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut Findings) {
+fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &mut Diagnostics) {
     for (index, node) in nodes.iter().enumerate() {
         let mut taken: BTreeMap<Option<Ipv4Addr>, &str> = BTreeMap::new();
         for (i, group) in groups.iter().enumerate() {
@@ -301,7 +303,7 @@ fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut 
                     || "its primary private address".to_owned(),
                     |ip| format!("its private address {ip}"),
                 );
-                findings.error(
+                diagnostics.error(
                     &entry(entries, i, j),
                     format!(
                         "{} can come to hold {other} and {allocation_id}, both bound to {at}, \
@@ -316,16 +318,16 @@ fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut 
 }
 
 /// The address, if it is one that can move within a subnet.
-fn secondary(path: &str, ip: IpAddr, findings: &mut Findings) -> Option<Ipv4Addr> {
+fn secondary(path: &str, ip: IpAddr, diagnostics: &mut Diagnostics) -> Option<Ipv4Addr> {
     let IpAddr::V4(ip) = ip else {
         let message = format!("{ip} is IPv6, which is not in this version; give an IPv4 address");
-        findings.error(path, message);
+        diagnostics.error(path, message);
         return None;
     };
     let special =
         ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.octets()[0] == 0;
     if special || ip.is_broadcast() {
-        findings.error(
+        diagnostics.error(
             path,
             format!(
                 "{ip} is no address that can move between interfaces; give a free address of the \
@@ -338,9 +340,9 @@ fn secondary(path: &str, ip: IpAddr, findings: &mut Findings) -> Option<Ipv4Addr
 }
 
 /// Whether an interface can have the address, and others on its wire reach it.
-fn can_be_announced(path: &str, ip: IpAddr, findings: &mut Findings) -> bool {
+fn can_be_announced(path: &str, ip: IpAddr, diagnostics: &mut Diagnostics) -> bool {
     match ip {
-        IpAddr::V4(_) => secondary(path, ip, findings).is_some(),
+        IpAddr::V4(_) => secondary(path, ip, diagnostics).is_some(),
         IpAddr::V6(own) => {
             let special = own.is_loopback()
                 || own.is_unspecified()
@@ -350,7 +352,7 @@ fn can_be_announced(path: &str, ip: IpAddr, findings: &mut Findings) -> bool {
             if special {
                 let why = "no address that can move between interfaces; give a free address of the \
                            balancers' subnet, like \"2001:db8::60\"";
-                findings.error(path, format!("{ip} is {why}"));
+                diagnostics.error(path, format!("{ip} is {why}"));
             }
             !special
         }
@@ -359,7 +361,7 @@ fn can_be_announced(path: &str, ip: IpAddr, findings: &mut Findings) -> bool {
 
 /// What moves and what stays with a node are different addresses: with the former the latter
 /// would go.
-fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut Findings) {
+fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &mut Diagnostics) {
     for (i, group) in groups.iter().enumerate() {
         for (j, address) in group.addresses.iter().enumerate() {
             let (ip, key, free) = match address {
@@ -378,7 +380,7 @@ fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut Fin
             let own = |link: &&SocketAddr| link.ip() == ip;
             let linked = |node: &Node| node.links.iter().find(own).map(|_| node.name.clone());
             if let Some(name) = nodes.iter().find_map(linked) {
-                findings.error(
+                diagnostics.error(
                     &path,
                     format!(
                         "{ip} is an address of {name}'s links, by which the nodes hear each other, \
@@ -387,7 +389,7 @@ fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut Fin
                 );
             }
             if let Some((name, id)) = groups.iter().find_map(|group| bound(group, ip)) {
-                findings.error(
+                diagnostics.error(
                     &path,
                     format!(
                         "{ip} moves, but {id} is bound to it at {name} (private_ip); give one of \
@@ -400,7 +402,12 @@ fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut Fin
 }
 
 /// Whoever can hold what a program moves has the id by which that names the holder.
-fn known_to_programs(groups: &[Group], entries: &Entries, nodes: &[Node], findings: &mut Findings) {
+fn known_to_programs(
+    groups: &[Group],
+    entries: &Entries,
+    nodes: &[Node],
+    diagnostics: &mut Diagnostics,
+) {
     for node in nodes.iter().enumerate().filter(|(_, node)| node.cloud_id.is_none()) {
         let (index, node) = node;
         let moved = groups.iter().enumerate().find_map(|(i, group)| {
@@ -409,7 +416,7 @@ fn known_to_programs(groups: &[Group], entries: &Entries, nodes: &[Node], findin
             Some((i, group.addresses.iter().position(program)?))
         });
         let Some((i, j)) = moved else { continue };
-        findings.error(
+        diagnostics.error(
             &format!("{}.cloud_id", node.path),
             format!(
                 "is missing, and {} can hold {}, which a program moves; give what `observe` prints \
@@ -440,11 +447,11 @@ fn route(
     path: &str,
     destination: &Destination,
     tables: &[String],
-    findings: &mut Findings,
+    diagnostics: &mut Diagnostics,
 ) -> Vec<Address> {
     let named = tables.iter().enumerate();
     unique(
-        findings,
+        diagnostics,
         named.map(|(i, table)| (format!("{path}.route_tables[{i}]"), table)),
         "a table has a route once",
     );
@@ -452,7 +459,7 @@ fn route(
         let ip = prefix.addr();
         let default = prefix.prefix_len() == 0;
         if !default && (ip.is_loopback() || ip.is_link_local() || ip.is_multicast()) {
-            findings.error(
+            diagnostics.error(
                 &format!("{path}.destination"),
                 format!(
                     "{prefix} is nothing that a route table of EC2 leads to an interface; give an \
@@ -471,14 +478,19 @@ fn route(
     tables.iter().zip(first).map(of).collect()
 }
 
-fn address(path: &str, raw: &RawAddress, names: &[&str], findings: &mut Findings) -> Vec<Address> {
+fn address(
+    path: &str,
+    raw: &RawAddress,
+    names: &[&str],
+    diagnostics: &mut Diagnostics,
+) -> Vec<Address> {
     match raw {
         RawAddress::ElasticIp { allocation_id, private_ip } => {
-            let private_ip = private_ips(path, private_ip.as_ref(), names, findings);
-            if allocation_id.as_deref() == Some(EXAMPLE) {
-                findings.warn(
+            let private_ip = private_ips(path, private_ip.as_ref(), names, diagnostics);
+            if allocation_id.as_deref() == Some(PLACEHOLDER_ALLOCATION_ID) {
+                diagnostics.warn(
                     &format!("{path}.allocation_id"),
-                    format!("\"{EXAMPLE}\" is an example: fill in the elastic IP's allocation"),
+                    format!("\"{PLACEHOLDER_ALLOCATION_ID}\" is an example: fill in the elastic IP's allocation"),
                 );
             }
             let allocation_id = allocation_id.clone().into_iter();
@@ -490,17 +502,17 @@ fn address(path: &str, raw: &RawAddress, names: &[&str], findings: &mut Findings
         }
         RawAddress::SecondaryIp { ip, interface } => {
             if let Some(name) = interface {
-                is_interface(&format!("{path}.interface"), name, findings);
+                is_interface(&format!("{path}.interface"), name, diagnostics);
             }
-            let ip = ip.and_then(|ip| secondary(&format!("{path}.ip"), ip, findings));
+            let ip = ip.and_then(|ip| secondary(&format!("{path}.ip"), ip, diagnostics));
             let address = |ip| Address::SecondaryIp { ip, interface: interface.clone() };
             ip.into_iter().map(address).collect()
         }
         RawAddress::Announced { ip, interface } => {
             if let Some(name) = interface {
-                is_interface(&format!("{path}.interface"), name, findings);
+                is_interface(&format!("{path}.interface"), name, diagnostics);
             }
-            let ip = ip.filter(|ip| can_be_announced(&format!("{path}.ip"), *ip, findings));
+            let ip = ip.filter(|ip| can_be_announced(&format!("{path}.ip"), *ip, diagnostics));
             let address = |ip| Address::Announced { ip, interface: interface.clone() };
             ip.into_iter().map(address).collect()
         }
@@ -508,17 +520,17 @@ fn address(path: &str, raw: &RawAddress, names: &[&str], findings: &mut Findings
             // What cannot be parsed was reported when it was read.
             let destination = destination.as_ref().and_then(|text| text.parse().ok());
             match (destination, route_tables) {
-                (Some(destination), Some(tables)) => route(path, &destination, tables, findings),
+                (Some(destination), Some(tables)) => route(path, &destination, tables, diagnostics),
                 (_, _) => Vec::new(),
             }
         }
         RawAddress::Command { id, program, fence, marked } => {
             let path = format!("{path}.program");
             if let Some(remark) = program.as_ref().and_then(shell::remark) {
-                findings.warn(&path, remark);
+                diagnostics.warn(&path, remark);
             }
             let argv = program.as_ref().map(Command::argv).transpose();
-            let program = argv.map_err(|fault| findings.error(&path, fault)).ok().flatten();
+            let program = argv.map_err(|fault| diagnostics.error(&path, fault)).ok().flatten();
             let fencing = match fence {
                 RawFence::None => Fencing::None,
                 RawFence::TwoCalls => Fencing::TwoCalls,

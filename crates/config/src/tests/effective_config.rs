@@ -10,23 +10,23 @@ fn what_is_shown_means_the_same_and_has_every_default() {
         "config/overlay-route.toml",
     ] {
         let text = std::fs::read_to_string(file).unwrap();
-        let shown = show::of_text(&text, file).unwrap().toml().unwrap();
+        let shown = effective::of_text(&text, file).unwrap().toml().unwrap();
         assert_eq!(good(&shown).digest, good(&text).digest, "{file}\n{shown}");
         assert!(shown.contains("moves_per_hour = 12") && shown.contains("misses = 3"), "{shown}");
         // What was shown once is shown again as it stands.
-        assert_eq!(show::of_text(&shown, file).unwrap().toml().unwrap(), shown);
+        assert_eq!(effective::of_text(&shown, file).unwrap().toml().unwrap(), shown);
     }
 }
 
 #[test]
 fn tables_stand_in_the_order_of_the_file() {
-    let text = with("[limits]\nmoves_per_hour = 12\n", "");
+    let text = config_with("[limits]\nmoves_per_hour = 12\n", "");
     let moved = format!(
         "{}\n[cloud]\nprovider = \"aws\"\n",
         text.replace("[cloud]\nprovider = \"aws\"\n", "")
     );
     let order = |text: &str| {
-        let shown = show::of_text(text, "vipward.toml").unwrap().toml().unwrap();
+        let shown = effective::of_text(text, "vipward.toml").unwrap().toml().unwrap();
         let at =
             |table: &str| shown.find(table).unwrap_or_else(|| panic!("{table} is not in {shown}"));
         (at("[cloud]") < at("[admin]"), at("[admin]") < at("[limits]"))
@@ -37,7 +37,7 @@ fn tables_stand_in_the_order_of_the_file() {
 
 #[test]
 fn as_json_it_is_one_document() {
-    let shown = show::of_text(GOOD, "vipward.toml").unwrap().json().unwrap();
+    let shown = effective::of_text(VALID_CONFIG, "vipward.toml").unwrap().json().unwrap();
     let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
     assert_eq!(shown["timing"]["probation"], "30s");
     assert_eq!(shown["nodes"][1]["name"], "lb-b");

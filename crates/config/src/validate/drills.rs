@@ -1,19 +1,19 @@
-//! Rules of `[drills]`: what is probed, and which faults there are.
+//! Validates `[drills]`: the probe and the kinds of drill.
 
 use vipward_core::DrillKind;
 
-use super::super::problem::{Findings, did_you_mean};
+use super::super::problem::{Diagnostics, did_you_mean};
 use super::super::raw::RawDrills;
 use super::super::typed::Drills;
 
-pub(super) fn drills(raw: Option<&RawDrills>, findings: &mut Findings) -> Option<Drills> {
+pub(super) fn drills(raw: Option<&RawDrills>, diagnostics: &mut Diagnostics) -> Option<Drills> {
     let raw = raw?;
     let urls = raw.probe.iter().map(|url| ("drills.probe".to_owned(), url));
     let managers = raw.alertmanager.iter().enumerate();
     let managers = managers.map(|(index, url)| (format!("drills.alertmanager[{index}]"), url));
     for (path, url) in urls.chain(managers) {
         if url.parse::<vipward_sys::http::HttpTarget>().is_err() {
-            findings.error(
+            diagnostics.error(
                 &path,
                 format!("{url:?} is no http:// URL with a host; https is not in this version"),
             );
@@ -28,7 +28,7 @@ pub(super) fn drills(raw: Option<&RawDrills>, findings: &mut Findings) -> Option
                 let hint = did_you_mean(name, names);
                 let message =
                     format!("there is no fault of that name{hint}; they are {}", names.join(", "));
-                findings.error(&format!("drills.alerts.{name}"), message);
+                diagnostics.error(&format!("drills.alerts.{name}"), message);
             }
         }
     }

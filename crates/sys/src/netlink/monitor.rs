@@ -1,5 +1,5 @@
-//! That something changed in the kernel: what, is read afterwards, so that nothing is lost with
-//! a lost message.
+//! Notifications of link and address changes. They carry no details: the caller reads the state again, so a lost
+//! message loses no information.
 
 use std::io;
 
@@ -10,34 +10,33 @@ use netlink_proto::sys::{
 };
 use rustix::io::Errno;
 
-use super::is;
+use super::is_errno;
 
 /// Links, and addresses: `RTMGRP_LINK`, `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV6_IFADDR`.
-const GROUPS: u32 = 0x1 | 0x10 | 0x100;
-/// The rest of a longer message is dropped unread.
-const ENOUGH: usize = 64;
-/// Messages read at once, so that a flood of them cannot keep the task for ever.
-const AT_ONCE: usize = 1000;
+const MULTICAST_GROUPS: u32 = 0x1 | 0x10 | 0x100;
+/// The receive buffer's size. The rest of a longer message is discarded.
+const BUFFER_CAPACITY: usize = 64;
+/// The maximum number of queued messages read in one call, so that a flood cannot block the task.
+const MAX_BATCH_MESSAGES: usize = 1000;
 
-/// A subscription to the kernel's events.
-pub struct Changes {
+/// A subscription to the kernel's link and address events.
+pub struct ChangeMonitor {
     socket: TokioSocket,
     buffer: BytesMut,
 }
 
-impl Changes {
-    /// From now on every change is told.
+impl ChangeMonitor {
+    /// Subscribes to all changes from now on.
     pub fn open() -> io::Result<Self> {
         let mut socket = TokioSocket::new(NETLINK_ROUTE)?;
-        socket.socket_mut().bind(&SocketAddr::new(0, GROUPS))?;
-        Ok(Self { socket, buffer: BytesMut::with_capacity(ENOUGH) })
+        socket.socket_mut().bind(&SocketAddr::new(0, MULTICAST_GROUPS))?;
+        Ok(Self { socket, buffer: BytesMut::with_capacity(BUFFER_CAPACITY) })
     }
 
-    /// Waits for a change, and takes those that came with it. A socket that ran over has lost
-    /// some, which is a change as any other.
+    /// Waits for a change, and consumes the notifications queued behind it. A socket overflow counts as a change.
     pub async fn next(&mut self) -> io::Result<()> {
         self.receive().await?;
-        for _ in 0..AT_ONCE {
+        for _ in 0..MAX_BATCH_MESSAGES {
             match self.receive().now_or_never() {
                 None => break,
                 Some(received) => received?,
@@ -50,7 +49,7 @@ impl Changes {
     async fn receive(&mut self) -> io::Result<()> {
         self.buffer.clear();
         match self.socket.recv(&mut self.buffer).await {
-            Err(error) if is(&error, Errno::NOBUFS) => {
+            Err(error) if is_errno(&error, Errno::NOBUFS) => {
                 tracing::debug!("the kernel's events came too fast; the state is read anew");
                 Ok(())
             }
@@ -72,22 +71,22 @@ mod tests {
     fn it_survives_an_overrun() {
         isolated(None, async {
             let patience = Duration::from_secs(10);
-            let mut changes = Changes::open().unwrap();
-            let nothing = timeout(Duration::from_millis(50), changes.next()).await;
+            let mut monitor = ChangeMonitor::open().unwrap();
+            let nothing = timeout(Duration::from_millis(50), monitor.next()).await;
             assert!(nothing.is_err(), "nothing happens in an empty namespace");
 
             // More than its buffer takes, while nobody reads.
-            changes.socket.socket_mut().set_rx_buf_sz(2048).unwrap();
+            monitor.socket.socket_mut().set_rx_buf_sz(2048).unwrap();
             for _ in 0..20 {
                 ip("addr add 10.0.1.50/32 dev lo");
                 ip("addr del 10.0.1.50/32 dev lo");
             }
             let mut lost = 0;
             loop {
-                changes.buffer.clear();
-                let received = changes.socket.recv(&mut changes.buffer);
+                monitor.buffer.clear();
+                let received = monitor.socket.recv(&mut monitor.buffer);
                 match timeout(Duration::from_millis(50), received).await {
-                    Ok(Err(error)) if is(&error, Errno::NOBUFS) => lost += 1,
+                    Ok(Err(error)) if is_errno(&error, Errno::NOBUFS) => lost += 1,
                     Ok(received) => received.unwrap(),
                     Err(_) => break,
                 }
@@ -98,9 +97,9 @@ mod tests {
                 ip("addr add 10.0.1.50/32 dev lo");
                 ip("addr del 10.0.1.50/32 dev lo");
             }
-            timeout(patience, changes.next()).await.unwrap().unwrap();
+            timeout(patience, monitor.next()).await.unwrap().unwrap();
             ip("addr add 10.0.1.50/32 dev lo");
-            timeout(patience, changes.next()).await.unwrap().unwrap();
+            timeout(patience, monitor.next()).await.unwrap().unwrap();
         });
     }
 }

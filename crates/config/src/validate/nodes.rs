@@ -1,50 +1,50 @@
-//! Rules of `[[nodes]]`: who votes, and over which links.
+//! Validates `[[nodes]]`: the voters and their links.
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::super::problem::{Findings, did_you_mean, either, shown};
+use super::super::problem::{Diagnostics, did_you_mean, either, shown};
 use super::super::raw::{RawConfig, RawNode, RawRole};
 use super::super::typed::Node;
 use super::unique;
 
 /// Every node that could be read whole, sorted by name.
-pub(super) fn nodes(raw: &RawConfig, findings: &mut Findings) -> Vec<Node> {
+pub(super) fn nodes(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Vec<Node> {
     let raw_nodes = raw.nodes.as_deref().unwrap_or_default();
-    voters(raw, findings);
+    voters(raw, diagnostics);
     let mut nodes: Vec<_> =
-        raw_nodes.iter().enumerate().filter_map(|n| node(n, findings)).collect();
+        raw_nodes.iter().enumerate().filter_map(|n| node(n, diagnostics)).collect();
     let each = |key: &'static str, value: fn(&RawNode) -> Option<&String>| {
         let entries = raw_nodes.iter().enumerate();
         entries.filter_map(move |(i, node)| Some((format!("nodes[{i}].{key}"), value(node)?)))
     };
-    unique(findings, each("name", |node| node.name.as_ref()), "give every node its own name");
+    unique(diagnostics, each("name", |node| node.name.as_ref()), "give every node its own name");
     unique(
-        findings,
+        diagnostics,
         each("instance_id", |node| node.instance_id.as_ref()),
         "every node is an instance of its own",
     );
     unique(
-        findings,
+        diagnostics,
         each("network_interface_id", |node| node.network_interface_id.as_ref()),
         "every node has a network interface of its own",
     );
     unique(
-        findings,
+        diagnostics,
         each("cloud_id", |node| node.cloud_id.as_ref()),
         "it says which node holds an address",
     );
-    links(raw_nodes, findings);
-    listens(raw_nodes, findings);
-    families(&nodes, findings);
+    links(raw_nodes, diagnostics);
+    listens(raw_nodes, diagnostics);
+    families(&nodes, diagnostics);
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     nodes
 }
 
-fn node((index, raw): (usize, &RawNode), findings: &mut Findings) -> Option<Node> {
+fn node((index, raw): (usize, &RawNode), diagnostics: &mut Diagnostics) -> Option<Node> {
     let path = format!("nodes[{index}]");
     let name = raw.name.clone()?;
     if name == "auto" {
-        findings.error(
+        diagnostics.error(
             &format!("{path}.name"),
             "\"auto\" is what `node` says to find the name out; give the node another name",
         );
@@ -63,15 +63,15 @@ fn node((index, raw): (usize, &RawNode), findings: &mut Findings) -> Option<Node
 }
 
 /// Whether a majority can outlive one failure.
-fn voters(raw: &RawConfig, findings: &mut Findings) {
+fn voters(raw: &RawConfig, diagnostics: &mut Diagnostics) {
     let Some(nodes) = &raw.nodes else { return };
     match nodes.len() {
-        1 => findings.error(
+        1 => diagnostics.error(
             "nodes",
             "one voter is no cluster: nobody could take over from it; name two balancers and a \
              witness (role = \"witness\"), or three balancers",
         ),
-        2 if raw.arbiter.is_none() => findings.error(
+        2 if raw.arbiter.is_none() => diagnostics.error(
             "nodes",
             "two voters without an arbiter cannot outlive a failure: a majority of two is two, so \
              when either node or the link between them is lost, nothing moves; add a third node \
@@ -83,11 +83,12 @@ fn voters(raw: &RawConfig, findings: &mut Findings) {
     let balancers: Vec<_> = nodes.iter().filter(|node| node.role == RawRole::Balancer).collect();
     if let ([only], true) = (balancers.as_slice(), nodes.len() > 1) {
         let name = only.name.as_deref().unwrap_or("one node");
-        findings.warn("nodes", format!("only {name} is a balancer: nobody can take over from it"));
+        diagnostics
+            .warn("nodes", format!("only {name} is a balancer: nobody can take over from it"));
     }
 }
 
-fn links(nodes: &[RawNode], findings: &mut Findings) {
+fn links(nodes: &[RawNode], diagnostics: &mut Diagnostics) {
     let all: Vec<(String, SocketAddr)> = nodes
         .iter()
         .enumerate()
@@ -99,13 +100,13 @@ fn links(nodes: &[RawNode], findings: &mut Findings) {
     for (path, link) in &all {
         if link.ip().is_unspecified() || link.ip().is_multicast() {
             let message = format!("{link} is no address of one machine; name the node's own");
-            findings.error(path, message);
+            diagnostics.error(path, message);
         } else if is_example(link.ip()) {
             let message = format!("{link} is an example: fill in the node's own address");
-            findings.warn(path, message);
+            diagnostics.warn(path, message);
         }
     }
-    unique(findings, all, "every link has an IP:port of its own");
+    unique(diagnostics, all, "every link has an IP:port of its own");
 }
 
 /// Whether no machine has that address: it is for documents (RFC 5737), and `vipward import` writes it where an
@@ -115,13 +116,13 @@ fn is_example(ip: IpAddr) -> bool {
 }
 
 /// A node that listens elsewhere does so once for each link, in the same family.
-fn listens(nodes: &[RawNode], findings: &mut Findings) {
+fn listens(nodes: &[RawNode], diagnostics: &mut Diagnostics) {
     for (index, node) in nodes.iter().enumerate() {
         let (Some(links), Some(listen)) = (&node.links, &node.listen) else { continue };
         let path = format!("nodes[{index}].listen");
         if links.len() != listen.len() {
             let (has, wants) = (listen.len(), links.len());
-            findings.error(
+            diagnostics.error(
                 &path,
                 format!("has {has} for {wants} links; name one for each link, in the same order"),
             );
@@ -140,7 +141,7 @@ fn listens(nodes: &[RawNode], findings: &mut Findings) {
                 let message = format!(
                     "{own} is taken by {other}; every link has a port of its own on the machine"
                 );
-                findings.error(&format!("{path}[{at}]"), message);
+                diagnostics.error(&format!("{path}[{at}]"), message);
             }
         }
         for (at, (own, link)) in listen.iter().zip(links).enumerate() {
@@ -148,18 +149,18 @@ fn listens(nodes: &[RawNode], findings: &mut Findings) {
                 let message = format!(
                     "{own} reaches no other machine, and the node speaks from there; name one that does"
                 );
-                findings.error(&format!("{path}[{at}]"), message);
+                diagnostics.error(&format!("{path}[{at}]"), message);
             } else if own.is_ipv4() != link.is_ipv4() {
                 let message =
                     format!("{own} is not reached by {link}; both are IPv4, or both IPv6");
-                findings.error(&format!("{path}[{at}]"), message);
+                diagnostics.error(&format!("{path}[{at}]"), message);
             }
         }
     }
 }
 
 /// Link i speaks to link i: both ends must be of one family, and both or neither on loopback.
-fn families(nodes: &[Node], findings: &mut Findings) {
+fn families(nodes: &[Node], diagnostics: &mut Diagnostics) {
     for (index, node) in nodes.iter().enumerate() {
         for peer in &nodes[..index] {
             let unequal = |(own, other): &(SocketAddr, SocketAddr)| {
@@ -175,7 +176,7 @@ fn families(nodes: &[Node], findings: &mut Findings) {
                      its peers, so list the networks in the same order on every node",
                     peer.name
                 );
-                findings.error(&format!("{}.links[{i}]", node.path), message);
+                diagnostics.error(&format!("{}.links[{i}]", node.path), message);
             }
         }
     }

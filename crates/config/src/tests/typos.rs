@@ -1,10 +1,10 @@
-//! Slips that people make: each gives one error, with its line and what to type.
+//! Common typos: each produces one error, with its line and a suggested fix.
 
 use super::*;
 
 #[track_caller]
 fn one(old: &str, new: &str, says: &[&str]) {
-    let errors = bad(&with(old, new));
+    let errors = bad(&config_with(old, new));
     let [error] = errors.as_slice() else { panic!("{new}: {errors:#?}") };
     for part in says {
         assert!(error.contains(part), "{part:?} is not in {error}");
@@ -38,7 +38,7 @@ fn a_slip_of_the_pen_is_one_error_with_what_to_type() {
 
 #[test]
 fn a_table_that_ends_too_late_is_named() {
-    let text = with(
+    let text = config_with(
         "priority = { lb-a = 200, lb-b = 100 }\n",
         "[groups.priority]\nlb-a = 200\nlb-b = 100\n",
     );
@@ -59,17 +59,20 @@ fn what_can_never_pass_is_warned_of_with_the_way_out() {
         ("process = \"nginx -g daemon\"", "no process's name"),
         ("http = \"http://127.0.0.1:0/\"", "port of 1 to 65535"),
     ] {
-        let warnings = good(&with("http = \"http://127.0.0.1:80/healthz\"", new)).warnings;
+        let warnings = good(&config_with("http = \"http://127.0.0.1:80/healthz\"", new)).warnings;
         assert!(warnings.iter().any(|it| it.message().contains(says)), "{new}: {warnings:#?}");
     }
-    let ignored = with("[cloud]", "[consistency]\nignore = [\".*\"]\n[cloud]");
+    let ignored = config_with("[cloud]", "[consistency]\nignore = [\".*\"]\n[cloud]");
     assert!(good(&ignored).warnings.iter().any(|it| it.message().contains("fits every line")));
 }
 
 #[test]
 fn every_link_listens_on_a_port_of_its_own() {
     let listen = |on: &str| {
-        with("\"10.0.2.5:7400\"]", &format!("\"10.0.2.5:7400\", \"10.0.9.5:7400\"]\nlisten = {on}"))
+        config_with(
+            "\"10.0.2.5:7400\"]",
+            &format!("\"10.0.2.5:7400\", \"10.0.9.5:7400\"]\nlisten = {on}"),
+        )
     };
     assert!(good(&listen("[\"0.0.0.0:7400\", \"0.0.0.0:7402\"]")).warnings.is_empty());
     for on in ["[\"10.1.0.5:7400\", \"10.1.0.5:7400\"]", "[\"0.0.0.0:7400\", \"10.1.0.5:7400\"]"] {

@@ -1,37 +1,37 @@
-//! Rules of `[arbiter]`: who needs one, and where its record is.
+//! Validates `[arbiter]`: whether the cluster needs one, and where its record is stored.
 
-use super::super::problem::Findings;
+use super::super::problem::Diagnostics;
 use super::super::raw::{RawArbiter, RawArbiterKind, RawConfig, RawProvider, RawRole};
 use super::super::typed::{Arbiter, ArbiterStore};
 
-pub(super) fn arbiter(raw: &RawConfig, findings: &mut Findings) -> Option<Arbiter> {
+pub(super) fn arbiter(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Arbiter> {
     let arbiter = raw.arbiter.as_ref()?;
-    voters(raw, findings);
-    let store = store(arbiter, findings);
+    voters(raw, diagnostics);
+    let store = store(arbiter, diagnostics);
     let prefix = arbiter.prefix.clone().unwrap_or_default();
     if prefix.starts_with('/') || !prefix.chars().all(|c| is_plain(c) || c == '/') {
-        findings.error(
+        diagnostics.error(
             "arbiter.prefix",
             "may have letters, digits, '.', '-', '_' and '/', and begins with no '/': write it \
              like \"vipward/\"",
         );
     }
-    let endpoint_url = endpoint_url(raw, arbiter, findings);
+    let endpoint_url = endpoint_url(raw, arbiter, diagnostics);
     Some(Arbiter { store: store?, lease: arbiter.lease.0, prefix, endpoint_url })
 }
 
 /// The record is the third vote of two balancers, and one too many for anybody else.
-fn voters(raw: &RawConfig, findings: &mut Findings) {
+fn voters(raw: &RawConfig, diagnostics: &mut Diagnostics) {
     let Some(nodes) = &raw.nodes else { return };
     let witnesses = nodes.iter().filter(|node| node.role == RawRole::Witness).count();
     match (nodes.len(), witnesses) {
         (2, 0) | (0 | 1, _) => {}
-        (2, _) => findings.error(
+        (2, _) => diagnostics.error(
             "arbiter",
             "is the third vote of two balancers, and here one of the two is a witness, so that \
              nobody could take over; make it a balancer",
         ),
-        (voters, _) => findings.error(
+        (voters, _) => diagnostics.error(
             "arbiter",
             format!(
                 "is the third vote of two balancers, and here {voters} nodes vote, whose majority \
@@ -41,7 +41,7 @@ fn voters(raw: &RawConfig, findings: &mut Findings) {
     }
 }
 
-fn store(raw: &RawArbiter, findings: &mut Findings) -> Option<ArbiterStore> {
+fn store(raw: &RawArbiter, diagnostics: &mut Diagnostics) -> Option<ArbiterStore> {
     let kind = raw.kind?;
     let (key, name, other, given) = match kind {
         RawArbiterKind::S3 => ("arbiter.bucket", &raw.bucket, "arbiter.table", &raw.table),
@@ -49,16 +49,16 @@ fn store(raw: &RawArbiter, findings: &mut Findings) -> Option<ArbiterStore> {
     };
     if given.is_some() {
         let message = format!("has no meaning for this kind, which has {key}; take it out");
-        findings.error(other, message);
+        diagnostics.error(other, message);
     }
     let Some(name) = name else {
-        if !findings.places.has(key) {
-            findings.error(key, "is missing; the record needs a place");
+        if !diagnostics.locations.has(key) {
+            diagnostics.error(key, "is missing; the record needs a place");
         }
         return None;
     };
     if !name.chars().all(is_plain) {
-        findings.error(key, "is a name of letters, digits, '.', '-' and '_': no URL and no ARN");
+        diagnostics.error(key, "is a name of letters, digits, '.', '-' and '_': no URL and no ARN");
         return None;
     }
     Some(match kind {
@@ -72,12 +72,16 @@ fn is_plain(c: char) -> bool {
 }
 
 /// Beside a simulated cloud nothing real is asked: it keeps the objects as well.
-fn endpoint_url(raw: &RawConfig, arbiter: &RawArbiter, findings: &mut Findings) -> Option<String> {
+fn endpoint_url(
+    raw: &RawConfig,
+    arbiter: &RawArbiter,
+    diagnostics: &mut Diagnostics,
+) -> Option<String> {
     if raw.cloud.provider != RawProvider::Simulated || arbiter.endpoint_url.is_some() {
         return arbiter.endpoint_url.clone();
     }
     if arbiter.kind == Some(RawArbiterKind::DynamoDb) {
-        findings.error(
+        diagnostics.error(
             "arbiter.kind",
             "the simulated cloud keeps objects only: take \"s3\", or name the table's \
              arbiter.endpoint_url",
