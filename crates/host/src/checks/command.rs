@@ -1,4 +1,4 @@
-//! A program as a check: its exit status counts, and what it says last is told when it fails.
+//! The command check: passes if the program exits with status 0. A failure includes its last line of stderr.
 
 use std::io;
 use std::path::Path;
@@ -9,14 +9,14 @@ use tokio_util::sync::CancellationToken;
 use vipward_sys::netlink::is;
 use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
 
-use super::Failure;
+use super::CheckError;
 
-/// So many bytes of what it says are kept: its last.
-const KEPT: usize = 512;
-/// A check has a time limit of its own, after which this is dropped.
-const NO_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
+/// How many trailing bytes of stderr are kept.
+const MAX_STDERR_BYTES: usize = 512;
+/// Effectively unlimited: the check's own timeout drops the future first.
+const FALLBACK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 const LIMITS: Limits = Limits {
-    run: NO_LIMIT,
+    run: FALLBACK_TIMEOUT,
     grace: Duration::ZERO,
     most: u64::MAX,
     // One left behind by each run, and soon none can start.
@@ -24,8 +24,8 @@ const LIMITS: Limits = Limits {
     heard: Heard::Errors,
 };
 
-/// What the service hides from the programs that it starts, though others see it.
-const HIDDEN: [(&str, &str); 5] = [
+/// Directories that the systemd sandbox hides from child processes, each with the responsible directive.
+const SANDBOXED_DIRECTORIES: [(&str, &str); 5] = [
     ("/home/", "ProtectHome"),
     ("/root/", "ProtectHome"),
     ("/run/user/", "ProtectHome"),
@@ -36,7 +36,7 @@ const HIDDEN: [(&str, &str); 5] = [
 /// What else there is to say of a program that cannot be started: the end of a sentence.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of I/O errors are an open list")]
 pub(super) fn hint(program: &str, error: &io::Error) -> String {
-    let hidden = HIDDEN.iter().find(|(directory, _)| program.starts_with(directory));
+    let hidden = SANDBOXED_DIRECTORIES.iter().find(|(directory, _)| program.starts_with(directory));
     if let Some((directory, wall)) = hidden {
         return format!(
             "; if it is there, vipward's unit hides {directory} from it ({wall}): put it elsewhere, such as \
@@ -72,25 +72,25 @@ pub(super) struct CommandCheck {
 
 impl CommandCheck {
     /// Runs the program. Dropping the future kills it and all that it started.
-    pub(super) async fn run(&self) -> Result<(), Failure> {
+    pub(super) async fn run(&self) -> Result<(), CheckError> {
         let never = CancellationToken::new();
-        let (end, said) = process::run(&self.argv, &[], KEPT, LIMITS, &never).await;
+        let (end, stderr) = process::run(&self.argv, &[], MAX_STDERR_BYTES, LIMITS, &never).await;
         match end {
             End::Exited(status) if status.success() => Ok(()),
             End::Exited(status) => {
-                let said = said.text();
+                let stderr = stderr.text();
                 // The last line mostly has the reason; control characters are for terminals.
-                let last = said.lines().rfind(|line| !line.trim().is_empty());
+                let last = stderr.lines().rfind(|line| !line.trim().is_empty());
                 let last = last.map(|line| line.trim().replace(char::is_control, " "));
                 let parts = last.into_iter().map(|last| format!(": {last}"));
                 let remark = self.remark.iter().map(|remark| format!("; {remark}"));
-                Err(Failure::Exit { status, said: parts.chain(remark).collect() })
+                Err(CheckError::Exit { status, detail: parts.chain(remark).collect() })
             }
             End::Ended(why) => Err(std::io::Error::other(why).into()),
             End::Full => Err(std::io::Error::other("it said too much").into()),
             End::NotStarted(error) => {
                 let program = self.argv.first().cloned().unwrap_or_default();
-                Err(Failure::NotRun { program, error })
+                Err(CheckError::NotRun { program, error })
             }
         }
     }

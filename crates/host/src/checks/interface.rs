@@ -1,14 +1,14 @@
-//! Whether a network interface can pass packets, as the kernel sees it.
+//! The interface check: passes if the network interface is up and has a carrier.
 
 use vipward_sys::netlink::Netlink;
 
-use super::Failure;
+use super::CheckError;
 
-pub(super) async fn can_pass(name: &str) -> Result<(), Failure> {
+pub(super) async fn can_pass(name: &str) -> Result<(), CheckError> {
     match Netlink::open()?.link(name).await? {
-        None => Err(Failure::NoInterface),
+        None => Err(CheckError::NoInterface),
         Some(link) if link.running => Ok(()),
-        Some(_) => Err(Failure::LinkDown),
+        Some(_) => Err(CheckError::LinkDown),
     }
 }
 

@@ -1,6 +1,6 @@
-//! Health checks: each runs in a task of its own, and every verdict becomes an input.
+//! Health checks. Each runs in its own task and sends every result to the core.
 //!
-//! What a number of verdicts means (`rise`, `fall`, `weight`, `fatal`) is the core's business.
+//! The core interprets the results (`rise`, `fall`, `weight`, `fatal`).
 
 mod command;
 mod interface;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use command::CommandCheck;
 use process::ProcessCheck;
-pub use reasons::Reasons;
+pub use reasons::FailureReasons;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -27,18 +27,18 @@ use crate::Context;
 
 /// Why a check did not pass.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum CheckError {
     #[error("no verdict within {0:?}")]
     Timeout(Duration),
     #[error("{0}")]
     Http(#[from] HttpError),
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    #[error("the program ended with {status}{said}")]
+    #[error("the program ended with {status}{detail}")]
     Exit {
         status: std::process::ExitStatus,
-        /// What it said last, and what is known of the command: the end of a sentence.
-        said: String,
+        /// A message suffix with the last line of stderr and the check's remark.
+        detail: String,
     },
     #[error("{program} {CHECK_NOT_RUNNABLE}: {error}{}", command::hint(program, error))]
     NotRun { program: String, error: std::io::Error },
@@ -54,37 +54,37 @@ enum Failure {
     Stuck,
 }
 
-impl Failure {
+impl CheckError {
     /// Whether nothing was tried at all, as the check's program cannot be started.
     fn is_unrunnable(&self) -> bool {
         matches!(self, Self::NotRun { .. })
     }
 }
 
-/// What one try of a check showed.
+/// The result of running a check once.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Tried {
-    /// It passes.
-    Passes,
-    /// It does not; why.
-    Fails(String),
-    /// Its program cannot be started, so that it never passes; why.
-    CannotRun(String),
+pub enum CheckOutcome {
+    /// The check passed.
+    Passed,
+    /// The check failed for this reason.
+    Failed(String),
+    /// The check's program cannot be started for this reason, so the check can never pass.
+    NotRunnable(String),
 }
 
-/// Tries each check once, all at the same time. Each comes with its name.
-pub async fn try_once(config: &Config, me: NodeId) -> Vec<(String, Tried)> {
+/// Runs all of this node's checks once, concurrently. Returns their names and outcomes in configuration order.
+pub async fn run_once(config: &Config, me: NodeId) -> Vec<(String, CheckOutcome)> {
     let mut tries = JoinSet::new();
     for (index, check) in config.checks_of(me).cloned().enumerate() {
         tries.spawn(async move {
             let mut runner = Runner::new(check.kind);
             let tried = match timeout(check.timeout, runner.attempt()).await {
-                Ok(Ok(())) => Tried::Passes,
+                Ok(Ok(())) => CheckOutcome::Passed,
                 Ok(Err(failure)) if failure.is_unrunnable() => {
-                    Tried::CannotRun(failure.to_string())
+                    CheckOutcome::NotRunnable(failure.to_string())
                 }
-                Ok(Err(failure)) => Tried::Fails(failure.to_string()),
-                Err(_) => Tried::Fails(Failure::Timeout(check.timeout).to_string()),
+                Ok(Err(failure)) => CheckOutcome::Failed(failure.to_string()),
+                Err(_) => CheckOutcome::Failed(CheckError::Timeout(check.timeout).to_string()),
             };
             (index, check.name, tried)
         });
@@ -94,13 +94,13 @@ pub async fn try_once(config: &Config, me: NodeId) -> Vec<(String, Tried)> {
     tried.into_iter().map(|(_, name, tried)| (name, tried)).collect()
 }
 
-/// The first run of a check comes within this time, so that not all start at once.
-const JITTER: Duration = Duration::from_millis(500);
+/// The first run of each check is delayed randomly by up to this time, to spread the load.
+const MAX_START_DELAY: Duration = Duration::from_millis(500);
 
 /// The running health checks.
 pub struct Handle {
     context: Context,
-    reasons: Reasons,
+    reasons: FailureReasons,
     run_now: watch::Receiver<()>,
     /// Stops the checks of the current configuration.
     running: CancellationToken,
@@ -133,7 +133,7 @@ impl Handle {
 
     /// Why checks are failing. The value stays valid across reloads.
     #[must_use]
-    pub fn reasons(&self) -> Reasons {
+    pub fn reasons(&self) -> FailureReasons {
         self.reasons.clone()
     }
 }
@@ -143,7 +143,7 @@ impl Handle {
 async fn run(
     checks: Vec<Check>,
     inputs: mpsc::Sender<Input>,
-    reasons: Reasons,
+    reasons: FailureReasons,
     run_now: watch::Receiver<()>,
     stop: CancellationToken,
 ) {
@@ -152,7 +152,7 @@ async fn run(
     let mut random = Random::new(getrandom::u64().unwrap_or_default());
     let mut tasks = JoinSet::new();
     for (index, check) in (0..=u8::MAX).zip(checks) {
-        let wait = random.up_to(check.interval.min(JITTER));
+        let wait = random.up_to(check.interval.min(MAX_START_DELAY));
         tasks.spawn(repeat(
             CheckId(index),
             check,
@@ -173,12 +173,12 @@ async fn repeat(
     check: Check,
     wait: Duration,
     inputs: mpsc::Sender<Input>,
-    reasons: Reasons,
+    reasons: FailureReasons,
     mut run_now: watch::Receiver<()>,
 ) {
     let mut runner = Runner::new(check.kind);
     let mut last = None;
-    let mut told = None;
+    let mut reported = None;
     let mut ticks =
         interval_at(Instant::now() + wait, check.interval.max(Duration::from_millis(1)));
     // A run that took long is not made up for.
@@ -190,18 +190,18 @@ async fn repeat(
         }
         let verdict = match timeout(check.timeout, runner.attempt()).await {
             Ok(verdict) => verdict,
-            Err(_) => Err(Failure::Timeout(check.timeout)),
+            Err(_) => Err(CheckError::Timeout(check.timeout)),
         };
         let passed = verdict.is_ok();
         reasons.set(id, verdict.as_ref().err());
-        let reason = reasons.of(id);
-        if told != reason {
+        let reason = reasons.get(id);
+        if reported != reason {
             // Others are told it too, so that they can say why this node could not take over.
             let input = Input::CheckReason { check: id, reason: reason.as_deref().map(Into::into) };
             if inputs.send(input).await.is_err() {
                 return;
             }
-            told = reason;
+            reported = reason;
         }
         if last.replace(passed) != Some(passed) {
             match verdict {
@@ -238,7 +238,7 @@ impl Runner {
     }
 
     /// One run. Dropped when its time is over, and then leaves nothing behind.
-    async fn attempt(&mut self) -> Result<(), Failure> {
+    async fn attempt(&mut self) -> Result<(), CheckError> {
         match self {
             Self::Http(target) => Ok(http::get(target).await?),
             Self::Tcp(target) => {

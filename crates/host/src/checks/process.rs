@@ -1,4 +1,4 @@
-//! Whether a process of a name runs, from `/proc`.
+//! The process check: searches `/proc` for a process by name.
 
 use std::fs;
 use std::path::Path;
@@ -7,10 +7,10 @@ use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
 use tokio::sync::oneshot;
 
-use super::Failure;
+use super::CheckError;
 
-/// The kernel keeps so many bytes of a process's name.
-const COMM: usize = 15;
+/// The kernel truncates a process name to this length.
+const MAX_COMM_BYTES: usize = 15;
 
 /// A search for one name, on a thread of its own: a sick process can hold up whoever reads its
 /// command line, and then no second thread is started.
@@ -24,10 +24,10 @@ impl ProcessCheck {
         Self { name, searching: None }
     }
 
-    pub(super) async fn run(&mut self) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self) -> Result<(), CheckError> {
         if let Some(searching) = &mut self.searching {
             match searching.try_recv() {
-                Err(oneshot::error::TryRecvError::Empty) => return Err(Failure::Stuck),
+                Err(oneshot::error::TryRecvError::Empty) => return Err(CheckError::Stuck),
                 // That answer is old.
                 Ok(_) | Err(oneshot::error::TryRecvError::Closed) => self.searching = None,
             }
@@ -41,7 +41,7 @@ impl ProcessCheck {
         self.searching = None;
         match answer {
             Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(Failure::NoProcess),
+            Ok(false) | Err(_) => Err(CheckError::NoProcess),
         }
     }
 }
@@ -58,7 +58,7 @@ fn runs(proc: &Path, name: &str) -> bool {
             (!matches!(state, 'Z' | 'X')).then(|| (entry.path(), comm))
         })
         .collect();
-    if name.len() <= COMM && alive.iter().any(|(_, comm)| comm == name) {
+    if name.len() <= MAX_COMM_BYTES && alive.iter().any(|(_, comm)| comm == name) {
         return true;
     }
     alive.iter().any(|(path, _)| argv0_is(path, name))

@@ -1,44 +1,45 @@
-//! Why each check fails, for people: the core only counts verdicts.
+//! Human-readable reasons for failing checks. The core counts only passes and failures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use vipward_core::CheckId;
 
-use super::Failure;
+use super::CheckError;
 
-/// The longest reason; one with an error of somebody else's in it may be longer.
-const LONGEST: usize = 500;
+/// Reasons are truncated to this length, because they may quote errors from other programs.
+const MAX_REASON_CHARS: usize = 500;
 
-/// The reason of each check's last failure, while it fails. Cheap to clone.
+/// The latest failure reason of each check that is currently failing. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Reasons(Arc<Mutex<BTreeMap<u8, Reason>>>);
+pub struct FailureReasons(Arc<Mutex<BTreeMap<u8, FailureReason>>>);
 
 #[derive(Clone, Debug)]
-struct Reason {
+struct FailureReason {
     text: String,
-    /// Whether anything was tried.
-    runs: bool,
+    /// Whether the check's program could be started.
+    runnable: bool,
 }
 
-impl Reasons {
+impl FailureReasons {
     /// Why the check's last run failed; `None` if it passed.
     #[must_use]
-    pub fn of(&self, check: CheckId) -> Option<String> {
+    pub fn get(&self, check: CheckId) -> Option<String> {
         self.all().get(&check.0).map(|reason| reason.text.clone())
     }
 
-    /// Whether the check could be run the last time: one that cannot never passes.
+    /// Returns `false` if the check's program could not be started on the last run. Such a check never passes.
     #[must_use]
-    pub fn runs(&self, check: CheckId) -> bool {
-        self.all().get(&check.0).is_none_or(|reason| reason.runs)
+    pub fn is_runnable(&self, check: CheckId) -> bool {
+        self.all().get(&check.0).is_none_or(|reason| reason.runnable)
     }
 
-    pub(super) fn set(&self, check: CheckId, failure: Option<&Failure>) {
+    pub(super) fn set(&self, check: CheckId, failure: Option<&CheckError>) {
         match failure {
             Some(failure) => {
-                let text = failure.to_string().chars().take(LONGEST).collect();
-                self.all().insert(check.0, Reason { text, runs: !failure.is_unrunnable() });
+                let text = failure.to_string().chars().take(MAX_REASON_CHARS).collect();
+                self.all()
+                    .insert(check.0, FailureReason { text, runnable: !failure.is_unrunnable() });
             }
             None => {
                 self.all().remove(&check.0);
@@ -51,7 +52,7 @@ impl Reasons {
         self.all().clear();
     }
 
-    fn all(&self) -> MutexGuard<'_, BTreeMap<u8, Reason>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u8, FailureReason>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

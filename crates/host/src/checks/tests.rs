@@ -3,7 +3,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
     let effect = vipward_core::CheckEffect::Fatal;
@@ -19,10 +19,10 @@ fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
     }
 }
 
-async fn verdict(kind: CheckKind, limit: Duration) -> Result<(), Failure> {
+async fn verdict(kind: CheckKind, limit: Duration) -> Result<(), CheckError> {
     match timeout(limit, Runner::new(kind).attempt()).await {
         Ok(verdict) => verdict,
-        Err(_) => Err(Failure::Timeout(limit)),
+        Err(_) => Err(CheckError::Timeout(limit)),
     }
 }
 
@@ -56,7 +56,7 @@ async fn http_passes_on_success_and_redirection() {
         ("not http at all\r\n\r\n", false),
     ] {
         let target = server(answer).await;
-        let verdict = verdict(CheckKind::Http { url: target }, PATIENCE).await;
+        let verdict = verdict(CheckKind::Http { url: target }, TEST_TIMEOUT).await;
         assert_eq!(verdict.is_ok(), passes, "{answer:?}: {verdict:?}");
     }
 }
@@ -66,14 +66,14 @@ async fn http_silence_is_a_timeout_and_refusal_a_failure() {
     let limit = Duration::from_millis(50);
     let silent = server("").await;
     let verdict_of_silence = verdict(CheckKind::Http { url: silent }, limit).await;
-    assert!(matches!(verdict_of_silence, Err(Failure::Timeout(_))), "{verdict_of_silence:?}");
+    assert!(matches!(verdict_of_silence, Err(CheckError::Timeout(_))), "{verdict_of_silence:?}");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    assert!(verdict(CheckKind::Tcp { addr: address }, PATIENCE).await.is_ok());
+    assert!(verdict(CheckKind::Tcp { addr: address }, TEST_TIMEOUT).await.is_ok());
     drop(listener);
-    assert!(verdict(CheckKind::Tcp { addr: address }, PATIENCE).await.is_err());
+    assert!(verdict(CheckKind::Tcp { addr: address }, TEST_TIMEOUT).await.is_err());
     let target = format!("http://{address}").parse().unwrap();
-    assert!(verdict(CheckKind::Http { url: target }, PATIENCE).await.is_err());
+    assert!(verdict(CheckKind::Http { url: target }, TEST_TIMEOUT).await.is_err());
 }
 
 #[test]
@@ -99,9 +99,9 @@ fn argv(words: &[&str]) -> CheckKind {
 
 #[tokio::test]
 async fn a_commands_exit_status_counts() {
-    assert!(verdict(argv(&["true"]), PATIENCE).await.is_ok());
-    assert!(matches!(verdict(argv(&["false"]), PATIENCE).await, Err(Failure::Exit { .. })));
-    let gone = verdict(argv(&["/gone"]), PATIENCE).await.unwrap_err().to_string();
+    assert!(verdict(argv(&["true"]), TEST_TIMEOUT).await.is_ok());
+    assert!(matches!(verdict(argv(&["false"]), TEST_TIMEOUT).await, Err(CheckError::Exit { .. })));
+    let gone = verdict(argv(&["/gone"]), TEST_TIMEOUT).await.unwrap_err().to_string();
     assert!(gone.starts_with("/gone cannot be run: No such file"), "{gone}");
     // What it says last is told; that a list printed before is not, nor what a terminal would obey.
     let says = argv(&[
@@ -109,13 +109,13 @@ async fn a_commands_exit_status_counts() {
         "-c",
         "echo one; printf 'first\\nport 443: \\033[1mrefused\\n\\n' >&2; exit 3",
     ]);
-    let says = verdict(says, PATIENCE).await.unwrap_err().to_string();
+    let says = verdict(says, TEST_TIMEOUT).await.unwrap_err().to_string();
     assert_eq!(says, "the program ended with exit status: 3: port 443:  [1mrefused");
     // No shell: a metacharacter is a character; output however long is dropped.
-    assert!(verdict(argv(&["test", "$HOME", "=", "$HOME"]), PATIENCE).await.is_ok());
-    assert!(verdict(argv(&["head", "-c", "9000000", "/dev/zero"]), PATIENCE).await.is_ok());
+    assert!(verdict(argv(&["test", "$HOME", "=", "$HOME"]), TEST_TIMEOUT).await.is_ok());
+    assert!(verdict(argv(&["head", "-c", "9000000", "/dev/zero"]), TEST_TIMEOUT).await.is_ok());
     // Standard input is empty.
-    assert!(verdict(argv(&["cat"]), PATIENCE).await.is_ok());
+    assert!(verdict(argv(&["cat"]), TEST_TIMEOUT).await.is_ok());
 }
 
 #[tokio::test]
@@ -123,11 +123,11 @@ async fn what_a_command_leaves_running_ends_with_it() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pid");
     let script = format!("sleep 60 & echo $! > {}", file.display());
-    assert!(verdict(argv(&["sh", "-c", &script]), PATIENCE).await.is_ok());
+    assert!(verdict(argv(&["sh", "-c", &script]), TEST_TIMEOUT).await.is_ok());
     let pid = std::fs::read_to_string(file).unwrap();
     let state =
         || std::fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
-    let until = tokio::time::Instant::now() + PATIENCE;
+    let until = tokio::time::Instant::now() + TEST_TIMEOUT;
     // Whoever inherits it may take a moment to notice.
     while !state().is_empty() && !state().contains(" Z ") {
         assert!(tokio::time::Instant::now() < until, "it lives on: {}", state());
@@ -141,7 +141,7 @@ async fn a_command_that_hangs_dies_with_its_children() {
     let file = dir.path().join("pid");
     let script = format!("sleep 1000 & echo $! > {}; wait", file.display());
     let slow = verdict(argv(&["sh", "-c", &script]), Duration::from_millis(300)).await;
-    assert!(matches!(slow, Err(Failure::Timeout(_))), "{slow:?}");
+    assert!(matches!(slow, Err(CheckError::Timeout(_))), "{slow:?}");
     let pid = std::fs::read_to_string(&file).unwrap();
     let stat = format!("/proc/{}/stat", pid.trim());
     let gone = async {
@@ -150,7 +150,7 @@ async fn a_command_that_hangs_dies_with_its_children() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, gone).await.unwrap();
+    timeout(TEST_TIMEOUT, gone).await.unwrap();
 }
 
 #[tokio::test]
@@ -158,57 +158,58 @@ async fn a_check_that_hangs_delays_no_other() {
     let check = |kind, limit| new_check(kind, Duration::from_millis(10), limit);
     let checks = vec![
         check(argv(&["sleep", "1000"]), Duration::from_secs(1000)),
-        check(argv(&["true"]), PATIENCE),
+        check(argv(&["true"]), TEST_TIMEOUT),
     ];
     let (inputs, mut verdicts) = mpsc::channel(8);
     let stop = CancellationToken::new();
-    let reasons = Reasons::default();
+    let reasons = FailureReasons::default();
     let running = tokio::spawn(run(checks, inputs, reasons, watch::channel(()).1, stop.clone()));
     for _ in 0..3 {
-        let verdict = timeout(PATIENCE, verdicts.recv()).await.unwrap();
+        let verdict = timeout(TEST_TIMEOUT, verdicts.recv()).await.unwrap();
         assert_eq!(verdict, Some(Input::CheckResult { check: CheckId(1), passed: true }));
     }
     stop.cancel();
-    timeout(PATIENCE, running).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, running).await.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn a_process_is_found_by_its_name() {
     let comm = std::fs::read_to_string("/proc/self/comm").unwrap();
     let name = comm.trim_end().to_owned();
-    assert!(verdict(CheckKind::Process { name }, PATIENCE).await.is_ok());
-    let none = verdict(CheckKind::Process { name: "no-such-process".to_owned() }, PATIENCE).await;
-    assert!(matches!(none, Err(Failure::NoProcess)), "{none:?}");
+    assert!(verdict(CheckKind::Process { name }, TEST_TIMEOUT).await.is_ok());
+    let none =
+        verdict(CheckKind::Process { name: "no-such-process".to_owned() }, TEST_TIMEOUT).await;
+    assert!(matches!(none, Err(CheckError::NoProcess)), "{none:?}");
 }
 
 #[tokio::test]
 async fn why_a_check_fails_is_known_when_its_verdict_comes() {
-    let check = |kind| new_check(kind, Duration::from_millis(10), PATIENCE);
+    let check = |kind| new_check(kind, Duration::from_millis(10), TEST_TIMEOUT);
     let dir = tempfile::tempdir().unwrap();
     let flag = dir.path().join("flag");
     let checks = vec![check(argv(&["test", "-e", flag.to_str().unwrap()]))];
     let (inputs, mut verdicts) = mpsc::channel(1);
-    let (reasons, stop) = (Reasons::default(), CancellationToken::new());
+    let (reasons, stop) = (FailureReasons::default(), CancellationToken::new());
     let running =
         tokio::spawn(run(checks, inputs, reasons.clone(), watch::channel(()).1, stop.clone()));
     for passes in [false, true] {
         loop {
-            let verdict = timeout(PATIENCE, verdicts.recv()).await.unwrap();
+            let verdict = timeout(TEST_TIMEOUT, verdicts.recv()).await.unwrap();
             if verdict == Some(Input::CheckResult { check: CheckId(0), passed: passes }) {
                 break;
             }
         }
         if !passes {
-            let reason = reasons.of(CheckId(0)).unwrap_or_default();
+            let reason = reasons.get(CheckId(0)).unwrap_or_default();
             assert_eq!(reason, "the program ended with exit status: 1");
             std::fs::write(&flag, "").unwrap();
         }
     }
     // One verdict may wait in the queue, so the reason is gone by the next at the latest.
-    timeout(PATIENCE, verdicts.recv()).await.unwrap();
-    assert_eq!(reasons.of(CheckId(0)), None);
+    timeout(TEST_TIMEOUT, verdicts.recv()).await.unwrap();
+    assert_eq!(reasons.get(CheckId(0)), None);
     stop.cancel();
-    timeout(PATIENCE, running).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, running).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -216,17 +217,23 @@ async fn a_command_finds_nothing_of_the_daemons_environment_but_its_path() {
     assert!(std::env::vars().count() > 2, "the test itself has none");
     let lines =
         "test \"$(env | grep -cvE '^(PATH|PWD|SHLVL|_|OLDPWD)=')\" = 0 && test -n \"$PATH\"";
-    assert!(verdict(argv(&["sh", "-c", lines]), PATIENCE).await.is_ok());
+    assert!(verdict(argv(&["sh", "-c", lines]), TEST_TIMEOUT).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_check_runs_ahead_of_its_interval_on_request() {
-    let check = new_check(argv(&["true"]), PATIENCE * 100, PATIENCE);
+    let check = new_check(argv(&["true"]), TEST_TIMEOUT * 100, TEST_TIMEOUT);
     let (inputs, mut results) = mpsc::channel(1);
     let (request, run_now) = watch::channel(());
-    tokio::spawn(run(vec![check], inputs, Reasons::default(), run_now, CancellationToken::new()));
+    tokio::spawn(run(
+        vec![check],
+        inputs,
+        FailureReasons::default(),
+        run_now,
+        CancellationToken::new(),
+    ));
     for _ in 0..3 {
-        let result = timeout(PATIENCE, results.recv()).await.unwrap();
+        let result = timeout(TEST_TIMEOUT, results.recv()).await.unwrap();
         assert_eq!(result, Some(Input::CheckResult { check: CheckId(0), passed: true }));
         request.send_replace(());
     }

@@ -1,32 +1,32 @@
-//! Changes that the kernel tells, from the thread that waits for them.
+//! File change notifications, received on a dedicated thread.
 
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use vipward_manifest::{Notifier, Patterns, Seen, Watch};
 
-/// So often the thread looks whether it is to watch something else, and whether anybody listens.
-const LISTENING: Duration = Duration::from_secs(1);
+/// How often the thread checks for new patterns and for shutdown.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// So long a scan waits until files are watched; else another one follows when they are.
-const BEGINNING: Duration = Duration::from_millis(50);
+/// How long a scan waits for the watches to be installed. If that takes longer, another scan follows.
+const WATCH_SETUP_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// What is to be watched, and who waits until it is.
-type Order = (Patterns, oneshot::Sender<()>);
+/// The patterns to watch, and a channel that confirms that the watches are installed.
+type WatchRequest = (Patterns, oneshot::Sender<()>);
 
-/// Says when something may have changed; several changes may be one. It never says anything where
-/// nothing can be watched, so it is no reason not to look from time to time.
-pub(super) struct Changes {
+/// Signals that files may have changed; several changes may be coalesced. It never fires where watching is unavailable,
+/// so periodic scans are still required.
+pub(super) struct FileChanges {
     seen: mpsc::Receiver<()>,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<WatchRequest>,
 }
 
-impl Changes {
+impl FileChanges {
     /// A thread of its own, for which no end of the daemon waits. It watches nothing yet.
     pub(super) fn by(notifier: Notifier) -> Self {
-        let (tell, seen) = mpsc::channel(1);
+        let (changed, seen) = mpsc::channel(1);
         let (orders, mut ordered) = mpsc::channel(1);
-        let work = move || watch(notifier, &mut ordered, &tell);
+        let work = move || watch(notifier, &mut ordered, &changed);
         let thread = std::thread::Builder::new().name("watch".to_owned()).spawn(work);
         if let Err(error) = thread {
             tracing::warn!("changes of files are noticed some seconds late: no thread: {error}");
@@ -40,7 +40,7 @@ impl Changes {
         let (begun, beginning) = oneshot::channel();
         // Where there is no thread, nothing is ever told.
         if self.orders.send((patterns, begun)).await.is_ok() {
-            let _ = tokio::time::timeout(BEGINNING, beginning).await;
+            let _ = tokio::time::timeout(WATCH_SETUP_TIMEOUT, beginning).await;
         }
     }
 
@@ -52,30 +52,34 @@ impl Changes {
     }
 }
 
-fn watch(notifier: Notifier, orders: &mut mpsc::Receiver<Order>, tell: &mpsc::Sender<()>) {
+fn watch(
+    notifier: Notifier,
+    orders: &mut mpsc::Receiver<WatchRequest>,
+    changed: &mpsc::Sender<()>,
+) {
     let Some((patterns, begun)) = orders.blocking_recv() else { return };
     let mut watch = Watch::new(patterns, notifier);
-    begin(&watch, begun, tell);
+    begin(&watch, begun, changed);
     loop {
         match orders.try_recv() {
             Ok((patterns, begun)) => {
                 watch.follow(patterns);
-                begin(&watch, begun, tell);
+                begin(&watch, begun, changed);
             }
             Err(mpsc::error::TryRecvError::Empty) => {}
             Err(mpsc::error::TryRecvError::Disconnected) => return,
         }
-        if watch.wait(LISTENING) == Seen::Change {
-            let _ = tell.try_send(()); // One that is still to be heard says the same.
+        if watch.wait(POLL_INTERVAL) == Seen::Change {
+            let _ = changed.try_send(()); // One that is still to be heard says the same.
         }
     }
 }
 
-fn begin(watch: &Watch, begun: oneshot::Sender<()>, tell: &mpsc::Sender<()>) {
+fn begin(watch: &Watch, begun: oneshot::Sender<()>, changed: &mpsc::Sender<()>) {
     if let Some(why) = watch.limited() {
         tracing::warn!("changes of files may be noticed some seconds late: {why}");
     }
     if begun.send(()).is_err() {
-        let _ = tell.try_send(()); // Too late for the scan that waited: it may have missed something.
+        let _ = changed.try_send(()); // Too late for the scan that waited: it may have missed something.
     }
 }

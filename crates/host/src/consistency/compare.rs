@@ -1,4 +1,4 @@
-//! In what this node differs from another: for the core's sentences, and for operators.
+//! Compares this node's configuration with a peer's: a summary for the core, and a full diff for operators.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,48 +10,48 @@ use vipward_manifest::{
     Contents, DiffDocument, Difference, Entry, EntryName, Manifest, Nodes, Refused, compare,
 };
 
-use super::{Consistency, Known, Peers, Session};
+use super::{ConfigSnapshot, ConsistencyChecker, ConsistencyError, ManifestPeers, ManifestSession};
 
-/// So often it is tried before the core is left to ask again, and the pause between.
-const TRIES: u32 = 5;
-const PAUSE: Duration = Duration::from_millis(500);
-/// So many entries the core hears the names of.
-const NAMED: usize = 5;
-/// Of so many entries contents are fetched and shown.
-const SHOWN: usize = 100;
+/// How often a comparison is attempted before it is left to the core to request another.
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How many differing entries are reported to the core by name.
+const MAX_NAMED_ENTRIES: usize = 5;
+/// For how many entries the content is fetched and shown.
+const MAX_SHOWN_ENTRIES: usize = 100;
 
-impl<P: Peers> Consistency<P> {
+impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// For the core. `None` where they cannot be compared: the core asks again.
     pub(super) async fn differences(&self, with: NodeId) -> Option<Differences> {
         let mut tries = 1;
         let compared = loop {
             match self.compared(&mut self.peers.session(with), with).await {
                 Ok((_, _, differences)) => break differences,
-                Err(why) if tries >= TRIES => {
+                Err(why) if tries >= MAX_ATTEMPTS => {
                     tracing::warn!("this node's configuration cannot be compared: {why}");
                     return None;
                 }
                 // Two nodes that have just started, or change, cannot be compared yet.
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
             tries += 1;
         };
         let words = |difference: &Difference| difference.name.words().into();
         Some(Differences {
-            named: compared.iter().take(NAMED).map(words).collect(),
+            named: compared.iter().take(MAX_NAMED_ENTRIES).map(words).collect(),
             total: u32::try_from(compared.len()).unwrap_or(u32::MAX),
         })
     }
 
-    /// For operators: entry by entry, line by line.
+    /// Compares this node's configuration with that of `with`, entry by entry and line by line.
     ///
     /// # Errors
     ///
-    /// Why they cannot be compared, in a sentence.
-    pub async fn diff(&self, with: NodeId) -> Result<DiffDocument, String> {
+    /// [`ConsistencyError`] if `with` is this node, or either manifest is unavailable.
+    pub async fn diff(&self, with: NodeId) -> Result<DiffDocument, ConsistencyError> {
         let settings = self.settings();
         if with == settings.me {
-            return Err(format!("{} is this node: name another", settings.name(with)));
+            return Err(ConsistencyError::SameNode(settings.name(with).to_owned()));
         }
         let mut peer = self.peers.session(with);
         let (own, theirs, differences) = self.compared(&mut peer, with).await?;
@@ -67,8 +67,10 @@ impl<P: Peers> Consistency<P> {
         for difference in differences {
             let contents = if !difference.wants_content() || difference.is_hidden() {
                 Ok(Contents::default())
-            } else if fetched >= SHOWN {
-                Err(format!("more than {SHOWN} entries differ: this one was not fetched"))
+            } else if fetched >= MAX_SHOWN_ENTRIES {
+                Err(format!(
+                    "more than {MAX_SHOWN_ENTRIES} entries differ: this one was not fetched"
+                ))
             } else {
                 fetched += 1;
                 contents(&mut peer, &own, &theirs, &difference.name).await
@@ -82,7 +84,7 @@ impl<P: Peers> Consistency<P> {
         &self,
         peer: &mut P::Session,
         with: NodeId,
-    ) -> Result<(Arc<Known>, Manifest, Vec<Difference>), String> {
+    ) -> Result<(Arc<ConfigSnapshot>, Manifest, Vec<Difference>), ConsistencyError> {
         let own = self.scan_now().await?;
         let theirs = peer.manifest().await?;
         // A witness has vipward's own part only.
@@ -105,8 +107,8 @@ impl<P: Peers> Consistency<P> {
 
 /// The contents of an entry, on the sides that have it.
 async fn contents(
-    peer: &mut impl Session,
-    own: &Arc<Known>,
+    peer: &mut impl ManifestSession,
+    own: &Arc<ConfigSnapshot>,
     theirs: &Manifest,
     name: &EntryName,
 ) -> Result<Contents, String> {
@@ -116,7 +118,7 @@ async fn contents(
         None => None,
     };
     let there = match theirs.entries.get(name).map(digest) {
-        Some(digest) => Some(peer.content(name, digest).await?),
+        Some(digest) => Some(peer.content(name, digest).await.map_err(|error| error.to_string())?),
         None => None,
     };
     Ok(Contents { here, there })

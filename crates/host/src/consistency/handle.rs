@@ -8,29 +8,29 @@ use vipward_config::{self as config, Config};
 use vipward_core::NodeId;
 use vipward_manifest::{Hash, Notifier, Shared, Variables, Wanted};
 
-use super::{Consistency, Order, Peers, Settings};
+use super::{ConsistencyChecker, ConsistencyCommand, ManifestPeers, Settings};
 use crate::Context;
 
 /// The running consistency check.
 pub struct Handle<P> {
     settings: watch::Sender<Arc<Settings>>,
     /// Answers questions about this node's configuration.
-    pub checker: Consistency<P>,
+    pub checker: ConsistencyChecker<P>,
 }
 
 /// Starts scanning this node's configuration, and executing the core's comparisons and repairs.
 #[must_use]
-pub fn spawn<P: Peers>(
+pub fn spawn<P: ManifestPeers>(
     context: &Context,
     config: &Config,
     peers: P,
     notifier: Notifier,
-    orders: mpsc::Receiver<Order>,
+    orders: mpsc::Receiver<ConsistencyCommand>,
 ) -> Handle<P> {
     let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
-    let (checker, tasks) = Consistency::new(current, peers, notifier);
+    let (checker, tasks) = ConsistencyChecker::new(current, peers, notifier);
     context.spawn(checker.clone().run(tasks, context.inputs.clone()));
-    context.spawn(checker.clone().obey(orders, context.inputs.clone()));
+    context.spawn(checker.clone().execute(orders, context.inputs.clone()));
     Handle { settings, checker }
 }
 

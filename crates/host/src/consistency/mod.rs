@@ -1,18 +1,18 @@
-//! What this node's configuration is made of, kept up to date; compared with that of others, shown
-//! to them, and repaired from theirs.
+//! The configuration consistency check: keeps a manifest of this node's configuration, compares it with those of peers,
+//! serves it to them, and repairs local files from theirs.
 //!
 //! ```text
-//!  files, commands, packages ──> scan ──> Known ──┬──> Input::Manifest
-//!                                                 ├──> peers that ask (serve)
-//!  Order::Compare, `vipward diff` ──> compare <───┤
-//!  Order::Pull ─────────────────────> pull <──────┘
+//!  files, commands, packages ──> scan ──> ConfigSnapshot ──┬──> Input::Manifest
+//!                                                          ├──> peers (serve)
+//!  Compare, `vipward diff` ──> compare <───────────────────┤
+//!  Pull ─────────────────────> pull <──────────────────────┘
 //! ```
 //!
-//! Nothing here decides, and nothing of it is on the failover path: the core hears of digests.
-//! Files are read on threads that may block; the crate `vipward-manifest` does that.
+//! This module makes no decisions and is not on the failover path; the core receives digests. The crate
+//! `vipward-manifest` reads the files, on threads that may block.
 
 mod changes;
-mod commands;
+mod command_output;
 mod compare;
 mod handle;
 mod pull;
@@ -24,25 +24,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use handle::{Handle, spawn};
-pub use scan::{Look, look};
-pub use serve::Content;
+pub use scan::{ScanSummary, scan_once};
+pub use serve::ContentCache;
 use tokio::sync::{Mutex, mpsc, watch};
 use vipward_core::{Digest, Input, NodeId, PullOutcome};
 use vipward_manifest::{EntryName, Hash, Manifest, Notifier, Outside, Shared, Variables, Wanted};
 
-/// How long what an operator named may take.
+/// Timeouts for operator-defined commands.
 #[derive(Clone, Copy, Debug)]
-struct Patience {
-    /// A command whose output is compared.
+struct CommandTimeouts {
+    /// For a command whose output is compared.
     command: Duration,
-    /// The test and the reload of a repair, each.
+    /// For each of a repair's test and reload commands.
     repair: Duration,
-    /// From a reload that succeeded until the balancer runs with its files, which it does in its
-    /// own time.
+    /// For the load balancer to apply the new files, which it does asynchronously after a successful reload command.
     reloaded: Duration,
 }
 
-impl Default for Patience {
+impl Default for CommandTimeouts {
     fn default() -> Self {
         Self {
             command: Duration::from_secs(5),
@@ -52,141 +51,173 @@ impl Default for Patience {
     }
 }
 
-/// What the edge needs to know.
+/// The configuration of the consistency check.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What to look for, and this node's variables.
+    /// The files to scan, and this node's variables.
     pub wanted: Wanted,
-    /// Commands whose output counts: programs and their arguments.
+    /// Commands whose output is compared, each a program and its arguments.
     pub commands: Vec<Vec<String>>,
-    /// Packages whose version counts.
+    /// Packages whose versions are compared.
     pub packages: Vec<String>,
     /// The part of vipward's own configuration that all nodes share.
     pub shared: Shared,
-    /// By node: its name and links, which its files may speak of.
+    /// Each node's name and link addresses, which may appear in its files. Indexed by `NodeId`.
     pub nodes: Vec<Variables>,
-    /// Which of them this is.
+    /// This node.
     pub me: NodeId,
-    /// Those that only vote: vipward's own part is all that they have.
+    /// The witnesses. Only vipward's own configuration is compared on them.
     pub witnesses: Vec<NodeId>,
-    /// Run before fetched files are kept.
+    /// The command that validates fetched files before they are kept.
     pub pull_test: Option<Vec<String>>,
-    /// Run after.
+    /// The command that loads fetched files after the test.
     pub pull_reload: Option<Vec<String>>,
-    /// The state directory: of a repair's record, and of the files that it replaced.
+    /// The state directory, which holds the repair record and the replaced files.
     pub state: PathBuf,
 }
 
-/// What the core orders.
+/// A request from the core to the consistency check.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Order {
-    /// Tell in what this node differs.
+pub enum ConsistencyCommand {
+    /// Report how this node's configuration differs from a peer's.
     Compare {
-        /// From whom.
+        /// The peer to compare with.
         with: NodeId,
     },
-    /// Repair this node's files.
+    /// Repair this node's files from a peer's.
     Pull {
-        /// From whose.
+        /// The peer to fetch from.
         from: NodeId,
-        /// Its digest, which this node is to have afterwards.
+        /// The peer's digest, which this node must have afterwards.
         digest: Digest,
     },
 }
 
-/// The other nodes.
-pub trait Peers: Clone + Send + Sync + 'static {
-    /// How one of them is asked.
-    type Session: Session;
+/// A request to a peer failed. Contains the transport's error message.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{0}")]
+pub struct PeerFetchError(pub String);
 
-    /// For several questions to a node; nothing is sent before the first.
+/// Why a configuration cannot be scanned or compared.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum ConsistencyError {
+    /// The node with this name was asked to compare itself with itself.
+    #[error("{0} is this node: name another")]
+    SameNode(String),
+    /// The node is not a member of the cluster.
+    #[error("that node is not in the list")]
+    UnknownNode,
+    /// The `[consistency]` rules are invalid. Contains one message for each mistake.
+    #[error("{}", .0.join("; "))]
+    InvalidRules(Vec<String>),
+    /// The peer's manifest could not be fetched.
+    #[error(transparent)]
+    Fetch(#[from] PeerFetchError),
+    /// The scan did not run to completion.
+    #[error("the scan was cut off")]
+    Interrupted,
+    /// The daemon is shutting down.
+    #[error("the daemon is stopping")]
+    Stopping,
+}
+
+/// Opens sessions for fetching configuration from peers.
+pub trait ManifestPeers: Clone + Send + Sync + 'static {
+    /// A session with one peer.
+    type Session: ManifestSession;
+
+    /// Opens a session for several requests to `node`. Nothing is sent until the first request.
     fn session(&self, node: NodeId) -> Self::Session;
 }
 
-/// Asks one node for its manifest, and for what is in it. Errors are one sentence.
-pub trait Session: Send {
-    /// Its whole manifest.
-    fn manifest(&mut self) -> impl Future<Output = Result<Manifest, String>> + Send;
+/// Fetches one peer's manifest and the content of its entries.
+pub trait ManifestSession: Send {
+    /// Fetches the peer's complete manifest.
+    fn manifest(&mut self) -> impl Future<Output = Result<Manifest, PeerFetchError>> + Send;
 
-    /// The content of one of its entries.
+    /// Fetches the content of one of the peer's entries.
     fn content(
         &mut self,
         name: &EntryName,
         digest: Hash,
-    ) -> impl Future<Output = Result<Vec<u8>, String>> + Send;
+    ) -> impl Future<Output = Result<Vec<u8>, PeerFetchError>> + Send;
 }
 
-/// A state of this node's configuration.
+/// The result of one scan of this node's configuration.
 #[derive(Debug)]
-pub struct Known {
-    /// What it is made of.
+pub struct ConfigSnapshot {
+    /// The scanned entries.
     pub manifest: Manifest,
-    /// Of all that.
+    /// The digest of `manifest`.
     pub digest: Hash,
-    /// What is no difference, but worth knowing: a pattern that matches nothing. One sentence each.
+    /// Warnings that are not differences, such as a pattern that matches no file.
     pub remarks: Vec<String>,
     outside: Outside,
-    /// By which it was read.
+    /// The settings used for the scan.
     scanned: Arc<vipward_manifest::Settings>,
 }
 
-/// Keeps this node's configuration known. Cheap to clone.
+/// Scans this node's configuration and compares it with that of peers. Cheap to clone.
 #[derive(Clone)]
-pub struct Consistency<P> {
+pub struct ConsistencyChecker<P> {
     settings: watch::Receiver<Arc<Settings>>,
-    known: watch::Sender<Option<Arc<Known>>>,
+    known: watch::Sender<Option<Arc<ConfigSnapshot>>>,
     /// Asks for a scan; answered by the state it found.
     rescan: mpsc::Sender<scan::Request>,
     peers: P,
     /// One repair at a time, and none while the daemon starts.
     repairing: Arc<Mutex<()>>,
-    patience: Patience,
+    timeouts: CommandTimeouts,
 }
 
-/// The tasks of the edge, to be run.
-struct Tasks {
+/// The state that the scan task takes ownership of.
+struct ScanTaskState {
     requests: mpsc::Receiver<scan::Request>,
     notifier: Notifier,
 }
 
-impl<P: Peers> Consistency<P> {
+impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// Knows nothing yet. New settings count from the next scan on, which they begin.
     fn new(
         settings: watch::Receiver<Arc<Settings>>,
         peers: P,
         notifier: Notifier,
-    ) -> (Self, Tasks) {
-        let (rescan, requests) = mpsc::channel(scan::REQUESTS);
+    ) -> (Self, ScanTaskState) {
+        let (rescan, requests) = mpsc::channel(scan::REQUEST_CAPACITY);
         let known = watch::Sender::new(None);
-        let (repairing, patience) = (Arc::default(), Patience::default());
-        let tasks = Tasks { requests, notifier };
-        (Self { settings, known, rescan, peers, repairing, patience }, tasks)
+        let (repairing, timeouts) = (Arc::default(), CommandTimeouts::default());
+        let tasks = ScanTaskState { requests, notifier };
+        (Self { settings, known, rescan, peers, repairing, timeouts }, tasks)
     }
 
-    /// The last state known.
+    /// The latest snapshot; `None` until the first scan completes.
     #[must_use]
-    pub fn known(&self) -> Option<Arc<Known>> {
+    pub fn snapshot(&self) -> Option<Arc<ConfigSnapshot>> {
         self.known.borrow().clone()
     }
 
     /// Scans again and again, and tells the core of each change. First of all it brings a repair
     /// to an end that an earlier life of this process began.
-    async fn run(self, tasks: Tasks, inputs: mpsc::Sender<Input>) {
+    async fn run(self, tasks: ScanTaskState, inputs: mpsc::Sender<Input>) {
         let guard = self.repairing.lock().await;
         self.recover().await;
         drop(guard);
         scan::run(self, tasks, inputs).await;
     }
 
-    /// Carries out the core's orders, one comparison and one repair at a time.
-    async fn obey(self, mut orders: mpsc::Receiver<Order>, inputs: mpsc::Sender<Input>) {
+    /// Executes the core's commands, one at a time.
+    async fn execute(
+        self,
+        mut orders: mpsc::Receiver<ConsistencyCommand>,
+        inputs: mpsc::Sender<Input>,
+    ) {
         while let Some(order) = orders.recv().await {
             let input = match order {
-                Order::Compare { with } => {
+                ConsistencyCommand::Compare { with } => {
                     let Some(differences) = self.differences(with).await else { continue };
                     Input::Compared { with, differences }
                 }
-                Order::Pull { from, digest } => {
+                ConsistencyCommand::Pull { from, digest } => {
                     let pulled = self.pull(from, Hash(digest.0)).await;
                     // What there is now is told before the end is.
                     let _ = self.scan_now().await; // It fails where the daemon ends.
@@ -216,12 +247,12 @@ impl Settings {
     }
 
     /// The declared rules as that node reads them.
-    fn rules(&self, node: NodeId) -> Result<vipward_manifest::Settings, String> {
-        let variables = self.variables(node).ok_or("that node is not in the list")?.clone();
+    fn rules(&self, node: NodeId) -> Result<vipward_manifest::Settings, ConsistencyError> {
+        let variables = self.variables(node).ok_or(ConsistencyError::UnknownNode)?.clone();
         let wanted = Wanted { variables, ..self.wanted.clone() };
         vipward_manifest::Settings::parse(&wanted).map_err(|mistakes| {
             let sentences: Vec<_> = mistakes.into_iter().map(|mistake| mistake.sentence).collect();
-            sentences.join("; ")
+            ConsistencyError::InvalidRules(sentences)
         })
     }
 

@@ -1,7 +1,7 @@
-//! The repair: this node's files become the master's, or stay as they were.
+//! Repair: replaces this node's files with the master's, or leaves them unchanged.
 //!
-//! `vipward_manifest::pull` does the work on the files, and keeps them whole through a crash at
-//! any point; here contents are fetched, and the operator's commands run between its stages.
+//! `vipward_manifest::pull` performs the crash-safe file operations. This module fetches the content, and runs the
+//! operator's commands between the stages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,15 @@ use vipward_manifest::pull::{
     settled,
 };
 
-use super::{Consistency, Known, Peers, Session as _, Settings, commands};
+use super::{
+    ConfigSnapshot, ConsistencyChecker, ManifestPeers, ManifestSession as _, Settings,
+    command_output,
+};
 
-/// How often the files are looked at after a reload.
-const LOOK: Duration = Duration::from_millis(250);
+/// How often the files are rescanned after a reload.
+const VERIFY_INTERVAL: Duration = Duration::from_millis(250);
 
-impl<P: Peers> Consistency<P> {
+impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// Makes this node's files those of `from`, whose manifest must have that digest; returns how many
     /// were changed.
     ///
@@ -33,12 +36,12 @@ impl<P: Peers> Consistency<P> {
         let state = settings.state.clone();
         self.finish_earlier(&settings).await?;
         let mut peer = self.peers.session(from);
-        let theirs = peer.manifest().await?;
+        let theirs = peer.manifest().await.map_err(|error| error.to_string())?;
         if theirs.digest() != digest {
             let name = settings.name(from);
             return Err(format!("the configuration of {name} has just changed; it is tried again"));
         }
-        let own = self.scan_now().await?;
+        let own = self.scan_now().await.map_err(|error| error.to_string())?;
         let substitutions = match (settings.variables(from), settings.variables(settings.me)) {
             (Some(theirs), Some(own)) => Substitutions::new(theirs, own),
             (None, _) | (_, None) => Substitutions::default(),
@@ -46,14 +49,17 @@ impl<P: Peers> Consistency<P> {
         let setup = Setup {
             state,
             settings: Arc::clone(&own.scanned),
-            theirs: settings.rules(from)?.rules,
+            theirs: settings.rules(from).map_err(|error| error.to_string())?.rules,
             substitutions,
         };
         let plan = Plan::new(&own.manifest, &theirs, &own.scanned).map_err(|it| it.to_string())?;
         let files = plan.len();
         let mut staging = blocking(move || Staging::begin(plan, setup)).await?;
         for wanted in staging.wanted() {
-            let content = peer.content(&wanted.name, wanted.digest).await?;
+            let content = peer
+                .content(&wanted.name, wanted.digest)
+                .await
+                .map_err(|error| error.to_string())?;
             staging = blocking(move || {
                 staging.add(&wanted.name, &content)?;
                 Ok(staging)
@@ -69,7 +75,7 @@ impl<P: Peers> Consistency<P> {
     /// what it is to be.
     async fn try_out(&self, settings: &Settings, mut swapped: Swapped) -> Result<(), String> {
         if let Some(test) = &settings.pull_test
-            && let Err(why) = commands::succeed(test, self.patience.repair).await
+            && let Err(why) = command_output::succeed(test, self.timeouts.repair).await
         {
             return self.undo(settings, swapped, format!("the fetched files fail {why}")).await;
         }
@@ -80,17 +86,18 @@ impl<P: Peers> Consistency<P> {
                     return self.undo(settings, swapped, error.to_string()).await;
                 }
             };
-            if let Err(why) = commands::succeed(reload, self.patience.repair).await {
+            if let Err(why) = command_output::succeed(reload, self.timeouts.repair).await {
                 return self.undo(settings, swapped, format!("they were not loaded: {why}")).await;
             }
         }
-        let until = Instant::now() + self.patience.reloaded;
+        let until = Instant::now() + self.timeouts.reloaded;
         loop {
-            let now: Arc<Known> = self.scan_now().await?;
+            let now: Arc<ConfigSnapshot> =
+                self.scan_now().await.map_err(|error| error.to_string())?;
             let verified = swapped.verify(&now.manifest);
             match verified {
                 Ok(()) => break,
-                Err(_) if Instant::now() < until => sleep(LOOK).await,
+                Err(_) if Instant::now() < until => sleep(VERIFY_INTERVAL).await,
                 Err(error) => return self.undo(settings, swapped, error.to_string()).await,
             }
         }
@@ -113,7 +120,7 @@ impl<P: Peers> Consistency<P> {
 
     async fn reload_old(&self, settings: &Settings, back: &RolledBack) -> Result<(), String> {
         let (true, Some(reload)) = (back.reload, &settings.pull_reload) else { return Ok(()) };
-        commands::succeed(reload, self.patience.repair)
+        command_output::succeed(reload, self.timeouts.repair)
             .await
             .map_err(|why| format!("they were not loaded again: {why}"))?;
         let state = settings.state.clone();
@@ -148,8 +155,8 @@ impl<P: Peers> Consistency<P> {
 /// Says in the record that the balancer is about to load the new files.
 async fn recorded(mut swapped: Swapped) -> Result<(Swapped, Result<(), PullError>), String> {
     blocking(move || {
-        let told = swapped.reloading();
-        Ok((swapped, told))
+        let result = swapped.reloading();
+        Ok((swapped, result))
     })
     .await
 }

@@ -1,5 +1,5 @@
-//! Scans again and again: at each change that the kernel tells, when the balancer was reloaded,
-//! and from time to time, for what no kernel tells.
+//! The scan loop. It rescans when a file changes, when the load balancer reloads, and periodically for changes that
+//! cause no notification.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,47 +10,49 @@ use tokio::time::{Instant, sleep_until};
 use vipward_core::{ConfigScan, Digest, Input};
 use vipward_manifest::{EntryName, Manifest, Outside, Scanner};
 
-use super::changes::Changes;
-use super::{Consistency, Known, Peers, Settings, Tasks, commands};
+use super::changes::FileChanges;
+use super::{
+    ConfigSnapshot, ConsistencyChecker, ConsistencyError, ManifestPeers, ScanTaskState, Settings,
+    command_output,
+};
 
-/// So many may wait for a scan.
-pub(super) const REQUESTS: usize = 16;
-/// What commands print is asked for this often; files are looked at as well.
-const EVERY: Duration = Duration::from_secs(10);
-/// How often it is asked whether the balancer was reloaded, where there is one.
-const RELOADED: Duration = Duration::from_secs(1);
-/// And while it has yet to load something: then it mostly follows soon.
-const RELOADED_SOON: Duration = Duration::from_millis(100);
-/// From a scan to the next for changes: files that change all the time must not occupy a
-/// processor. At least this, and several times as long as the last one took.
-const REST: Duration = Duration::from_millis(100);
-const REST_FACTOR: u32 = 5;
-/// So many names are told in a sentence.
-const NAMED: usize = 3;
+/// How many scan requests may be queued.
+pub(super) const REQUEST_CAPACITY: usize = 16;
+/// How often commands are rerun and files are rescanned without a trigger.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+/// How often to check whether the load balancer, if there is one, has reloaded.
+const RELOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while changes are unapplied, because a reload usually follows soon.
+const PENDING_RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum pause before a file change triggers the next scan, so that constantly changing files cannot occupy a
+/// CPU. The pause is also at least [`SCAN_DELAY_FACTOR`] times the duration of the last scan, up to [`SCAN_INTERVAL`].
+const MIN_SCAN_DELAY: Duration = Duration::from_millis(100);
+const SCAN_DELAY_FACTOR: u32 = 5;
+/// How many entries one message names.
+const MAX_NAMED_ENTRIES: usize = 3;
 
 /// Somebody waits for a scan that begins after this.
 pub(super) struct Request {
-    pub(super) reply: oneshot::Sender<Arc<Known>>,
+    pub(super) reply: oneshot::Sender<Arc<ConfigSnapshot>>,
 }
 
-impl<P: Peers> Consistency<P> {
+impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// The state as of now: what it was a moment ago is not believed.
-    pub(super) async fn scan_now(&self) -> Result<Arc<Known>, String> {
-        const ENDS: &str = "the daemon is stopping";
+    pub(super) async fn scan_now(&self) -> Result<Arc<ConfigSnapshot>, ConsistencyError> {
         let (reply, known) = oneshot::channel();
-        self.rescan.send(Request { reply }).await.map_err(|_| ENDS)?;
-        known.await.map_err(|_| ENDS.to_owned())
+        self.rescan.send(Request { reply }).await.map_err(|_| ConsistencyError::Stopping)?;
+        known.await.map_err(|_| ConsistencyError::Stopping)
     }
 }
 
-pub(super) async fn run<P: Peers>(
-    consistency: Consistency<P>,
-    Tasks { mut requests, notifier }: Tasks,
+pub(super) async fn run<P: ManifestPeers>(
+    consistency: ConsistencyChecker<P>,
+    ScanTaskState { mut requests, notifier }: ScanTaskState,
     inputs: mpsc::Sender<Input>,
 ) {
-    let mut seen = Changes::by(notifier);
+    let mut seen = FileChanges::by(notifier);
     let mut changes = consistency.settings.clone();
-    let mut told: Option<ConfigScan> = None;
+    let mut reported: Option<ConfigScan> = None;
     let mut remarked: Vec<String> = Vec::new();
     loop {
         let settings = Arc::clone(&changes.borrow_and_update());
@@ -73,7 +75,7 @@ pub(super) async fn run<P: Peers>(
                 waiting.push(request);
             }
             let began = Instant::now();
-            let outside = commands::outside(&settings, consistency.patience.command).await;
+            let outside = command_output::outside(&settings, consistency.timeouts.command).await;
             let Some((back, outside, manifest)) = scan(scanner.take(), outside).await else {
                 return;
             };
@@ -82,7 +84,7 @@ pub(super) async fn run<P: Peers>(
                 tracing::warn!("[consistency]: {remark}");
             }
             remarked.clone_from(&remarks);
-            let known = Arc::new(Known {
+            let known = Arc::new(ConfigSnapshot {
                 digest: manifest.digest(),
                 remarks,
                 manifest,
@@ -93,25 +95,27 @@ pub(super) async fn run<P: Peers>(
             consistency.known.send_replace(Some(Arc::clone(&known)));
             // What a repair has put in place may go back: it is told when that is over.
             let repairing = consistency.repairing.try_lock().is_err();
-            if told.as_ref() != Some(&inventory) && !repairing {
+            if reported.as_ref() != Some(&inventory) && !repairing {
                 if inputs.send(Input::Manifest(inventory.clone())).await.is_err() {
                     return;
                 }
-                told = Some(inventory.clone());
+                reported = Some(inventory.clone());
             }
             for request in waiting.drain(..) {
                 let _ = request.reply.send(Arc::clone(&known)); // Gone if it gave up waiting.
             }
-            let rest = Instant::now() + (began.elapsed() * REST_FACTOR).clamp(REST, EVERY);
-            let news = News { requests: &mut requests, settings: &mut changes, files: &mut seen };
+            let rest = Instant::now()
+                + (began.elapsed() * SCAN_DELAY_FACTOR).clamp(MIN_SCAN_DELAY, SCAN_INTERVAL);
+            let triggers =
+                ScanTriggers { requests: &mut requests, settings: &mut changes, files: &mut seen };
             let look = match (&rules.pid_file, inventory.is_applied()) {
-                (None, _) => EVERY,
-                (Some(_), true) => RELOADED,
-                (Some(_), false) => RELOADED_SOON,
+                (None, _) => SCAN_INTERVAL,
+                (Some(_), true) => RELOAD_POLL_INTERVAL,
+                (Some(_), false) => PENDING_RELOAD_POLL_INTERVAL,
             };
-            match pause(back, (rest, look), news, &mut waiting).await {
-                Some((back, Why::Again)) => scanner = Some(back),
-                Some((_, Why::Settings)) => break,
+            match pause(back, (rest, look), triggers, &mut waiting).await {
+                Some((back, WakeReason::Again)) => scanner = Some(back),
+                Some((_, WakeReason::Settings)) => break,
                 None => return,
             }
         }
@@ -122,16 +126,16 @@ pub(super) async fn run<P: Peers>(
     }
 }
 
-enum Why {
+enum WakeReason {
     Again,
     Settings,
 }
 
-/// What may be a reason to scan.
-struct News<'a> {
+/// The sources of events that trigger a scan.
+struct ScanTriggers<'a> {
     requests: &'a mut mpsc::Receiver<Request>,
     settings: &'a mut tokio::sync::watch::Receiver<Arc<Settings>>,
-    files: &'a mut Changes,
+    files: &'a mut FileChanges,
 }
 
 /// Waits for a reason to scan; a change of files is one when the rest is over, a reload of the
@@ -139,11 +143,11 @@ struct News<'a> {
 async fn pause(
     scanner: Scanner,
     (rest, look_every): (Instant, Duration),
-    news: News<'_>,
+    triggers: ScanTriggers<'_>,
     waiting: &mut Vec<Request>,
-) -> Option<(Scanner, Why)> {
-    let News { requests, settings, files } = news;
-    let until = Instant::now() + EVERY;
+) -> Option<(Scanner, WakeReason)> {
+    let ScanTriggers { requests, settings, files } = triggers;
+    let until = Instant::now() + SCAN_INTERVAL;
     let mut scanner = Some(scanner);
     let mut look = Instant::now() + look_every;
     let mut changed_files = false;
@@ -151,14 +155,14 @@ async fn pause(
         tokio::select! {
             request = requests.recv() => {
                 waiting.push(request?);
-                return Some((scanner?, Why::Again));
+                return Some((scanner?, WakeReason::Again));
             }
             changed = settings.changed() => {
                 changed.ok()?;
-                return Some((scanner?, Why::Settings));
+                return Some((scanner?, WakeReason::Settings));
             }
             () = files.next(), if !changed_files => changed_files = true,
-            () = sleep_until(rest), if changed_files => return Some((scanner?, Why::Again)),
+            () = sleep_until(rest), if changed_files => return Some((scanner?, WakeReason::Again)),
             () = sleep_until(look.min(until)) => {
                 let asked = scanner.take()?;
                 let (back, reloaded) = spawn_blocking(move || {
@@ -166,7 +170,7 @@ async fn pause(
                     (asked, reloaded)
                 }).await.ok()?;
                 if reloaded || Instant::now() >= until {
-                    return Some((back, Why::Again));
+                    return Some((back, WakeReason::Again));
                 }
                 scanner = Some(back);
                 look = Instant::now() + look_every;
@@ -184,27 +188,28 @@ async fn scan(scanner: Option<Scanner>, outside: Outside) -> Option<(Scanner, Ou
     scanned.await.ok()
 }
 
-/// What one look at a node's configuration finds.
+/// The summary of a one-off scan.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Look {
+pub struct ScanSummary {
     /// How many entries are compared.
     pub entries: usize,
-    /// What cannot be read, and remarks: one sentence each.
+    /// Messages about unreadable entries, and warnings.
     pub remarks: Vec<String>,
 }
 
-/// Looks at this node's configuration once, without a daemon.
+/// Scans this node's configuration once, without a daemon.
 ///
 /// # Errors
 ///
-/// Why not, in a sentence.
-pub async fn look(settings: &Settings) -> Result<Look, String> {
+/// [`ConsistencyError`] if the rules are invalid or the scan is interrupted.
+pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyError> {
     let scanner = Scanner::new(settings.rules(settings.me)?);
-    let outside = commands::outside(settings, super::Patience::default().command).await;
+    let outside =
+        command_output::outside(settings, super::CommandTimeouts::default().command).await;
     let scanned = scan(Some(scanner), outside).await;
-    let (scanner, _, manifest) = scanned.ok_or("the scan was cut off")?;
+    let (scanner, _, manifest) = scanned.ok_or(ConsistencyError::Interrupted)?;
     let remarks = manifest.problems().map(problem).chain(scanner.remarks().iter().cloned());
-    Ok(Look { entries: manifest.entries.len(), remarks: remarks.collect() })
+    Ok(ScanSummary { entries: manifest.entries.len(), remarks: remarks.collect() })
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {
@@ -212,12 +217,16 @@ fn problem((name, why): (&EntryName, &str)) -> String {
 }
 
 /// What the core hears of it.
-fn inventory(manifest: &Manifest, known: &Known, stopped: bool) -> ConfigScan {
-    let unapplied = manifest.unapplied().take(NAMED).map(|name| name.words().into());
+fn inventory(manifest: &Manifest, known: &ConfigSnapshot, stopped: bool) -> ConfigScan {
+    let unapplied = manifest.unapplied().take(MAX_NAMED_ENTRIES).map(|name| name.words().into());
     ConfigScan {
         digest: Digest(known.digest.0),
         unapplied: unapplied.collect(),
         stopped,
-        problems: manifest.problems().take(NAMED).map(|it| problem(it).into()).collect(),
+        problems: manifest
+            .problems()
+            .take(MAX_NAMED_ENTRIES)
+            .map(|it| problem(it).into())
+            .collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! This node's contents, for peers that may see them.
+//! Serves the content of this node's manifest entries to authorised peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,34 +8,34 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use vipward_manifest::{EntryName, Hash, Refused};
 
-use super::Known;
+use super::ConfigSnapshot;
 
-/// A content that was asked for is asked for again, part by part.
-const KEPT: Duration = Duration::from_secs(10);
+/// How long content stays cached after a request, because peers fetch it in chunks.
+const CACHE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The content read last, kept while a peer fetches it part by part: at most 16 MiB.
+/// Caches the most recently read entry (at most 16 MiB) while a peer fetches it in chunks.
 #[derive(Clone, Debug, Default)]
-pub struct Content {
-    last: Arc<Mutex<Option<Last>>>,
+pub struct ContentCache {
+    last: Arc<Mutex<Option<CachedEntry>>>,
 }
 
 #[derive(Debug)]
-struct Last {
+struct CachedEntry {
     name: EntryName,
     digest: Hash,
     content: Arc<Vec<u8>>,
     until: Instant,
 }
 
-impl Content {
-    /// The content of an entry as it is on disk.
+impl ContentCache {
+    /// Returns the content of an entry, as read from disk.
     ///
     /// # Errors
     ///
-    /// Why it is not told; also where it changed since `known`.
-    pub async fn of(
+    /// The reason why the content cannot be served, including that it changed after `known` was taken.
+    pub async fn get(
         &self,
-        known: &Arc<Known>,
+        known: &Arc<ConfigSnapshot>,
         name: &EntryName,
         digest: Hash,
     ) -> Result<Arc<Vec<u8>>, Refused> {
@@ -47,22 +47,22 @@ impl Content {
             // What the manifest does not name any more is not told any more.
             && known.manifest.entries.get(name).is_some_and(|entry| entry.digest == digest)
         {
-            kept.until = now + KEPT;
+            kept.until = now + CACHE_PERIOD;
             return Ok(Arc::clone(&kept.content));
         }
         *last = None;
         let content = Arc::new(known.content(name, digest).await?);
-        *last = Some(Last {
+        *last = Some(CachedEntry {
             name: name.clone(),
             digest,
             content: Arc::clone(&content),
-            until: now + KEPT,
+            until: now + CACHE_PERIOD,
         });
         Ok(content)
     }
 
-    /// Lets go of what nobody has asked for lately.
-    pub async fn forget(&self) {
+    /// Drops the cached content if it has expired.
+    pub async fn evict_expired(&self) {
         let mut last = self.last.lock().await;
         if last.as_ref().is_some_and(|kept| kept.until <= Instant::now()) {
             *last = None;
@@ -70,7 +70,7 @@ impl Content {
     }
 }
 
-impl Known {
+impl ConfigSnapshot {
     pub(super) async fn content(
         self: &Arc<Self>,
         name: &EntryName,
@@ -78,7 +78,7 @@ impl Known {
     ) -> Result<Vec<u8>, Refused> {
         let (known, name) = (Arc::clone(self), name.clone());
         let read = spawn_blocking(move || {
-            let Known { manifest, outside, scanned, .. } = &*known;
+            let ConfigSnapshot { manifest, outside, scanned, .. } = &*known;
             vipward_manifest::content(scanned, outside, manifest, &name, digest)
         });
         read.await.unwrap_or(Err(Refused::Gone))

@@ -1,4 +1,4 @@
-//! Real files and programs, and a peer in memory.
+//! Tests with real files and programs, and an in-memory peer.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "a test waits for one input of many")]
 
@@ -15,14 +15,14 @@ use vipward_manifest::{Notifier, Refused, Scanner};
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 const A: NodeId = NodeId(0);
 const B: NodeId = NodeId(1);
 const WITNESS: NodeId = NodeId(2);
 
 /// What the peer says of itself.
 #[derive(Clone, Debug, Default)]
-struct Says {
+struct PeerState {
     manifest: Manifest,
     contents: BTreeMap<EntryName, Vec<u8>>,
     /// So many contents are told, and then it is silent.
@@ -31,9 +31,9 @@ struct Says {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Peer(Arc<StdMutex<Says>>);
+struct Peer(Arc<StdMutex<PeerState>>);
 
-impl Peers for Peer {
+impl ManifestPeers for Peer {
     type Session = Self;
 
     fn session(&self, _: NodeId) -> Self {
@@ -41,19 +41,26 @@ impl Peers for Peer {
     }
 }
 
-impl Session for Peer {
-    async fn manifest(&mut self) -> Result<Manifest, String> {
+impl ManifestSession for Peer {
+    async fn manifest(&mut self) -> Result<Manifest, PeerFetchError> {
         let says = self.0.lock().unwrap();
-        if says.silent { Err("no link leads there".into()) } else { Ok(says.manifest.clone()) }
+        if says.silent {
+            Err(PeerFetchError("no link leads there".into()))
+        } else {
+            Ok(says.manifest.clone())
+        }
     }
 
-    async fn content(&mut self, name: &EntryName, _: Hash) -> Result<Vec<u8>, String> {
+    async fn content(&mut self, name: &EntryName, _: Hash) -> Result<Vec<u8>, PeerFetchError> {
         let mut says = self.0.lock().unwrap();
         if says.at_most == Some(0) {
-            return Err("no link leads there".into());
+            return Err(PeerFetchError("no link leads there".into()));
         }
         says.at_most = says.at_most.map(|left| left - 1);
-        says.contents.get(name).cloned().ok_or_else(|| "there is no such entry".into())
+        says.contents
+            .get(name)
+            .cloned()
+            .ok_or_else(|| PeerFetchError("there is no such entry".into()))
     }
 }
 
@@ -139,23 +146,23 @@ impl Node {
         };
         let contents = manifest.entries.keys().filter_map(content).collect();
         let digest = Digest(manifest.digest().0);
-        *self.peer.0.lock().unwrap() = Says { manifest, contents, ..Says::default() };
+        *self.peer.0.lock().unwrap() = PeerState { manifest, contents, ..PeerState::default() };
         digest
     }
 
     fn start(&self) -> Running {
         let (mut consistency, tasks) =
-            Consistency::new(self.settings.subscribe(), self.peer.clone(), Notifier::open());
-        consistency.patience = Patience {
+            ConsistencyChecker::new(self.settings.subscribe(), self.peer.clone(), Notifier::open());
+        consistency.timeouts = CommandTimeouts {
             command: Duration::from_millis(300),
-            repair: PATIENCE,
+            repair: TEST_TIMEOUT,
             reloaded: Duration::from_millis(300),
         };
         let (tell, inputs) = mpsc::channel(64);
         let (orders, of_core) = mpsc::channel(4);
         let tasks = vec![
             tokio::spawn(consistency.clone().run(tasks, tell.clone())),
-            tokio::spawn(consistency.clone().obey(of_core, tell)),
+            tokio::spawn(consistency.clone().execute(of_core, tell)),
         ];
         Running { consistency, orders, inputs, tasks }
     }
@@ -174,15 +181,15 @@ impl Node {
 
 /// The edge at work.
 struct Running {
-    consistency: Consistency<Peer>,
-    orders: mpsc::Sender<Order>,
+    consistency: ConsistencyChecker<Peer>,
+    orders: mpsc::Sender<ConsistencyCommand>,
     inputs: mpsc::Receiver<Input>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Running {
     async fn next(&mut self) -> Input {
-        timeout(PATIENCE, self.inputs.recv()).await.expect("nothing is told").expect("it ended")
+        timeout(TEST_TIMEOUT, self.inputs.recv()).await.expect("nothing is told").expect("it ended")
     }
 
     async fn inventory(&mut self) -> ConfigScan {
@@ -194,7 +201,7 @@ impl Running {
 
     /// The outcome of a repair, and the state told last before it.
     async fn pull(&mut self, digest: Digest) -> (PullOutcome, Option<ConfigScan>) {
-        self.orders.send(Order::Pull { from: B, digest }).await.unwrap();
+        self.orders.send(ConsistencyCommand::Pull { from: B, digest }).await.unwrap();
         let mut last = None;
         loop {
             match self.next().await {
@@ -362,7 +369,7 @@ async fn what_differs_is_named_and_its_lines_are_shown() {
     node.write("conf/key.secret", "a's\n");
     let mut running = node.start();
     running.inventory().await;
-    running.orders.send(Order::Compare { with: B }).await.unwrap();
+    running.orders.send(ConsistencyCommand::Compare { with: B }).await.unwrap();
     let Input::Compared { with: B, differences } = running.next().await else { panic!() };
     assert_eq!(differences.total, 4);
     let named = differences.named.join(", ");
@@ -383,9 +390,9 @@ async fn no_comparison_is_told_that_was_not_made() {
     let mut running = node.start();
     running.inventory().await;
     node.peer.0.lock().unwrap().silent = true;
-    running.orders.send(Order::Compare { with: B }).await.unwrap();
+    running.orders.send(ConsistencyCommand::Compare { with: B }).await.unwrap();
     running.quiet().await;
-    assert_eq!(running.consistency.diff(B).await.unwrap_err(), "no link leads there");
+    assert_eq!(running.consistency.diff(B).await.unwrap_err().to_string(), "no link leads there");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -395,7 +402,7 @@ async fn a_comparison_that_fails_at_first_is_told_soon() {
     let mut running = node.start();
     running.inventory().await;
     node.peer.0.lock().unwrap().silent = true;
-    running.orders.send(Order::Compare { with: B }).await.unwrap();
+    running.orders.send(ConsistencyCommand::Compare { with: B }).await.unwrap();
     running.quiet().await;
     node.peer.0.lock().unwrap().silent = false;
     let told = timeout(Duration::from_secs(5), running.next()).await.expect("soon");
@@ -413,7 +420,7 @@ async fn a_look_without_a_daemon_tells_what_would_not_be_compared() {
         settings.wanted.pid_file = Some(node.path("no.pid"));
     });
     let settings = Arc::clone(&node.settings.borrow());
-    let Look { entries, remarks } = look(&settings).await.unwrap();
+    let ScanSummary { entries, remarks } = scan_once(&settings).await.unwrap();
     assert_eq!((entries, remarks.len()), (3, 3), "{remarks:?}");
     for (remark, says) in remarks.iter().zip(["unreadable", &absent, "no.pid"]) {
         assert!(remark.contains(says), "{remark}");
@@ -433,7 +440,7 @@ async fn a_witness_differs_in_the_shared_part_only() {
     running.inventory().await;
     for (byte, total) in [(1, 0), (2, 1)] {
         node.peer.0.lock().unwrap().manifest = shared(byte);
-        running.orders.send(Order::Compare { with: WITNESS }).await.unwrap();
+        running.orders.send(ConsistencyCommand::Compare { with: WITNESS }).await.unwrap();
         let Input::Compared { differences, .. } = running.next().await else { panic!() };
         assert_eq!(differences.total, total);
     }
@@ -553,13 +560,13 @@ async fn hanging(node: &Node, stage: &str) -> (Running, Digest, Digest) {
     });
     let mut running = node.start();
     let old = running.inventory().await.digest;
-    running.orders.send(Order::Pull { from: B, digest }).await.unwrap();
+    running.orders.send(ConsistencyCommand::Pull { from: B, digest }).await.unwrap();
     let begun = async {
         while node.marks(stage) == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, begun).await.unwrap();
+    timeout(TEST_TIMEOUT, begun).await.unwrap();
     assert!(is_new_in_place(node));
     (running, old, digest)
 }
@@ -623,15 +630,15 @@ async fn a_content_is_told_as_the_manifest_has_it_or_not_at_all() {
     let known = running.consistency.scan_now().await.unwrap();
     let digest = |name: &EntryName| known.manifest.entries.get(name).unwrap().digest;
     let (file, secret) = (node.file("conf/a"), node.file("conf/key.secret"));
-    let content = Content::default();
-    assert_eq!(**content.of(&known, &file, digest(&file)).await.unwrap(), *b"1\n");
-    let told = content.of(&known, &secret, digest(&secret)).await;
+    let content = ContentCache::default();
+    assert_eq!(**content.get(&known, &file, digest(&file)).await.unwrap(), *b"1\n");
+    let told = content.get(&known, &secret, digest(&secret)).await;
     assert!(matches!(told, Err(Refused::DigestOnly)), "{told:?}");
-    let told = content.of(&known, &node.file("state/x"), Hash([0; 32])).await;
+    let told = content.get(&known, &node.file("state/x"), Hash([0; 32])).await;
     assert!(matches!(told, Err(Refused::Gone)), "{told:?}");
     // What changed since is not begun to be told.
     node.write("conf/a", "2\n");
-    let other = Content::default();
-    let told = other.of(&known, &file, digest(&file)).await;
+    let other = ContentCache::default();
+    let told = other.get(&known, &file, digest(&file)).await;
     assert!(matches!(told, Err(Refused::Changed | Refused::Gone)), "{told:?}");
 }

@@ -1,4 +1,4 @@
-//! One command: run to its end, or to that of its time.
+//! Runs one hook command with a timeout.
 
 use std::time::Duration;
 
@@ -6,29 +6,29 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use vipward_sys::process::{self, End, Heard, Leftovers};
 
-use super::{Limits, Outcome};
+use super::{HookOutcome, HookTimeouts};
 
-/// So many bytes of what a command says are kept: its last.
-pub(super) const KEPT: usize = 2 << 10;
+/// How many trailing bytes of a command's output are kept.
+pub(super) const MAX_OUTPUT_BYTES: usize = 2 << 10;
 
-/// Runs a command to its end, or to the end of its time, or until `ending`.
+/// Runs a command until it exits, times out, or `ending` is cancelled.
 pub(super) async fn run(
     argv: &[String],
     environment: &[(&'static str, String)],
-    limits: Limits,
+    limits: HookTimeouts,
     ending: &CancellationToken,
-) -> (Outcome, Duration, String) {
+) -> (HookOutcome, Duration, String) {
     let began = Instant::now();
-    let Limits { run, grace, .. } = limits;
+    let HookTimeouts { run, grace, .. } = limits;
     let (most, leftovers, heard) = (u64::MAX, Leftovers::Left, Heard::All);
     let limits = process::Limits { run, grace, most, leftovers, heard };
-    let (end, said) = process::run(argv, environment, KEPT, limits, ending).await;
+    let (end, output) = process::run(argv, environment, MAX_OUTPUT_BYTES, limits, ending).await;
     let outcome = match end {
-        End::Exited(status) if status.success() => Outcome::Ok,
-        End::Exited(status) => Outcome::Failed(status),
-        End::Ended(why) => Outcome::Timeout { why },
-        End::Full => Outcome::Timeout { why: "it said too much" },
-        End::NotStarted(error) => Outcome::NotStarted(error),
+        End::Exited(status) if status.success() => HookOutcome::Ok,
+        End::Exited(status) => HookOutcome::Failed(status),
+        End::Ended(why) => HookOutcome::Timeout { why },
+        End::Full => HookOutcome::Timeout { why: "it said too much" },
+        End::NotStarted(error) => HookOutcome::NotStarted(error),
     };
-    (outcome, began.elapsed(), said.text())
+    (outcome, began.elapsed(), output.text())
 }

@@ -1,15 +1,15 @@
-//! The operator's commands, run when a role changes or an alarm is raised.
+//! Hooks: operator-defined commands that run when a role changes or an alarm is raised.
 //!
 //! ```text
-//!  orders ──> run ──┬──> lane of a group   ──> one command after another ──> observer
-//!                   └──> lane of the alarms
+//!  hooks ──> run ──┬──> queue of a group ──> one command at a time ──> observer
+//!                  └──> queue of alarms
 //! ```
 //!
-//! Nothing waits for a hook. Within a lane they run in the order of what happened; a hook that
-//! hangs delays its own lane by its time limit, and no other.
+//! The daemon never blocks on a hook. Each queue runs its hooks in event order. A hook that hangs delays only its own
+//! queue, until it times out.
 
 mod command;
-mod lanes;
+mod queues;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +17,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lanes::Lanes;
+use queues::HookQueues;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Config, Hooks};
@@ -25,89 +25,89 @@ use vipward_core::{Cause, Hook, HookPoint, NodeId, RoleName};
 
 use crate::Context;
 
-/// What the edge needs to know.
+/// The configuration of the hook subsystem.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// The cluster's name.
     pub cluster: String,
     /// This node's name.
     pub node: String,
-    /// The groups' names, by `GroupId`.
+    /// Group names, indexed by `GroupId`.
     pub groups: Vec<String>,
-    /// The commands of each point: a program and its arguments.
+    /// The commands for each hook point, each a program and its arguments.
     pub commands: Hooks,
-    /// How long things may take.
-    pub limits: Limits,
+    /// The timeouts for running hooks.
+    pub limits: HookTimeouts,
 }
 
-/// How long things may take.
+/// The timeouts for running hooks.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// One command, before its process group is asked to end.
+pub struct HookTimeouts {
+    /// How long a command may run before its process group is asked to terminate.
     pub run: Duration,
-    /// From there to being killed.
+    /// The time between the termination request and the kill.
     pub grace: Duration,
-    /// All that still runs or waits when the daemon ends.
-    pub end: Duration,
+    /// The total time for hooks that are running or queued at shutdown.
+    pub shutdown: Duration,
 }
 
-impl Default for Limits {
+impl Default for HookTimeouts {
     fn default() -> Self {
         Self {
             run: Duration::from_secs(30),
             grace: Duration::from_secs(2),
-            end: Duration::from_secs(5),
+            shutdown: Duration::from_secs(5),
         }
     }
 }
 
-impl Limits {
-    /// How long the subsystem takes at most after `stop`.
+impl HookTimeouts {
+    /// The longest time that the subsystem takes to shut down.
     #[must_use]
-    pub fn longest_end(self) -> Duration {
+    pub fn max_shutdown_time(self) -> Duration {
         // A second each for the kernel and for a busy machine.
-        self.end + self.grace + Duration::from_secs(2)
+        self.shutdown + self.grace + Duration::from_secs(2)
     }
 }
 
-/// One command has ended, or was never started.
+/// The result of one hook command, which may never have started.
 #[derive(Debug)]
-pub struct Finished<'a> {
-    /// What it was told.
+pub struct HookResult<'a> {
+    /// The event that triggered the command.
     pub hook: &'a Hook,
-    /// Program and arguments.
+    /// The program and its arguments.
     pub command: &'a [String],
-    /// What became of it.
-    pub outcome: Outcome,
-    /// How long it ran.
-    pub took: Duration,
-    /// The end of what it said.
+    /// How the command ended.
+    pub outcome: HookOutcome,
+    /// How long the command ran.
+    pub duration: Duration,
+    /// The tail of the command's stdout and stderr.
     pub output: String,
 }
 
-/// What became of a command.
+/// How a hook command ended.
 #[derive(Debug)]
-pub enum Outcome {
-    /// It ended with status 0.
+pub enum HookOutcome {
+    /// The command exited with status 0.
     Ok,
-    /// It ended with another, or by a signal.
+    /// The command exited with a non-zero status, or was killed by a signal.
     Failed(ExitStatus),
-    /// It ran out of time, and was ended with all that it had started.
+    /// The command timed out and was terminated, together with its child processes.
     Timeout {
-        /// Which limit, in a sentence.
+        /// A message that names the exceeded limit.
         why: &'static str,
     },
-    /// It could not be started.
+    /// The command could not be started.
     NotStarted(std::io::Error),
-    /// It was not even tried.
+    /// The command was skipped.
     Dropped {
-        /// In a sentence.
+        /// A message that explains why.
         why: &'static str,
     },
 }
 
-impl Outcome {
-    /// The word in journal and metrics.
+impl HookOutcome {
+    /// The label used in the event log and in metrics.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -120,10 +120,10 @@ impl Outcome {
     }
 }
 
-/// Who is told what becomes of hooks.
-pub trait Observer: Send + Sync {
-    /// A command has ended, or was dropped.
-    fn finished(&self, finished: &Finished<'_>);
+/// Receives the results of hook commands.
+pub trait HookObserver: Send + Sync {
+    /// Called when a command has ended or was skipped.
+    fn finished(&self, finished: &HookResult<'_>);
 }
 
 /// The running hook subsystem.
@@ -139,7 +139,7 @@ pub fn spawn(
     context: &Context,
     config: &Config,
     hooks: mpsc::Receiver<Hook>,
-    observer: Arc<dyn Observer>,
+    observer: Arc<dyn HookObserver>,
 ) -> Handle {
     let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
     // Not one of the context's tasks: hooks get more time at shutdown.
@@ -155,7 +155,7 @@ impl Handle {
 
     /// After the context's shutdown, waits a bounded time for hooks that are still running or queued.
     pub async fn finish(self) {
-        let timeout = self.settings.borrow().limits.longest_end();
+        let timeout = self.settings.borrow().limits.max_shutdown_time();
         let _ = tokio::time::timeout(timeout, self.task).await;
     }
 }
@@ -164,28 +164,28 @@ impl Handle {
 /// are taken with the next hook.
 async fn run(
     settings: watch::Receiver<Arc<Settings>>,
-    mut orders: mpsc::Receiver<Hook>,
-    observer: Arc<dyn Observer>,
+    mut hooks: mpsc::Receiver<Hook>,
+    observer: Arc<dyn HookObserver>,
     stop: CancellationToken,
 ) {
-    let mut lanes = Lanes::new(settings, observer);
+    let mut queues = HookQueues::new(settings, observer);
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
-            order = orders.recv() => match order {
-                Some(hook) => lanes.take(hook),
+            received = hooks.recv() => match received {
+                Some(hook) => queues.push(hook),
                 None => break,
             },
-            () = lanes.turn() => {}
+            () = queues.advance() => {}
         }
     }
     // What was ordered before the stop is not lost to it.
-    orders.close();
-    while let Ok(hook) = orders.try_recv() {
-        lanes.take(hook);
+    hooks.close();
+    while let Ok(hook) = hooks.try_recv() {
+        queues.push(hook);
     }
-    lanes.end().await;
+    queues.shutdown().await;
 }
 
 impl Settings {
@@ -195,7 +195,7 @@ impl Settings {
             node: config.nodes.get(me.index()).map(|node| node.name.clone()).unwrap_or_default(),
             groups: config.groups.iter().map(|group| group.name.clone()).collect(),
             commands: config.hooks.clone(),
-            limits: Limits::default(),
+            limits: HookTimeouts::default(),
         }
     }
 

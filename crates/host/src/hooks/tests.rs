@@ -4,26 +4,26 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use vipward_core::{AlarmName, Drill, DrillKind, GroupId, NodeId, Term};
 
-use super::command::KEPT;
-use super::lanes::WAITING;
+use super::command::MAX_OUTPUT_BYTES;
+use super::queues::QUEUE_CAPACITY;
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the observer keeps of a command.
 #[derive(Debug)]
-struct Seen {
+struct RecordedResult {
     hook: Hook,
     command: Vec<String>,
     outcome: &'static str,
     output: String,
 }
 
-struct Told(mpsc::UnboundedSender<Seen>);
+struct ChannelObserver(mpsc::UnboundedSender<RecordedResult>);
 
-impl Observer for Told {
-    fn finished(&self, it: &Finished<'_>) {
-        let seen = Seen {
+impl HookObserver for ChannelObserver {
+    fn finished(&self, it: &HookResult<'_>) {
+        let seen = RecordedResult {
             hook: it.hook.clone(),
             command: it.command.to_vec(),
             outcome: it.outcome.as_str(),
@@ -34,21 +34,22 @@ impl Observer for Told {
 }
 
 /// A running edge.
-struct Edge {
+struct Fixture {
     settings: watch::Sender<Arc<Settings>>,
     orders: mpsc::Sender<Hook>,
-    seen: mpsc::UnboundedReceiver<Seen>,
+    seen: mpsc::UnboundedReceiver<RecordedResult>,
     stop: CancellationToken,
     running: JoinHandle<()>,
 }
 
-impl Edge {
+impl Fixture {
     fn start(settings: Settings) -> Self {
         let (settings, current) = watch::channel(Arc::new(settings));
         let (orders, ordered) = mpsc::channel(256);
         let (told, seen) = mpsc::unbounded_channel();
         let stop = CancellationToken::new();
-        let running = tokio::spawn(run(current, ordered, Arc::new(Told(told)), stop.clone()));
+        let running =
+            tokio::spawn(run(current, ordered, Arc::new(ChannelObserver(told)), stop.clone()));
         Self { settings, orders, seen, stop, running }
     }
 
@@ -56,14 +57,14 @@ impl Edge {
         self.orders.send(hook).await.unwrap();
     }
 
-    async fn next(&mut self) -> Seen {
-        timeout(PATIENCE, self.seen.recv()).await.expect("a hook ends").expect("the edge runs")
+    async fn next(&mut self) -> RecordedResult {
+        timeout(TEST_TIMEOUT, self.seen.recv()).await.expect("a hook ends").expect("the edge runs")
     }
 
     /// Stops it and returns all that it still told.
-    async fn ended(mut self) -> Vec<Seen> {
+    async fn ended(mut self) -> Vec<RecordedResult> {
         self.stop.cancel();
-        timeout(PATIENCE, self.running).await.expect("it ends").unwrap();
+        timeout(TEST_TIMEOUT, self.running).await.expect("it ends").unwrap();
         let mut rest = Vec::new();
         while let Ok(seen) = self.seen.try_recv() {
             rest.push(seen);
@@ -83,13 +84,13 @@ fn settings(on_master: &[&[&str]], on_backup: &[&[&str]]) -> Settings {
             on_backup: on_backup.iter().map(argv).collect(),
             ..Hooks::default()
         },
-        limits: Limits::default(),
+        limits: HookTimeouts::default(),
     }
 }
 
-fn limits(run: u64, grace: u64, end: u64) -> Limits {
+fn limits(run: u64, grace: u64, end: u64) -> HookTimeouts {
     let [run, grace, end] = [run, grace, end].map(Duration::from_millis);
-    Limits { run, grace, end }
+    HookTimeouts { run, grace, shutdown: end }
 }
 
 fn master(group: u8, term: u64) -> Hook {
@@ -129,7 +130,7 @@ async fn written(path: &Path) -> String {
             }
         }
     };
-    timeout(PATIENCE, written).await.expect("the script writes")
+    timeout(TEST_TIMEOUT, written).await.expect("the script writes")
 }
 
 /// Waits until a process is gone, or a zombie that nobody has reaped here.
@@ -140,14 +141,14 @@ async fn gone(pid: &str) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, gone).await.expect("it is gone");
+    timeout(TEST_TIMEOUT, gone).await.expect("it is gone");
 }
 
 #[tokio::test]
 async fn a_hook_is_told_its_group_role_term_and_cause_and_nothing_of_the_daemon() {
     // Given a daemon with an environment of its own,
     assert!(std::env::vars().count() > 2, "the test itself has none");
-    let mut edge = Edge::start(settings(&[&["env"]], &[&["env"]]));
+    let mut edge = Fixture::start(settings(&[&["env"]], &[&["env"]]));
     edge.order(master(1, 42)).await;
     edge.order(backup(1, 43)).await;
     let path = format!("PATH={}", std::env::var("PATH").unwrap());
@@ -178,7 +179,7 @@ async fn a_hook_is_told_its_group_role_term_and_cause_and_nothing_of_the_daemon(
 async fn an_alarms_hook_is_told_its_name_and_message() {
     let mut settings = settings(&[], &[]);
     settings.commands.on_alarm = vec![vec!["env".to_owned()]];
-    let mut edge = Edge::start(settings);
+    let mut edge = Fixture::start(settings);
     edge.order(alarm("witness is\0silent")).await;
     let seen = edge.next().await;
     for line in [
@@ -194,7 +195,7 @@ async fn an_alarms_hook_is_told_its_name_and_message() {
 #[tokio::test]
 async fn commands_run_one_after_another_whatever_becomes_of_each() {
     let slow = ["sh", "-c", "sleep 0.1; echo slow; exit 3"];
-    let mut edge = Edge::start(settings(
+    let mut edge = Fixture::start(settings(
         &[&slow, &["/gone", "x"], &["sh", "-c", "kill -9 $$"], &["sh", "-c", "echo fine >&2"]],
         &[],
     ));
@@ -227,7 +228,7 @@ async fn a_hook_beyond_its_limit_is_ended_with_all_that_it_started() {
     let mut settings =
         settings(&[&["sh", "-c", &polite], &["sh", "-c", &stubborn], &["true"]], &[]);
     settings.limits = limits(300, 300, 5_000);
-    let mut edge = Edge::start(settings);
+    let mut edge = Fixture::start(settings);
     // when they run,
     edge.order(master(0, 1)).await;
     // then each is ended when its time is over, and the next has its turn.
@@ -242,7 +243,7 @@ async fn a_hook_beyond_its_limit_is_ended_with_all_that_it_started() {
 #[tokio::test]
 async fn what_a_hook_says_costs_no_memory_and_holds_nothing_up() {
     // More than a pipe takes; and one whose child keeps the pipe when it has ended.
-    let mut edge = Edge::start(settings(
+    let mut edge = Fixture::start(settings(
         &[
             &["sh", "-c", "head -c 9000000 /dev/zero | tr '\\0' x; echo the end"],
             &["sh", "-c", "echo left; sleep 1000 & echo $!"],
@@ -253,7 +254,7 @@ async fn what_a_hook_says_costs_no_memory_and_holds_nothing_up() {
     edge.order(master(0, 1)).await;
     let seen = edge.next().await;
     assert_eq!(seen.outcome, "ok");
-    assert!(seen.output.ends_with("xthe end") && seen.output.len() <= KEPT, "{seen:?}");
+    assert!(seen.output.ends_with("xthe end") && seen.output.len() <= MAX_OUTPUT_BYTES, "{seen:?}");
     let seen = edge.next().await;
     assert_eq!(seen.outcome, "ok");
     let (word, pid) = seen.output.split_once('\n').unwrap();
@@ -272,7 +273,7 @@ async fn one_groups_hook_that_hangs_delays_neither_another_group_nor_an_alarm() 
     let mut settings = settings(&[&["sh", "-c", wait]], &[&["true"]]);
     settings.commands.on_alarm = vec![vec!["true".to_owned()]];
     settings.limits = limits(60_000, 100, 100);
-    let mut edge = Edge::start(settings);
+    let mut edge = Fixture::start(settings);
     edge.order(master(0, 1)).await;
     edge.order(backup(0, 2)).await;
     edge.order(master(1, 7)).await;
@@ -293,10 +294,10 @@ async fn a_role_that_changes_while_hooks_wait_is_told_in_order_and_the_newest_al
     let dir = tempfile::tempdir().unwrap();
     let go = dir.path().join("go");
     let wait = format!("until test -e {}; do sleep 0.01; done", go.display());
-    let mut edge = Edge::start(settings(&[&["sh", "-c", &wait]], &[&["true"]]));
+    let mut edge = Fixture::start(settings(&[&["sh", "-c", &wait]], &[&["true"]]));
     // Given one that runs, and more than may wait,
     edge.order(master(0, 0)).await;
-    let orders = 2 + WAITING as u64;
+    let orders = 2 + QUEUE_CAPACITY as u64;
     for term in 1..=orders {
         let hook = if term % 2 == 0 { master(0, term) } else { backup(0, term) };
         edge.order(hook).await;
@@ -316,7 +317,7 @@ async fn a_role_that_changes_while_hooks_wait_is_told_in_order_and_the_newest_al
 
 #[tokio::test]
 async fn a_reload_changes_the_next_hook() {
-    let mut edge = Edge::start(settings(&[&["echo", "old"]], &[]));
+    let mut edge = Fixture::start(settings(&[&["echo", "old"]], &[]));
     edge.order(master(0, 1)).await;
     assert_eq!(edge.next().await.output, "old");
     edge.settings.send_replace(Arc::new(settings(&[&["echo", "new"], &["true"]], &[])));
@@ -328,7 +329,7 @@ async fn a_reload_changes_the_next_hook() {
 #[tokio::test]
 async fn the_end_waits_for_what_was_ordered_but_not_for_ever() {
     let mut settings = settings(&[&["sh", "-c", "sleep 0.2"]], &[&["true"]]);
-    let edge = Edge::start(settings.clone());
+    let edge = Fixture::start(settings.clone());
     edge.order(master(0, 1)).await;
     edge.order(backup(0, 2)).await;
     let ended = edge.ended().await;
@@ -336,10 +337,10 @@ async fn the_end_waits_for_what_was_ordered_but_not_for_ever() {
 
     settings.commands.on_master = vec![vec!["sleep".to_owned(), "1000".to_owned()]];
     settings.limits = limits(60_000, 200, 200);
-    let edge = Edge::start(settings.clone());
+    let edge = Fixture::start(settings.clone());
     edge.order(master(0, 1)).await;
     let began = Instant::now();
     let ended = edge.ended().await;
-    assert!(began.elapsed() < settings.limits.longest_end(), "{:?}", began.elapsed());
+    assert!(began.elapsed() < settings.limits.max_shutdown_time(), "{:?}", began.elapsed());
     assert_eq!(ended.iter().map(|seen| seen.outcome).collect::<Vec<_>>(), ["timeout"]);
 }

@@ -1,4 +1,4 @@
-//! Gratuitous ARP, and its like of IPv6: tells the neighbours of an address where it is now.
+//! Announces an address to its neighbours, with gratuitous ARP or an IPv6 neighbour advertisement.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -10,12 +10,12 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tokio::time::Instant;
 use vipward_sys::netlink::Link;
 
-/// When it is said again after the first time: a switch may have been busy, or lost it.
-const AGAIN: [Duration; 3] =
+/// When an announcement is repeated, counted from the first, in case a switch dropped it.
+const REPEAT_DELAYS: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_millis(500), Duration::from_secs(2)];
 
-/// One that is so late is not made: the machine stood still, and another may have the address by now.
-const LATE: Duration = Duration::from_millis(500);
+/// An announcement that is later than this is skipped: the machine was suspended, and another node may own the address.
+const MAX_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(500);
 
 /// The announcements of one address that are still to be made.
 #[derive(Debug, Default)]
@@ -31,8 +31,8 @@ impl Announcements {
     /// One more, some time after the others.
     pub(super) fn repeat(&mut self, now: Instant) {
         if self.due().is_none() {
-            let [.., last] = AGAIN;
-            self.begun = now.checked_sub(last).map(|begun| (begun, AGAIN.len()));
+            let [.., last] = REPEAT_DELAYS;
+            self.begun = now.checked_sub(last).map(|begun| (begun, REPEAT_DELAYS.len()));
         }
     }
 
@@ -45,13 +45,13 @@ impl Announcements {
         let (begun, made) = self.begun?;
         match made.checked_sub(1) {
             None => Some(begun),
-            Some(again) => AGAIN.get(again).map(|after| begun + *after),
+            Some(again) => REPEAT_DELAYS.get(again).map(|after| begun + *after),
         }
     }
 
     /// Whether one is due now, which then counts as made.
     pub(super) fn take(&mut self, now: Instant) -> bool {
-        let late = self.due().is_some_and(|due| now > due + LATE);
+        let late = self.due().is_some_and(|due| now > due + MAX_ANNOUNCEMENT_DELAY);
         let due = self.due().is_some_and(|due| due <= now);
         if let Some((_, made)) = self.begun.as_mut().filter(|_| due) {
             *made += 1;
@@ -123,7 +123,7 @@ enum Operation {
 /// An Ethernet frame to everybody: the owner of `ip`, as sender and as target, is `mac`
 /// (RFC 826, RFC 5227).
 fn frame(operation: Operation, mac: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
-    const EVERYBODY: [u8; 6] = [0xff; 6];
+    const DESTINATION_MAC: [u8; 6] = [0xff; 6];
     const ARP: [u8; 2] = [0x08, 0x06];
     /// Ethernet, IPv4, and the lengths of their addresses.
     const KINDS: [u8; 6] = [0, 1, 0x08, 0x00, 6, 4];
@@ -133,12 +133,12 @@ fn frame(operation: Operation, mac: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
     };
     let ip = ip.octets();
     let operation = [0, operation as u8];
-    [&EVERYBODY[..], &mac, &ARP, &KINDS, &operation, &mac, &ip, &target, &ip].concat()
+    [&DESTINATION_MAC[..], &mac, &ARP, &KINDS, &operation, &mac, &ip, &target, &ip].concat()
 }
 
 /// The same for IPv6: an unsolicited neighbour advertisement, by which known entries are replaced (RFC 4861, 7.2.6).
 fn advertisement(mac: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
-    const EVERYBODY: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
+    const DESTINATION_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
     const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
     /// Version, class and flow; the length of what follows; ICMPv6; the one hop that neighbours insist on.
     const HEADER: [u8; 8] = [0x60, 0, 0, 0, 0, 32, 58, 255];
@@ -157,7 +157,8 @@ fn advertisement(mac: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
         sum = (sum & 0xffff) + (sum >> 16);
     }
     let sum = !u16::try_from(sum).unwrap_or_default();
-    [&EVERYBODY[..], &mac, &[0x86, 0xdd], &HEADER, &own, &all, &message(sum.to_be_bytes())].concat()
+    [&DESTINATION_MAC[..], &mac, &[0x86, 0xdd], &HEADER, &own, &all, &message(sum.to_be_bytes())]
+        .concat()
 }
 
 #[cfg(test)]

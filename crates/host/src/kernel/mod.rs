@@ -1,90 +1,90 @@
-//! The kernel's half of an address: added and removed by netlink, announced to its neighbours, put back when
-//! something else removes it.
+//! Manages addresses on local interfaces: adds and removes them over netlink, announces them to neighbours, and
+//! restores them if another program removes them.
 //!
-//! It works on levels: whatever happens, what the kernel has is read and made as wanted. A missed
-//! event or order is made good with the next.
+//! Reconciliation is level-triggered: every pass reads the kernel's state and corrects it, so the next pass makes up
+//! for a missed event or request.
 
+mod address_state;
 mod announce;
-mod budget;
-mod item;
-mod keeper;
+mod egress;
+mod interface;
 mod permit;
-mod place;
+mod reconciler;
+mod repair_limit;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod ways;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use keeper::Keeper;
-pub use permit::{NoPermits, Permits};
-pub use settings::announced;
+pub use egress::{EgressMismatch, egress_mismatches};
+pub use permit::{PermitError, Permits};
+use reconciler::Reconciler;
+pub use settings::announced_addresses;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use vipward_config::Config;
 use vipward_core::{AddressId, GroupId, Input, Presence};
-pub use ways::{Stray, strays};
 
 use crate::Context;
 
-/// What the core wants of each address; one that is not named is left as it is.
-pub type Wanted = BTreeMap<(GroupId, AddressId), Presence>;
+/// Whether the core wants each address present or absent. Addresses that are not listed are left unchanged.
+pub type DesiredAddresses = BTreeMap<(GroupId, AddressId), Presence>;
 
-/// The MAC of this node's network interface, once it is known.
-pub type Mac = watch::Receiver<Option<[u8; 6]>>;
+/// The MAC address of this node's cloud network interface (ENI), once it is known.
+pub type MacReceiver = watch::Receiver<Option<[u8; 6]>>;
 
-/// What the edge needs to know.
+/// The configuration of the address reconciler.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The addresses that this node's kernel may have.
-    pub addresses: Vec<Address>,
-    /// Which interface they belong to, where they do not say it themselves.
-    pub mac: Mac,
+    /// The addresses that may be configured on this node.
+    pub addresses: Vec<LocalAddress>,
+    /// Identifies the interface for addresses that use [`InterfaceSelector::Cloud`].
+    pub mac: MacReceiver,
 }
 
-/// An address that the kernel may have.
+/// An address that vipward may configure on a local interface.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Address {
-    /// The address itself; it is added alone, without its subnet.
+pub struct LocalAddress {
+    /// The IP address. It is added as a host address, without its subnet.
     pub ip: IpAddr,
-    /// Where it belongs.
-    pub place: Place,
-    /// Who decides when the kernel has it.
-    pub keep: Keep,
-    /// What the core calls it, or what is bound to it; it is told what the kernel has.
+    /// Selects the interface that the address is configured on.
+    pub interface_selector: InterfaceSelector,
+    /// Determines when the address is present.
+    pub policy: AddressPolicy,
+    /// The core's ID for this address, or for the Elastic IP bound to it. State is reported under this ID.
     pub id: (GroupId, AddressId),
 }
 
-/// The interface that an address belongs to.
+/// How the interface for an address is selected.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Place {
-    /// That of this name.
+pub enum InterfaceSelector {
+    /// The interface with this name.
     Named(String),
-    /// That with the MAC of the node's network interface.
+    /// The interface with the MAC address of the node's cloud network interface.
     Cloud,
-    /// That whose subnet has the address.
+    /// The interface whose subnet contains the address.
     Subnet,
 }
 
-/// Who decides when the kernel has an address.
+/// Determines when an address is present on its interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Keep {
-    /// The core.
-    Ordered,
-    /// The core; and when this process does nothing any more, it goes by itself after some seconds.
+pub enum AddressPolicy {
+    /// The core adds and removes the address.
+    OnDemand,
+    /// The core adds and removes the address, which also expires some seconds after this process stops renewing it.
     Announced,
-    /// Nobody: it is this node's own, present as long as the daemon runs, and left there.
+    /// The address belongs to this node. It is present while the daemon runs, and is not removed at shutdown.
     Always,
 }
 
 impl Settings {
-    /// Settings without an address yet.
+    /// Creates settings without any addresses.
     #[must_use]
-    pub fn new(mac: Mac) -> Self {
+    pub fn new(mac: MacReceiver) -> Self {
         Self { addresses: Vec::new(), mac }
     }
 }
@@ -95,11 +95,16 @@ impl Default for Settings {
     }
 }
 
-/// How long the end may take to carry out what is still wanted.
-const LAST_ORDERS: Duration = Duration::from_millis(500);
+/// How long the final reconciliation at shutdown may take.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts keeping the kernel's addresses as `wanted` says. A reload cannot change the set of addresses.
-pub fn spawn(context: &Context, config: &Config, mac: Mac, wanted: watch::Receiver<Wanted>) {
+pub fn spawn(
+    context: &Context,
+    config: &Config,
+    mac: MacReceiver,
+    wanted: watch::Receiver<DesiredAddresses>,
+) {
     let settings = Settings::for_node(config, context.me, mac);
     context.tasks.spawn(run(settings, wanted, context.inputs.clone(), context.stop.clone()));
 }
@@ -107,16 +112,16 @@ pub fn spawn(context: &Context, config: &Config, mac: Mac, wanted: watch::Receiv
 /// Keeps the kernel as wanted until `stop`, and then once more. What it has then, it keeps.
 async fn run(
     settings: Settings,
-    wanted: watch::Receiver<Wanted>,
+    wanted: watch::Receiver<DesiredAddresses>,
     inputs: mpsc::Sender<Input>,
     stop: CancellationToken,
 ) {
     if settings.addresses.is_empty() {
         return;
     }
-    let mut keeper = Keeper::new(settings, wanted, inputs);
-    let _ = stop.run_until_cancelled(keeper.keep()).await;
-    if timeout(LAST_ORDERS, keeper.settle()).await.is_err() {
+    let mut reconciler = Reconciler::new(settings, wanted, inputs);
+    let _ = stop.run_until_cancelled(reconciler.run()).await;
+    if timeout(SHUTDOWN_TIMEOUT, reconciler.settle()).await.is_err() {
         tracing::error!("the kernel's addresses could not be made as wanted before the end");
     }
 }

@@ -1,9 +1,9 @@
-//! What LVS needs for connections to outlive a takeover, and the line to write where it is missing.
+//! Checks the sysctls and schedulers that connections need to survive a failover, and suggests fixes.
 
 use super::ipvs::Service;
 
-/// Where the kernel has its settings of IPv4, as files.
-const SETTINGS: &str = "/proc/sys/net/ipv4";
+/// The directory of the IPv4 sysctls.
+const SYSCTL_DIRECTORY: &str = "/proc/sys/net/ipv4";
 
 /// Those that matter here; `None`: it cannot be read.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -19,7 +19,7 @@ impl Sysctls {
     /// Those of this network namespace.
     pub(super) fn read() -> Self {
         let value = |name: &str| {
-            let text = std::fs::read_to_string(format!("{SETTINGS}/{name}")).ok()?;
+            let text = std::fs::read_to_string(format!("{SYSCTL_DIRECTORY}/{name}")).ok()?;
             Some(text.split_whitespace().collect::<Vec<_>>().join(" "))
         };
         Self {

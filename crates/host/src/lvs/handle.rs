@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use vipward_config::{self as config, Config};
 use vipward_core::NodeId;
 
-use super::{Peer, Settings, View, run};
+use super::{LvsStatus, Settings, SyncTunnel, run};
 use crate::Context;
 
 /// The running LVS subsystem.
@@ -15,7 +15,7 @@ pub struct Handle {
     me: NodeId,
     settings: watch::Sender<Option<Arc<Settings>>>,
     /// The kernel's current LVS state; `None` unless this node is a director.
-    pub view: watch::Receiver<Option<Arc<View>>>,
+    pub view: watch::Receiver<Option<Arc<LvsStatus>>>,
 }
 
 /// Starts watching LVS and synchronising its connections, if this node is a director.
@@ -53,7 +53,7 @@ impl Settings {
         let from = own.first().and_then(bound)?;
         let to = others.first().and_then(at).filter(|_| wanted.sync);
         Some(Self {
-            sync: to.map(|to| Peer { from, to, port: wanted.port }),
+            sync: to.map(|to| SyncTunnel { from, to, port: wanted.port }),
             section: wanted.clone(),
         })
     }

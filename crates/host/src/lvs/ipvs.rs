@@ -1,6 +1,6 @@
-//! IPVS, the kernel's part of LVS, by generic netlink: the few messages that are needed.
+//! A minimal generic netlink client for IPVS, the kernel's part of LVS.
 //!
-//! Numbers and layouts are those of the kernel's `linux/ip_vs.h` and `linux/genetlink.h`.
+//! Numbers and layouts come from the kernel's `linux/ip_vs.h` and `linux/genetlink.h`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -140,16 +140,16 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// What clients reach, as LVS names it.
+/// Identifies an LVS virtual service.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum ServiceName {
-    /// By an address.
+    /// A service identified by protocol, address and port.
     At(Protocol, SocketAddr),
-    /// By the firewall's mark.
+    /// A service identified by a firewall mark.
     Mark(u32),
 }
 
-/// What a service speaks.
+/// The transport protocol of a virtual service.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Protocol {
     /// TCP.
@@ -181,37 +181,37 @@ impl fmt::Display for ServiceName {
     }
 }
 
-/// A service, and the servers behind it.
+/// An LVS virtual service and its real servers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Service {
-    /// What clients reach.
+    /// The service's address or firewall mark.
     pub name: ServiceName,
-    /// How a server is chosen: `mh`, `rr` ...
+    /// The scheduling algorithm, such as `mh` or `rr`.
     pub scheduler: String,
-    /// Whether the client's port counts for that.
+    /// Whether the scheduler also hashes the client's port (`mh-port`, `sh-port`).
     pub by_port: bool,
-    /// New connections in a second.
+    /// New connections per second.
     pub connections_per_second: u64,
-    /// From clients, in a second.
+    /// Bytes per second from clients.
     pub bytes_in_per_second: u64,
-    /// To clients, in a second; only where answers pass here.
+    /// Bytes per second to clients. Counts only replies that pass through this director.
     pub bytes_out_per_second: u64,
-    /// The servers.
+    /// The service's real servers.
     pub servers: Vec<Server>,
 }
 
-/// A server of a service.
+/// A real server of a virtual service.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Server {
-    /// Where it is.
+    /// The server's address and port.
     pub at: SocketAddr,
-    /// 0: it gets no new connections.
+    /// The scheduling weight. A server with weight 0 gets no new connections.
     pub weight: u32,
-    /// Whether its answers pass here, to be given the service's address (NAT).
+    /// Whether the server uses NAT, so that its replies pass through this director.
     pub translated: bool,
-    /// Established connections.
+    /// The number of established connections.
     pub active: u32,
-    /// Others that are remembered.
+    /// The number of tracked connections in other states.
     pub inactive: u32,
 }
 

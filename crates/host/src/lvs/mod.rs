@@ -1,14 +1,14 @@
-//! LVS, the balancer in this machine's kernel: looked at again and again, and its connections told to the other
-//! director, so that they outlive a takeover.
+//! Monitors LVS, the kernel's load balancer, and synchronises its connections with the other director so that they
+//! survive a failover.
 //!
 //! ```text
 //!  services, servers, sync daemons (ipvs) ─┐
-//!  the tunnel (netlink), the sysctls ──────┼──> look ──> what is missing ──> Input::Director
-//!  the table's file (table) ───────────────┘      └────> sync: one step nearer to what is wanted
+//!  the tunnel (netlink), the sysctls ──────┼──> poll ──> missing settings ──> Input::Director
+//!  the table's file (table) ───────────────┘      └────> sync: next step towards the desired state
 //! ```
 //!
-//! It works on levels, as the kernel's addresses do: what there is, is read and made as wanted. Which node leads makes
-//! no difference to it, and nothing of it is on the failover path.
+//! Reconciliation is level-triggered: every pass reads the current state and corrects it. It is independent of which
+//! node is master, and is not on the failover path.
 
 mod advice;
 mod handle;
@@ -28,7 +28,7 @@ pub use handle::{Handle, spawn};
 use ipvs::{Ipvs, SyncRole};
 pub use ipvs::{Protocol, Server, Service, ServiceName};
 use rustix::io::Errno;
-use sync::{Step, TUNNEL, next_step};
+use sync::{SyncStep, TUNNEL, next_step};
 use table::Table;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
@@ -39,50 +39,50 @@ use vipward_sys::netlink::{Netlink, Way, is, is_refusal};
 
 /// The VXLAN network identifier that distinguishes vipward's sync tunnel from others.
 const VNI: u32 = 7400;
-/// From one look to the next.
-const PACE: Duration = Duration::from_secs(1);
-/// The table's file changes rarely, and is read from a disk.
-const FILE_PACE: Duration = Duration::from_secs(10);
-/// No file of either kind is longer.
-const FILE_LENGTH: u64 = 4 << 20;
-/// Health checks take servers out and put them back: what differs for so long is told.
-const DIFFERS: Duration = Duration::from_secs(30);
-/// Steps at one look: from anything to what is wanted it takes five.
-const STEPS: usize = 8;
+/// How often LVS is polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the table's file is read. It changes rarely, and reading it needs the disk.
+const FILE_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// At most this much of the table's file is read.
+const MAX_FILE_BYTES: u64 = 4 << 20;
+/// A difference is reported only after this time, because health checks remove and restore servers temporarily.
+const DRIFT_REPORT_DELAY: Duration = Duration::from_secs(30);
+/// The limit on sync steps in one pass. Five suffice to reach the desired state from any other.
+const MAX_SYNC_STEPS: usize = 8;
 
-/// What vipward is to do about LVS on this node.
+/// The LVS configuration of this node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Settings {
-    /// The other director, if connections are told to it.
-    pub sync: Option<Peer>,
+    /// The tunnel to the other director; `None` if connections are not synchronised.
+    pub sync: Option<SyncTunnel>,
     /// The `[lvs]` section.
     pub section: vipward_config::Lvs,
 }
 
-/// The way to the other director.
+/// The endpoints of the connection synchronisation tunnel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Peer {
+pub struct SyncTunnel {
     /// This node's address.
     pub from: IpAddr,
-    /// The other's.
+    /// The other director's address.
     pub to: IpAddr,
     /// The tunnel's UDP port.
     pub port: u16,
 }
 
-/// What LVS has, for people and metrics.
+/// The current state of LVS, for status output and metrics.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct View {
-    /// Its services.
+pub struct LvsStatus {
+    /// The virtual services.
     pub services: Vec<Service>,
-    /// Whether connections are told to the other director; `None`: they are not meant to be.
+    /// Whether connection synchronisation works; `None` if it is disabled.
     pub synced: Option<bool>,
-    /// Why the table is not compared with its file, if so.
+    /// Why the kernel's table cannot be compared with its file, if it cannot.
     pub remark: Option<String>,
 }
 
-impl View {
-    /// Established connections, all together.
+impl LvsStatus {
+    /// The total number of established connections.
     #[must_use]
     pub fn connections(&self) -> u32 {
         let servers = self.services.iter().flat_map(|service| &service.servers);
@@ -90,9 +90,9 @@ impl View {
     }
 }
 
-/// What cannot be done, and what helps.
+/// Why LVS cannot be queried or synchronised. Messages include the remedy.
 #[derive(Debug, thiserror::Error)]
-enum Trouble {
+enum LvsError {
     #[error(
         "this kernel has no LVS: `modprobe ip_vs`, and write ip_vs into /etc/modules-load.d/lvs.conf"
     )]
@@ -102,8 +102,8 @@ enum Trouble {
          CapabilityBoundingSet= of its unit"
     )]
     NotPermitted,
-    #[error("LVS cannot be asked: {0}; it is tried each {PACE:?}")]
-    Mute(io::Error),
+    #[error("LVS cannot be asked: {0}; it is tried each {POLL_INTERVAL:?}")]
+    Query(io::Error),
     #[error(
         "connections are not told to the other director: {0}; a missing module is loaded with `modprobe vxlan`"
     )]
@@ -114,17 +114,17 @@ enum Trouble {
     )]
     PortTaken(io::Error),
     #[error("connections are not told to the other director: {0}")]
-    Foreign(#[from] sync::Foreign),
+    Conflict(#[from] sync::SyncConflictError),
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for LvsError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::NotFound {
             Self::NoLvs
         } else if is_refusal(&error) {
             Self::NotPermitted
         } else {
-            Self::Mute(error)
+            Self::Query(error)
         }
     }
 }
@@ -133,7 +133,7 @@ impl From<io::Error> for Trouble {
 async fn run(
     cluster: String,
     mut settings: watch::Receiver<Option<Arc<Settings>>>,
-    view: watch::Sender<Option<Arc<View>>>,
+    view: watch::Sender<Option<Arc<LvsStatus>>>,
     inputs: mpsc::Sender<Input>,
 ) {
     let label = sync::label(&cluster);
@@ -141,7 +141,7 @@ async fn run(
         let current = settings.borrow_and_update().clone();
         let guard = async {
             match current {
-                Some(settings) => Guard::new(settings, &label, &view, &inputs).keep().await,
+                Some(settings) => LvsMonitor::new(settings, &label, &view, &inputs).run().await,
                 None => {
                     let _ = clean_up(&label).await; // Without the right to look there is nothing of ours.
                     view.send_replace(None);
@@ -162,37 +162,37 @@ async fn run(
 }
 
 /// Removes the tunnel and the daemons of a configuration that had them.
-async fn clean_up(label: &str) -> Result<(), Trouble> {
+async fn clean_up(label: &str) -> Result<(), LvsError> {
     let kernel = Netlink::open()?;
     if kernel.tunnel(TUNNEL, VNI).await?.is_none_or(|tunnel| tunnel.label != label) {
         return Ok(());
     }
     let ipvs = Ipvs::open().await?;
-    put_right(&kernel, &ipvs, None, label).await
+    reconcile(&kernel, &ipvs, None, label).await
 }
 
-/// Takes the steps to what is wanted.
-async fn put_right(
+/// Brings the tunnel and the sync daemons to the desired state.
+async fn reconcile(
     kernel: &Netlink,
     ipvs: &Ipvs,
     wanted: Option<Way>,
     label: &str,
-) -> Result<(), Trouble> {
-    for _ in 0..STEPS {
+) -> Result<(), LvsError> {
+    for _ in 0..MAX_SYNC_STEPS {
         let (tunnel, daemons) = (kernel.tunnel(TUNNEL, VNI).await?, ipvs.daemons().await?);
         let step = next_step(wanted, tunnel.as_ref(), &daemons, label)?;
         tracing::debug!(?step, "IPVS sync");
         match step {
-            Step::Rest => return Ok(()),
-            Step::Stop(role) => answered(ipvs.stop(role).await)?,
-            Step::Make(way) => {
+            SyncStep::Rest => return Ok(()),
+            SyncStep::Stop(role) => answered(ipvs.stop(role).await)?,
+            SyncStep::Make(way) => {
                 kernel.make_tunnel(TUNNEL, VNI, way, None).await.map(drop).map_err(|error| {
                     let taken = is(&error, Errno::EXIST) || is(&error, Errno::ADDRINUSE);
-                    if taken { Trouble::PortTaken(error) } else { Trouble::NoTunnel(error) }
+                    if taken { LvsError::PortTaken(error) } else { LvsError::NoTunnel(error) }
                 })?
             }
-            Step::Remove(link) => kernel.remove_tunnel(link).await?,
-            Step::Start(link) => {
+            SyncStep::Remove(link) => kernel.remove_tunnel(link).await?,
+            SyncStep::Start(link) => {
                 for role in SyncRole::BOTH {
                     answered(ipvs.start(role, TUNNEL).await)?;
                 }
@@ -209,19 +209,19 @@ fn answered(ordered: io::Result<()>) -> io::Result<()> {
         .or_else(|error| if error.kind() == io::ErrorKind::TimedOut { Ok(()) } else { Err(error) })
 }
 
-/// What a look finds.
-struct Seen {
+/// The result of one poll.
+struct PollResult {
     services: Vec<Service>,
     /// Why connections are not told to the other director, if so.
-    sync: Result<(), Trouble>,
+    sync: Result<(), LvsError>,
 }
 
-/// One configuration's watch.
-struct Guard<'a> {
+/// Monitors LVS under one configuration.
+struct LvsMonitor<'a> {
     settings: Arc<Settings>,
     /// What this cluster writes on its tunnel.
     label: &'a str,
-    view: &'a watch::Sender<Option<Arc<View>>>,
+    view: &'a watch::Sender<Option<Arc<LvsStatus>>>,
     inputs: &'a mpsc::Sender<Input>,
     ipvs: Option<Ipvs>,
     /// The file's table as it was last read, and who reads it.
@@ -231,11 +231,11 @@ struct Guard<'a> {
     differs: (Vec<String>, Instant, bool),
 }
 
-impl<'a> Guard<'a> {
+impl<'a> LvsMonitor<'a> {
     fn new(
         settings: Arc<Settings>,
         label: &'a str,
-        view: &'a watch::Sender<Option<Arc<View>>>,
+        view: &'a watch::Sender<Option<Arc<LvsStatus>>>,
         inputs: &'a mpsc::Sender<Input>,
     ) -> Self {
         let (read, file) = watch::channel(None);
@@ -246,18 +246,18 @@ impl<'a> Guard<'a> {
         Self { settings, label, view, inputs, ipvs: None, file, _reading, differs }
     }
 
-    /// Until nobody listens.
-    async fn keep(&mut self) {
+    /// Polls until the core's input queue is closed.
+    async fn run(&mut self) {
         loop {
-            let seen = self.look().await;
-            if self.tell(seen).await.is_err() {
+            let seen = self.poll().await;
+            if self.report(seen).await.is_err() {
                 return;
             }
-            sleep(PACE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn look(&mut self) -> Result<Seen, Trouble> {
+    async fn poll(&mut self) -> Result<PollResult, LvsError> {
         let ipvs = match self.ipvs.take() {
             Some(ipvs) => ipvs,
             None => Ipvs::open().await?,
@@ -265,30 +265,30 @@ impl<'a> Guard<'a> {
         let services = ipvs.services().await?;
         let sync = match self.settings.sync {
             None => clean_up(self.label).await,
-            Some(Peer { from, to, port }) => {
+            Some(SyncTunnel { from, to, port }) => {
                 let kernel = Netlink::open()?;
-                put_right(&kernel, &ipvs, Some(Way { from, to, port }), self.label).await
+                reconcile(&kernel, &ipvs, Some(Way { from, to, port }), self.label).await
             }
         };
         self.ipvs = Some(ipvs);
-        Ok(Seen { services, sync })
+        Ok(PollResult { services, sync })
     }
 
-    async fn tell(
+    async fn report(
         &mut self,
-        seen: Result<Seen, Trouble>,
+        seen: Result<PollResult, LvsError>,
     ) -> Result<(), mpsc::error::SendError<Input>> {
         let (sync, any_scheduler) = (self.settings.sync, self.settings.section.any_scheduler);
         let wanted = sync.is_some();
         let (view, missing) = match seen {
-            Err(trouble) => (View::default(), vec![trouble.to_string()]),
-            Ok(Seen { services, sync }) => {
+            Err(error) => (LvsStatus::default(), vec![error.to_string()]),
+            Ok(PollResult { services, sync }) => {
                 let mut missing =
                     advice::missing(&services, &Sysctls::read(), wanted, any_scheduler);
                 let synced = wanted.then_some(sync.is_ok());
-                missing.extend(sync.err().filter(|_| wanted).map(|trouble| trouble.to_string()));
+                missing.extend(sync.err().filter(|_| wanted).map(|error| error.to_string()));
                 let remark = self.compare(&services).await?;
-                (View { services, synced, remark }, missing)
+                (LvsStatus { services, synced, remark }, missing)
             }
         };
         let director = Director {
@@ -313,13 +313,13 @@ impl<'a> Guard<'a> {
             }
             (Some(_), Some(Err(remark))) => (Vec::new(), Some(remark)),
         };
-        let (known, since, told) = &mut self.differs;
+        let (known, since, reported) = &mut self.differs;
         if *known != differences {
             (*known, *since) = (differences, Instant::now());
         }
-        let lasts = !known.is_empty() && since.elapsed() >= DIFFERS;
-        if lasts || *told && known.is_empty() {
-            *told = lasts;
+        let lasts = !known.is_empty() && since.elapsed() >= DRIFT_REPORT_DELAY;
+        if lasts || *reported && known.is_empty() {
+            *reported = lasts;
             let problems = known.iter().map(|it| it.as_str().into()).collect();
             self.inputs.send(Input::Problems { with: ProblemSource::Servers, problems }).await?;
         }
@@ -334,14 +334,14 @@ async fn follow(file: Option<PathBuf>, read: watch::Sender<Option<Result<Table, 
         let path = file.clone();
         let table = spawn_blocking(move || read_table(&path)).await;
         read.send_replace(table.ok());
-        sleep(FILE_PACE).await;
+        sleep(FILE_POLL_INTERVAL).await;
     }
 }
 
 fn read_table(path: &Path) -> Result<Table, String> {
     let mut text = String::new();
-    let read =
-        std::fs::File::open(path).and_then(|file| file.take(FILE_LENGTH).read_to_string(&mut text));
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text));
     let shown = path.display();
     read.map_err(|error| {
         format!("{shown} cannot be read, so LVS's table is not compared with it: {error}")

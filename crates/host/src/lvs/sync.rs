@@ -1,4 +1,4 @@
-//! Connections told to the other director: which tunnel and which daemons there should be, and how to get there.
+//! Plans the tunnel and the IPVS sync daemons that synchronise connections with the other director.
 
 use vipward_sys::netlink::{Tunnel, Way};
 
@@ -12,9 +12,9 @@ pub(super) fn label(cluster: &str) -> String {
     format!("{cluster}: both IPVS sync daemons run here")
 }
 
-/// What is to be done next.
+/// The next action towards the desired tunnel and sync daemons.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Step {
+pub(super) enum SyncStep {
     /// All is as wanted.
     Rest,
     /// Stops a daemon that speaks where nobody hears it.
@@ -27,9 +27,9 @@ pub(super) enum Step {
     Start(u32),
 }
 
-/// What stands in the way, and is somebody else's.
+/// A link or sync daemon that belongs to another program or cluster prevents synchronisation.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum Foreign {
+pub(super) enum SyncConflictError {
     #[error(
         "the link {TUNNEL} was not made for this cluster: `ip link del {TUNNEL}`, unless another vipward here needs it"
     )]
@@ -47,30 +47,35 @@ pub(super) fn next_step(
     tunnel: Option<&Tunnel>,
     daemons: &[Daemon],
     label: &str,
-) -> Result<Step, Foreign> {
+) -> Result<SyncStep, SyncConflictError> {
     let ours = || daemons.iter().find(|daemon| daemon.device == TUNNEL);
     let Some(wanted) = wanted else {
         return Ok(match tunnel.filter(|tunnel| tunnel.label == label) {
-            None => Step::Rest,
-            Some(tunnel) => ours().map_or(Step::Remove(tunnel.index), |it| Step::Stop(it.role)),
+            None => SyncStep::Rest,
+            Some(tunnel) => {
+                ours().map_or(SyncStep::Remove(tunnel.index), |it| SyncStep::Stop(it.role))
+            }
         });
     };
     if let Some(other) = daemons.iter().find(|daemon| daemon.device != TUNNEL) {
-        return Err(Foreign::Daemon { role: other.role.as_str(), device: other.device.clone() });
+        return Err(SyncConflictError::Daemon {
+            role: other.role.as_str(),
+            device: other.device.clone(),
+        });
     }
     let Some(tunnel) = tunnel else {
-        return Ok(ours().map_or(Step::Make(wanted), |stale| Step::Stop(stale.role)));
+        return Ok(ours().map_or(SyncStep::Make(wanted), |stale| SyncStep::Stop(stale.role)));
     };
     let ours_or_new = tunnel.label == label || tunnel.label.is_empty();
-    let way = tunnel.way.filter(|_| ours_or_new).ok_or(Foreign::Link)?;
+    let way = tunnel.way.filter(|_| ours_or_new).ok_or(SyncConflictError::Link)?;
     let right = way == wanted && tunnel.up;
     if right && tunnel.label == label && daemons.len() == SyncRole::BOTH.len() {
-        return Ok(Step::Rest);
+        return Ok(SyncStep::Rest);
     }
     Ok(match ours() {
-        Some(daemon) => Step::Stop(daemon.role),
-        None if right => Step::Start(tunnel.index),
-        None => Step::Remove(tunnel.index),
+        Some(daemon) => SyncStep::Stop(daemon.role),
+        None if right => SyncStep::Start(tunnel.index),
+        None => SyncStep::Remove(tunnel.index),
     })
 }
 
@@ -101,15 +106,15 @@ mod tests {
             self.daemons.iter().map(|(daemon, _)| daemon.clone()).collect()
         }
 
-        fn take(&mut self, step: &Step) {
+        fn take(&mut self, step: &SyncStep) {
             match step {
-                Step::Rest => {}
-                Step::Stop(role) => self.daemons.retain(|(daemon, _)| daemon.role != *role),
-                Step::Make(way) => self.make(Some(*way)),
-                Step::Remove(index) => {
+                SyncStep::Rest => {}
+                SyncStep::Stop(role) => self.daemons.retain(|(daemon, _)| daemon.role != *role),
+                SyncStep::Make(way) => self.make(Some(*way)),
+                SyncStep::Remove(index) => {
                     assert_eq!(self.tunnel.take().map(|it| it.index), Some(*index));
                 }
-                Step::Start(index) => {
+                SyncStep::Start(index) => {
                     let device = || TUNNEL.to_owned();
                     self.daemons = SyncRole::BOTH
                         .map(|role| (Daemon { role, device: device() }, *index))
@@ -120,10 +125,10 @@ mod tests {
         }
 
         /// Until nothing is left to do: how many steps that took.
-        fn settle(&mut self, wanted: Option<Way>) -> Result<usize, Foreign> {
+        fn settle(&mut self, wanted: Option<Way>) -> Result<usize, SyncConflictError> {
             for steps in 0..10 {
                 let step = next_step(wanted, self.tunnel.as_ref(), &self.listed(), &label("web"))?;
-                if step == Step::Rest {
+                if step == SyncStep::Rest {
                     return Ok(steps);
                 }
                 self.take(&step);
@@ -179,7 +184,7 @@ mod tests {
         // Nor another cluster's, whose daemon runs on this machine as well.
         kernel.settle(Some(way([10, 0, 1, 11]))).unwrap();
         let of_others = next_step(None, kernel.tunnel.as_ref(), &kernel.listed(), &label("api"));
-        assert_eq!(of_others, Ok(Step::Rest));
+        assert_eq!(of_others, Ok(SyncStep::Rest));
         kernel.settle(None).unwrap();
 
         let others = || Daemon { role: SyncRole::Master, device: "eth1".to_owned() };
@@ -189,6 +194,6 @@ mod tests {
         let told = kernel.settle(Some(way([10, 0, 1, 11]))).unwrap_err();
         assert!(told.to_string().contains("runs on eth1 already"), "{told}");
         kernel.daemons.clear();
-        assert_eq!(kernel.settle(Some(way([10, 0, 1, 11]))), Err(Foreign::Link));
+        assert_eq!(kernel.settle(Some(way([10, 0, 1, 11]))), Err(SyncConflictError::Link));
     }
 }

@@ -1,30 +1,35 @@
-//! Whether this machine declines, or has too much to do: looked at each ten seconds, judged by rules, told to the core.
+//! Host monitoring for proactive failover. Samples degradation and load signals every ten seconds, evaluates them
+//! against rules, and reports to the core.
 //!
 //! ```text
-//!  /proc, disks, card, links ──┐                         ┌──> watch (rules) ──> Input::Vitals, journal, metrics
-//!  balancer, backends        ──┴──> board ──> a sample ──┤
-//!                                                        └──> recording, for `vipward signals --replay`
+//!  /proc, disks, NIC, links ──┐                               ┌──> evaluator ──> Input::Vitals, event log, metrics
+//!  balancer, backends       ──┴──> latest values ──> sample ──┤
+//!                                                             └──> recording, for `vipward signals --replay`
 //! ```
 //!
-//! Nothing of it is on the failover path, and nothing here decides: what the core is told may move a group, and only
-//! the successor's own numbers let it.
+//! This module makes no decisions and is not on the failover path. The core may move a group because of a report, but
+//! only if the successor's own readings allow it.
 
+mod collectors;
+mod evaluator;
+mod format;
 mod recording;
 mod replay;
-mod senses;
 #[cfg(test)]
 mod tests;
-mod watch;
-mod words;
 
 use std::future::pending;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use recording::{Recorded, Recording, RecordingError, read as read_recording};
-pub use replay::{Follows, Found, replay};
-pub use senses::{BalancerError, Heartbeats, host_sampler, is_told, try_status_page};
+pub use collectors::{
+    BalancerError, HeartbeatCounters, host_sampler, is_available, try_status_page,
+};
+pub use evaluator::{Reading, SignalEvaluator};
+pub use format::{format_duration, format_percent};
+pub use recording::{RecordedSample, Recording, RecordingError, read as read_recording};
+pub use replay::{ReplayEvent, ReplayOutcome, replay};
 use tokio::sync::{mpsc, watch as channel};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -33,13 +38,11 @@ pub use vipward_config::prevention::{Load, Sample, Signal};
 use vipward_config::{Config, Prevention, PreventionMode};
 use vipward_core::{Degradation, Input, NodeId, Permille, Vitals};
 use vipward_sys::clock;
-pub use watch::{Reading, Watch};
-pub use words::{minutes, percent};
 
 use crate::{Context, update_if_changed};
 
-/// Where a node keeps its samples, in its state directory.
-pub const RECORDING: &str = "signals";
+/// The subdirectory of the state directory in which samples are recorded.
+pub const RECORDING_DIRECTORY: &str = "signals";
 
 /// The `[prevention]` section, and the state directory in which samples are recorded.
 #[derive(Clone, Debug, PartialEq)]
@@ -68,7 +71,7 @@ pub struct Handle {
     me: NodeId,
     settings: channel::Sender<Option<Arc<Settings>>>,
     /// The latest readings; `None` while monitoring is off.
-    pub view: channel::Receiver<Option<Arc<View>>>,
+    pub view: channel::Receiver<Option<Arc<SignalStatus>>>,
 }
 
 /// Starts sampling the host's signals and reporting them to the core.
@@ -76,8 +79,8 @@ pub struct Handle {
 pub fn spawn(
     context: &Context,
     config: &Config,
-    heartbeats: Arc<dyn Heartbeats>,
-    observer: Arc<dyn Observer>,
+    heartbeats: Arc<dyn HeartbeatCounters>,
+    observer: Arc<dyn SignalObserver>,
 ) -> Handle {
     let (settings, current) = channel::channel(Settings::new(config, context.me).map(Arc::new));
     let (updates, view) = channel::channel(None);
@@ -92,44 +95,44 @@ impl Handle {
     }
 }
 
-/// What is known now, for people and metrics.
+/// The current readings of all signals, for status output and metrics.
 #[derive(Clone, Debug, PartialEq)]
-pub struct View {
-    /// Whether a decline moves groups.
+pub struct SignalStatus {
+    /// Whether degradation triggers a switchover.
     pub acts: bool,
-    /// By the clock of the readings.
+    /// The time of the latest sample, on the same clock as the times in [`Reading`].
     pub at: Duration,
-    /// Each signal, its rule and what is known of it.
+    /// Each signal with its rule and current reading.
     pub signals: Vec<(Signal, Rule, Reading)>,
 }
 
-/// Something that was raised, or is over.
+/// A signal was raised or cleared.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Change {
-    /// What.
+pub struct SignalChange {
+    /// The signal that changed.
     pub signal: Signal,
-    /// Whether it was raised.
+    /// `true` if the signal was raised, `false` if it cleared.
     pub raised: bool,
-    /// From which value on it is.
+    /// The threshold at which the signal is raised, if it has one.
     pub limit: Option<f64>,
-    /// What is known of it.
+    /// The signal's current reading.
     pub reading: Reading,
-    /// In words.
+    /// A human-readable description of the reading.
     pub what: String,
 }
 
-/// Who hears of changes.
-pub trait Observer: Send + Sync {
-    /// Something was raised, or is over.
-    fn changed(&self, change: &Change);
+/// Receives signal changes.
+pub trait SignalObserver: Send + Sync {
+    /// Called when a signal is raised or cleared.
+    fn changed(&self, change: &SignalChange);
 }
 
 /// Looks, judges and tells as the settings say, for as long as the core listens.
 async fn run(
     mut settings: channel::Receiver<Option<Arc<Settings>>>,
-    heartbeats: Arc<dyn Heartbeats>,
-    observer: Arc<dyn Observer>,
-    view: channel::Sender<Option<Arc<View>>>,
+    heartbeats: Arc<dyn HeartbeatCounters>,
+    observer: Arc<dyn SignalObserver>,
+    view: channel::Sender<Option<Arc<SignalStatus>>>,
     inputs: mpsc::Sender<Input>,
 ) {
     loop {
@@ -137,9 +140,13 @@ async fn run(
         let looking = async {
             match current {
                 Some(settings) => {
-                    let guard =
-                        Guard { settings, observer: &*observer, view: &view, inputs: &inputs };
-                    guard.keep(Arc::clone(&heartbeats)).await;
+                    let guard = HostMonitor {
+                        settings,
+                        observer: &*observer,
+                        view: &view,
+                        inputs: &inputs,
+                    };
+                    guard.run(Arc::clone(&heartbeats)).await;
                 }
                 None => {
                     view.send_replace(None);
@@ -155,35 +162,38 @@ async fn run(
     }
 }
 
-/// One configuration's watch.
-struct Guard<'a> {
+/// Monitors the host under one configuration.
+struct HostMonitor<'a> {
     settings: Arc<Settings>,
-    observer: &'a dyn Observer,
-    view: &'a channel::Sender<Option<Arc<View>>>,
+    observer: &'a dyn SignalObserver,
+    view: &'a channel::Sender<Option<Arc<SignalStatus>>>,
     inputs: &'a mpsc::Sender<Input>,
 }
 
-impl Guard<'_> {
-    /// Until nobody listens.
-    async fn keep(&self, heartbeats: Arc<dyn Heartbeats>) {
-        let board = senses::Board::default();
-        let _looking = senses::look(&self.settings, heartbeats, &board);
-        let mut watch = Watch::new(self.settings.section.rules.clone());
+impl HostMonitor<'_> {
+    /// Samples and reports until the core's input queue is closed.
+    async fn run(&self, heartbeats: Arc<dyn HeartbeatCounters>) {
+        let latest = collectors::LatestValues::default();
+        let _looking = collectors::spawn(&self.settings, heartbeats, &latest);
+        let mut evaluator = SignalEvaluator::new(self.settings.section.rules.clone());
         let begin = clock::now();
         // The first look has ended by then, and counters tell something from the second on.
-        let mut ticks = interval_at(Instant::now() + senses::PACE / 4, senses::PACE);
+        let mut ticks = interval_at(
+            Instant::now() + collectors::SAMPLE_INTERVAL / 4,
+            collectors::SAMPLE_INTERVAL,
+        );
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut recording, mut anew): (Option<JoinHandle<()>>, bool) = (None, true);
         loop {
             ticks.tick().await;
-            let (at, sample) = (clock::now().since(begin), board.sample());
-            for (signal, raised) in watch.put(at, &sample) {
+            let (at, sample) = (clock::now().since(begin), latest.sample());
+            for (signal, raised) in evaluator.update(at, &sample) {
                 let (reading, limit) =
-                    (watch.reading(signal), self.settings.section.rules.of(signal).level());
-                let what = words::describe(signal, &reading, at);
-                self.observer.changed(&Change { signal, raised, limit, reading, what });
+                    (evaluator.reading(signal), self.settings.section.rules.of(signal).level());
+                let what = format::describe(signal, &reading, at);
+                self.observer.changed(&SignalChange { signal, raised, limit, reading, what });
             }
-            if self.tell(at, &watch).await.is_err() {
+            if self.report(at, &evaluator).await.is_err() {
                 return;
             }
             if recording.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -192,18 +202,23 @@ impl Guard<'_> {
         }
     }
 
-    async fn tell(&self, at: Duration, watch: &Watch) -> Result<(), mpsc::error::SendError<Input>> {
-        let readings =
-            watch.readings().map(|(signal, rule, reading)| (signal, rule.clone(), reading.clone()));
+    async fn report(
+        &self,
+        at: Duration,
+        evaluator: &SignalEvaluator,
+    ) -> Result<(), mpsc::error::SendError<Input>> {
+        let readings = evaluator
+            .readings()
+            .map(|(signal, rule, reading)| (signal, rule.clone(), reading.clone()));
         let signals: Vec<_> = readings.collect();
         let acts = self.settings.section.mode == PreventionMode::Act;
         let vitals = vitals(acts, at, &signals);
-        self.view.send_replace(Some(Arc::new(View { acts, at, signals })));
+        self.view.send_replace(Some(Arc::new(SignalStatus { acts, at, signals })));
         self.inputs.send(Input::Vitals(Some(vitals))).await
     }
 
     fn record(&self, sample: Sample, anew: bool) -> JoinHandle<()> {
-        let directory = self.settings.state_directory.join(RECORDING);
+        let directory = self.settings.state_directory.join(RECORDING_DIRECTORY);
         spawn_blocking(move || {
             if let Err(error) = recording::write(&directory, jiff::Timestamp::now(), &sample, anew)
             {
@@ -226,13 +241,13 @@ fn vitals(acts: bool, at: Duration, signals: &[(Signal, Rule, Reading)]) -> Vita
                     vitals.declines.push(Degradation {
                         signal: *signal,
                         value: permille(reading.value),
-                        what: words::describe(Signal::Degradation(*signal), reading, at).into(),
+                        what: format::describe(Signal::Degradation(*signal), reading, at).into(),
                         moves: rule.moves,
                     });
                 }
             }
             Signal::Load(_) if raised => {
-                vitals.overload.push(words::describe(*signal, reading, at).into());
+                vitals.overload.push(format::describe(*signal, reading, at).into());
             }
             Signal::Load(_) => {}
         }

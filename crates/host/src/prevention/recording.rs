@@ -1,4 +1,4 @@
-//! The samples of the last days, one text file each, so that other limits can be tried on them.
+//! Records recent samples in one CSV file per day, so that different limits can be tested against them.
 
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
@@ -9,35 +9,35 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use vipward_config::prevention::{Sample, Signal};
 
-/// So many days are kept beside today's.
-const DAYS: usize = 7;
-/// No file is longer: all of them together take 16 MiB at most.
-const LONGEST: u64 = 2 << 20;
-/// The first column.
-const AT: &str = "at";
+/// How many days are kept in addition to today.
+const MAX_PAST_DAYS: usize = 7;
+/// The size limit of one file. All files together take at most 16 MiB.
+const MAX_FILE_BYTES: u64 = 2 << 20;
+/// The name of the first column.
+const TIME_COLUMN: &str = "at";
 
-/// A sample with its time.
-pub type Recorded = (Timestamp, Sample);
+/// A sample and the time at which it was taken.
+pub type RecordedSample = (Timestamp, Sample);
 
 /// Why a recording cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordingError {
-    /// The disk.
+    /// A file or directory cannot be read.
     #[error("{path}: {source}", path = path.display())]
-    Unread {
-        /// The file or the directory.
+    Unreadable {
+        /// The unreadable file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Its text.
+    /// A file has invalid content.
     #[error("{path}, line {line}: {what}", path = path.display())]
-    Wrong {
-        /// The file.
+    Invalid {
+        /// The invalid file.
         path: PathBuf,
-        /// Which line.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong with it.
+        /// What is wrong with the line.
         what: &'static str,
     },
 }
@@ -61,7 +61,7 @@ pub(super) fn write(
         text.insert_str(0, &format!("\n{}", header()));
     }
     let mut file = OpenOptions::new().append(true).create(true).mode(0o640).open(&path)?;
-    if file.metadata()?.len() > LONGEST - 1024 {
+    if file.metadata()?.len() > MAX_FILE_BYTES - 1024 {
         return Ok(());
     }
     file.write_all(text.as_bytes())
@@ -69,7 +69,7 @@ pub(super) fn write(
 
 fn header() -> String {
     let names = Signal::ALL.map(Signal::as_str);
-    format!("{AT},{}\n", names.join(","))
+    format!("{TIME_COLUMN},{}\n", names.join(","))
 }
 
 fn line(at: Timestamp, sample: &Sample) -> String {
@@ -99,42 +99,43 @@ fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn forget(directory: &Path) -> io::Result<()> {
     let files = files(directory)?;
-    let old = files.len().saturating_sub(DAYS);
+    let old = files.len().saturating_sub(MAX_PAST_DAYS);
     files.iter().take(old).try_for_each(fs::remove_file)
 }
 
-/// What a recording holds.
+/// The content of a recording.
 #[derive(Debug, Default)]
 pub struct Recording {
-    /// Its samples, in order.
-    pub samples: Vec<Recorded>,
-    /// How many lines are none: a full disk or a power cut tears some.
-    pub odd: usize,
-    /// The first of them.
-    pub first_odd: Option<RecordingError>,
+    /// The samples, in chronological order.
+    pub samples: Vec<RecordedSample>,
+    /// The number of malformed lines, which a full disk or a power failure can leave.
+    pub malformed: usize,
+    /// The error for the first malformed line.
+    pub first_malformed: Option<RecordingError>,
 }
 
-/// What was recorded since then: a file, or all days of a directory.
+/// Reads the samples taken at or after `since` from one file, or from all daily files in a directory.
 ///
 /// # Errors
 ///
-/// [`RecordingError`] if nothing of it can be used.
+/// [`RecordingError`] if a file is unreadable or has no header, or if there are only malformed lines.
 pub fn read(path: &Path, since: Timestamp) -> Result<Recording, RecordingError> {
-    let unread = |source| RecordingError::Unread { path: path.into(), source };
+    let unread = |source| RecordingError::Unreadable { path: path.into(), source };
     let files = if path.is_dir() { files(path).map_err(unread)? } else { vec![path.into()] };
     let mut all = Recording::default();
     for file in files {
-        let unread = |source| RecordingError::Unread { path: file.clone(), source };
+        let unread = |source| RecordingError::Unreadable { path: file.clone(), source };
         let mut bytes = Vec::new();
         let opened = fs::File::open(&file).map_err(unread)?;
-        opened.take(LONGEST * 16).read_to_end(&mut bytes).map_err(unread)?;
-        let wrong = |(line, what)| RecordingError::Wrong { path: file.clone(), line, what };
-        let (samples, odd) = parse(&String::from_utf8_lossy(&bytes)).map_err(wrong)?;
+        opened.take(MAX_FILE_BYTES * 16).read_to_end(&mut bytes).map_err(unread)?;
+        let wrong = |(line, what)| RecordingError::Invalid { path: file.clone(), line, what };
+        let (samples, malformed) = parse(&String::from_utf8_lossy(&bytes)).map_err(wrong)?;
         all.samples.extend(samples);
-        all.odd += odd.len();
-        all.first_odd = all.first_odd.or_else(|| odd.into_iter().next().map(wrong));
+        all.malformed += malformed.len();
+        all.first_malformed =
+            all.first_malformed.or_else(|| malformed.into_iter().next().map(wrong));
     }
-    if let Some(error) = all.first_odd.take_if(|_| all.samples.is_empty()) {
+    if let Some(error) = all.first_malformed.take_if(|_| all.samples.is_empty()) {
         return Err(error);
     }
     all.samples.retain(|(at, _)| *at >= since);
@@ -142,21 +143,21 @@ pub fn read(path: &Path, since: Timestamp) -> Result<Recording, RecordingError> 
     Ok(all)
 }
 
-/// A line that is no sample, and what is wrong with it.
-type Odd = (usize, &'static str);
+/// The number of a malformed line, and what is wrong with it.
+type MalformedLine = (usize, &'static str);
 
 /// Reads a recording: columns by their names, whatever their order, and they may be named anew further down. The last
 /// line may be cut off.
-fn parse(text: &str) -> Result<(Vec<Recorded>, Vec<Odd>), Odd> {
+fn parse(text: &str) -> Result<(Vec<RecordedSample>, Vec<MalformedLine>), MalformedLine> {
     let mut columns: Option<Vec<Option<Signal>>> = None;
     let whole = text.ends_with('\n');
     let last = text.lines().count();
-    let (mut all, mut odd) = (Vec::new(), Vec::new());
+    let (mut all, mut malformed) = (Vec::new(), Vec::new());
     let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines());
     for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty()) {
         let mut fields = line.split(',').map(str::trim);
         let first = fields.next();
-        if first == Some(AT) {
+        if first == Some(TIME_COLUMN) {
             columns = Some(fields.map(Signal::named).collect());
             continue;
         }
@@ -180,16 +181,16 @@ fn parse(text: &str) -> Result<(Vec<Recorded>, Vec<Odd>), Odd> {
             }
             _ if number == last && !whole => {} // Being written.
             (None, _) => {
-                odd.push((number, "does not begin with a time like 2026-12-18T21:30:00Z"));
+                malformed.push((number, "does not begin with a time like 2026-12-18T21:30:00Z"));
             }
-            (Some(_), None) => odd.push((number, "has a value that is no number")),
+            (Some(_), None) => malformed.push((number, "has a value that is no number")),
             (Some(_), Some(_)) => {
-                odd.push((number, "has more or fewer values than the header has names"));
+                malformed.push((number, "has more or fewer values than the header has names"));
             }
         }
     }
     match columns {
-        Some(_) => Ok((all, odd)),
+        Some(_) => Ok((all, malformed)),
         None => Err((1, "is empty")),
     }
 }
@@ -242,15 +243,17 @@ mod tests {
         }
         let read = read(directory.path(), Timestamp::MIN).unwrap();
         let values: Vec<_> = read.samples.iter().map(|(_, sample)| sample.get(MEMORY)).collect();
-        assert_eq!((values, read.odd), (vec![Some(0.25), Some(0.5), Some(0.5)], 1));
-        assert!(read.first_odd.unwrap().to_string().contains("line 3: has more or fewer values"));
+        assert_eq!((values, read.malformed), (vec![Some(0.25), Some(0.5), Some(0.5)], 1));
+        assert!(
+            read.first_malformed.unwrap().to_string().contains("line 3: has more or fewer values")
+        );
     }
 
     #[test]
     fn a_recording_from_elsewhere_may_have_other_columns() {
         let text = "\u{feff}at, other ,memory\r\n2026-12-18T21:30:00Z,7,0.5\r\n2026-12-18T21:30:10Z,,\r\n2026-12-18T2";
-        let (all, odd) = parse(text).unwrap();
-        assert!(odd.is_empty());
+        let (all, malformed) = parse(text).unwrap();
+        assert!(malformed.is_empty());
         assert_eq!(
             all,
             [

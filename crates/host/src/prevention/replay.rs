@@ -1,4 +1,4 @@
-//! What the rules would have made of recorded days.
+//! Replays recorded samples to show what the rules would have done.
 
 use std::time::Duration;
 
@@ -7,81 +7,89 @@ use vipward_config::prevention::Rules;
 use vipward_config::prevention::Signal;
 use vipward_core::{DegradationSignal, Permille};
 
+use super::evaluator::SignalEvaluator;
+use super::format::describe;
 use super::permille;
-use super::recording::Recorded;
-use super::watch::Watch;
-use super::words::describe;
+use super::recording::RecordedSample;
 
-/// As the core has it: so many moves a day, and so long after one nothing moves.
-const MOVES_A_DAY: usize = 2;
+/// Mirrors the core's limits: the number of switchovers per day, and the cooldown after each.
+const MAX_MOVES_PER_DAY: usize = 2;
 const DAY: jiff::SignedDuration = jiff::SignedDuration::from_hours(24);
-const SETTLES: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
+const COOLDOWN_PERIOD: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
 
-/// Something that would have been raised.
+/// A signal that would have been raised.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Found {
-    /// When.
+pub struct ReplayEvent {
+    /// When the signal would have been raised.
     pub at: Timestamp,
-    /// What.
+    /// The raised signal.
     pub signal: Signal,
-    /// The same with its numbers.
-    pub what: String,
-    /// What would have followed.
-    pub follows: Follows,
+    /// A human-readable description, with the values.
+    pub description: String,
+    /// What the daemon would have done.
+    pub outcome: ReplayOutcome,
 }
 
-/// What follows from something that is raised.
+/// The consequence of a raised signal in a replay.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Follows {
-    /// The groups move; the other node is at that value, if it was recorded.
-    Moves(Option<Permille>),
-    /// The other node is no better off.
-    NoBetter(Option<Permille>),
-    /// As often as a day allows they have moved already, or a moment ago.
-    Spent,
-    /// Only an alarm.
-    Told,
+pub enum ReplayOutcome {
+    /// The groups switch over. Contains the peer's value, if it was recorded.
+    Switchover(Option<Permille>),
+    /// No switchover, because the peer is no healthier. Contains the peer's value, if it was recorded.
+    PeerNotHealthier(Option<Permille>),
+    /// No switchover, because the daily limit is reached or the last one was too recent.
+    RateLimited,
+    /// Only an alarm is raised.
+    AlarmOnly,
 }
 
-/// Runs the rules over one node's samples; with those of another, that is compared.
+/// Evaluates one node's samples against `rules`. If `peer` is given, its samples decide whether a switchover would
+/// help.
 #[must_use]
-pub fn replay(rules: &Rules, own: &[Recorded], peer: Option<&[Recorded]>) -> Vec<Found> {
+pub fn replay(
+    rules: &Rules,
+    own: &[RecordedSample],
+    peer: Option<&[RecordedSample]>,
+) -> Vec<ReplayEvent> {
     let Some((begin, _)) = own.first() else { return Vec::new() };
     let begin = peer.and_then(<[_]>::first).map_or(*begin, |(first, _)| (*begin).min(*first));
     let since = |at: Timestamp| Duration::try_from(at.duration_since(begin)).unwrap_or_default();
-    let (mut watch, mut other) = (Watch::new(rules.clone()), Watch::new(rules.clone()));
+    let (mut evaluator, mut other) =
+        (SignalEvaluator::new(rules.clone()), SignalEvaluator::new(rules.clone()));
     let mut others = peer.unwrap_or_default().iter().peekable();
     let mut moves: Vec<Timestamp> = Vec::new();
     let mut found = Vec::new();
     for (at, sample) in own {
         while let Some((then, sample)) = others.next_if(|(then, _)| then <= at) {
-            other.put(since(*then), sample);
+            other.update(since(*then), sample);
         }
-        let raised = watch.put(since(*at), sample).into_iter().filter(|(_, raised)| *raised);
+        let raised = evaluator.update(since(*at), sample).into_iter().filter(|(_, raised)| *raised);
         for (signal, _) in raised {
-            let reading = watch.reading(signal);
+            let reading = evaluator.reading(signal);
             let own = permille(reading.value);
             let theirs =
                 peer.map(|_| other.reading(signal).value.map(|value| permille(Some(value))));
             let spent = moves.iter().filter(|then| at.duration_since(**then) < DAY).count()
-                >= MOVES_A_DAY
-                || moves.last().is_some_and(|then| at.duration_since(*then) < SETTLES);
-            let follows = match signal {
+                >= MAX_MOVES_PER_DAY
+                || moves.last().is_some_and(|then| at.duration_since(*then) < COOLDOWN_PERIOD);
+            let outcome = match signal {
                 Signal::Degradation(decline) if rules.of(signal).moves => match theirs {
-                    Some(theirs) if !is_better(decline, theirs, own) => Follows::NoBetter(theirs),
-                    _ if spent => Follows::Spent,
-                    theirs => Follows::Moves(theirs.flatten()),
+                    Some(theirs) if !is_better(decline, theirs, own) => {
+                        ReplayOutcome::PeerNotHealthier(theirs)
+                    }
+                    _ if spent => ReplayOutcome::RateLimited,
+                    theirs => ReplayOutcome::Switchover(theirs.flatten()),
                 },
-                Signal::Degradation(_) | Signal::Load(_) => Follows::Told,
+                Signal::Degradation(_) | Signal::Load(_) => ReplayOutcome::AlarmOnly,
             };
-            if let Follows::Moves(_) = follows {
+            if let ReplayOutcome::Switchover(_) = outcome {
                 moves.push(*at);
             }
-            found.push(Found {
+            found.push(ReplayEvent {
                 at: *at,
                 signal,
-                what: describe(signal, &reading, since(*at)),
-                follows,
+                description: describe(signal, &reading, since(*at)),
+                outcome,
             });
         }
     }

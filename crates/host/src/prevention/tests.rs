@@ -1,10 +1,10 @@
-//! The rules on generated weeks: noise raises nothing that moves, and what declines is seen in time.
+//! Tests the rules on generated weeks of samples: noise causes no switchover, and degradation is detected in time.
 
 use std::time::Duration;
 
 use vipward_core::DegradationSignal;
 
-use super::recording::Recorded;
+use super::recording::RecordedSample;
 use super::*;
 
 const STEP: u64 = 10;
@@ -124,8 +124,8 @@ impl Machine {
     }
 }
 
-fn moves(watch: &mut Watch, at: u64, sample: &Sample) -> Option<Signal> {
-    let changes = watch.put(Duration::from_secs(at), sample);
+fn moves(watch: &mut SignalEvaluator, at: u64, sample: &Sample) -> Option<Signal> {
+    let changes = watch.update(Duration::from_secs(at), sample);
     let raised = changes
         .into_iter()
         .filter(|(signal, raised)| *raised && matches!(signal, Signal::Degradation(_)));
@@ -137,7 +137,7 @@ fn a_year_of_noise_at_two_nodes_moves_nothing() {
     for week in 0..52 {
         for serves in [true, false] {
             let mut machine = Machine::new(week * 2 + u64::from(serves));
-            let mut watch = Watch::new(Rules::default());
+            let mut watch = SignalEvaluator::new(Rules::default());
             for at in (0..7 * DAY).step_by(STEP as usize) {
                 let raised = moves(&mut watch, at, &machine.sample(at, serves, None));
                 assert_eq!(
@@ -157,7 +157,7 @@ fn a_leak_is_seen_a_minute_before_it_is_full_at_the_latest() {
     for (seed, leak) in (100..).zip([3.0, 1.0, 0.6, 0.3].repeat(5)) {
         let begins = 11 * HOUR + seed % 7 * 1_000;
         let mut machine = Machine::new(seed);
-        let mut watch = Watch::new(Rules::default());
+        let mut watch = SignalEvaluator::new(Rules::default());
         let (mut seen, mut full) = (None, None);
         for at in (0..3 * DAY).step_by(STEP as usize) {
             let sample = machine.sample(at, true, Some((begins, leak)));
@@ -176,8 +176,8 @@ fn a_leak_is_seen_a_minute_before_it_is_full_at_the_latest() {
 }
 
 /// A signal at these values, one after another.
-fn put(
-    watch: &mut Watch,
+fn update(
+    watch: &mut SignalEvaluator,
     signal: Signal,
     from: u64,
     values: impl IntoIterator<Item = f64>,
@@ -186,7 +186,7 @@ fn put(
     for (at, value) in (from..).step_by(STEP as usize).zip(values) {
         let mut sample = Sample::default();
         sample.set(signal, Some(value));
-        let changed = watch.put(Duration::from_secs(at), &sample);
+        let changed = watch.update(Duration::from_secs(at), &sample);
         changes.extend(changed.into_iter().map(|(_, raised)| (at, raised)));
     }
     changes
@@ -195,45 +195,45 @@ fn put(
 #[test]
 fn a_level_counts_after_its_time_and_ends_well_below() {
     let stall = Signal::Degradation(DegradationSignal::DiskStall);
-    let mut watch = Watch::new(Rules::default());
+    let mut watch = SignalEvaluator::new(Rules::default());
     let high = std::iter::repeat_n(0.9, 30);
     // A little below the limit it stays raised, at half of it it is over.
     let values = high.chain(std::iter::repeat_n(0.5, 30)).chain(std::iter::repeat_n(0.3, 30));
-    assert_eq!(put(&mut watch, stall, 0, values), [(120, true), (630, false)]);
+    assert_eq!(update(&mut watch, stall, 0, values), [(120, true), (630, false)]);
     // After a gap nothing of before counts.
-    let mut watch = Watch::new(Rules::default());
-    put(&mut watch, stall, 0, std::iter::repeat_n(0.9, 11));
-    assert_eq!(put(&mut watch, stall, 300, std::iter::repeat_n(0.9, 12)), []);
-    assert_eq!(put(&mut watch, stall, 420, [0.9]), [(420, true)]);
+    let mut watch = SignalEvaluator::new(Rules::default());
+    update(&mut watch, stall, 0, std::iter::repeat_n(0.9, 11));
+    assert_eq!(update(&mut watch, stall, 300, std::iter::repeat_n(0.9, 12)), []);
+    assert_eq!(update(&mut watch, stall, 420, [0.9]), [(420, true)]);
 }
 
 #[test]
 fn errors_of_a_disk_count_at_once_and_drops_when_they_go_on() {
-    let mut watch = Watch::new(Rules::default());
+    let mut watch = SignalEvaluator::new(Rules::default());
     let errors = Signal::Degradation(DegradationSignal::DiskErrors);
     let hour = std::iter::once(2.0).chain(std::iter::repeat_n(0.0, 400));
-    assert_eq!(put(&mut watch, errors, 0, hour), [(0, true), (3_600, false)]);
+    assert_eq!(update(&mut watch, errors, 0, hour), [(0, true), (3_600, false)]);
     let drops = Signal::Load(Load::EnaDrops);
     // Once a minute: for two minutes it is nothing.
     let minutes = |count: usize| [5.0, 0.0, 0.0, 0.0, 0.0, 0.0].repeat(count);
-    let mut watch = Watch::new(Rules::default());
-    assert_eq!(put(&mut watch, drops, 0, minutes(2).into_iter().chain([0.0; 90])), []);
-    let raised = put(&mut watch, drops, 2_000, minutes(5));
+    let mut watch = SignalEvaluator::new(Rules::default());
+    assert_eq!(update(&mut watch, drops, 0, minutes(2).into_iter().chain([0.0; 90])), []);
+    let raised = update(&mut watch, drops, 2_000, minutes(5));
     assert_eq!(raised.iter().map(|(_, raised)| *raised).collect::<Vec<_>>(), [true]);
 }
 
 #[test]
 fn a_step_is_no_trend() {
     let memory = Signal::Degradation(DegradationSignal::Memory);
-    let mut watch = Watch::new(Rules::default());
+    let mut watch = SignalEvaluator::new(Rules::default());
     let step = std::iter::repeat_n(0.60, 300).chain(std::iter::repeat_n(0.86, 400));
-    assert_eq!(put(&mut watch, memory, 0, step), []);
-    let mut watch = Watch::new(Rules::default());
+    assert_eq!(update(&mut watch, memory, 0, step), []);
+    let mut watch = SignalEvaluator::new(Rules::default());
     let leak = (0..400).map(|step| 0.5 + f64::from(step) * 0.001);
-    let (at, _) = put(&mut watch, memory, 0, leak)[0];
+    let (at, _) = update(&mut watch, memory, 0, leak)[0];
     let reading = watch.reading(memory);
     assert!((2_500..3_700).contains(&at), "{at}");
-    let what = words::describe(memory, &reading, Duration::from_secs(4_000));
+    let what = format::describe(memory, &reading, Duration::from_secs(4_000));
     assert!(what.ends_with("at 0.6 % a minute") && what.contains("used, full in "), "{what}");
 }
 
@@ -252,9 +252,9 @@ fn what_an_operator_says_holds_and_load_moves_nothing() {
         off: false,
     };
     let rules = adjusted(steal, change).unwrap();
-    let mut watch = Watch::new(rules.clone());
-    assert_eq!(put(&mut watch, steal, 0, [0.2; 100]), []);
-    assert_eq!(put(&mut watch, steal, 2_000, [0.31; 12]), [(2_060, true)]);
+    let mut watch = SignalEvaluator::new(rules.clone());
+    assert_eq!(update(&mut watch, steal, 0, [0.2; 100]), []);
+    assert_eq!(update(&mut watch, steal, 2_000, [0.31; 12]), [(2_060, true)]);
     let all: Vec<_> = watch
         .readings()
         .map(|(signal, rule, reading)| (signal, rule.clone(), reading.clone()))
@@ -266,7 +266,7 @@ fn what_an_operator_says_holds_and_load_moves_nothing() {
         (false, "steal 31 % for 2 min", Permille(310))
     );
     let off = adjusted(steal, Adjustment { off: true, ..Adjustment::default() }).unwrap();
-    assert_eq!(put(&mut Watch::new(off), steal, 0, [0.9; 200]), []);
+    assert_eq!(update(&mut SignalEvaluator::new(off), steal, 0, [0.9; 200]), []);
     let cpu = Signal::Load(Load::Cpu);
     assert!(
         adjusted(cpu, Adjustment { moves: Some(true), ..Adjustment::default() })
@@ -277,7 +277,7 @@ fn what_an_operator_says_holds_and_load_moves_nothing() {
     assert!(adjusted(listen, Adjustment { level: Some(0.5), ..Adjustment::default() }).is_err());
 }
 
-fn recorded(signal: Signal, values: impl IntoIterator<Item = f64>) -> Vec<Recorded> {
+fn recorded(signal: Signal, values: impl IntoIterator<Item = f64>) -> Vec<RecordedSample> {
     let begin: jiff::Timestamp = "2026-12-18T00:00:00Z".parse().unwrap();
     let at = |index: i64| begin + jiff::SignedDuration::from_secs(index * 10);
     let sample = |value| {
@@ -294,20 +294,27 @@ fn a_replay_tells_what_would_have_followed() {
     // Three times in a day: a quarter of an hour of a disk that hangs, an hour without.
     let day = [vec![0.9; 90], vec![0.0; 360]].concat().repeat(3);
     let own = recorded(stall, day.clone());
-    let follows = |peer: Option<&[Recorded]>| {
-        replay(&Rules::default(), &own, peer).into_iter().map(|it| it.follows).collect::<Vec<_>>()
+    let outcome = |peer: Option<&[RecordedSample]>| {
+        replay(&Rules::default(), &own, peer).into_iter().map(|it| it.outcome).collect::<Vec<_>>()
     };
-    assert_eq!(follows(None), [Follows::Moves(None), Follows::Moves(None), Follows::Spent]);
+    assert_eq!(
+        outcome(None),
+        [
+            ReplayOutcome::Switchover(None),
+            ReplayOutcome::Switchover(None),
+            ReplayOutcome::RateLimited
+        ]
+    );
     let (well, same) = (recorded(stall, vec![0.1; day.len()]), own.clone());
-    let moves = Follows::Moves(Some(Permille(100)));
-    assert_eq!(follows(Some(&well)), [moves, moves, Follows::Spent]);
-    assert_eq!(follows(Some(&same)), [Follows::NoBetter(Some(Permille(900))); 3]);
+    let moves = ReplayOutcome::Switchover(Some(Permille(100)));
+    assert_eq!(outcome(Some(&well)), [moves, moves, ReplayOutcome::RateLimited]);
+    assert_eq!(outcome(Some(&same)), [ReplayOutcome::PeerNotHealthier(Some(Permille(900))); 3]);
     let higher =
         adjusted(stall, Adjustment { level: Some(0.95), ..Adjustment::default() }).unwrap();
     assert_eq!(replay(&higher, &own, None), []);
     let found = replay(&Rules::default(), &own, None);
     assert_eq!(
-        (found[0].at.to_string(), &*found[0].what),
+        (found[0].at.to_string(), &*found[0].description),
         ("2026-12-18T00:02:00Z".into(), "disk-stall 90 % for 2 min")
     );
 }

@@ -1,16 +1,16 @@
-//! The connections of this machine that came by the elastic IP, as the kernel lists them.
+//! Counts this machine's TCP connections that arrived through the Elastic IP.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use vipward_sys::tcp_table::{self, TcpSocket, TcpState};
 
-use super::rules::LOCAL;
+use super::rules::PRIVATE_NETWORKS;
 
-/// States of a connection that carries something: established, or ended by the client.
-const OPEN: [TcpState; 2] = [TcpState::Established, TcpState::CloseWait];
-/// Ended by this side as well: it matters while there is something to send.
-const ENDING: [TcpState; 3] = [TcpState::FinWait1, TcpState::LastAck, TcpState::Closing];
+/// States in which a connection can carry data: established, or closed only by the client.
+const OPEN_STATES: [TcpState; 2] = [TcpState::Established, TcpState::CloseWait];
+/// States after this side has closed. Such a connection counts only while it has data to send.
+const CLOSING_STATES: [TcpState; 3] = [TcpState::FinWait1, TcpState::LastAck, TcpState::Closing];
 
 /// How many connections of the service there are, and at which of its ports something listens on that address alone.
 pub(super) fn look(service: Ipv4Addr, ports: &[u16]) -> io::Result<(u32, Option<u16>)> {
@@ -35,11 +35,14 @@ fn count(
 }
 
 fn carries(socket: &TcpSocket) -> bool {
-    OPEN.contains(&socket.state) || ENDING.contains(&socket.state) && socket.unacknowledged > 1
+    OPEN_STATES.contains(&socket.state)
+        || CLOSING_STATES.contains(&socket.state) && socket.unacknowledged > 1
 }
 
 fn is_local(ip: Ipv4Addr) -> bool {
-    LOCAL.iter().any(|(net, length)| (u32::from(ip) ^ u32::from(*net)) >> (32 - length) == 0)
+    PRIVATE_NETWORKS
+        .iter()
+        .any(|(net, length)| (u32::from(ip) ^ u32::from(*net)) >> (32 - length) == 0)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use vipward_config::{self as config, Config};
 use vipward_core::{GroupId, NodeId};
 
-use super::{Around, Hand, Settings, View};
+use super::{DrainContext, DrainCoordinator, DrainStatus, Settings};
 use crate::{Context, update_if_changed};
 
 /// The running connection-draining subsystem.
@@ -14,19 +14,19 @@ pub struct Handle<A> {
     me: NodeId,
     settings: watch::Sender<Option<Arc<Settings>>>,
     /// Takes the core's and the peer's requests.
-    pub coordinator: Arc<Hand<A>>,
+    pub coordinator: Arc<DrainCoordinator<A>>,
 }
 
 /// Starts connection draining for the seamless group, if this node belongs to one. Progress is published on `view`.
 #[must_use]
-pub fn spawn<A: Around>(
+pub fn spawn<A: DrainContext>(
     context: &Context,
     config: &Config,
     daemon: A,
-    view: watch::Sender<View>,
+    view: watch::Sender<DrainStatus>,
 ) -> Handle<A> {
     let (settings, current) = watch::channel(Settings::new(config, context.me).map(Arc::new));
-    let coordinator = Hand::new(daemon, current, view);
+    let coordinator = DrainCoordinator::new(daemon, current, view);
     context.spawn(Arc::clone(&coordinator).run());
     Handle { me: context.me, settings, coordinator }
 }

@@ -1,78 +1,81 @@
-//! Connections that outlive a planned move of an elastic IP.
+//! Connection draining: keeps established connections alive during a switchover of an Elastic IP.
 //!
 //! ```text
-//!             client ──> the elastic IP ──> the new holder ── a packet of no socket of its own ──┐
-//!                                                                                        the tunnel
-//!             client <── the new holder <── what the old holder answers <── the old holder <─────┘
+//! client ──> Elastic IP ──> new master ── packets without a local socket ──┐
+//!                                                                       tunnel
+//! client <── new master <── replies <── old master <───────────────────────┘
 //! ```
 //!
-//! `rules.rs` has the kernel's rules, the same on both nodes; `machine.rs` puts them there. A switch in them, a set
-//! whose element runs out, ends all of it by itself when a daemon dies. `hand.rs` turns it on before a move, and off
-//! when the old holder's connections have ended. The nodes ask each other over the links; nothing of it is on the way
-//! of a failover, and a planned move waits a second for it at most.
+//! `rules.rs` generates the nftables rules, which are the same on both nodes, and `datapath.rs` installs them. The
+//! rules are enabled by a switch: a set element that expires, so forwarding stops automatically if a daemon dies.
+//! `coordinator.rs` turns the switch on before a switchover, and off when the old master's connections have closed.
+//!
+//! The nodes coordinate over the cluster links. Draining is not on the failover path, and delays a switchover by at
+//! most one second.
 
 mod connections;
-mod hand;
+mod coordinator;
+mod datapath;
 mod handle;
-mod machine;
 mod rules;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-pub use hand::{Around, Hand, Lead, Unanswered};
+pub use coordinator::{DrainContext, DrainCoordinator, DrainPeerError, GroupRole};
 pub use handle::{Handle, spawn};
 use serde::{Deserialize, Serialize};
 use vipward_core::{GroupId, NodeId};
 
-/// What is to be done for the connections of one group.
+/// The draining configuration of one group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Settings {
-    /// Which.
+    /// The group whose connections are drained.
     pub group: GroupId,
-    /// The other balancer.
+    /// The group's other load balancer.
     pub peer: NodeId,
-    /// Its name.
+    /// The name of `peer`.
     pub peer_name: String,
     /// The group's ports and drain time.
     pub section: vipward_config::Seamless,
-    /// The secondary private address that this node's elastic IP belongs to; the primary one if absent.
+    /// The secondary private address that the Elastic IP is associated with on this node; `None` for the primary
+    /// address.
     pub bound_to: Option<Ipv4Addr>,
 }
 
-/// What people are told.
+/// The state of connection draining, for status output.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct View {
-    /// Why a planned move would break connections now.
+pub struct DrainStatus {
+    /// Why a switchover would currently break connections, if it would.
     pub problem: Option<String>,
-    /// The old holder's connections, while they end.
-    pub draining: Option<Draining>,
+    /// The progress of the current drain, if there is one.
+    pub draining: Option<DrainProgress>,
 }
 
-/// Connections that another node still has.
+/// The connections that remain on the old master.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Draining {
-    /// Whose.
+pub struct DrainProgress {
+    /// The old master's name.
     pub node: String,
-    /// How many.
+    /// The number of open connections.
     pub connections: u32,
-    /// How long they may go on.
-    pub left: Duration,
+    /// The time left until the drain ends.
+    pub remaining: Duration,
 }
 
-/// Where a node stands.
+/// A node's addresses for draining. Exchanged between nodes.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Address {
-    /// Where its end of the tunnel is.
+pub struct DrainEndpoint {
+    /// The address of the node's end of the tunnel.
     pub tunnel: Ipv4Addr,
-    /// The private address that the elastic IP belongs to.
+    /// The private address that the Elastic IP is associated with on the node.
     pub service: Ipv4Addr,
 }
 
-/// What the other node answers.
+/// The peer's response to a [`vipward_core::DrainRequest`]. The field names are part of the wire format.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-struct Answer {
-    at: Address,
+struct DrainResponse {
+    at: DrainEndpoint,
     /// How many connections it has.
     connections: u32,
     /// How many packets have come to it by the tunnel.

@@ -1,4 +1,4 @@
-//! The file: terms under their groups' names, so that a changed order of groups mixes up none.
+//! The format of `state.json`. Terms are keyed by group name, so reordering groups is safe.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -14,11 +14,11 @@ use vipward_core::{
     Voters,
 };
 
-use super::{Machine, Owner};
+use super::{MachineId, StateOwner};
 
 /// The file's name.
 pub(super) const NAME: &str = "state.json";
-const NEW: &str = "state.json.new";
+const TEMPORARY_NAME: &str = "state.json.new";
 
 /// The version written, and the newest one read.
 const VERSION: u32 = 1;
@@ -36,7 +36,7 @@ pub(super) struct StateFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     node: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    machine: Option<Machine>,
+    machine: Option<MachineId>,
     /// No term above was used or promised.
     ceiling: u64,
     /// Nanoseconds: exact, as it is compared.
@@ -65,12 +65,12 @@ pub(super) struct StateFile {
     others: Map<String, Value>,
 }
 
-/// Why a file is of no use, for a person.
+/// Why a state file cannot be used.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Illegible {
-    /// A later version of vipward wrote it.
+pub(super) enum StateFileError {
+    /// A newer version of vipward wrote the file, in this format version.
     Newer(u32),
-    /// It is no state, or not all of one.
+    /// The file is invalid or truncated.
     Broken(String),
 }
 
@@ -121,24 +121,24 @@ impl Default for StateFile {
 
 impl StateFile {
     /// Reads the content.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, Illegible> {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, StateFileError> {
         #[derive(Deserialize)]
         struct Head {
             version: u32,
         }
-        let broken = |error: serde_json::Error| Illegible::Broken(error.to_string());
+        let broken = |error: serde_json::Error| StateFileError::Broken(error.to_string());
         let Head { version } = serde_json::from_slice(bytes).map_err(broken)?;
         if version > VERSION {
-            return Err(Illegible::Newer(version));
+            return Err(StateFileError::Newer(version));
         }
         if version < VERSION {
-            return Err(Illegible::Broken(format!(
+            return Err(StateFileError::Broken(format!(
                 "version {version}, and the first is {VERSION}"
             )));
         }
         let file: Self = serde_json::from_slice(bytes).map_err(broken)?;
         match file.highest_number() {
-            absurd if absurd >= Term::END.0 => Err(Illegible::Broken(format!(
+            absurd if absurd >= Term::END.0 => Err(StateFileError::Broken(format!(
                 "it names {absurd}, which no election can have reached"
             ))),
             _ => Ok(file),
@@ -152,10 +152,10 @@ impl StateFile {
         elected.chain(reference).chain(admitted).max().unwrap_or_default().max(self.ceiling)
     }
 
-    /// Whether an operator had taken the node out of candidacy, as far as a file says so that is illegible else.
-    pub(super) fn tells_maintenance(bytes: &[u8]) -> bool {
+    /// Whether an otherwise unparsable file shows that the node was in maintenance mode.
+    pub(super) fn shows_maintenance(bytes: &[u8]) -> bool {
         let text = String::from_utf8_lossy(bytes);
-        let mut told = text.split("\"maintenance\"").skip(1);
+        let mut matches = text.split("\"maintenance\"").skip(1);
         let is = |rest: &str| {
             rest.trim_start()
                 .strip_prefix(':')
@@ -163,16 +163,16 @@ impl StateFile {
                 .get(..4)
                 .map(|it| it == "true")
         };
-        told.next().and_then(is).unwrap_or(false)
+        matches.next().and_then(is).unwrap_or(false)
     }
 
     /// The cluster that it belongs to, if that is another one.
-    pub(super) fn other_cluster(&self, owner: &Owner) -> Option<&str> {
+    pub(super) fn other_cluster(&self, owner: &StateOwner) -> Option<&str> {
         self.cluster.as_deref().filter(|cluster| *cluster != owner.cluster)
     }
 
     /// Who wrote it, in words, if that was another node or another machine.
-    pub(super) fn other_writer(&self, owner: &Owner) -> Option<String> {
+    pub(super) fn other_writer(&self, owner: &StateOwner) -> Option<String> {
         if let Some(node) = self.node.as_ref().filter(|node| **node != owner.node) {
             return Some(format!("the node {node:?}"));
         }
@@ -227,7 +227,7 @@ impl StateFile {
     pub(super) fn with(
         &self,
         durable: &PersistentState,
-        owner: &Owner,
+        owner: &StateOwner,
         groups: &[String],
         nodes: &[String],
     ) -> Self {
@@ -275,7 +275,7 @@ impl StateFile {
 
     /// Replaces the file as a whole: after a power cut there is the old one or the new one.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
-        let new = directory.join(NEW);
+        let new = directory.join(TEMPORARY_NAME);
         let mut options = OpenOptions::new();
         let mut file = options.write(true).create(true).truncate(true).mode(0o640).open(&new)?;
         let mut bytes = serde_json::to_vec_pretty(self)?;

@@ -1,10 +1,10 @@
-//! What survives a restart: the terms, in `state.json`, kept for one process at a time.
+//! State that survives a restart, such as election terms. It is stored in `state.json` and locked by one process.
 //!
-//! Only the newest value matters, so a slow disk is never more than one write behind, and
-//! nothing waits for it: the core orders, and learns later what is on disk.
+//! Only the newest value is written, so a slow disk is at most one write behind. The core never blocks on a write: it
+//! requests one, and is notified when the value is on disk.
 
 mod file;
-mod machine;
+mod machine_id;
 #[cfg(test)]
 mod tests;
 
@@ -14,80 +14,80 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use file::{Illegible, StateFile};
-pub use machine::Machine;
+use file::{StateFile, StateFileError};
+pub use machine_id::MachineId;
 use rustix::fs::{FlockOperation, flock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use vipward_core::{Input, PersistentState};
 
 /// How long to wait after a failed write.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A write that takes longer is reported as failed; its end is still waited for.
-const SLOW: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where the state is and what the core's group ids mean.
+/// The location of the state, and the names behind the core's IDs.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The state directory.
     pub directory: PathBuf,
-    /// Whose state it is.
-    pub owner: Owner,
-    /// The groups' names, in the order of `GroupId`: the file knows names.
+    /// The cluster, node and machine that the state belongs to.
+    pub owner: StateOwner,
+    /// Group names, indexed by `GroupId`. The file stores names.
     pub groups: Vec<String>,
-    /// The nodes' names, in the order of `NodeId`, now and whenever others come.
+    /// Node names, indexed by `NodeId`. Updated when nodes are added.
     pub nodes: watch::Receiver<Vec<String>>,
 }
 
-/// Whose state it is: what another cluster, node or machine wrote is not believed whole.
+/// The owner of a state file. State written by a different cluster, node or machine is partly or wholly discarded.
 #[derive(Clone, Debug)]
-pub struct Owner {
+pub struct StateOwner {
     /// The cluster's name.
     pub cluster: String,
-    /// This node's.
+    /// This node's name.
     pub node: String,
-    /// This machine; nothing is compared if it is not known.
-    pub machine: Option<Machine>,
+    /// This machine's ID. If it is `None`, machines are not compared.
+    pub machine: Option<MachineId>,
 }
 
 /// The state directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// It is not there.
+    /// The directory does not exist.
     #[error(
         "the state directory {0} does not exist: create it, or set [state] directory \
          (the systemd unit makes it by StateDirectory=vipward)"
     )]
     Missing(PathBuf),
-    /// Another daemon uses it.
+    /// Another daemon has locked the directory.
     #[error("the state directory {0} is in use by another vipward: one daemon, one directory")]
     InUse(PathBuf),
-    /// It or its file may not be read.
+    /// The directory or the state file cannot be read.
     #[error("{path} cannot be read: {source}; the daemon needs to read and write there")]
     Unreadable {
-        /// Which file.
+        /// The unreadable path.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// What was found at the start.
+/// The state found at startup.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Loaded {
-    /// What an earlier life wrote; `None` if there is nothing, or nothing legible.
+pub struct LoadedState {
+    /// What a previous process wrote; `None` if there is no usable state.
     pub durable: Option<PersistentState>,
-    /// One sentence for an alarm, if something was there and is lost.
+    /// An alarm message, if a state file existed but could not be used.
     pub lost: Option<String>,
-    /// One sentence for the log, if what was there is not of this cluster, node and machine.
+    /// A log message, if a different cluster, node or machine wrote the state file.
     pub foreign: Option<String>,
-    /// Whether what is lost said that an operator had taken this node out of candidacy.
+    /// Whether the lost state showed that this node was in maintenance mode.
     pub maintenance: bool,
 }
 
-/// The state directory, held for this process until dropped.
+/// The state directory, locked by this process until the value is dropped.
 #[derive(Debug)]
-pub struct Store {
+pub struct StateStore {
     settings: Settings,
     /// Terms of groups that the configuration does not name now; kept, should they come back.
     others: StateFile,
@@ -95,14 +95,14 @@ pub struct Store {
     _lock: File,
 }
 
-/// Takes the directory for this process and reads what is there. Blocks.
+/// Locks the state directory and loads its state. Blocks.
 ///
 /// # Errors
 ///
-/// [`StateError`], a sentence with the remedy. An illegible file is no error: it is moved aside
-/// and counts as lost, and the terms are learnt from a majority (rule: lost disk). One of another
-/// cluster is moved aside too, and is no loss.
-pub fn open(settings: Settings) -> Result<(Store, Loaded), StateError> {
+/// [`StateError`], whose message includes the remedy. An unparsable file is not an error: it is moved aside and counts
+/// as lost, and the terms are learnt from a quorum (rule: lost disk). A different cluster's file is also moved aside,
+/// but does not count as lost.
+pub fn open(settings: Settings) -> Result<(StateStore, LoadedState), StateError> {
     let lock = lock(&settings.directory)?;
     let path = settings.directory.join(file::NAME);
     let mut maintenance = false;
@@ -110,7 +110,7 @@ pub fn open(settings: Settings) -> Result<(Store, Loaded), StateError> {
         Ok(bytes) => match StateFile::parse(&bytes) {
             Ok(found) => (Some(found), None),
             Err(why) => {
-                maintenance = StateFile::tells_maintenance(&bytes);
+                maintenance = StateFile::shows_maintenance(&bytes);
                 (None, Some(set_aside(&path, &why)))
             }
         },
@@ -118,13 +118,13 @@ pub fn open(settings: Settings) -> Result<(Store, Loaded), StateError> {
         Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
             return Err(StateError::Unreadable { path, source });
         }
-        Err(error) => (None, Some(set_aside(&path, &Illegible::Broken(error.to_string())))),
+        Err(error) => (None, Some(set_aside(&path, &StateFileError::Broken(error.to_string())))),
     };
     let (found, foreign) = found.map_or((None, None), |found| own(&path, found, &settings.owner));
     let durable =
         found.as_ref().map(|found| found.durable(&settings.groups, &settings.nodes.borrow()));
-    let store = Store { settings, others: found.unwrap_or_default(), _lock: lock };
-    Ok((store, Loaded { durable, lost, foreign, maintenance }))
+    let store = StateStore { settings, others: found.unwrap_or_default(), _lock: lock };
+    Ok((store, LoadedState { durable, lost, foreign, maintenance }))
 }
 
 fn lock(directory: &Path) -> Result<File, StateError> {
@@ -155,36 +155,36 @@ fn lock(directory: &Path) -> Result<File, StateError> {
 ///
 /// Terms only keep others from being elected too low, so those of a copy do no harm, and what the
 /// cluster has agreed on is true for each of its nodes.
-fn own(path: &Path, found: StateFile, owner: &Owner) -> (Option<StateFile>, Option<String>) {
+fn own(path: &Path, found: StateFile, owner: &StateOwner) -> (Option<StateFile>, Option<String>) {
     if let Some(other) = found.other_cluster(owner) {
         let moved = move_aside(path, "json.other");
         let (path, own) = (path.display(), &owner.cluster);
-        let told = format!(
+        let message = format!(
             "{path} is of the cluster {other:?}, and this is {own:?}: it is not used, and this node starts \
              as a new one; {moved}"
         );
-        return (None, Some(told));
+        return (None, Some(message));
     }
     let Some(writer) = found.other_writer(owner) else { return (Some(found), None) };
-    let told = format!(
+    let message = format!(
         "{} was written by {writer}: its terms are kept, and this node joins as a new one",
         path.display()
     );
-    (Some(found.for_a_new_node()), Some(told))
+    (Some(found.for_a_new_node()), Some(message))
 }
 
 /// Keeps an illegible file for a person, and says so.
-fn set_aside(path: &Path, why: &Illegible) -> String {
+fn set_aside(path: &Path, why: &StateFileError) -> String {
     let shown = path.display();
     match why {
-        Illegible::Newer(version) => {
+        StateFileError::Newer(version) => {
             let moved = move_aside(path, "json.newer");
             format!(
                 "{shown} is of a later vipward (format {version}): this node learns the terms from the others; \
                  {moved}, for the day that you go back to that version"
             )
         }
-        Illegible::Broken(why) => {
+        StateFileError::Broken(why) => {
             let moved = move_aside(path, "json.corrupt");
             format!("{shown} is illegible ({why}) and counts as lost; {moved}; check the disk")
         }
@@ -200,26 +200,26 @@ fn move_aside(path: &Path, extension: &str) -> String {
     }
 }
 
-impl Store {
-    /// Writes the newest value ordered, each time it changes, and tells the core. Ends when
-    /// `stop` is cancelled, or when the orders end and the last of them is on disk.
+impl StateStore {
+    /// Writes the newest value of `updates` whenever it changes, and notifies the core. Returns when `stop` is
+    /// cancelled, or when `updates` is closed and its last value is on disk.
     pub async fn run(
         self,
-        mut orders: watch::Receiver<Option<PersistentState>>,
+        mut updates: watch::Receiver<Option<PersistentState>>,
         inputs: mpsc::Sender<Input>,
         stop: CancellationToken,
     ) {
-        let _ = stop.run_until_cancelled(self.write_newest(&mut orders, &inputs)).await;
+        let _ = stop.run_until_cancelled(self.write_newest(&mut updates, &inputs)).await;
     }
 
     async fn write_newest(
         &self,
-        orders: &mut watch::Receiver<Option<PersistentState>>,
+        updates: &mut watch::Receiver<Option<PersistentState>>,
         inputs: &mpsc::Sender<Input>,
     ) {
         let mut written = None;
         loop {
-            let newest = orders.borrow_and_update().clone();
+            let newest = updates.borrow_and_update().clone();
             if newest != written
                 && let Some(durable) = newest
             {
@@ -228,9 +228,9 @@ impl Store {
                     tracing::error!(%error, "{} cannot be written; trying again", path.display());
                     // The core may be gone; then so is the need to tell it.
                     let _ = inputs.send(Input::PersistFailed).await;
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     // Nobody is left who would order again: that was the last attempt.
-                    if orders.has_changed().is_err() {
+                    if updates.has_changed().is_err() {
                         return;
                     }
                     continue;
@@ -239,7 +239,7 @@ impl Store {
                 let _ = inputs.send(Input::Persisted(durable)).await;
                 continue;
             }
-            if orders.changed().await.is_err() {
+            if updates.changed().await.is_err() {
                 return;
             }
         }
@@ -258,10 +258,12 @@ impl Store {
         std::thread::Builder::new().name("state".to_owned()).spawn(move || {
             let _ = done.send(content.write(&directory));
         })?;
-        let result = match tokio::time::timeout(SLOW, &mut written).await {
+        let result = match tokio::time::timeout(WRITE_TIMEOUT, &mut written).await {
             Ok(result) => result,
             Err(_) => {
-                tracing::error!("the disk of the state directory has not answered for {SLOW:?}");
+                tracing::error!(
+                    "the disk of the state directory has not answered for {WRITE_TIMEOUT:?}"
+                );
                 let _ = inputs.send(Input::PersistFailed).await;
                 written.await
             }

@@ -6,7 +6,7 @@ use vipward_core::{
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn settings(directory: &Path, groups: &[&str]) -> Settings {
     let groups = groups.iter().map(ToString::to_string).collect();
@@ -14,16 +14,16 @@ fn settings(directory: &Path, groups: &[&str]) -> Settings {
     Settings { directory: directory.to_owned(), owner: owner("web-prod", "lb-a"), groups, nodes }
 }
 
-fn owner(cluster: &str, node: &str) -> Owner {
-    Owner { cluster: cluster.to_owned(), node: node.to_owned(), machine: machine("id", "1") }
+fn owner(cluster: &str, node: &str) -> StateOwner {
+    StateOwner { cluster: cluster.to_owned(), node: node.to_owned(), machine: machine("id", "1") }
 }
 
-fn machine(kind: &str, id: &str) -> Option<Machine> {
+fn machine(kind: &str, id: &str) -> Option<MachineId> {
     serde_json::from_value(serde_json::json!({"kind": kind, "id": id})).unwrap()
 }
 
 /// Opens the directory as that owner.
-fn open_as(directory: &Path, owner: Owner) -> (Store, Loaded) {
+fn open_as(directory: &Path, owner: StateOwner) -> (StateStore, LoadedState) {
     open(Settings { owner, ..settings(directory, &["web"]) }).unwrap()
 }
 
@@ -42,12 +42,12 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
 }
 
 /// Runs a store through one order and returns what the core is told.
-async fn write(store: Store, order: PersistentState) -> Vec<Input> {
+async fn write(store: StateStore, order: PersistentState) -> Vec<Input> {
     let (orders, newest) = watch::channel(Some(order));
     let (inputs, mut told) = mpsc::channel(8);
     drop(orders);
     let run = store.run(newest, inputs, CancellationToken::new());
-    tokio::time::timeout(PATIENCE, run).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, run).await.unwrap();
     let mut all = Vec::new();
     while let Some(input) = told.recv().await {
         all.push(input);
@@ -59,7 +59,7 @@ async fn write(store: Store, order: PersistentState) -> Vec<Input> {
 async fn what_was_written_is_read_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let (store, loaded) = open(settings(dir.path(), &["web", "mail"])).unwrap();
-    assert_eq!(loaded, Loaded::default());
+    assert_eq!(loaded, LoadedState::default());
     let order = durable(100, &[42, 7]);
     assert_eq!(write(store, order.clone()).await, [Input::Persisted(order)]);
 
@@ -151,7 +151,7 @@ async fn a_state_of_another_cluster_is_set_aside_whole_and_is_no_loss() {
 
 #[tokio::test]
 async fn a_copy_of_another_node_or_machine_joins_as_a_new_node() {
-    let elsewhere = Owner { machine: machine("id", "2"), ..owner("web-prod", "lb-a") };
+    let elsewhere = StateOwner { machine: machine("id", "2"), ..owner("web-prod", "lb-a") };
     for (other, who) in [(elsewhere, "machine (id 1"), (owner("web-prod", "lb-b"), "\"lb-a\"")] {
         // Given the state of one node,
         let dir = tempfile::tempdir().unwrap();
@@ -180,7 +180,7 @@ async fn where_nothing_tells_machines_apart_nothing_is_compared() {
         (machine("dmi", "1"), machine("id", "2")),
     ] {
         let dir = tempfile::tempdir().unwrap();
-        let of = |machine| Owner { machine, ..owner("web-prod", "lb-a") };
+        let of = |machine| StateOwner { machine, ..owner("web-prod", "lb-a") };
         let (store, _) = open_as(dir.path(), of(before));
         let _ = write(store, whole()).await;
         let (_, loaded) = open_as(dir.path(), of(now));
@@ -249,16 +249,16 @@ async fn a_disk_that_fails_is_reported_and_tried_again() {
     let (inputs, mut told) = mpsc::channel(8);
     let stop = CancellationToken::new();
     let running = tokio::spawn(store.run(newest, inputs, stop.clone()));
-    let first = tokio::time::timeout(PATIENCE, told.recv()).await.unwrap();
+    let first = tokio::time::timeout(TEST_TIMEOUT, told.recv()).await.unwrap();
     assert_eq!(first, Some(Input::PersistFailed));
 
     // Only the newest is written once the disk is back.
     orders.send_replace(Some(durable(200, &[2])));
     std::fs::rename(&away, &state).unwrap();
-    let second = tokio::time::timeout(PATIENCE, told.recv()).await.unwrap();
+    let second = tokio::time::timeout(TEST_TIMEOUT, told.recv()).await.unwrap();
     assert_eq!(second, Some(Input::Persisted(durable(200, &[2]))));
     stop.cancel();
-    tokio::time::timeout(PATIENCE, running).await.unwrap().unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, running).await.unwrap().unwrap();
 }
 
 #[test]
@@ -309,7 +309,7 @@ fn fuzz_states() {
     });
     let (groups, nodes) = (["web".to_owned()], ["lb-a", "lb-b", "witness"].map(str::to_owned));
     vipward_test_support::fuzz::vary(&samples, |bytes| {
-        let _ = StateFile::tells_maintenance(bytes);
+        let _ = StateFile::shows_maintenance(bytes);
         if let Ok(file) = StateFile::parse(bytes) {
             let durable = file.durable(&groups, &nodes);
             assert!(durable.ceiling < Term::END, "{durable:?}");

@@ -1,6 +1,6 @@
-//! Changes of nftables as the kernel takes them over netlink: all of a batch, or none.
+//! Encodes atomic batches of nftables changes for netlink.
 //!
-//! The numbers are those of `linux/netfilter/nfnetlink.h` and `linux/netfilter/nf_tables.h`.
+//! The numbers come from `linux/netfilter/nfnetlink.h` and `linux/netfilter/nf_tables.h`.
 
 /// A table belongs to hooks of one family.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -10,9 +10,9 @@ pub(super) enum Family {
     Arp = 3,
 }
 
-/// What is done to an object.
+/// The operation of an nftables message.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Verb {
+pub(super) enum MessageType {
     NewTable = 0,
     DeleteTable = 2,
     NewChain = 3,
@@ -43,12 +43,14 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn add(&mut self, family: Family, verb: Verb, attributes: &Attributes) {
+    pub(super) fn add(&mut self, family: Family, verb: MessageType, attributes: &Attributes) {
         let flags = match verb {
-            Verb::NewTable | Verb::NewChain | Verb::NewRule | Verb::NewSet | Verb::NewElement => {
-                CREATE
-            }
-            Verb::DeleteTable | Verb::DeleteRule | Verb::DeleteElement => 0,
+            MessageType::NewTable
+            | MessageType::NewChain
+            | MessageType::NewRule
+            | MessageType::NewSet
+            | MessageType::NewElement => CREATE,
+            MessageType::DeleteTable | MessageType::DeleteRule | MessageType::DeleteElement => 0,
         };
         let kind = SUBSYSTEM << 8 | verb as u16;
         self.message(kind, flags | ACKNOWLEDGE, (family as u8, 0), &attributes.0);
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn a_batch_is_framed_and_padded() {
         let mut batch = Batch::default();
-        batch.add(Family::Arp, Verb::NewTable, &Attributes::default().text(1, "a"));
+        batch.add(Family::Arp, MessageType::NewTable, &Attributes::default().text(1, "a"));
         let whole = batch.whole();
         let of = |at: usize| u32::from_ne_bytes(whole[at..at + 4].try_into().unwrap());
         // Begin, the table with an attribute of 6 bytes, end.

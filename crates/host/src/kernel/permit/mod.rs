@@ -1,7 +1,7 @@
-//! Whether this kernel answers for announced addresses: under a permit that the kernel itself ends, with the lease
-//! or with this process, whichever comes first.
+//! Fences layer 2 VIPs with nftables. Their traffic passes only under a permit: an allow rule that the kernel removes
+//! when the lease expires or this process exits, whichever is first.
 //!
-//! Synchronous, on the thread that decides: what is ordered after a permit was closed finds it closed.
+//! Calls are synchronous and run on the event loop's thread, so a permit is closed before any later action runs.
 
 mod batch;
 mod tables;
@@ -18,32 +18,33 @@ use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
 };
-use tables::Wall;
+use tables::DropTableMode;
 use vipward_core::{GroupId, Permit, Timestamp};
 use vipward_sys::clock;
 use vipward_sys::netlink::{is, is_refusal};
 
-/// So much before the lease a permit ends, and no permit is shorter: the kernel counts in ticks of up to 10 ms, and what is
-/// less than one would have no end.
-const MARGIN: Duration = Duration::from_millis(10);
+/// How long before the lease a permit expires, and the minimum length of a permit. The kernel counts in ticks of up to
+/// 10 ms, and a timeout below one tick would never expire.
+const EXPIRY_MARGIN: Duration = Duration::from_millis(10);
 
-/// The kernel counts from when it has carried an order out. Where that took longer than was allowed for, it is ordered again.
-const TRIES: usize = 3;
+/// A timeout starts when the kernel applies it, so an update that was slower than allowed for is repeated, up to this
+/// many attempts.
+const MAX_ATTEMPTS: usize = 3;
 
-/// The sockets of a process that dies are closed from the highest number down. This one must be closed before
-/// those by which the other nodes notice.
-const HIGH: i32 = 500;
+/// The minimum descriptor number for the duplicate of the netlink socket. A dying process's sockets are closed from the
+/// highest number down, and this one must close before those whose closure peers detect.
+const MIN_DESCRIPTOR: i32 = 500;
 
-/// Why there are no permits.
+/// Why the nftables tables for permits cannot be created.
 #[derive(Debug, thiserror::Error)]
-pub enum NoPermits {
+pub enum PermitError {
     /// This process may not change the firewall.
     #[error(
         "announced addresses need CAP_NET_ADMIN, to make the kernel answer for them only while this node \
          leads; give vipward that and CAP_NET_RAW, with AmbientCapabilities= and CapabilityBoundingSet= of its unit"
     )]
     NotPermitted,
-    /// The kernel cannot.
+    /// The kernel lacks the required nftables support.
     #[error(
         "announced addresses need nftables with tables that have an owner (Linux 5.12 or newer, module \
          nf_tables): {0}"
@@ -51,7 +52,7 @@ pub enum NoPermits {
     Unsupported(io::Error),
 }
 
-/// The permits of this process.
+/// The expiring nftables allow rules for this process's layer 2 VIPs.
 #[derive(Debug, Default)]
 pub struct Permits {
     addresses: BTreeMap<GroupId, Vec<IpAddr>>,
@@ -61,36 +62,42 @@ pub struct Permits {
 
 #[derive(Debug)]
 struct Socket {
-    wall: Option<Wall>,
+    wall: Option<DropTableMode>,
     netlink: OwnedFd,
     _again: Option<OwnedFd>,
 }
 
 impl Permits {
-    /// Nobody is answered for these without a permit, from the first order on: until then another program may serve them.
-    /// The wall of an earlier life stands, unless there is nothing any more that it is for.
+    /// Prepares permits for `addresses`. Traffic without a permit is dropped only from the first [`Self::apply`] on, so
+    /// another program may serve the addresses until then. Drop rules from a previous process stay in place, unless
+    /// `addresses` is empty.
     ///
     /// # Errors
     ///
-    /// [`NoPermits`], where there are such addresses.
-    pub fn new(addresses: BTreeMap<GroupId, Vec<IpAddr>>) -> Result<Self, NoPermits> {
+    /// [`PermitError`], only if `addresses` is not empty.
+    pub fn new(addresses: BTreeMap<GroupId, Vec<IpAddr>>) -> Result<Self, PermitError> {
         let mut permits = Self { addresses, socket: None };
         if permits.addresses.is_empty() {
             if let Ok(socket) = Socket::open() {
                 // Mostly there is none, or this process has no say.
-                let fall = |family| socket.change(&tables::fall(family));
+                let fall = |family| socket.change(&tables::delete_drop_table(family));
                 let _ = fall(Family::Inet).and(fall(Family::Arp));
             }
             return Ok(permits);
         }
         permits.socket = Some(permits.make().map_err(|error| {
-            if is_refusal(&error) { NoPermits::NotPermitted } else { NoPermits::Unsupported(error) }
+            if is_refusal(&error) {
+                PermitError::NotPermitted
+            } else {
+                PermitError::Unsupported(error)
+            }
         })?);
         Ok(permits)
     }
 
-    /// Carries an order out before it returns. Whether the kernel answers as it says; if not, nobody is answered.
-    pub fn obey(&mut self, group: GroupId, permit: Permit) -> bool {
+    /// Opens, renews or closes a group's permit before returning. Returns whether that succeeded; if not, the group's
+    /// traffic is dropped.
+    pub fn apply(&mut self, group: GroupId, permit: Permit) -> bool {
         let addresses = self.addresses.get(&group).cloned().unwrap_or_default();
         let done = match permit {
             Permit::Open { until } => self.serve(&addresses, until, tables::open),
@@ -98,7 +105,7 @@ impl Permits {
             Permit::Close => self.change(&tables::close(&addresses)).map(|()| true),
         };
         // Behind what is served already: no packet is lost where another program served until now.
-        match done.and_then(|served| self.wall().map(|()| served)) {
+        match done.and_then(|served| self.ensure_drop_table().map(|()| served)) {
             Ok(served) => served,
             Err(error) if is(&error, Errno::NOENT) => false, // It had ended by itself.
             Err(error) => {
@@ -118,19 +125,19 @@ impl Permits {
         if self.socket.is_none() {
             self.socket = Some(self.make()?);
         }
-        let (mut order, mut allowed) = (order, MARGIN);
-        for _ in 0..TRIES {
+        let (mut order, mut allowed) = (order, EXPIRY_MARGIN);
+        for _ in 0..MAX_ATTEMPTS {
             let began = clock::now();
             let within = until.left(began).saturating_sub(allowed);
-            if within < MARGIN {
+            if within < EXPIRY_MARGIN {
                 break;
             }
             self.change(&order(addresses, within))?;
             let took = clock::now().since(began);
-            if took + MARGIN / 2 <= allowed {
+            if took + EXPIRY_MARGIN / 2 <= allowed {
                 return Ok(true);
             }
-            (order, allowed) = (tables::renew, took * 2 + MARGIN);
+            (order, allowed) = (tables::renew, took * 2 + EXPIRY_MARGIN);
         }
         tracing::warn!("the kernel was too slow to take a permit: nobody is answered for a moment");
         self.change(&tables::close(addresses))?;
@@ -147,28 +154,28 @@ impl Permits {
 
     fn make(&self) -> io::Result<Socket> {
         let socket = Socket::open()?;
-        socket.change(&tables::passes())?;
+        socket.change(&tables::permit_table())?;
         Ok(socket)
     }
 
-    /// Makes sure that it stands.
-    fn wall(&mut self) -> io::Result<()> {
+    /// Ensures that the drop rules are installed.
+    fn ensure_drop_table(&mut self) -> io::Result<()> {
         let all = self.all();
         let Some(socket) = &mut self.socket else { return Ok(()) };
         match socket.wall {
-            Some(Wall::Owned) => return Ok(()),
-            Some(Wall::Open) => {}
-            None => match socket.change(&tables::wall(&all, Wall::Owned)) {
+            Some(DropTableMode::Owned) => return Ok(()),
+            Some(DropTableMode::Open) => {}
+            None => match socket.change(&tables::drop_table(&all, DropTableMode::Owned)) {
                 Err(error) if is(&error, Errno::OPNOTSUPP) || is(&error, Errno::INVAL) => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
-                    socket.wall = Some(Wall::Owned);
+                    socket.wall = Some(DropTableMode::Owned);
                     return Ok(());
                 }
             },
         }
-        socket.wall = Some(Wall::Open);
-        socket.change(&tables::wall(&all, Wall::Open))
+        socket.wall = Some(DropTableMode::Open);
+        socket.change(&tables::drop_table(&all, DropTableMode::Open))
     }
 }
 
@@ -176,7 +183,7 @@ impl Socket {
     fn open() -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let netlink = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(NETFILTER))?;
-        let again = fcntl_dupfd_cloexec(&netlink, HIGH).ok();
+        let again = fcntl_dupfd_cloexec(&netlink, MIN_DESCRIPTOR).ok();
         Ok(Self { wall: None, netlink, _again: again })
     }
 

@@ -1,6 +1,5 @@
-//! The tables: a wall that drops what comes for an announced address or leaves from it, and passes, by which packets
-//! get through. In nft's words, for IPv4; IPv6 has the same with sets of its own, and ARP by the addresses
-//! in its packets:
+//! The nftables tables. `vipward_wall` drops traffic to and from a layer 2 VIP, unless `vipward_permit` has marked it.
+//! The IPv4 rules are shown below. IPv6 uses separate sets, and the ARP rules match the addresses in ARP packets.
 //!
 //! ```text
 //! table inet vipward_wall {                  # stays when the process ends
@@ -21,108 +20,128 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::batch::{Attributes, Batch, Family, Verb};
+use super::batch::{Attributes, Batch, Family, MessageType};
 
-const WALL: &str = "vipward_wall";
-const PERMIT: &str = "vipward_permit";
-/// A set of IPv4 addresses, and one of IPv6.
-type Sets = [&'static str; 2];
-const OURS: Sets = ["ours", "ours6"];
-const LIVE: Sets = ["live", "live6"];
+const DROP_TABLE: &str = "vipward_wall";
+const PERMIT_TABLE: &str = "vipward_permit";
+/// The names of an IPv4 set and of the corresponding IPv6 set.
+type SetNames = [&'static str; 2];
+const VIP_SETS: SetNames = ["ours", "ours6"];
+const PERMIT_SETS: SetNames = ["live", "live6"];
 
 /// What a packet with a permit is marked by.
 const MARK: u32 = 0x4000_0000;
 
-/// The owner alone changes a table, and it goes with the owner's socket.
-const OWNED: u32 = 2;
-/// It stays, and whoever comes next may own it. Nothing that empties nftables takes it away.
-const STAYS: u32 = 4;
+/// Table flag: only the owner can change the table, which is deleted when the owner's socket closes.
+const FLAG_OWNER: u32 = 2;
+/// Table flag: the table outlives its owner, and the next process may take it over. Flushing the ruleset does not
+/// remove it.
+const FLAG_PERSIST: u32 = 4;
 
-/// What nft calls them, and their length.
-const ADDRESSES: [(u32, u32); 2] = [(7, 4), (8, 16)];
+/// The nftables key type and key length of IPv4 and IPv6 addresses.
+const KEY_TYPES: [(u32, u32); 2] = [(7, 4), (8, 16)];
 const HAS_TIMEOUTS: u32 = 0x10;
 
-/// How firm the wall is: by the kernel's version.
+/// How well the drop table is protected, which depends on the kernel version.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Wall {
-    /// Since 6.9 only its owner can take it away.
+pub(super) enum DropTableMode {
+    /// Only the owner can remove the table (Linux 6.9 and later).
     Owned,
-    /// Anybody can: it is put back with each renewal.
+    /// Any process can remove the table, so every renewal reinstalls it.
     Open,
 }
 
-/// Which packets a chain sees, and by which address in them.
-struct Side {
+/// A chain's hook, and the address that it matches in packets.
+struct ChainSpec {
     family: Family,
     chain: &'static str,
     hook: u32,
-    version: Version,
+    version: IpVersion,
     /// From the beginning of the IP or ARP header.
     address_at: u32,
     /// Of packets for an address: whence they come. A neighbour that announces an address of ours is to be heard.
     sender_at: Option<u32>,
 }
 
-/// Of the packets' addresses.
+/// The IP version of a packet's addresses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Version {
+enum IpVersion {
     Four,
     Six,
 }
 
-impl Version {
+impl IpVersion {
     fn of(ip: &IpAddr) -> Self {
         if ip.is_ipv4() { Self::Four } else { Self::Six }
     }
 }
 
-const fn side(family: Family, hook: u32, chain: &'static str, version: Version, at: u32) -> Side {
-    Side { family, chain, hook, version, address_at: at, sender_at: None }
+const fn side(
+    family: Family,
+    hook: u32,
+    chain: &'static str,
+    version: IpVersion,
+    at: u32,
+) -> ChainSpec {
+    ChainSpec { family, chain, hook, version, address_at: at, sender_at: None }
 }
 
-const SIDES: [Side; 6] = [
-    side(Family::Inet, 1, "in", Version::Four, 16),
-    side(Family::Inet, 3, "out", Version::Four, 12),
-    side(Family::Inet, 1, "in", Version::Six, 24),
-    side(Family::Inet, 3, "out", Version::Six, 8),
-    Side { sender_at: Some(14), ..side(Family::Arp, 0, "in", Version::Four, 24) },
-    side(Family::Arp, 1, "out", Version::Four, 14),
+const CHAINS: [ChainSpec; 6] = [
+    side(Family::Inet, 1, "in", IpVersion::Four, 16),
+    side(Family::Inet, 3, "out", IpVersion::Four, 12),
+    side(Family::Inet, 1, "in", IpVersion::Six, 24),
+    side(Family::Inet, 3, "out", IpVersion::Six, 8),
+    ChainSpec { sender_at: Some(14), ..side(Family::Arp, 0, "in", IpVersion::Four, 24) },
+    side(Family::Arp, 1, "out", IpVersion::Four, 14),
 ];
 
-/// The wall for these addresses, whatever was there before.
-pub(super) fn wall(addresses: &[IpAddr], wall: Wall) -> Batch {
+/// Installs the drop table for these addresses, replacing any previous content.
+pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode) -> Batch {
     let mut batch = Batch::default();
     let flags = match wall {
-        Wall::Owned => OWNED | STAYS,
-        Wall::Open => 0,
+        DropTableMode::Owned => FLAG_OWNER | FLAG_PERSIST,
+        DropTableMode::Open => 0,
     };
-    table(&mut batch, WALL, flags, OURS, 0);
+    table(&mut batch, DROP_TABLE, flags, VIP_SETS, 0);
     for family in [Family::Inet, Family::Arp] {
-        for set in OURS {
-            let all = Attributes::default().text(1, WALL).text(2, set);
-            batch.add(family, Verb::DeleteElement, &all); // It may have those of an earlier configuration.
+        for set in VIP_SETS {
+            let all = Attributes::default().text(1, DROP_TABLE).text(2, set);
+            batch.add(family, MessageType::DeleteElement, &all); // It may have those of an earlier configuration.
         }
-        elements(&mut batch, family, Verb::NewElement, (WALL, OURS), addresses, None);
+        elements(
+            &mut batch,
+            family,
+            MessageType::NewElement,
+            (DROP_TABLE, VIP_SETS),
+            addresses,
+            None,
+        );
     }
-    SIDES.iter().for_each(|side| chain(&mut batch, side, WALL, -450));
-    for side in SIDES {
-        let of_ours = || side.of_packet(OURS);
+    CHAINS.iter().for_each(|side| chain(&mut batch, side, DROP_TABLE, -450));
+    for side in CHAINS {
+        let of_ours = || side.of_packet(VIP_SETS);
         let unmarked = mark_and(MARK).and(compare(&0u32.to_ne_bytes()));
-        let strangers =
-            side.sender_at.map_or_else(Rule::default, |at| load(at, 4).and(lookup(OURS[0], true)));
-        rule(&mut batch, &side, WALL, of_ours().and(strangers).and(unmarked).and(drop_it()));
-        rule(&mut batch, &side, WALL, of_ours().and(mark_and(!MARK)).and(set_mark()));
+        let strangers = side
+            .sender_at
+            .map_or_else(Rule::default, |at| load(at, 4).and(lookup(VIP_SETS[0], true)));
+        rule(&mut batch, &side, DROP_TABLE, of_ours().and(strangers).and(unmarked).and(drop_it()));
+        rule(&mut batch, &side, DROP_TABLE, of_ours().and(mark_and(!MARK)).and(set_mark()));
     }
     batch
 }
 
-/// The passes, none of them given.
-pub(super) fn passes() -> Batch {
+/// Creates the permit table, without any permits.
+pub(super) fn permit_table() -> Batch {
     let mut batch = Batch::default();
-    table(&mut batch, PERMIT, OWNED, LIVE, HAS_TIMEOUTS);
-    SIDES.iter().for_each(|side| chain(&mut batch, side, PERMIT, -460));
-    for side in SIDES {
-        rule(&mut batch, &side, PERMIT, side.of_packet(LIVE).and(mark_or(MARK)).and(set_mark()));
+    table(&mut batch, PERMIT_TABLE, FLAG_OWNER, PERMIT_SETS, HAS_TIMEOUTS);
+    CHAINS.iter().for_each(|side| chain(&mut batch, side, PERMIT_TABLE, -460));
+    for side in CHAINS {
+        rule(
+            &mut batch,
+            &side,
+            PERMIT_TABLE,
+            side.of_packet(PERMIT_SETS).and(mark_or(MARK)).and(set_mark()),
+        );
     }
     batch
 }
@@ -131,7 +150,14 @@ pub(super) fn passes() -> Batch {
 pub(super) fn open(addresses: &[IpAddr], within: Duration) -> Batch {
     let mut batch = Batch::default();
     for family in [Family::Inet, Family::Arp] {
-        elements(&mut batch, family, Verb::NewElement, (PERMIT, LIVE), addresses, Some(within));
+        elements(
+            &mut batch,
+            family,
+            MessageType::NewElement,
+            (PERMIT_TABLE, PERMIT_SETS),
+            addresses,
+            Some(within),
+        );
     }
     batch
 }
@@ -140,8 +166,22 @@ pub(super) fn open(addresses: &[IpAddr], within: Duration) -> Batch {
 pub(super) fn renew(addresses: &[IpAddr], within: Duration) -> Batch {
     let mut batch = Batch::default();
     for family in [Family::Inet, Family::Arp] {
-        elements(&mut batch, family, Verb::DeleteElement, (PERMIT, LIVE), addresses, None);
-        elements(&mut batch, family, Verb::NewElement, (PERMIT, LIVE), addresses, Some(within));
+        elements(
+            &mut batch,
+            family,
+            MessageType::DeleteElement,
+            (PERMIT_TABLE, PERMIT_SETS),
+            addresses,
+            None,
+        );
+        elements(
+            &mut batch,
+            family,
+            MessageType::NewElement,
+            (PERMIT_TABLE, PERMIT_SETS),
+            addresses,
+            Some(within),
+        );
     }
     batch
 }
@@ -150,53 +190,53 @@ pub(super) fn renew(addresses: &[IpAddr], within: Duration) -> Batch {
 pub(super) fn close(addresses: &[IpAddr]) -> Batch {
     let mut batch = Batch::default();
     for family in [Family::Inet, Family::Arp] {
-        for verb in [Verb::NewElement, Verb::DeleteElement] {
-            elements(&mut batch, family, verb, (PERMIT, LIVE), addresses, None);
+        for verb in [MessageType::NewElement, MessageType::DeleteElement] {
+            elements(&mut batch, family, verb, (PERMIT_TABLE, PERMIT_SETS), addresses, None);
         }
     }
     batch
 }
 
-/// The wall of one family is taken down.
-pub(super) fn fall(family: Family) -> Batch {
+/// Deletes the drop table of one family.
+pub(super) fn delete_drop_table(family: Family) -> Batch {
     let mut batch = Batch::default();
-    batch.add(family, Verb::DeleteTable, &Attributes::default().text(1, WALL));
+    batch.add(family, MessageType::DeleteTable, &Attributes::default().text(1, DROP_TABLE));
     batch
 }
 
 /// In both families: a table with a set of addresses.
-fn table(batch: &mut Batch, name: &str, flags: u32, sets: Sets, set_flags: u32) {
+fn table(batch: &mut Batch, name: &str, flags: u32, sets: SetNames, set_flags: u32) {
     let mut ids = 1..;
     for family in [Family::Inet, Family::Arp] {
         let table = Attributes::default().text(1, name).number(2, flags);
-        batch.add(family, Verb::NewTable, &table);
-        for (set, (kind, length)) in sets.into_iter().zip(ADDRESSES) {
+        batch.add(family, MessageType::NewTable, &table);
+        for (set, (kind, length)) in sets.into_iter().zip(KEY_TYPES) {
             let of = Attributes::default().text(1, name).text(2, set).number(3, set_flags);
             let of = of.number(4, kind).number(5, length).number(10, ids.next().unwrap_or(0));
-            batch.add(family, Verb::NewSet, &of);
+            batch.add(family, MessageType::NewSet, &of);
         }
     }
 }
 
 /// A chain without rules.
-fn chain(batch: &mut Batch, side: &Side, table: &str, priority: i32) {
+fn chain(batch: &mut Batch, side: &ChainSpec, table: &str, priority: i32) {
     let hook = Attributes::default().number(1, side.hook).bytes(2, &priority.to_be_bytes());
     let chain = Attributes::default().text(1, table).text(3, side.chain).nested(4, &hook);
-    batch.add(side.family, Verb::NewChain, &chain.text(7, "filter"));
+    batch.add(side.family, MessageType::NewChain, &chain.text(7, "filter"));
     let all = Attributes::default().text(1, table).text(2, side.chain);
-    batch.add(side.family, Verb::DeleteRule, &all);
+    batch.add(side.family, MessageType::DeleteRule, &all);
 }
 
-fn rule(batch: &mut Batch, side: &Side, table: &str, expressions: Rule) {
+fn rule(batch: &mut Batch, side: &ChainSpec, table: &str, expressions: Rule) {
     let of = Attributes::default().text(1, table).text(2, side.chain);
-    batch.add(side.family, Verb::NewRule, &of.nested(4, &expressions.0));
+    batch.add(side.family, MessageType::NewRule, &of.nested(4, &expressions.0));
 }
 
 fn elements(
     batch: &mut Batch,
     family: Family,
-    verb: Verb,
-    (table, sets): (&str, Sets),
+    verb: MessageType,
+    (table, sets): (&str, SetNames),
     addresses: &[IpAddr],
     within: Option<Duration>,
 ) {
@@ -212,10 +252,10 @@ fn elements(
         }
         all.nested(1, &element)
     };
-    for (set, version) in sets.into_iter().zip([Version::Four, Version::Six]) {
+    for (set, version) in sets.into_iter().zip([IpVersion::Four, IpVersion::Six]) {
         // ARP is of IPv4 alone.
         let mine = |ip: &&IpAddr| {
-            Version::of(ip) == version && (family, version) != (Family::Arp, Version::Six)
+            IpVersion::of(ip) == version && (family, version) != (Family::Arp, IpVersion::Six)
         };
         let mut mine = addresses.iter().filter(mine).peekable();
         if mine.peek().is_some() {
@@ -243,12 +283,12 @@ impl Rule {
     }
 }
 
-impl Side {
+impl ChainSpec {
     /// Of packets whose address is in that set.
-    fn of_packet(&self, [four, six]: Sets) -> Rule {
+    fn of_packet(&self, [four, six]: SetNames) -> Rule {
         let (protocol, set, length) = match self.version {
-            Version::Four => (2, four, 4),
-            Version::Six => (10, six, 16),
+            IpVersion::Four => (2, four, 4),
+            IpVersion::Six => (10, six, 16),
         };
         let family = match self.family {
             Family::Inet => meta_load(15).and(compare(&[protocol])),

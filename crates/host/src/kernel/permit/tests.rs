@@ -1,4 +1,4 @@
-//! With the real kernel, in a network namespace.
+//! Tests permits against the real kernel, in a network namespace.
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -43,15 +43,15 @@ fn ends_by_itself(address: IpAddr) {
     // On the first day another program may serve it still: it does until this one is told.
     let mut first = permits(address);
     assert!(answers(&at), "nobody said anything");
-    assert!(first.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(first.apply(WEB, Permit::Open { until: after(60_000) }));
     assert!(answers(&at));
     drop(first);
     let mut own = permits(address);
     assert!(!answers(&at), "the wall stands");
     let first_end = after(300);
-    assert!(own.obey(WEB, Permit::Open { until: first_end }));
+    assert!(own.apply(WEB, Permit::Open { until: first_end }));
     assert!(answers(&at));
-    assert!(own.obey(WEB, Permit::Renew { until: after(400) }));
+    assert!(own.apply(WEB, Permit::Renew { until: after(400) }));
     let at_most = after(5_000);
     while answers(&at) {
         assert!(clock::now() < at_most, "it ends with nobody's help");
@@ -59,24 +59,24 @@ fn ends_by_itself(address: IpAddr) {
     }
     assert!(clock::now() >= first_end, "it was renewed");
     // A daemon that stood still cannot bring it back by what it meant to say before.
-    assert!(!own.obey(WEB, Permit::Renew { until: after(400) }));
+    assert!(!own.apply(WEB, Permit::Renew { until: after(400) }));
     assert!(!answers(&at));
 
-    assert!(own.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(own.apply(WEB, Permit::Open { until: after(60_000) }));
     assert!(answers(&at));
-    assert!(own.obey(WEB, Permit::Close));
+    assert!(own.apply(WEB, Permit::Close));
     assert!(!answers(&at));
 
     // With the process it ends as well; the wall stays, whatever is flushed, until the next process.
-    assert!(own.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(own.apply(WEB, Permit::Open { until: after(60_000) }));
     drop(own);
     assert!(!answers(&at), "its owner is gone");
     let mut next = permits(address);
-    assert!(next.obey(WEB, Permit::Open { until: after(60_000) }));
+    assert!(next.apply(WEB, Permit::Open { until: after(60_000) }));
     assert!(answers(&at));
-    assert!(next.obey(WEB, Permit::Close));
+    assert!(next.apply(WEB, Permit::Close));
     let flushed = Command::new("nft").args(["flush", "ruleset"]).status();
-    assert!(!next.obey(WEB, Permit::Renew { until: after(400) }), "{flushed:?}");
+    assert!(!next.apply(WEB, Permit::Renew { until: after(400) }), "{flushed:?}");
     assert!(!answers(&at), "{flushed:?}");
     drop(next);
     // When nothing is announced any more, the wall has no purpose.
@@ -87,5 +87,5 @@ fn ends_by_itself(address: IpAddr) {
 #[test]
 fn without_such_addresses_nothing_is_asked_of_the_kernel() {
     let mut none = Permits::new(BTreeMap::new()).unwrap();
-    assert!(none.obey(WEB, Permit::Close));
+    assert!(none.apply(WEB, Permit::Close));
 }

@@ -1,4 +1,4 @@
-//! The edge on a pair of interfaces, and a neighbour that listens.
+//! Test fixture: the reconciler on a pair of interfaces, with a listening neighbour.
 
 use std::time::Duration;
 
@@ -11,16 +11,18 @@ use vipward_core::{AddressId, GroupId, Input, KernelState, Presence};
 use vipward_sys::netlink::Netlink;
 use vipward_test_support::namespace::ip;
 
-use super::super::{Address, Keep, Place, Settings, Wanted, run};
+use super::super::{
+    AddressPolicy, DesiredAddresses, InterfaceSelector, LocalAddress, Settings, run,
+};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Long enough for what is done at once.
-pub(super) const MOMENT: Duration = Duration::from_millis(300);
+pub(super) const SETTLE_DELAY: Duration = Duration::from_millis(300);
 pub(super) const IP: &str = "10.0.1.50";
 
 /// The edge, and the core's side of it.
 pub(super) struct Bench {
-    pub(super) wanted: watch::Sender<Wanted>,
+    pub(super) wanted: watch::Sender<DesiredAddresses>,
     pub(super) mac: watch::Sender<Option<[u8; 6]>>,
     inputs: mpsc::Receiver<Input>,
     stop: CancellationToken,
@@ -28,15 +30,21 @@ pub(super) struct Bench {
 }
 
 /// The address that the core orders.
-pub(super) fn ordered(interface: Option<&str>) -> Address {
+pub(super) fn ordered(interface: Option<&str>) -> LocalAddress {
     let id = (GroupId(0), AddressId(0));
-    let place = interface.map_or(Place::Cloud, |name| Place::Named(name.to_owned()));
-    Address { ip: IP.parse().unwrap(), place, keep: Keep::Ordered, id }
+    let interface_selector = interface
+        .map_or(InterfaceSelector::Cloud, |name| InterfaceSelector::Named(name.to_owned()));
+    LocalAddress {
+        ip: IP.parse().unwrap(),
+        interface_selector,
+        policy: AddressPolicy::OnDemand,
+        id,
+    }
 }
 
 impl Bench {
-    pub(super) fn start(addresses: Vec<Address>) -> Self {
-        let (wanted, orders) = watch::channel(Wanted::new());
+    pub(super) fn start(addresses: Vec<LocalAddress>) -> Self {
+        let (wanted, orders) = watch::channel(DesiredAddresses::new());
         let (mac, known) = watch::channel(None);
         let (to_core, inputs) = mpsc::channel(64);
         let stop = CancellationToken::new();
@@ -59,7 +67,7 @@ impl Bench {
     /// What it is told next of an address.
     pub(super) async fn told_of(&mut self, id: u8) -> KernelState {
         loop {
-            match timeout(PATIENCE, self.inputs.recv()).await.expect("nothing is told") {
+            match timeout(TEST_TIMEOUT, self.inputs.recv()).await.expect("nothing is told") {
                 Some(Input::Kernel { address, state, .. }) if address == AddressId(id) => {
                     return state;
                 }
@@ -82,14 +90,14 @@ impl Bench {
     }
 
     pub(super) async fn told_nothing(&mut self) {
-        let told = timeout(MOMENT, self.inputs.recv()).await;
+        let told = timeout(SETTLE_DELAY, self.inputs.recv()).await;
         assert!(told.is_err(), "{told:?}");
     }
 
     pub(super) async fn stop(self) -> Duration {
         let begun = tokio::time::Instant::now();
         self.stop.cancel();
-        timeout(PATIENCE, self.task).await.unwrap().unwrap();
+        timeout(TEST_TIMEOUT, self.task).await.unwrap().unwrap();
         begun.elapsed()
     }
 }
@@ -121,7 +129,7 @@ pub(super) async fn until_addresses(interface: &str, expected: &[&str]) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    let fits = timeout(PATIENCE, fits).await;
+    let fits = timeout(TEST_TIMEOUT, fits).await;
     assert!(fits.is_ok(), "{interface} has {last:?} and not {expected:?}");
 }
 
@@ -156,7 +164,7 @@ pub(super) async fn listen(interface: &str) -> mpsc::UnboundedReceiver<Vec<u8>> 
 pub(super) async fn heard(frames: &mut mpsc::UnboundedReceiver<Vec<u8>>, mac: [u8; 6]) {
     let ip = IP.parse::<std::net::Ipv4Addr>().unwrap().octets();
     for operation in [1, 2] {
-        let frame = timeout(PATIENCE, frames.recv()).await.expect("no announcement").unwrap();
+        let frame = timeout(TEST_TIMEOUT, frames.recv()).await.expect("no announcement").unwrap();
         assert_eq!(frame[..6], [0xff; 6], "to everybody");
         assert_eq!(frame[6..12], mac);
         assert_eq!(frame[20..22], [0, operation]);

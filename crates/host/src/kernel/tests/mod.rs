@@ -1,7 +1,7 @@
-//! The edge in network namespaces of its own, with the real kernel.
+//! Tests the reconciler against the real kernel, in separate network namespaces.
 
 mod bench;
-mod trouble;
+mod errors;
 
 use std::net::UdpSocket;
 
@@ -39,8 +39,9 @@ isolated_test! {
         let known = |address: &str| ip(&format!("neigh show {address} dev peer"));
         ip("neigh replace 2001:db8::60 lladdr 02:00:00:00:00:0b dev peer nud stale");
         let id = (GroupId(0), AddressId(0));
-        let place = Place::Subnet;
-        let address = Address { ip: "2001:db8::60".parse().unwrap(), place, keep: Keep::Ordered, id };
+        let interface_selector = InterfaceSelector::Subnet;
+        let vip = "2001:db8::60".parse().unwrap();
+        let address = LocalAddress { ip: vip, interface_selector, policy: AddressPolicy::OnDemand, id };
         let mut bench = Bench::start(vec![address]);
         bench.told_is(Absent).await;
         bench.want(Present);
@@ -120,10 +121,10 @@ isolated_test! {
         }
         ip(&format!("link set peer netns {}", neighbour.id().unwrap()));
         drop(neighbour.stdin.take());
-        let (mut stream, from) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+        let (mut stream, from) = timeout(TEST_TIMEOUT, listener.accept()).await.unwrap().unwrap();
         assert_eq!(from.ip().to_string(), "10.0.1.1");
         tokio::io::AsyncWriteExt::write_all(&mut stream, b"welcome\n").await.unwrap();
-        assert!(timeout(PATIENCE, neighbour.wait()).await.unwrap().unwrap().success());
+        assert!(timeout(TEST_TIMEOUT, neighbour.wait()).await.unwrap().unwrap().success());
     }
 }
 
@@ -192,7 +193,7 @@ isolated_test! {
     async fn a_nodes_own_address_waits_for_the_first_answers_and_is_told() {
         // Given a daemon that starts, and has not asked the cloud for its MAC yet,
         machine();
-        let own = Address { keep: Keep::Always, ..ordered(None) };
+        let own = LocalAddress { policy: AddressPolicy::Always, ..ordered(None) };
         let mut bench = Bench::start(vec![own.clone()]);
         bench.told_nothing().await;
         bench.mac.send_replace(Some(MAC));
@@ -264,8 +265,8 @@ isolated_test! {
     async fn the_last_order_is_carried_out_at_the_end() {
         machine();
         ip("addr add 10.0.1.50/32 dev eth0");
-        let own = Address { ip: [10, 0, 1, 20].into(), ..ordered(Some("eth0")) };
-        let own = Address { keep: Keep::Always, id: (GroupId(0), AddressId(1)), ..own };
+        let own = LocalAddress { ip: [10, 0, 1, 20].into(), ..ordered(Some("eth0")) };
+        let own = LocalAddress { policy: AddressPolicy::Always, id: (GroupId(0), AddressId(1)), ..own };
         let mut bench = Bench::start(vec![ordered(Some("eth0")), own]);
         bench.told_is(Present).await;
         until_addresses(
@@ -275,7 +276,7 @@ isolated_test! {
         .await;
         // The order comes with the end.
         bench.want(Absent);
-        assert!(bench.stop().await < LAST_ORDERS);
+        assert!(bench.stop().await < SHUTDOWN_TIMEOUT);
         let left = ["10.0.1.20/32 host", "10.0.1.10/24 global"];
         assert_eq!(addresses("eth0"), left, "its own stays");
     }
@@ -288,7 +289,7 @@ isolated_test! {
         let mut bench = Bench::start(vec![ordered(Some("eth0"))]);
         bench.told_is(Present).await;
         bench.told_nothing().await;
-        assert!(bench.stop().await < LAST_ORDERS);
+        assert!(bench.stop().await < SHUTDOWN_TIMEOUT);
         assert_eq!(addresses("eth0"), ["10.0.1.10/24 global", "10.0.1.50/32 global"]);
     }
 }

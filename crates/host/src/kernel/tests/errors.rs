@@ -1,4 +1,4 @@
-//! What goes wrong is told with the remedy, and survived.
+//! Tests that errors are reported with their remedy, and that the reconciler recovers from them.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -95,7 +95,7 @@ isolated_test! {
         bench.told_nothing().await;
         assert_eq!(addresses("lo"), [""; 0]);
         // At the end no more than the time set aside for it is spent on that.
-        assert!(bench.stop().await < LAST_ORDERS * 2);
+        assert!(bench.stop().await < SHUTDOWN_TIMEOUT * 2);
     }
 }
 
@@ -117,7 +117,7 @@ isolated_test! {
 
 isolated_test! {
     async fn a_standby_reports_the_interface_of_an_announced_vip() {
-        let mut bench = Bench::start(vec![Address { keep: Keep::Announced, ..ordered(Some("eth7")) }]);
+        let mut bench = Bench::start(vec![LocalAddress { policy: AddressPolicy::Announced, ..ordered(Some("eth7")) }]);
         let mut reported = async |expected: Option<&str>| loop {
             if let KernelState::Interface { problem } = bench.told().await
                 && problem.as_deref().map(|it| it.contains(expected.unwrap_or("?"))) == expected.map(|_| true)

@@ -1,5 +1,5 @@
-//! The rules at work: samples with their times go in, and what is raised comes out. No clock and no source: the
-//! daemon, replays and tests use the same.
+//! Evaluates timestamped samples against the rules, and reports which signals are raised. It uses no clock or I/O, so
+//! the daemon, replays and tests share it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,49 +7,49 @@ use std::time::Duration;
 use vipward_config::prevention::{Fill, Limit, Over, Rule, Rules};
 use vipward_config::prevention::{Sample, Signal};
 
-/// So many samples are a minute.
-const MINUTE_OF_SAMPLES: usize = 6;
+/// The number of samples in one minute.
+const SAMPLES_PER_MINUTE: usize = 6;
 const MINUTE: Duration = Duration::from_secs(60);
-/// After so long without a value nothing of before counts.
-const GAP: Duration = Duration::from_secs(60);
+/// A signal's history is discarded after this long without a value.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What is known of one signal.
+/// The evaluated state of one signal.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Reading {
-    /// The median of the last minute; of what is counted, how often it happened in it.
+    /// The median of the last minute or, for an event counter, the number of events in it.
     pub value: Option<f64>,
-    /// Since when it is raised.
+    /// When the signal was raised; `None` if it is not raised.
     pub raised_at: Option<Duration>,
-    /// Since when it is so: before it was raised for that.
+    /// When the condition that raised the signal began, which may be before `raised_at`.
     pub since: Option<Duration>,
-    /// In how long it is full, while that is why it is raised.
+    /// The predicted time until the resource is full, while that trend raises the signal.
     pub full_in: Option<Duration>,
-    /// How much it grows in a minute then.
+    /// The growth per minute behind `full_in`.
     pub growth: f64,
 }
 
-/// Watches all signals.
+/// Evaluates all signals against their rules.
 #[derive(Clone, Debug)]
-pub struct Watch {
+pub struct SignalEvaluator {
     rules: Rules,
-    judges: Vec<Judge>,
+    states: Vec<SignalState>,
 }
 
-impl Watch {
-    /// One that has seen nothing yet.
+impl SignalEvaluator {
+    /// Creates an evaluator without any history.
     #[must_use]
     pub fn new(rules: Rules) -> Self {
-        let judges = rules.each().map(|(_, rule)| Judge::new(rule)).collect();
-        Self { rules, judges }
+        let states = rules.each().map(|(_, rule)| SignalState::new(rule)).collect();
+        Self { rules, states }
     }
 
-    /// Takes a sample in. Returns which signals were raised (true), and which are over.
-    pub fn put(&mut self, at: Duration, sample: &Sample) -> Vec<(Signal, bool)> {
+    /// Adds a sample. Returns the signals that were raised (`true`) or cleared (`false`).
+    pub fn update(&mut self, at: Duration, sample: &Sample) -> Vec<(Signal, bool)> {
         let mut changes = Vec::new();
-        for ((signal, rule), judge) in self.rules.each().zip(&mut self.judges) {
-            let before = judge.reading.raised_at.is_some();
-            judge.put(at, sample.get(signal).filter(|_| rule.watched), rule);
-            let after = judge.reading.raised_at.is_some();
+        for ((signal, rule), state) in self.rules.each().zip(&mut self.states) {
+            let before = state.reading.raised_at.is_some();
+            state.update(at, sample.get(signal).filter(|_| rule.watched), rule);
+            let after = state.reading.raised_at.is_some();
             if before != after {
                 changes.push((signal, after));
             }
@@ -57,24 +57,24 @@ impl Watch {
         changes
     }
 
-    /// What is known of each signal.
+    /// Returns each signal with its rule and current reading.
     pub fn readings(&self) -> impl Iterator<Item = (Signal, &Rule, &Reading)> {
         self.rules
             .each()
-            .zip(&self.judges)
-            .map(|((signal, rule), judge)| (signal, rule, &judge.reading))
+            .zip(&self.states)
+            .map(|((signal, rule), state)| (signal, rule, &state.reading))
     }
 
-    /// What is known of one.
+    /// Returns the current reading of one signal.
     #[must_use]
     pub fn reading(&self, signal: Signal) -> Reading {
-        self.judges.get(signal.index()).map(|judge| judge.reading.clone()).unwrap_or_default()
+        self.states.get(signal.index()).map(|state| state.reading.clone()).unwrap_or_default()
     }
 }
 
-/// One signal under its rule.
+/// The evaluation state of one signal.
 #[derive(Clone, Debug)]
-struct Judge {
+struct SignalState {
     reading: Reading,
     /// When the last value came.
     seen_at: Option<Duration>,
@@ -85,13 +85,13 @@ struct Judge {
     is_high: bool,
     /// The minute that has begun.
     minute: Vec<f64>,
-    fillings: Vec<Filling>,
-    events: Events,
+    fillings: Vec<FillTrend>,
+    events: EventHistory,
 }
 
-/// Something that may fill up.
+/// Detects that a resource is steadily filling up.
 #[derive(Clone, Debug)]
-struct Filling {
+struct FillTrend {
     fill: Fill,
     /// The median of each minute.
     minutes: VecDeque<f64>,
@@ -99,22 +99,22 @@ struct Filling {
     is_on: bool,
 }
 
-/// What happens now and then.
+/// Tracks in which minutes an event occurred.
 #[derive(Clone, Copy, Debug, Default)]
-struct Events {
+struct EventHistory {
     minute_began: Option<Duration>,
     in_this_minute: bool,
     minutes_in_a_row: u32,
     last_at: Option<Duration>,
 }
 
-impl Judge {
+impl SignalState {
     fn new(rule: &Rule) -> Self {
         let fills = match &rule.limit {
             Limit::Level { fills, .. } => *fills,
             Limit::Events { .. } => &[],
         };
-        let filling = |fill: &Fill| Filling {
+        let filling = |fill: &Fill| FillTrend {
             fill: *fill,
             minutes: VecDeque::new(),
             since: None,
@@ -123,22 +123,22 @@ impl Judge {
         Self {
             reading: Reading::default(),
             seen_at: None,
-            recent: VecDeque::with_capacity(MINUTE_OF_SAMPLES),
+            recent: VecDeque::with_capacity(SAMPLES_PER_MINUTE),
             high_since: None,
             is_high: false,
-            minute: Vec::with_capacity(MINUTE_OF_SAMPLES),
+            minute: Vec::with_capacity(SAMPLES_PER_MINUTE),
             fillings: fills.iter().map(filling).collect(),
-            events: Events::default(),
+            events: EventHistory::default(),
         }
     }
 
-    fn put(&mut self, at: Duration, value: Option<f64>, rule: &Rule) {
-        if self.seen_at.is_some_and(|seen| at.saturating_sub(seen) > GAP) {
+    fn update(&mut self, at: Duration, value: Option<f64>, rule: &Rule) {
+        if self.seen_at.is_some_and(|seen| at.saturating_sub(seen) > HISTORY_TIMEOUT) {
             *self = Self::new(rule);
         }
         let Some(value) = value else { return };
         self.seen_at = Some(at);
-        if self.recent.len() == MINUTE_OF_SAMPLES {
+        if self.recent.len() == SAMPLES_PER_MINUTE {
             self.recent.pop_front();
         }
         self.recent.push_back(value);
@@ -148,7 +148,7 @@ impl Judge {
             }
             Limit::Events { minutes, quiet } => {
                 self.reading.value = Some(self.recent.iter().sum());
-                self.events.put(at, value > 0.0, minutes);
+                self.events.update(at, value > 0.0, minutes);
                 self.events.are_raised(at, minutes, quiet, self.reading.raised_at.is_some())
             }
         };
@@ -179,12 +179,12 @@ impl Judge {
             self.high_since = None;
         }
         self.minute.push(value);
-        if self.minute.len() == MINUTE_OF_SAMPLES {
+        if self.minute.len() == SAMPLES_PER_MINUTE {
             let last = self::median(&self.minute);
             self.minute.clear();
-            self.fillings.iter_mut().for_each(|filling| filling.put(at, last));
+            self.fillings.iter_mut().for_each(|filling| filling.update(at, last));
         }
-        let full = self.fillings.iter().filter(|it| it.is_on).filter_map(Filling::full_in);
+        let full = self.fillings.iter().filter(|it| it.is_on).filter_map(FillTrend::full_in);
         let soonest = full.min_by(|a, b| a.0.cmp(&b.0));
         self.reading.full_in = soonest.map(|(within, _)| within);
         self.reading.growth = soonest.map_or(0.0, |(_, growth)| growth);
@@ -192,8 +192,8 @@ impl Judge {
     }
 }
 
-impl Filling {
-    fn put(&mut self, at: Duration, median: f64) {
+impl FillTrend {
+    fn update(&mut self, at: Duration, median: f64) {
         let length = usize::try_from(self.fill.within.as_secs() / MINUTE.as_secs()).unwrap_or(1);
         if self.minutes.len() == length {
             self.minutes.pop_front();
@@ -226,8 +226,8 @@ impl Filling {
     }
 }
 
-impl Events {
-    fn put(&mut self, at: Duration, happened: bool, minutes: u32) {
+impl EventHistory {
+    fn update(&mut self, at: Duration, happened: bool, minutes: u32) {
         if happened {
             self.last_at = Some(at);
             self.in_this_minute = true;
@@ -249,8 +249,8 @@ impl Events {
 
 /// Of an even number the upper one of the two in the middle.
 fn median(values: &[f64]) -> f64 {
-    let mut sorted = [0.0; MINUTE_OF_SAMPLES];
-    let length = values.len().min(MINUTE_OF_SAMPLES);
+    let mut sorted = [0.0; SAMPLES_PER_MINUTE];
+    let length = values.len().min(SAMPLES_PER_MINUTE);
     let Some(sorted) = sorted.get_mut(..length) else { return 0.0 };
     sorted.copy_from_slice(values.get(..length).unwrap_or_default());
     sorted.sort_unstable_by(f64::total_cmp);

@@ -1,4 +1,4 @@
-//! File systems that fill up, report errors, or became read-only.
+//! Detects file systems that fill up, report errors, or become read-only.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,23 +7,23 @@ use std::path::{Path, PathBuf};
 use vipward_config::prevention::Signal;
 use vipward_core::DegradationSignal;
 
-use super::{Growth, Seen, count, share};
+use super::{CounterDelta, Measurements, count, share};
 
-/// What of the disks was seen before.
+/// Collects file system signals, and keeps the previous state.
 #[derive(Debug)]
-pub(super) struct Disks {
+pub(super) struct DiskCollector {
     directories: Vec<PathBuf>,
-    errors: Growth,
+    errors: CounterDelta,
     /// What could be written.
     writable: BTreeSet<String>,
 }
 
-impl Disks {
+impl DiskCollector {
     pub(super) fn new(directories: Vec<PathBuf>) -> Self {
-        Self { directories, errors: Growth::default(), writable: BTreeSet::new() }
+        Self { directories, errors: CounterDelta::default(), writable: BTreeSet::new() }
     }
 
-    pub(super) fn look(&mut self, root: &Path) -> Seen {
+    pub(super) fn collect(&mut self, root: &Path) -> Measurements {
         let full =
             self.directories.iter().filter_map(|directory| used(directory)).max_by(f64::total_cmp);
         let errors =
@@ -61,9 +61,9 @@ impl Disks {
 
 /// Of the file system below a directory, as `df` counts: what only root may use is no room.
 fn used(directory: &Path) -> Option<f64> {
-    let told = rustix::fs::statvfs(directory).ok()?;
-    let used = told.f_blocks.saturating_sub(told.f_bfree);
-    share(used, used.saturating_add(told.f_bavail))
+    let stats = rustix::fs::statvfs(directory).ok()?;
+    let used = stats.f_blocks.saturating_sub(stats.f_bfree);
+    share(used, used.saturating_add(stats.f_bavail))
 }
 
 /// How many errors all ext4 file systems have reported; `None` where there is none.
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_file_system_that_becomes_read_only_is_lost_and_one_that_always_was_is_not() {
-        let mut disks = Disks::new(vec!["/".into(), "/var/log".into(), "/iso".into()]);
+        let mut disks = DiskCollector::new(vec!["/".into(), "/var/log".into(), "/iso".into()]);
         assert_eq!(disks.became_read_only(MOUNTS), 0);
         let lost = MOUNTS.replace("nvme1n1 rw", "nvme1n1 ro,nologreplay");
         assert_eq!((disks.became_read_only(&lost), disks.became_read_only(&lost)), (1, 1));

@@ -1,21 +1,21 @@
-//! What is raised, in words.
+//! Formats signal readings as messages.
 
 use std::time::Duration;
 
 use vipward_config::prevention::{Load, Signal};
 use vipward_core::DegradationSignal;
 
-use super::watch::Reading;
+use super::evaluator::Reading;
 
 /// What is wrong, in a few words with its numbers: `at` is now, as the watch counts.
 #[must_use]
 pub(super) fn describe(signal: Signal, reading: &Reading, at: Duration) -> String {
-    let share = percent(reading.value.unwrap_or_default());
+    let share = format_percent(reading.value.unwrap_or_default());
     let lasting = reading.since.map(|since| at.saturating_sub(since)).unwrap_or_default();
-    let lasting = minutes(lasting);
+    let lasting = format_duration(lasting);
     let growing = reading.full_in.map(|within| {
         let growth = reading.growth * 100.0;
-        format!(", full in {} at {growth:.1} % a minute", minutes(within))
+        format!(", full in {} at {growth:.1} % a minute", format_duration(within))
     });
     let how = growing.unwrap_or_else(|| format!(" for {lasting}"));
     match signal {
@@ -76,15 +76,15 @@ fn remedy(load: Load) -> &'static str {
     }
 }
 
-/// A share, for people.
+/// Formats a fraction as a whole percentage, such as `75 %`.
 #[must_use]
-pub fn percent(share: f64) -> String {
+pub fn format_percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
 }
 
-/// A time, in the unit that fits.
+/// Formats a duration in whole seconds, minutes or hours, depending on its length.
 #[must_use]
-pub fn minutes(time: Duration) -> String {
+pub fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..90 => format!("{seconds} s"),
         seconds @ 90..5_400 => format!("{} min", (seconds + 30) / 60),

@@ -1,4 +1,4 @@
-//! One address: what is to be done about it, and what was told of it.
+//! The reconciliation state of one address: the next action, and what has been reported to the core.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,23 +10,23 @@ use vipward_core::{KernelState, Presence};
 use vipward_sys::netlink::{Held, Link, View, is_refusal};
 
 use super::announce::Announcements;
-use super::budget::{Budget, SLOW};
-use super::place::{NoPlace, Seen};
-use super::{Address, Keep};
+use super::interface::{InterfaceError, ObservedAddress};
+use super::repair_limit::{RepairLimit, THROTTLED_REPAIR_INTERVAL};
+use super::{AddressPolicy, LocalAddress};
 
-/// After a failure the next try waits.
-const RETRY: Duration = Duration::from_secs(1);
+/// The delay before a failed change is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// An announced address goes by itself after so long, and is renewed so often.
-pub(super) const LASTS: Duration = Duration::from_secs(10);
-const RENEWED: Duration = Duration::from_secs(3);
+/// A layer 2 VIP expires after this time, unless it is renewed.
+pub(super) const VIP_LIFETIME: Duration = Duration::from_secs(10);
+const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 
-/// So long after the start the MAC may be unknown, as nobody has answered yet.
-const FIRST_ANSWERS: Duration = Duration::from_secs(3);
+/// For this long after startup an unknown MAC address is not an error, because the lookup may still be running.
+const MAC_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What is to be done now.
+/// The next action for an address.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) enum Act {
+pub(super) enum Action {
     Nothing,
     /// It failed a moment ago, or is fought over: later.
     Later,
@@ -36,38 +36,38 @@ pub(super) enum Act {
     Remove(Vec<Held>),
 }
 
-/// Why the kernel is not as wanted. Each is a sentence with the remedy.
+/// Why an address is not in its desired state. Each message includes the remedy.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Trouble {
+pub(super) enum AddressError {
     #[error(transparent)]
-    NoPlace(#[from] NoPlace),
+    InterfaceError(#[from] InterfaceError),
     #[error(
-        "something else {does} {ip} again and again; it is put right each {SLOW:?}: find out what \
+        "something else {does} {ip} again and again; it is put right each {THROTTLED_REPAIR_INTERVAL:?}: find out what \
          does it (`ip monitor address`; systemd-networkd and NetworkManager are known to), and \
          make it leave {ip} alone"
     )]
-    Fight { does: &'static str, ip: IpAddr },
+    Conflict { does: &'static str, ip: IpAddr },
     #[error(
         "{ip}/{prefix} is not removed, as it is the first address of its subnet on {link}, and \
          the kernel would remove {others} with it; set the sysctl \
          net.ipv4.conf.{link}.promote_secondaries to 1"
     )]
-    First { ip: IpAddr, prefix: u8, link: String, others: String },
+    PrimaryAddress { ip: IpAddr, prefix: u8, link: String, others: String },
     #[error(
         "{ip} cannot be {done} without CAP_NET_ADMIN; give vipward that and CAP_NET_RAW, with \
          AmbientCapabilities= and CapabilityBoundingSet= of its unit"
     )]
     NotPermitted { ip: IpAddr, done: &'static str },
-    #[error("{ip} cannot be {done}: {error}; it is tried each {RETRY:?}")]
+    #[error("{ip} cannot be {done}: {error}; it is tried each {RETRY_DELAY:?}")]
     Refused { ip: IpAddr, done: &'static str, error: io::Error },
     #[error(
         "the kernel cannot be asked for its addresses: {0}; let vipward use netlink, with AF_NETLINK \
          in RestrictAddressFamilies= of its unit"
     )]
-    Mute(String),
+    Netlink(String),
 }
 
-impl Trouble {
+impl AddressError {
     pub(super) fn refused(ip: IpAddr, done: &'static str, error: io::Error) -> Self {
         if is_refusal(&error) {
             return Self::NotPermitted { ip, done };
@@ -81,40 +81,40 @@ impl Trouble {
     }
 }
 
-/// One address, and what is known of it.
-pub(super) struct Item {
-    pub(super) address: Address,
+/// The reconciliation state of one address.
+pub(super) struct AddressState {
+    pub(super) address: LocalAddress,
     pub(super) announcements: Announcements,
-    /// Until when an unknown MAC is no news.
-    patience: Instant,
+    /// Until this time an unknown MAC address is not reported.
+    mac_deadline: Instant,
     wanted: Option<Presence>,
     /// Whether it was as wanted since it is wanted so: what changes it then is something else.
     reached: bool,
-    budget: Budget,
+    repair_limit: RepairLimit,
     /// Whether its interface could pass packets.
     running: Option<bool>,
     /// When it was last added, where it goes by itself.
     added: Option<Instant>,
     retry: Option<Instant>,
-    told: Option<Presence>,
+    reported: Option<Presence>,
     failure: Option<Arc<str>>,
     /// As last reported to the core.
     interface_problem: Option<Arc<str>>,
 }
 
-impl Item {
-    pub(super) fn new(address: Address) -> Self {
+impl AddressState {
+    pub(super) fn new(address: LocalAddress) -> Self {
         Self {
             address,
             announcements: Announcements::default(),
-            patience: Instant::now() + FIRST_ANSWERS,
+            mac_deadline: Instant::now() + MAC_LOOKUP_TIMEOUT,
             wanted: None,
             reached: false,
-            budget: Budget::default(),
+            repair_limit: RepairLimit::default(),
             running: None,
             added: None,
             retry: None,
-            told: None,
+            reported: None,
             failure: None,
             interface_problem: None,
         }
@@ -126,7 +126,7 @@ impl Item {
             self.reached = false;
             self.retry = None;
             // With a new order the old fight is over.
-            self.budget = Budget::default();
+            self.repair_limit = RepairLimit::default();
             self.announcements.end();
         }
     }
@@ -137,9 +137,9 @@ impl Item {
     }
 
     /// Reports a change in whether the interface of an announced VIP can carry traffic.
-    pub(super) fn check_interface(&mut self, seen: &Seen) -> Option<KernelState> {
+    pub(super) fn check_interface(&mut self, seen: &ObservedAddress) -> Option<KernelState> {
         let problem: Option<Arc<str>> = match &seen.link {
-            _ if self.address.keep != Keep::Announced => None,
+            _ if self.address.policy != AddressPolicy::Announced => None,
             Ok(link) if link.running => None,
             Ok(link) => Some(format!("{} is down or has no carrier", link.name).into()),
             Err(missing) => Some(missing.to_string().into()),
@@ -157,22 +157,31 @@ impl Item {
     }
 
     /// What is to be done about what was seen.
-    pub(super) fn plan(&mut self, seen: &Seen, view: &View, now: Instant) -> Result<Act, Trouble> {
-        let Some(wanted) = self.wanted else { return Ok(Act::Nothing) };
+    pub(super) fn plan(
+        &mut self,
+        seen: &ObservedAddress,
+        view: &View,
+        now: Instant,
+    ) -> Result<Action, AddressError> {
+        let Some(wanted) = self.wanted else { return Ok(Action::Nothing) };
         if wanted == presence(seen) {
             self.keep_announced(seen, now);
             self.reached = true;
             self.retry = None;
             return Ok(match &seen.link {
-                Ok(link) if self.renewal().is_some_and(|at| at <= now) => Act::Renew(link.clone()),
-                Ok(_) | Err(_) => Act::Nothing,
+                Ok(link) if self.renewal().is_some_and(|at| at <= now) => {
+                    Action::Renew(link.clone())
+                }
+                Ok(_) | Err(_) => Action::Nothing,
             });
         }
         let link = match (wanted, &seen.link) {
             (Presence::Absent, _) => None,
             (Presence::Present, Ok(link)) => Some(link.clone()),
-            (Presence::Present, Err(NoPlace::UnknownMac { .. })) if now < self.patience => {
-                return Ok(Act::Later);
+            (Presence::Present, Err(InterfaceError::UnknownMac { .. }))
+                if now < self.mac_deadline =>
+            {
+                return Ok(Action::Later);
             }
             (Presence::Present, Err(no_place)) => {
                 self.reached = false;
@@ -180,44 +189,44 @@ impl Item {
             }
         };
         if self.retry.is_some_and(|retry| now < retry) {
-            return Ok(Act::Later);
+            return Ok(Action::Later);
         }
         if self.reached {
-            let next = self.budget.next(now);
+            let next = self.repair_limit.next(now);
             if now < next {
                 self.retry = Some(next);
                 let does = if link.is_some() { "removes" } else { "adds" };
-                return Err(Trouble::Fight { does, ip: self.address.ip });
+                return Err(AddressError::Conflict { does, ip: self.address.ip });
             }
-            self.budget.spend(now);
+            self.repair_limit.spend(now);
             self.reached = false;
         }
         match link {
-            Some(link) => Ok(Act::Add(link)),
+            Some(link) => Ok(Action::Add(link)),
             None => {
                 seen.held.iter().try_for_each(|held| goes_alone(*held, view))?;
-                Ok(Act::Remove(seen.held.clone()))
+                Ok(Action::Remove(seen.held.clone()))
             }
         }
     }
 
     /// When an address that goes by itself is to be added again.
     fn renewal(&self) -> Option<Instant> {
-        let renewed =
-            self.address.keep == Keep::Announced && self.wanted == Some(Presence::Present);
-        renewed.then(|| self.added.map_or_else(Instant::now, |added| added + RENEWED))
+        let renewed = self.address.policy == AddressPolicy::Announced
+            && self.wanted == Some(Presence::Present);
+        renewed.then(|| self.added.map_or_else(Instant::now, |added| added + RENEW_INTERVAL))
     }
 
     /// It was added, or again. Whether its neighbours are to be told once more: not where that comes late, since a
     /// machine that stood still may not lead any more.
     pub(super) fn note_added(&mut self, now: Instant) -> bool {
         let before = self.added.replace(now);
-        before.is_some_and(|before| now < before + RENEWED * 2)
+        before.is_some_and(|before| now < before + RENEW_INTERVAL * 2)
     }
 
     /// A present address is announced when it begins to be wanted, as another node may have had
     /// it meanwhile, and when its interface comes back.
-    fn keep_announced(&mut self, seen: &Seen, now: Instant) {
+    fn keep_announced(&mut self, seen: &ObservedAddress, now: Instant) {
         let running = seen.link.as_ref().ok().map(|link| link.running);
         let back = self.running == Some(false) && running == Some(true);
         self.running = running;
@@ -230,24 +239,25 @@ impl Item {
     pub(super) fn note(
         &mut self,
         (before, after): (Presence, Presence),
-        result: Result<(), Trouble>,
+        result: Result<(), AddressError>,
         now: Instant,
     ) -> Vec<KernelState> {
         let mut states = Vec::new();
         self.reached |= self.wanted == Some(after);
-        if self.told != Some(before) {
-            self.told = Some(before);
+        if self.reported != Some(before) {
+            self.reported = Some(before);
             // After news a failure is told again: it may look mended.
             self.failure = self.failure.take().filter(|_| result.is_ok());
             states.push(KernelState::Is(before));
         }
         match result {
-            Err(trouble) => states.extend(self.fail(&trouble, now)),
+            Err(error) => states.extend(self.fail(&error, now)),
             // What was put right in a fight may last for a moment only; it was told already.
-            Ok(()) if self.failure.is_some() && self.budget.fought_until(now).is_some() => {}
+            Ok(()) if self.failure.is_some() && self.repair_limit.conflict_until(now).is_some() => {
+            }
             Ok(()) => {
-                if self.failure.take().is_some() || self.told != Some(after) {
-                    self.told = Some(after);
+                if self.failure.take().is_some() || self.reported != Some(after) {
+                    self.reported = Some(after);
                     states.push(KernelState::Is(after));
                 }
             }
@@ -256,31 +266,31 @@ impl Item {
     }
 
     /// Notes that the kernel is not as wanted, or would not become so. A failure is told once.
-    pub(super) fn fail(&mut self, trouble: &Trouble, now: Instant) -> Option<KernelState> {
+    pub(super) fn fail(&mut self, error: &AddressError, now: Instant) -> Option<KernelState> {
         self.wanted?;
         // A place that appears is an event.
-        if !self.reached && !matches!(trouble, Trouble::NoPlace(_)) {
-            self.retry = self.retry.filter(|retry| now < *retry).or(Some(now + RETRY));
+        if !self.reached && !matches!(error, AddressError::InterfaceError(_)) {
+            self.retry = self.retry.filter(|retry| now < *retry).or(Some(now + RETRY_DELAY));
         }
-        let what: Arc<str> = trouble.to_string().into();
+        let what: Arc<str> = error.to_string().into();
         let failure = self.failure.replace(Arc::clone(&what));
         (failure.as_ref() != Some(&what)).then_some(KernelState::Failed { what })
     }
 
     /// When there is something to be done or told, if nothing happens before.
     pub(super) fn due(&mut self, now: Instant) -> Option<Instant> {
-        let over = self.budget.fought_until(now).filter(|_| self.failure.is_some());
-        let later = [self.retry, Some(self.patience)].map(|it| it.filter(|at| now < *at));
+        let over = self.repair_limit.conflict_until(now).filter(|_| self.failure.is_some());
+        let later = [self.retry, Some(self.mac_deadline)].map(|it| it.filter(|at| now < *at));
         [over, self.announcements.due(), self.renewal()].into_iter().chain(later).flatten().min()
     }
 }
 
-pub(super) fn presence(seen: &Seen) -> Presence {
+pub(super) fn presence(seen: &ObservedAddress) -> Presence {
     if seen.held.is_empty() { Presence::Absent } else { Presence::Present }
 }
 
 /// The kernel removes the others of a subnet with its first address, unless it promotes them.
-fn goes_alone(held: Held, view: &View) -> Result<(), Trouble> {
+fn goes_alone(held: Held, view: &View) -> Result<(), AddressError> {
     let others: Vec<String> = view
         .held
         .iter()
@@ -297,5 +307,5 @@ fn goes_alone(held: Held, view: &View) -> Result<(), Trouble> {
         return Ok(());
     }
     let (ip, prefix, link, others) = (held.ip, held.prefix, link.name.clone(), others.join(", "));
-    Err(Trouble::First { ip, prefix, link, others })
+    Err(AddressError::PrimaryAddress { ip, prefix, link, others })
 }

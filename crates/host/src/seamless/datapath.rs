@@ -9,90 +9,100 @@ use tokio_util::sync::CancellationToken;
 use vipward_sys::netlink::{GatewayRoute, MarkedTable, Netlink, TunnelOptions, Way};
 use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
 
-use super::Address;
-use super::hand::Ready;
-use super::rules::{self, Change, INTO, LINK, TUNNEL};
+use super::DrainEndpoint;
+use super::coordinator::DrainSetup;
+use super::rules::{self, RuleChange, TUNNEL_ID, TUNNEL_MARK, TUNNEL_NAME};
 
-/// None of them takes more than some milliseconds, unless the machine is overloaded.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// So much of what they say is kept.
-const KEPT: usize = 16 << 10;
-/// What a tunnel adds to a packet.
-const OVERHEAD: u32 = 50;
-/// Packets of this size must pass, in fragments if need be.
-const USUAL_MTU: u32 = 1_500;
-/// Any address outside: by which way do packets leave?
-const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+/// The timeout for `nft` and `ss`, which take milliseconds unless the machine is overloaded.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much of a command's output is kept.
+const MAX_OUTPUT_BYTES: usize = 16 << 10;
+/// The bytes that the tunnel adds to a packet.
+const TUNNEL_OVERHEAD: u32 = 50;
+/// Packets of this size must pass through the tunnel, in fragments if necessary.
+const MIN_MTU: u32 = 1_500;
+/// Stands for any remote host when looking up the default route.
+const REMOTE_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// Routes marked packets into the tunnel.
-const TABLE: MarkedTable = MarkedTable { id: TUNNEL as u32, mark: INTO, priority: 100 };
+const TABLE: MarkedTable = MarkedTable { id: TUNNEL_ID as u32, mark: TUNNEL_MARK, priority: 100 };
 
-/// How this machine reaches its clients.
+/// The interface and gateway through which this machine reaches its clients.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Place {
+pub(super) struct Uplink {
     pub(super) device: String,
     pub(super) mtu: u32,
     pub(super) gateway: Ipv4Addr,
-    pub(super) at: Address,
+    pub(super) at: DrainEndpoint,
 }
 
-/// The kernel.
+/// Configures the kernel's tunnel, routes and nftables rules for draining.
 #[derive(Debug, Default)]
-pub(super) struct Machine {
+pub(super) struct Datapath {
     ending: CancellationToken,
     /// Which of the two switches is renewed next.
     turn: AtomicBool,
 }
 
-impl Machine {
+impl Datapath {
     async fn run(&self, words: &[&str]) -> Result<String, String> {
         let command: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         let limits = Limits {
-            run: PATIENCE,
+            run: COMMAND_TIMEOUT,
             grace: Duration::from_millis(100),
             most: 4 << 20,
             leftovers: Leftovers::Killed,
             heard: Heard::All,
         };
-        let (end, said) = process::run(&command, &[], KEPT, limits, &self.ending).await;
-        let said = said.text();
+        let (end, output) =
+            process::run(&command, &[], MAX_OUTPUT_BYTES, limits, &self.ending).await;
+        let output = output.text();
         let name = words.first().unwrap_or(&"");
         match end {
-            End::Exited(status) if status.success() => Ok(said),
-            End::Exited(_) => Err(format!("{name} failed: {}", said.lines().next().unwrap_or("?"))),
+            End::Exited(status) if status.success() => Ok(output),
+            End::Exited(_) => {
+                Err(format!("{name} failed: {}", output.lines().next().unwrap_or("?")))
+            }
             End::Ended(why) => Err(format!("{name}: {why}")),
             End::Full => Err(format!("{name} says too much")),
             End::NotStarted(error) => Err(format!("{name} cannot be run: {error}; install it")),
         }
     }
 
-    /// Where this node stands.
-    pub(super) async fn place(&self, bound_to: Option<Ipv4Addr>) -> Result<Place, String> {
-        let route = async { Netlink::open()?.gateway_route(OUTSIDE).await };
+    /// Looks up this node's uplink and addresses.
+    pub(super) async fn uplink(&self, bound_to: Option<Ipv4Addr>) -> Result<Uplink, String> {
+        let route = async { Netlink::open()?.gateway_route(REMOTE_ADDRESS).await };
         let route =
             route.await.map_err(|error| format!("the default route cannot be read: {error}"))?;
         let GatewayRoute { device, mtu, gateway, source: tunnel } =
             route.ok_or("this machine has no default route")?;
         let service = bound_to.unwrap_or(tunnel);
-        Ok(Place { device, mtu, gateway, at: Address { tunnel, service } })
+        Ok(Uplink { device, mtu, gateway, at: DrainEndpoint { tunnel, service } })
     }
 
     /// Makes the tunnel to the other node and the rules, and the change in one step with them. At rest they do nothing.
     /// What is there already is left as it is: a daemon that restarts takes up what its former life began.
-    pub(super) async fn set_up(&self, ready: &Ready, change: Option<Change>) -> Result<(), String> {
-        let Ready { settings, place, peer } = ready;
-        let tunnel = self.ensure_tunnel(place, *peer).await;
+    pub(super) async fn set_up(
+        &self,
+        ready: &DrainSetup,
+        change: Option<RuleChange>,
+    ) -> Result<(), String> {
+        let DrainSetup { settings, uplink, peer } = ready;
+        let tunnel = self.ensure_tunnel(uplink, *peer).await;
         tunnel.map_err(|error| format!("the tunnel cannot be set up: {error}"))?;
-        let mut wanted = rules::all(place, *peer, &settings.section.ports);
+        let mut wanted = rules::all(uplink, *peer, &settings.section.ports);
         if let Some(change) = change {
-            wanted += &self.wording(change, place.at.service);
+            wanted += &self.wording(change, uplink.at.service);
         }
         self.run(&["nft", &wanted]).await.map(drop)
     }
 
-    async fn ensure_tunnel(&self, place: &Place, peer: Address) -> std::io::Result<()> {
-        let way = Way { from: place.at.tunnel.into(), to: peer.tunnel.into(), port: TUNNEL };
+    async fn ensure_tunnel(&self, uplink: &Uplink, peer: DrainEndpoint) -> std::io::Result<()> {
+        let way = Way { from: uplink.at.tunnel.into(), to: peer.tunnel.into(), port: TUNNEL_ID };
         let netlink = Netlink::open()?;
-        if netlink.tunnel(LINK, TUNNEL.into()).await?.is_some_and(|tunnel| tunnel.way == Some(way))
+        if netlink
+            .tunnel(TUNNEL_NAME, TUNNEL_ID.into())
+            .await?
+            .is_some_and(|tunnel| tunnel.way == Some(way))
         {
             return Ok(());
         }
@@ -102,10 +112,10 @@ impl Machine {
             [0x02, 0x76, a, b, c, d]
         };
         let options = TunnelOptions {
-            mac: mac(place.at.tunnel),
-            mtu: place.mtu.saturating_sub(OVERHEAD).max(USUAL_MTU),
+            mac: mac(uplink.at.tunnel),
+            mtu: uplink.mtu.saturating_sub(TUNNEL_OVERHEAD).max(MIN_MTU),
         };
-        let link = netlink.make_tunnel(LINK, TUNNEL.into(), way, Some(options)).await?;
+        let link = netlink.make_tunnel(TUNNEL_NAME, TUNNEL_ID.into(), way, Some(options)).await?;
         for ip in [peer.tunnel, peer.service] {
             netlink.set_neighbour(link, ip, mac(peer.tunnel)).await?;
         }
@@ -116,14 +126,14 @@ impl Machine {
     async fn remove_tunnel(&self, netlink: &Netlink) -> std::io::Result<()> {
         // The table may not exist.
         let _ = self.run(&["nft", "delete", "table", "ip", "vipward_seamless"]).await;
-        if let Some(link) = netlink.link(LINK).await? {
+        if let Some(link) = netlink.link(TUNNEL_NAME).await? {
             netlink.remove_tunnel(link.index).await?;
         }
         netlink.remove_marked_table(TABLE).await
     }
 
     pub(super) fn has_tunnel(&self) -> bool {
-        std::path::Path::new("/sys/class/net").join(LINK).exists()
+        std::path::Path::new("/sys/class/net").join(TUNNEL_NAME).exists()
     }
 
     /// Leaves nothing behind.
@@ -132,15 +142,15 @@ impl Machine {
         if self.has_tunnel()
             && let Err(error) = remove.await
         {
-            tracing::warn!(%error, "the draining tunnel {LINK} cannot be removed");
+            tracing::warn!(%error, "the draining tunnel {TUNNEL_NAME} cannot be removed");
         }
     }
 
-    pub(super) async fn change(&self, change: Change, here: Ipv4Addr) -> Result<(), String> {
+    pub(super) async fn change(&self, change: RuleChange, here: Ipv4Addr) -> Result<(), String> {
         self.run(&["nft", &self.wording(change, here)]).await.map(drop)
     }
 
-    fn wording(&self, change: Change, here: Ipv4Addr) -> String {
+    fn wording(&self, change: RuleChange, here: Ipv4Addr) -> String {
         let turn = self.turn.fetch_xor(true, Ordering::Relaxed);
         rules::change(change, here, turn)
     }
@@ -154,17 +164,17 @@ impl Machine {
         let _ = self.run(&["ss", "-K", "-Htn", "state", "time-wait", &filter]).await;
     }
 
-    /// How many packets have come by the tunnel.
-    pub(super) async fn heard(&self) -> u64 {
-        let path = format!("/sys/class/net/{LINK}/statistics/rx_packets");
+    /// How many packets have been received through the tunnel.
+    pub(super) async fn received_packets(&self) -> u64 {
+        let path = format!("/sys/class/net/{TUNNEL_NAME}/statistics/rx_packets");
         let text = tokio::fs::read_to_string(path).await;
         text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
-    /// Sends one packet through the tunnel, as large as they come.
-    pub(super) fn call(&self, peer: Address) -> std::io::Result<()> {
+    /// Sends one full-size probe packet through the tunnel.
+    pub(super) fn send_probe(&self, peer: DrainEndpoint) -> std::io::Result<()> {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        SockRef::from(&socket).bind_device(Some(LINK.as_bytes()))?;
-        socket.send_to(&[0; 1_472], SocketAddrV4::new(peer.tunnel, TUNNEL)).map(drop)
+        SockRef::from(&socket).bind_device(Some(TUNNEL_NAME.as_bytes()))?;
+        socket.send_to(&[0; 1_472], SocketAddrV4::new(peer.tunnel, TUNNEL_ID)).map(drop)
     }
 }

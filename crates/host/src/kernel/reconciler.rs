@@ -1,4 +1,4 @@
-//! The loop: wait for anything to happen, read what the kernel has, make it as wanted.
+//! The reconciliation loop: waits for an event, reads the kernel's addresses, and corrects them.
 
 use std::future::pending;
 use std::io;
@@ -10,51 +10,51 @@ use tokio::time::{Instant, sleep, sleep_until};
 use vipward_core::{Input, KernelState, Presence};
 use vipward_sys::netlink::{Changes, Netlink, View, is, is_refusal};
 
+use super::address_state::{Action, AddressError, AddressState, VIP_LIFETIME, presence};
 use super::announce::{announce, may_announce};
-use super::item::{Act, Item, LASTS, Trouble, presence};
-use super::place::Seen;
-use super::{Keep, Mac, Settings, Wanted};
+use super::interface::ObservedAddress;
+use super::{AddressPolicy, DesiredAddresses, MacReceiver, Settings};
 
-/// The kernel is read again after so long, even if nothing seems to have happened.
-const RESYNC: Duration = Duration::from_secs(30);
-/// Between two readings because of events, so that a flood of them costs little.
-const GAP: Duration = Duration::from_millis(10);
-/// Before netlink is opened again.
-const REOPEN: Duration = Duration::from_secs(1);
-/// Between two tries at the end, which has little time.
-const LAST_TRIES: Duration = Duration::from_millis(50);
+/// How often the kernel's addresses are read when there are no events.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// The minimum time between event-triggered reads, which bounds the cost of an event flood.
+const MIN_READ_INTERVAL: Duration = Duration::from_millis(10);
+/// The delay before netlink is reopened after an error.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+/// The time between attempts during shutdown.
+const SHUTDOWN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// All addresses of this node.
-pub(super) struct Keeper {
-    items: Vec<Item>,
-    wanted: watch::Receiver<Wanted>,
-    mac: Mac,
+/// Reconciles all addresses of this node.
+pub(super) struct Reconciler {
+    items: Vec<AddressState>,
+    wanted: watch::Receiver<DesiredAddresses>,
+    mac: MacReceiver,
     inputs: mpsc::Sender<Input>,
     /// Whether this process may change addresses.
     permitted: bool,
-    /// Whether it was said that it may not announce them.
-    mute: bool,
+    /// Whether the missing permission to announce addresses has been logged.
+    warned: bool,
 }
 
-impl Keeper {
+impl Reconciler {
     pub(super) fn new(
         settings: Settings,
-        wanted: watch::Receiver<Wanted>,
+        wanted: watch::Receiver<DesiredAddresses>,
         inputs: mpsc::Sender<Input>,
     ) -> Self {
-        let items = settings.addresses.into_iter().map(Item::new).collect();
-        Self { items, wanted, mac: settings.mac, inputs, permitted: true, mute: false }
+        let items = settings.addresses.into_iter().map(AddressState::new).collect();
+        Self { items, wanted, mac: settings.mac, inputs, permitted: true, warned: false }
     }
 
-    /// Keeps the kernel as wanted for ever.
-    pub(super) async fn keep(&mut self) {
+    /// Reconciles forever.
+    pub(super) async fn run(&mut self) {
         // Both permissions are looked for before they are needed.
-        self.mute = say(may_announce(), "any address", false);
+        self.warned = warn_once(may_announce(), "any address", false);
         loop {
             if let Err(error) = self.keep_over_netlink().await {
-                self.tell_broken(&error).await;
+                self.report_netlink_error(&error).await;
             }
-            sleep(REOPEN).await;
+            sleep(REOPEN_DELAY).await;
         }
     }
 
@@ -65,8 +65,8 @@ impl Keeper {
         let kernel = Netlink::open()?;
         self.permitted = kernel.may_change().await?;
         loop {
-            let next = self.put_right(&kernel).await?;
-            let quiet = Instant::now() + GAP;
+            let next = self.reconcile(&kernel).await?;
+            let quiet = Instant::now() + MIN_READ_INTERVAL;
             let event = async {
                 sleep_until(quiet).await;
                 changes.next().await
@@ -85,34 +85,34 @@ impl Keeper {
         loop {
             let settled = async {
                 let kernel = Netlink::open()?;
-                self.put_right(&kernel).await
+                self.reconcile(&kernel).await
             };
             match settled.await {
-                Ok(_) if self.items.iter().all(Item::is_settled) => return,
-                Ok(_) | Err(_) => sleep(LAST_TRIES).await,
+                Ok(_) if self.items.iter().all(AddressState::is_settled) => return,
+                Ok(_) | Err(_) => sleep(SHUTDOWN_RETRY_INTERVAL).await,
             }
         }
     }
 
-    /// Reads what the kernel has and puts right what is not as wanted. When to do so again.
-    async fn put_right(&mut self, kernel: &Netlink) -> io::Result<Instant> {
+    /// Reads the kernel's addresses and corrects them. Returns when the next pass is due.
+    async fn reconcile(&mut self, kernel: &Netlink) -> io::Result<Instant> {
         self.take_orders();
         let view = kernel.view().await?;
         let mac = *self.mac.borrow_and_update();
-        let mut next = Instant::now() + RESYNC;
+        let mut next = Instant::now() + RESYNC_INTERVAL;
         for item in &mut self.items {
-            let seen = Seen::of(&item.address, &view, mac);
-            let states = put_item_right(kernel, item, &seen, &view, self.permitted).await;
+            let seen = ObservedAddress::of(&item.address, &view, mac);
+            let states = reconcile_address(kernel, item, &seen, &view, self.permitted).await;
             let now = Instant::now();
             if item.announcements.take(now)
                 && let Ok(link) = &seen.link
             {
                 let ip = item.address.ip;
-                self.mute = say(announce(link, ip), &ip.to_string(), self.mute);
+                self.warned = warn_once(announce(link, ip), &ip.to_string(), self.warned);
             }
             next = item.due(now).map_or(next, |due| due.min(next));
             let interface = item.check_interface(&seen);
-            tell(&self.inputs, item, interface.into_iter().chain(states)).await;
+            report(&self.inputs, item, interface.into_iter().chain(states)).await;
         }
         Ok(next)
     }
@@ -120,40 +120,42 @@ impl Keeper {
     fn take_orders(&mut self) {
         let wanted = self.wanted.borrow_and_update();
         for item in &mut self.items {
-            item.want(match item.address.keep {
-                Keep::Always => Some(Presence::Present),
-                Keep::Ordered | Keep::Announced => wanted.get(&item.address.id).copied(),
+            item.want(match item.address.policy {
+                AddressPolicy::Always => Some(Presence::Present),
+                AddressPolicy::OnDemand | AddressPolicy::Announced => {
+                    wanted.get(&item.address.id).copied()
+                }
             });
         }
     }
 
-    async fn tell_broken(&mut self, error: &io::Error) {
+    async fn report_netlink_error(&mut self, error: &io::Error) {
         self.take_orders();
         for item in &mut self.items {
-            let state = item.fail(&Trouble::Mute(error.to_string()), Instant::now());
-            tell(&self.inputs, item, state).await;
+            let state = item.fail(&AddressError::Netlink(error.to_string()), Instant::now());
+            report(&self.inputs, item, state).await;
         }
     }
 }
 
-async fn put_item_right(
+async fn reconcile_address(
     kernel: &Netlink,
-    item: &mut Item,
-    seen: &Seen,
+    item: &mut AddressState,
+    seen: &ObservedAddress,
     view: &View,
     permitted: bool,
 ) -> Vec<KernelState> {
     let (ip, before, now) = (item.address.ip, presence(seen), Instant::now());
-    let lasts = (item.address.keep == Keep::Announced).then_some(LASTS);
+    let lasts = (item.address.policy == AddressPolicy::Announced).then_some(VIP_LIFETIME);
     match item.plan(seen, view, now) {
-        Ok(Act::Nothing) => {
+        Ok(Action::Nothing) => {
             // One that is always there needs no permission once it is.
-            let able = permitted || item.address.keep == Keep::Always;
-            let result = if able { Ok(()) } else { Err(Trouble::not_permitted(ip)) };
+            let able = permitted || item.address.policy == AddressPolicy::Always;
+            let result = if able { Ok(()) } else { Err(AddressError::not_permitted(ip)) };
             item.note((before, before), result, now)
         }
-        Ok(Act::Later) => Vec::new(),
-        Ok(Act::Renew(link)) => match kernel.add(link.index, ip, Some(LASTS)).await {
+        Ok(Action::Later) => Vec::new(),
+        Ok(Action::Renew(link)) => match kernel.add(link.index, ip, Some(VIP_LIFETIME)).await {
             Ok(()) => {
                 if item.note_added(now) {
                     item.announcements.repeat(now);
@@ -161,38 +163,38 @@ async fn put_item_right(
                 Vec::new()
             }
             Err(error) => {
-                item.note((before, before), Err(Trouble::refused(ip, "renewed", error)), now)
+                item.note((before, before), Err(AddressError::refused(ip, "renewed", error)), now)
             }
         },
-        Ok(Act::Add(link)) => match kernel.add(link.index, ip, lasts).await {
+        Ok(Action::Add(link)) => match kernel.add(link.index, ip, lasts).await {
             Ok(()) => {
                 item.note_added(now);
                 item.announcements.begin(now);
                 item.note((before, Presence::Present), Ok(()), now)
             }
             Err(error) => {
-                item.note((before, before), Err(Trouble::refused(ip, "added", error)), now)
+                item.note((before, before), Err(AddressError::refused(ip, "added", error)), now)
             }
         },
-        Ok(Act::Remove(all)) => {
+        Ok(Action::Remove(all)) => {
             let mut result = Ok(());
             for held in all {
                 let removed = kernel.remove(held).await;
-                result = result.and(removed.map_err(|it| Trouble::refused(ip, "removed", it)));
+                result = result.and(removed.map_err(|it| AddressError::refused(ip, "removed", it)));
             }
             let after = if result.is_ok() { Presence::Absent } else { before };
             item.note((before, after), result, now)
         }
-        Err(trouble) => item.note((before, before), Err(trouble), now),
+        Err(error) => item.note((before, before), Err(error), now),
     }
 }
 
-/// Says once if nothing can be announced; whether it was said.
-fn say(announced: io::Result<()>, what: &str, mute: bool) -> bool {
+/// Warns once if announcements are not permitted. Returns whether the warning has been logged.
+fn warn_once(announced: io::Result<()>, what: &str, warned: bool) -> bool {
     match announced {
         Ok(()) => false,
         Err(error) if is_refusal(&error) || is(&error, Errno::AFNOSUPPORT) => {
-            if !mute {
+            if !warned {
                 tracing::warn!(
                     %error,
                     "{what} cannot be announced by ARP, and is set all the same: neighbours learn \
@@ -205,15 +207,15 @@ fn say(announced: io::Result<()>, what: &str, mute: bool) -> bool {
         }
         Err(error) => {
             tracing::debug!(%error, "{what} is not announced by ARP");
-            mute
+            warned
         }
     }
 }
 
-/// Tells the core.
-async fn tell(
+/// Reports to the core.
+async fn report(
     inputs: &mpsc::Sender<Input>,
-    item: &Item,
+    item: &AddressState,
     states: impl IntoIterator<Item = KernelState>,
 ) {
     let (group, address) = item.address.id;

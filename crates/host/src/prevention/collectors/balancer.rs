@@ -1,4 +1,4 @@
-//! What the balancer says of itself: Nginx's `stub_status`, or HAProxy's socket.
+//! Collects load balancer statistics from Nginx's `stub_status` or HAProxy's socket.
 
 use std::io;
 use std::time::Duration;
@@ -9,43 +9,44 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use vipward_config::prevention::{Load, Signal, StatusPage};
 use vipward_sys::http;
 
-use super::{Board, PACE, share};
+use super::{LatestValues, SAMPLE_INTERVAL, share};
 
-const PATIENCE: Duration = Duration::from_secs(2);
-/// No answer is longer.
-const LONGEST: usize = 64 << 10;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// At most this much of a response is read.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Why it does not.
+/// Why the load balancer's statistics cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BalancerError {
-    /// It does not answer.
+    /// The status page is unreachable or timed out.
     #[error("{0}")]
-    Silent(#[from] io::Error),
-    /// It answers something else.
+    Unreachable(#[from] io::Error),
+    /// The response has an unknown format.
     #[error("what answers there is neither Nginx's stub_status nor HAProxy's socket")]
-    Strange,
+    UnknownFormat,
 }
 
-/// What it says.
+/// The statistics that the load balancer reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Told {
+struct BalancerStats {
     connections: u64,
-    /// The most that it takes, if it says so.
-    most: Option<u64>,
+    /// The connection limit, if it is reported.
+    max_connections: Option<u64>,
     busy: Option<f64>,
 }
 
 /// Asks it again and again.
-pub(super) async fn watch(page: StatusPage, most: Option<u32>, board: Board) {
-    let mut ticks = interval(PACE);
+pub(super) async fn watch(page: StatusPage, max_connections: Option<u32>, latest: LatestValues) {
+    let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let told = read(&page).await.ok();
-        let most = told.and_then(|told| told.most).or(most.map(u64::from));
-        let connections = told.and_then(|told| share(told.connections, most?));
-        board.note(Signal::Load(Load::Connections), connections);
-        board.note(Signal::Load(Load::BalancerBusy), told.and_then(|told| told.busy));
+        let stats = read(&page).await.ok();
+        let max_connections =
+            stats.and_then(|stats| stats.max_connections).or(max_connections.map(u64::from));
+        let connections = stats.and_then(|stats| share(stats.connections, max_connections?));
+        latest.note(Signal::Load(Load::Connections), connections);
+        latest.note(Signal::Load(Load::BalancerBusy), stats.and_then(|stats| stats.busy));
     }
 }
 
@@ -58,43 +59,44 @@ pub async fn try_status_page(page: &StatusPage) -> Result<(), BalancerError> {
     read(page).await.map(drop)
 }
 
-async fn read(page: &StatusPage) -> Result<Told, BalancerError> {
+async fn read(page: &StatusPage) -> Result<BalancerStats, BalancerError> {
     let read = async {
         match page {
-            StatusPage::Nginx(target) => http::text_of(target, LONGEST).await,
+            StatusPage::Nginx(target) => http::text_of(target, MAX_RESPONSE_BYTES).await,
             StatusPage::Haproxy(path) => {
                 let mut stream = UnixStream::connect(path).await?;
                 stream.write_all(b"show info\n").await?;
                 let mut text = String::new();
-                stream.take(LONGEST as u64).read_to_string(&mut text).await?;
+                stream.take(MAX_RESPONSE_BYTES as u64).read_to_string(&mut text).await?;
                 Ok(text)
             }
         }
     };
-    let text =
-        timeout(PATIENCE, read).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    let told = match page {
+    let text = timeout(REQUEST_TIMEOUT, read)
+        .await
+        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let stats = match page {
         StatusPage::Nginx(_) => of_nginx(&text),
         StatusPage::Haproxy(_) => of_haproxy(&text),
     };
-    told.ok_or(BalancerError::Strange)
+    stats.ok_or(BalancerError::UnknownFormat)
 }
 
-fn of_nginx(text: &str) -> Option<Told> {
+fn of_nginx(text: &str) -> Option<BalancerStats> {
     let connections = text.trim_start().strip_prefix("Active connections:")?;
     let connections = connections.split_whitespace().next()?.parse().ok()?;
-    Some(Told { connections, ..Told::default() })
+    Some(BalancerStats { connections, ..BalancerStats::default() })
 }
 
-fn of_haproxy(text: &str) -> Option<Told> {
+fn of_haproxy(text: &str) -> Option<BalancerStats> {
     let number = |name: &str| {
         let mut fields = text.lines().filter_map(|line| line.split_once(':'));
         fields.find(|(key, _)| *key == name)?.1.trim().parse::<u64>().ok()
     };
     let idle = number("Idle_pct").and_then(|idle| share(idle, 100));
-    Some(Told {
+    Some(BalancerStats {
         connections: number("CurrConns")?,
-        most: number("Maxconn"),
+        max_connections: number("Maxconn"),
         busy: idle.map(|idle| 1.0 - idle),
     })
 }
@@ -111,8 +113,12 @@ mod tests {
 
     #[test]
     fn both_balancers_are_understood() {
-        assert_eq!(of_nginx(NGINX), Some(Told { connections: 291, most: None, busy: None }));
-        let expected = Told { connections: 1_000, most: Some(4_000), busy: Some(0.25) };
+        assert_eq!(
+            of_nginx(NGINX),
+            Some(BalancerStats { connections: 291, max_connections: None, busy: None })
+        );
+        let expected =
+            BalancerStats { connections: 1_000, max_connections: Some(4_000), busy: Some(0.25) };
         assert_eq!(of_haproxy(HAPROXY), Some(expected));
         assert_eq!((of_nginx("<html>"), of_haproxy("Permission denied\n")), (None, None));
     }

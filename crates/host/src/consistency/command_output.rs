@@ -1,4 +1,4 @@
-//! Commands whose output counts, and the versions of packages.
+//! Collects command output and package versions for comparison, and runs repair commands.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
 
 use super::Settings;
 
-/// From being asked to end to being killed.
-const GRACE: Duration = Duration::from_secs(1);
-/// So many lines are told of what a command says that fails.
-const TOLD: usize = 2;
-/// So much may be printed: whatever prints more does not end by itself.
-const MOST: u64 = 8 << 20;
-/// So much is kept of what a package manager or a repair's command says.
-const KEPT: usize = 4 << 10;
+/// The time between asking a command to terminate and killing it.
+const KILL_DELAY: Duration = Duration::from_secs(1);
+/// How many trailing lines of a failed command's output are reported.
+const MAX_ERROR_LINES: usize = 2;
+/// A command that prints more than this is assumed never to exit.
+const MAX_OUTPUT_BYTES: u64 = 8 << 20;
+/// How much output is kept from a package manager or a repair command.
+const MAX_CAPTURED_BYTES: usize = 4 << 10;
 
 /// Runs every command, all at once, and asks for every version.
 pub(super) async fn outside(settings: &Settings, within: Duration) -> Outside {
@@ -46,12 +46,12 @@ async fn output(
     leftovers: Leftovers,
 ) -> Outcome<Vec<u8>> {
     // Of one that prints without end, what is beyond the limit counts as little as the rest.
-    let most = u64::try_from(kept).unwrap_or(u64::MAX).max(MOST);
-    let limits = Limits { run: within, grace: GRACE, most, leftovers, heard: Heard::All };
-    let (end, said) = process::run(argv, &[], kept, limits, &CancellationToken::new()).await;
+    let most = u64::try_from(kept).unwrap_or(u64::MAX).max(MAX_OUTPUT_BYTES);
+    let limits = Limits { run: within, grace: KILL_DELAY, most, leftovers, heard: Heard::All };
+    let (end, captured) = process::run(argv, &[], kept, limits, &CancellationToken::new()).await;
     match end {
-        End::Exited(status) if status.success() => Ok(said.bytes()),
-        End::Exited(status) => Err(match last_lines(&said.text()) {
+        End::Exited(status) if status.success() => Ok(captured.bytes()),
+        End::Exited(status) => Err(match last_lines(&captured.text()) {
             lines if lines.is_empty() => format!("it failed ({status})"),
             lines => format!("it failed ({status}): {lines}"),
         }),
@@ -64,15 +64,20 @@ async fn output(
 /// Runs a command of a repair.
 pub(super) async fn succeed(argv: &[String], within: Duration) -> Result<(), String> {
     // It may start a balancer.
-    let done = output(argv, KEPT, within, Leftovers::Left).await;
+    let done = output(argv, MAX_CAPTURED_BYTES, within, Leftovers::Left).await;
     done.map(drop).map_err(|why| format!("{}: {why}", argv.join(" ")))
 }
 
 /// What people read last is where the error is; the very last line often says only that there was
 /// one.
 fn last_lines(text: &str) -> String {
-    let mut lines: Vec<&str> =
-        text.lines().rev().map(str::trim).filter(|line| !line.is_empty()).take(TOLD).collect();
+    let mut lines: Vec<&str> = text
+        .lines()
+        .rev()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .take(MAX_ERROR_LINES)
+        .collect();
     lines.reverse();
     printable(&lines.join("; "))
 }
@@ -84,7 +89,7 @@ async fn version(package: &str, within: Duration) -> Outcome<String> {
     let by_rpm = ask(["rpm", "-q", "--qf=%{VERSION}-%{RELEASE}", package]);
     let mut failed = String::new();
     for argv in [by_dpkg, by_rpm] {
-        match output(&argv, KEPT, within, Leftovers::Killed).await {
+        match output(&argv, MAX_CAPTURED_BYTES, within, Leftovers::Killed).await {
             Ok(bytes) if !bytes.is_empty() => {
                 return Ok(String::from_utf8_lossy(&bytes).trim().to_owned());
             }

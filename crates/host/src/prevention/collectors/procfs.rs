@@ -1,4 +1,4 @@
-//! What the kernel says in /proc of memory, processors, disks' queues, listeners and tracked connections.
+//! Collects memory, CPU, I/O pressure, listen queue and conntrack signals from `/proc`.
 
 use std::fs;
 use std::path::Path;
@@ -11,30 +11,30 @@ use vipward_config::prevention::{Load, Signal};
 use vipward_core::{DegradationSignal, Timestamp};
 use vipward_sys::clock;
 
-use super::{Growth, Seen, count, share};
+use super::{CounterDelta, Measurements, count, share};
 
-/// The counters of the last look.
+/// Collects signals from `/proc`, and keeps the previous counter values.
 #[derive(Debug, Default)]
-pub(super) struct Machine {
+pub(super) struct ProcCollector {
     looked_at: Option<Timestamp>,
-    memory: Growth,
-    disks: Growth,
-    processors: Growth,
-    ticks: Growth,
-    stolen: Growth,
-    overflows: Growth,
-    dropped: Growth,
+    memory: CounterDelta,
+    disks: CounterDelta,
+    processors: CounterDelta,
+    ticks: CounterDelta,
+    stolen: CounterDelta,
+    overflows: CounterDelta,
+    dropped: CounterDelta,
 }
 
-impl Machine {
-    /// Looks below `root`: `/`, but for tests.
-    pub(super) fn look(&mut self, root: &Path) -> Seen {
+impl ProcCollector {
+    /// Reads the files below `root`, which is `/` except in tests.
+    pub(super) fn collect(&mut self, root: &Path) -> Measurements {
         let read = |path: &str| fs::read_to_string(root.join(path)).ok();
         let now = clock::now();
         let since = self.looked_at.replace(now).map(|at| now.since(at));
         let micros = since.and_then(|since| u64::try_from(since.as_micros()).ok());
         // A stall is told as the time that it took.
-        let stalled = |counter: &mut Growth, kind: &str, line: &str| {
+        let stalled = |counter: &mut CounterDelta, kind: &str, line: &str| {
             let total = stall(&read(&format!("proc/pressure/{kind}"))?, line)?;
             share(counter.to(total)?, micros?)
         };
@@ -155,23 +155,23 @@ mod tests {
         };
         write("proc/meminfo", MEMINFO);
         write("proc/net/netstat", NETSTAT);
-        let mut machine = Machine::default();
-        let value = |seen: &Seen, wanted| {
+        let mut procfs = ProcCollector::default();
+        let value = |seen: &Measurements, wanted| {
             seen.iter().find(|(signal, _)| *signal == wanted).and_then(|(_, value)| *value)
         };
-        let seen = machine.look(root.path());
+        let seen = procfs.collect(root.path());
         assert_eq!(value(&seen, Signal::Degradation(DegradationSignal::Memory)), Some(0.75));
         // A counter tells something from the second look on.
         assert_eq!(value(&seen, Signal::Load(Load::Listen)), None);
         write("proc/net/netstat", &NETSTAT.replace("15", "18"));
-        let seen = machine.look(root.path());
+        let seen = procfs.collect(root.path());
         assert_eq!(value(&seen, Signal::Load(Load::Listen)), Some(3.0));
         assert_eq!(value(&seen, Signal::Degradation(DegradationSignal::Steal)), None);
     }
 
     #[test]
     fn this_machine_can_be_looked_at() {
-        let seen = Machine::default().look("/".as_ref());
+        let seen = ProcCollector::default().collect("/".as_ref());
         let used = seen
             .iter()
             .find(|(signal, _)| *signal == Signal::Degradation(DegradationSignal::Memory))

@@ -1,50 +1,53 @@
-//! By which interface answers leave: a cloud drops what comes from another one's address.
+//! Detects replies that leave through the wrong interface. Clouds drop packets with another interface's source address.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use vipward_sys::netlink::{Netlink, View};
 
-/// Somewhere else: nobody has an address of this range (RFC 5737), and nothing is sent.
-const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+/// Stands for any remote host in route lookups. The range is unassigned (RFC 5737), and nothing is sent.
+const REMOTE_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
-/// An address of this machine whose packets leave by another interface than its own.
+/// A local address whose packets leave through a different interface than the one it is configured on.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Stray {
-    /// The address.
+pub struct EgressMismatch {
+    /// The local address.
     pub ip: Ipv4Addr,
-    /// The interface that has it.
-    pub on: String,
-    /// The one by which packets leave that come from it.
-    pub leaves_by: String,
+    /// The interface that the address is configured on.
+    pub interface: String,
+    /// The interface through which packets from the address leave.
+    pub egress_interface: String,
 }
 
-/// Which of these addresses answer by another interface, as far as this machine has them. Each is looked up towards
-/// those of `peers`, and towards any other network.
+/// Finds those of `addresses` that are configured locally but reply through a different interface. Routes are checked
+/// towards each of `peers` and towards a remote network.
 ///
 /// # Errors
 ///
-/// What the kernel says when it cannot be asked.
-pub async fn strays(addresses: &[Ipv4Addr], peers: &[Ipv4Addr]) -> io::Result<Vec<Stray>> {
+/// The netlink error, if the kernel cannot be queried.
+pub async fn egress_mismatches(
+    addresses: &[Ipv4Addr],
+    peers: &[Ipv4Addr],
+) -> io::Result<Vec<EgressMismatch>> {
     let netlink = Netlink::open()?;
     let view = netlink.view().await?;
-    let mut strays = Vec::new();
+    let mut mismatches = Vec::new();
     for ip in addresses {
         let Some(held) = view.held.iter().find(|held| held.ip == IpAddr::V4(*ip)) else { continue };
         let lo = view.links.iter().any(|link| link.index == held.link && link.loopback);
         if lo {
             continue; // It belongs to the machine as a whole.
         }
-        for to in peers.iter().chain([&ELSEWHERE]) {
+        for to in peers.iter().chain([&REMOTE_ADDRESS]) {
             let out = netlink.way_out(*ip, *to).await?;
             if let Some(out) = out.filter(|out| *out != held.link) {
-                let (on, leaves_by) = (name(&view, held.link), name(&view, out));
-                strays.push(Stray { ip: *ip, on, leaves_by });
+                let (interface, egress_interface) = (name(&view, held.link), name(&view, out));
+                mismatches.push(EgressMismatch { ip: *ip, interface, egress_interface });
                 break;
             }
         }
     }
-    Ok(strays)
+    Ok(mismatches)
 }
 
 fn name(view: &View, link: u32) -> String {
@@ -69,13 +72,17 @@ mod tests {
             ip("route add default via 10.0.1.1 dev eth0");
             let (own, second) = (Ipv4Addr::new(10, 0, 1, 10), Ipv4Addr::new(10, 0, 1, 20));
             let absent = Ipv4Addr::new(10, 0, 1, 50);
-            let stray = Stray { ip: second, on: "eth1".to_owned(), leaves_by: "eth0".to_owned() };
+            let stray = EgressMismatch {
+                ip: second,
+                interface: "eth1".to_owned(),
+                egress_interface: "eth0".to_owned(),
+            };
             // then the second's answers leave by the first,
-            assert_eq!(strays(&[own, second, absent], &[]).await.unwrap(), [stray]);
+            assert_eq!(egress_mismatches(&[own, second, absent], &[]).await.unwrap(), [stray]);
             // until it has a table of its own.
             ip("route add default via 10.0.1.1 dev eth1 table 101");
             ip("rule add from 10.0.1.20 lookup 101");
-            assert_eq!(strays(&[own, second], &[]).await.unwrap(), []);
+            assert_eq!(egress_mismatches(&[own, second], &[]).await.unwrap(), []);
         };
         isolated(None, test);
     }

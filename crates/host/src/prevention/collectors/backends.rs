@@ -1,4 +1,4 @@
-//! Which share of the backends answers this machine.
+//! Measures the fraction of backends that are unreachable from this machine.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,23 +9,24 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use vipward_config::prevention::Signal;
 use vipward_core::DegradationSignal;
 
-use super::{Board, share};
+use super::{LatestValues, share};
 
-const PACE: Duration = Duration::from_secs(5);
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects to each again and again.
-pub(super) async fn watch(backends: Vec<SocketAddr>, board: Board) {
-    let mut ticks = interval(PACE);
+pub(super) async fn watch(backends: Vec<SocketAddr>, latest: LatestValues) {
+    let mut ticks = interval(PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        board.note(Signal::Degradation(DegradationSignal::Backends), missing(&backends).await);
+        latest.note(Signal::Degradation(DegradationSignal::Backends), missing(&backends).await);
     }
 }
 
 async fn missing(backends: &[SocketAddr]) -> Option<f64> {
-    let tries = backends.iter().map(|backend| timeout(PATIENCE, TcpStream::connect(backend)));
+    let tries =
+        backends.iter().map(|backend| timeout(CONNECT_TIMEOUT, TcpStream::connect(backend)));
     let silent = join_all(tries).await.iter().filter(|tried| !matches!(tried, Ok(Ok(_)))).count();
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     share(number(silent), number(backends.len()))

@@ -1,14 +1,14 @@
-//! What EC2's network card counts, where this machine has one: the ENA driver's own statistics.
+//! Collects the statistics of EC2's network driver (ENA), if this machine uses it.
 
 use std::collections::BTreeMap;
 
 use below_ethtool::{Ethtool, EthtoolReader};
 use vipward_config::prevention::{Load, Signal};
 
-use super::{Growth, Seen, count, share};
+use super::{CounterDelta, Measurements, count, share};
 
-/// Packets that EC2 dropped, by what there was too much of.
-const EXCEEDED: [&str; 5] = [
+/// The counters of packets that EC2 dropped, one for each allowance.
+const DROP_COUNTERS: [&str; 5] = [
     "bw_in_allowance_exceeded",
     "bw_out_allowance_exceeded",
     "pps_allowance_exceeded",
@@ -17,22 +17,22 @@ const EXCEEDED: [&str; 5] = [
 ];
 const AVAILABLE: &str = "conntrack_allowance_available";
 
-/// The counters of the last look.
+/// Collects ENA statistics, and keeps the previous counter values.
 #[derive(Debug, Default)]
-pub(super) struct Card {
-    dropped: Growth,
+pub(super) struct EnaCollector {
+    dropped: CounterDelta,
     /// The most connections that could still be tracked.
     most_available: u64,
 }
 
-impl Card {
-    pub(super) fn look(&mut self) -> Seen {
-        let told = EthtoolReader::new().read_stats::<Ethtool>();
-        let cards = told.map(|told| told.nic.into_values().map(|card| card.raw_stats).collect());
+impl EnaCollector {
+    pub(super) fn collect(&mut self) -> Measurements {
+        let stats = EthtoolReader::new().read_stats::<Ethtool>();
+        let cards = stats.map(|stats| stats.nic.into_values().map(|card| card.raw_stats).collect());
         self.judge(cards.unwrap_or_default())
     }
 
-    fn judge(&mut self, cards: Vec<BTreeMap<String, u64>>) -> Seen {
+    fn judge(&mut self, cards: Vec<BTreeMap<String, u64>>) -> Measurements {
         let sum = |names: &[&str]| {
             let found: Vec<u64> = cards
                 .iter()
@@ -41,7 +41,7 @@ impl Card {
                 .collect();
             (!found.is_empty()).then(|| found.into_iter().fold(0, u64::saturating_add))
         };
-        let dropped = sum(&EXCEEDED).and_then(|dropped| self.dropped.to(dropped));
+        let dropped = sum(&DROP_COUNTERS).and_then(|dropped| self.dropped.to(dropped));
         let tracked = sum(&[AVAILABLE]).and_then(|available| {
             self.most_available = self.most_available.max(available);
             share(self.most_available - available, self.most_available)
@@ -66,21 +66,23 @@ mod tests {
                 ("tx_timeout".to_owned(), 9),
             ])
         };
-        let mut seen = Card::default();
+        let mut seen = EnaCollector::default();
         seen.judge(vec![card(5, 1_000), card(0, 1_000)]);
-        let told = seen.judge(vec![card(7, 300), card(1, 100)]);
+        let stats = seen.judge(vec![card(7, 300), card(1, 100)]);
         let expected = [
             (Signal::Load(Load::EnaDrops), Some(3.0)),
             (Signal::Load(Load::EnaConntrack), Some(0.8)),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(stats, expected);
         // Another card has no such numbers.
         let other = BTreeMap::from([("rx_packets".to_owned(), 1)]);
-        assert!(Card::default().judge(vec![other]).iter().all(|(_, value)| value.is_none()));
+        assert!(
+            EnaCollector::default().judge(vec![other]).iter().all(|(_, value)| value.is_none())
+        );
     }
 
     #[test]
     fn the_cards_of_this_machine_can_be_asked() {
-        assert_eq!(Card::default().look().len(), 2);
+        assert_eq!(EnaCollector::default().collect().len(), 2);
     }
 }

@@ -1,14 +1,14 @@
-//! Where an address belongs.
+//! Selects the interface for an address.
 
 use std::net::IpAddr;
 
 use vipward_sys::netlink::{Held, Link, View};
 
-use super::{Address, Place};
+use super::{InterfaceSelector, LocalAddress};
 
-/// Why an address has no interface to go to.
+/// Why no interface could be selected for an address.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum NoPlace {
+pub(super) enum InterfaceError {
     #[error(
         "{ip} has no place: there is no interface {name:?}; correct `interface` of the address, or \
          create the interface"
@@ -34,52 +34,60 @@ fn hex(mac: &[u8; 6]) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
-/// Where an address belongs, and where it is.
+/// The interface selected for an address, and where the address is currently configured.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Seen {
-    pub(super) link: Result<Link, NoPlace>,
+pub(super) struct ObservedAddress {
+    pub(super) link: Result<Link, InterfaceError>,
     /// As the kernel has it, with whatever prefix.
     pub(super) held: Vec<Held>,
 }
 
-impl Seen {
-    pub(super) fn of(address: &Address, view: &View, mac: Option<[u8; 6]>) -> Self {
-        let link = place(address, view, mac).cloned();
+impl ObservedAddress {
+    pub(super) fn of(address: &LocalAddress, view: &View, mac: Option<[u8; 6]>) -> Self {
+        let link = select_interface(address, view, mac).cloned();
         let loopback = |index| view.links.iter().any(|it| it.index == index && it.loopback);
         let counts = |held: &Held| match &link {
             Ok(link) => held.link == link.index,
             // As long as its interface is not known, it is wherever it is.
-            Err(NoPlace::UnknownMac { .. }) => !loopback(held.link),
-            Err(NoPlace::Name { .. } | NoPlace::Mac { .. } | NoPlace::Subnet { .. }) => false,
+            Err(InterfaceError::UnknownMac { .. }) => !loopback(held.link),
+            Err(
+                InterfaceError::Name { .. }
+                | InterfaceError::Mac { .. }
+                | InterfaceError::Subnet { .. },
+            ) => false,
         };
         let held = view.held.iter().filter(|it| it.ip == address.ip && counts(it));
         Self { held: held.copied().collect(), link }
     }
 }
 
-fn place<'a>(address: &Address, view: &'a View, mac: Option<[u8; 6]>) -> Result<&'a Link, NoPlace> {
+fn select_interface<'a>(
+    address: &LocalAddress,
+    view: &'a View,
+    mac: Option<[u8; 6]>,
+) -> Result<&'a Link, InterfaceError> {
     let ip = address.ip;
-    match &address.place {
-        Place::Named(name) => {
+    match &address.interface_selector {
+        InterfaceSelector::Named(name) => {
             let named = view.links.iter().find(|it| it.name == *name);
-            return named.ok_or_else(|| NoPlace::Name { ip, name: name.clone() });
+            return named.ok_or_else(|| InterfaceError::Name { ip, name: name.clone() });
         }
-        Place::Subnet => {
+        InterfaceSelector::Subnet => {
             let of_subnet = |held: &&Held| {
                 held.ip != ip && held.subnet_has(&Held { ip, ..**held }) && held.prefix > 0
             };
             let narrowest = view.held.iter().filter(of_subnet).max_by_key(|held| held.prefix);
             let link =
                 narrowest.and_then(|held| view.links.iter().find(|it| it.index == held.link));
-            return link.ok_or(NoPlace::Subnet { ip });
+            return link.ok_or(InterfaceError::Subnet { ip });
         }
-        Place::Cloud => {}
+        InterfaceSelector::Cloud => {}
     }
-    let mac = mac.ok_or(NoPlace::UnknownMac { ip })?;
+    let mac = mac.ok_or(InterfaceError::UnknownMac { ip })?;
     // A bridge or bond has the MAC of its port, and the addresses. What else shares a MAC was
     // made on top of the machine's own interface, and later.
     let same = view.links.iter().filter(|it| it.mac == Some(mac));
-    same.min_by_key(|it| (it.port, it.index)).ok_or(NoPlace::Mac { ip, mac })
+    same.min_by_key(|it| (it.port, it.index)).ok_or(InterfaceError::Mac { ip, mac })
 }
 
 #[cfg(test)]
@@ -87,7 +95,7 @@ mod tests {
     use vipward_core::{AddressId, GroupId};
 
     use super::*;
-    use crate::kernel::Keep;
+    use crate::kernel::AddressPolicy;
 
     const MAC: [u8; 6] = [2, 0, 0, 0, 0, 0xa];
 
@@ -96,10 +104,16 @@ mod tests {
         Link { index, name, mac, running: true, loopback: index == 1, port: false }
     }
 
-    fn address(interface: Option<&str>) -> Address {
-        let place = interface.map_or(Place::Cloud, |name| Place::Named(name.to_owned()));
+    fn address(interface: Option<&str>) -> LocalAddress {
+        let interface_selector = interface
+            .map_or(InterfaceSelector::Cloud, |name| InterfaceSelector::Named(name.to_owned()));
         let id = (GroupId(0), AddressId(0));
-        Address { ip: IpAddr::from([10, 0, 1, 50]), place, keep: Keep::Always, id }
+        LocalAddress {
+            ip: IpAddr::from([10, 0, 1, 50]),
+            interface_selector,
+            policy: AddressPolicy::Always,
+            id,
+        }
     }
 
     fn held(link: u32) -> Held {
@@ -118,7 +132,7 @@ mod tests {
             ],
             held: vec![held(1), held(2)],
         };
-        let seen = |interface, mac| Seen::of(&address(interface), &view, mac);
+        let seen = |interface, mac| ObservedAddress::of(&address(interface), &view, mac);
 
         assert_eq!(seen(Some("eth0"), None).link.unwrap().index, 2);
         assert_eq!(seen(Some("eth0"), None).held, [held(2)]);
@@ -139,7 +153,8 @@ mod tests {
             (None, None, "is not known, as neither instance metadata nor the cloud told it; set"),
             (None, Some(MAC), "no interface has the MAC 02:00:00:00:00:0a of this node's"),
         ] {
-            let sentence = Seen::of(&address(interface), &view, mac).link.unwrap_err().to_string();
+            let sentence =
+                ObservedAddress::of(&address(interface), &view, mac).link.unwrap_err().to_string();
             assert!(sentence.contains(expected), "{sentence}");
         }
     }

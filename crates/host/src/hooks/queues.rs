@@ -1,4 +1,4 @@
-//! Who waits for whom: the hooks of one group for each other, and the alarms for each other.
+//! Orders hooks: there is one serial queue for each group, and one for alarms.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,20 +10,21 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use vipward_core::{GroupId, Hook, HookPoint};
 
-use super::{Finished, Observer, Outcome, Settings, command};
+use super::{HookObserver, HookOutcome, HookResult, Settings, command};
 
-/// Hooks that may wait in one lane. Beyond it the oldest is dropped: the newest says what is.
-pub(super) const WAITING: usize = 16;
+/// How many hooks may wait in one queue. On overflow the oldest is dropped, because the newest reflects the current
+/// state.
+pub(super) const QUEUE_CAPACITY: usize = 16;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Name {
-    /// What the roles of a group order.
+enum QueueKey {
+    /// The role changes of one group.
     Group(Option<GroupId>),
-    /// Alarms have one of their own: a page must not wait for a hook that hangs.
+    /// Alarms have their own queue, so that a hanging role hook cannot delay a page.
     Alarms,
 }
 
-impl Name {
+impl QueueKey {
     fn of(hook: &Hook) -> Self {
         match hook.point {
             HookPoint::Alarm { .. } => Self::Alarms,
@@ -33,48 +34,48 @@ impl Name {
 }
 
 #[derive(Default)]
-struct Lane {
+struct HookQueue {
     busy: bool,
     waiting: VecDeque<Hook>,
 }
 
-pub(super) struct Lanes {
+pub(super) struct HookQueues {
     settings: watch::Receiver<Arc<Settings>>,
-    observer: Arc<dyn Observer>,
-    lanes: BTreeMap<Name, Lane>,
-    running: JoinSet<Name>,
+    observer: Arc<dyn HookObserver>,
+    queues: BTreeMap<QueueKey, HookQueue>,
+    running: JoinSet<QueueKey>,
     /// Ends what runs.
     ending: CancellationToken,
 }
 
-impl Lanes {
+impl HookQueues {
     pub(super) fn new(
         settings: watch::Receiver<Arc<Settings>>,
-        observer: Arc<dyn Observer>,
+        observer: Arc<dyn HookObserver>,
     ) -> Self {
         let ending = CancellationToken::new();
-        Self { settings, observer, lanes: BTreeMap::new(), running: JoinSet::new(), ending }
+        Self { settings, observer, queues: BTreeMap::new(), running: JoinSet::new(), ending }
     }
 
-    /// Runs a hook after those of its lane.
-    pub(super) fn take(&mut self, hook: Hook) {
-        let name = Name::of(&hook);
-        let lane = self.lanes.entry(name).or_default();
-        lane.waiting.push_back(hook);
-        if lane.waiting.len() > WAITING
-            && let Some(oldest) = lane.waiting.pop_front()
+    /// Appends a hook to its queue.
+    pub(super) fn push(&mut self, hook: Hook) {
+        let name = QueueKey::of(&hook);
+        let queue = self.queues.entry(name).or_default();
+        queue.waiting.push_back(hook);
+        if queue.waiting.len() > QUEUE_CAPACITY
+            && let Some(oldest) = queue.waiting.pop_front()
         {
             self.drop_hook(&oldest, "too many hooks wait; the oldest is left out");
         }
         self.start_next(name);
     }
 
-    /// Waits until a lane is free, and starts its next. For ever while nothing runs.
-    pub(super) async fn turn(&mut self) {
+    /// Waits until a hook finishes, and starts the next in its queue. Never returns while no hook is running.
+    pub(super) async fn advance(&mut self) {
         match self.running.join_next().await {
             Some(Ok(name)) => {
-                if let Some(lane) = self.lanes.get_mut(&name) {
-                    lane.busy = false;
+                if let Some(queue) = self.queues.get_mut(&name) {
+                    queue.busy = false;
                 }
                 self.start_next(name);
             }
@@ -84,20 +85,20 @@ impl Lanes {
         }
     }
 
-    /// Lets what runs and waits go on for as long as `Limits::end` allows, and ends the rest.
-    pub(super) async fn end(mut self) {
+    /// Gives running and queued hooks [`super::HookTimeouts::shutdown`] to finish, then terminates or drops the rest.
+    pub(super) async fn shutdown(mut self) {
         let limits = self.settings.borrow().limits;
         let all = async {
             while !self.running.is_empty() {
-                self.turn().await;
+                self.advance().await;
             }
         };
-        if timeout(limits.end, all).await.is_ok() {
+        if timeout(limits.shutdown, all).await.is_ok() {
             return;
         }
         self.ending.cancel();
-        for lane in std::mem::take(&mut self.lanes).into_values() {
-            for hook in lane.waiting {
+        for queue in std::mem::take(&mut self.queues).into_values() {
+            for hook in queue.waiting {
                 self.drop_hook(&hook, "the daemon ended before its turn");
             }
         }
@@ -105,10 +106,10 @@ impl Lanes {
         let _ = timeout(limits.grace + Duration::from_secs(1), killed).await;
     }
 
-    fn start_next(&mut self, name: Name) {
-        let Some(lane) = self.lanes.get_mut(&name).filter(|lane| !lane.busy) else { return };
-        let Some(hook) = lane.waiting.pop_front() else { return };
-        lane.busy = true;
+    fn start_next(&mut self, name: QueueKey) {
+        let Some(queue) = self.queues.get_mut(&name).filter(|queue| !queue.busy) else { return };
+        let Some(hook) = queue.waiting.pop_front() else { return };
+        queue.busy = true;
         let settings = Arc::clone(&self.settings.borrow());
         let (observer, ending) = (Arc::clone(&self.observer), self.ending.clone());
         self.running.spawn(async move {
@@ -119,7 +120,7 @@ impl Lanes {
 
     fn drop_hook(&self, hook: &Hook, why: &'static str) {
         for command in self.settings.borrow().commands(&hook.point) {
-            tell_dropped(&*self.observer, hook, command, why);
+            report_dropped(&*self.observer, hook, command, why);
         }
     }
 }
@@ -128,23 +129,23 @@ impl Lanes {
 async fn run_all(
     settings: &Settings,
     hook: &Hook,
-    observer: &dyn Observer,
+    observer: &dyn HookObserver,
     ending: &CancellationToken,
 ) {
     let environment = settings.environment(hook);
     for argv in settings.commands(&hook.point) {
         if ending.is_cancelled() {
-            tell_dropped(observer, hook, argv, "the daemon ended before its turn");
+            report_dropped(observer, hook, argv, "the daemon ended before its turn");
             continue;
         }
-        let (outcome, took, output) =
+        let (outcome, duration, output) =
             command::run(argv, &environment, settings.limits, ending).await;
-        observer.finished(&Finished { hook, command: argv, outcome, took, output });
+        observer.finished(&HookResult { hook, command: argv, outcome, duration, output });
     }
 }
 
-fn tell_dropped(observer: &dyn Observer, hook: &Hook, command: &[String], why: &'static str) {
-    let outcome = Outcome::Dropped { why };
-    let (took, output) = (Duration::ZERO, String::new());
-    observer.finished(&Finished { hook, command, outcome, took, output });
+fn report_dropped(observer: &dyn HookObserver, hook: &Hook, command: &[String], why: &'static str) {
+    let outcome = HookOutcome::Dropped { why };
+    let (duration, output) = (Duration::ZERO, String::new());
+    observer.finished(&HookResult { hook, command, outcome, duration, output });
 }

@@ -1,18 +1,18 @@
-//! Where the numbers come from. Each source has a task of its own, so that a disk or a balancer that hangs holds up
-//! nothing else; what it saw last is on the board, for a while.
+//! Signal collectors. Each runs in its own task, so a hanging disk or load balancer delays no other collector. They
+//! publish to [`LatestValues`], where values expire.
 
 mod backends;
 mod balancer;
-mod card;
 mod disks;
+mod ena;
 mod links;
-mod machine;
+mod procfs;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 pub use balancer::{BalancerError, try_status_page};
-pub use links::Heartbeats;
+pub use links::HeartbeatCounters;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use vipward_config::Prevention;
@@ -20,16 +20,16 @@ use vipward_config::prevention::StatusPage;
 use vipward_config::prevention::{Load, Sample, Signal};
 use vipward_core::DegradationSignal;
 
-/// From one look to the next.
-pub(super) const PACE: Duration = Duration::from_secs(10);
-/// What is older was seen by nobody lately.
-const FRESH: Duration = Duration::from_secs(25);
+/// How often signals are collected.
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// Older values are left out of samples.
+const MAX_VALUE_AGE: Duration = Duration::from_secs(25);
 
-/// What was seen last.
+/// The latest value of each signal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Board(Arc<Mutex<Vec<(Signal, f64, Instant)>>>);
+pub(super) struct LatestValues(Arc<Mutex<Vec<(Signal, f64, Instant)>>>);
 
-impl Board {
+impl LatestValues {
     fn note(&self, signal: Signal, value: Option<f64>) {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|(known, ..)| *known != signal);
@@ -40,41 +40,44 @@ impl Board {
     pub(super) fn sample(&self) -> Sample {
         let mut sample = Sample::default();
         let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (signal, value, _) in seen.iter().filter(|(.., at)| at.elapsed() <= FRESH) {
+        for (signal, value, _) in seen.iter().filter(|(.., at)| at.elapsed() <= MAX_VALUE_AGE) {
             sample.set(*signal, Some(*value));
         }
         sample
     }
 }
 
-/// Looks at everything, until it is dropped.
-pub(super) fn look(
+/// Starts all collectors. They run until the returned set is dropped.
+pub(super) fn spawn(
     settings: &super::Settings,
-    heartbeats: Arc<dyn Heartbeats>,
-    board: &Board,
+    heartbeats: Arc<dyn HeartbeatCounters>,
+    latest: &LatestValues,
 ) -> JoinSet<()> {
     let (section, mut tasks) = (&settings.section, JoinSet::new());
-    let mut machine = machine::Machine::default();
-    tasks.spawn(repeat(board.clone(), move || machine.look("/".as_ref())));
-    let mut disks =
-        disks::Disks::new(vec!["/".into(), "/var/log".into(), settings.state_directory.clone()]);
-    tasks.spawn(repeat(board.clone(), move || disks.look("/".as_ref())));
-    let mut card = card::Card::default();
-    tasks.spawn(repeat(board.clone(), move || card.look()));
-    let mut links = links::Links::new(heartbeats);
-    tasks.spawn(repeat(board.clone(), move || links.look()));
+    let mut procfs = procfs::ProcCollector::default();
+    tasks.spawn(repeat(latest.clone(), move || procfs.collect("/".as_ref())));
+    let mut disks = disks::DiskCollector::new(vec![
+        "/".into(),
+        "/var/log".into(),
+        settings.state_directory.clone(),
+    ]);
+    tasks.spawn(repeat(latest.clone(), move || disks.collect("/".as_ref())));
+    let mut card = ena::EnaCollector::default();
+    tasks.spawn(repeat(latest.clone(), move || card.collect()));
+    let mut links = links::LinkCollector::new(heartbeats);
+    tasks.spawn(repeat(latest.clone(), move || links.collect()));
     if let Some(balancer) = section.balancer.clone() {
-        tasks.spawn(balancer::watch(balancer, section.connections, board.clone()));
+        tasks.spawn(balancer::watch(balancer, section.connections, latest.clone()));
     }
     if !section.backends.is_empty() {
-        tasks.spawn(backends::watch(section.backends.clone(), board.clone()));
+        tasks.spawn(backends::watch(section.backends.clone(), latest.clone()));
     }
     tasks
 }
 
-/// Whether this machine tells it, as far as one look shows.
+/// Whether this machine provides `signal`, judging by a single check.
 #[must_use]
-pub fn is_told(signal: Signal, section: &Prevention) -> bool {
+pub fn is_available(signal: Signal, section: &Prevention) -> bool {
     let there = |path: &str| std::path::Path::new(path).exists();
     match signal {
         Signal::Degradation(DegradationSignal::MemoryStall) => there("/proc/pressure/memory"),
@@ -84,7 +87,7 @@ pub fn is_told(signal: Signal, section: &Prevention) -> bool {
             there("/proc/sys/net/netfilter/nf_conntrack_max")
         }
         Signal::Load(Load::EnaConntrack | Load::EnaDrops) => {
-            let seen = card::Card::default().look();
+            let seen = ena::EnaCollector::default().collect();
             seen.iter().any(|(_, value)| value.is_some())
         }
         Signal::Degradation(DegradationSignal::Backends) => !section.backends.is_empty(),
@@ -105,40 +108,41 @@ pub fn is_told(signal: Signal, section: &Prevention) -> bool {
 
 /// Reads the host's own signals (`/proc`, disks and NIC) synchronously, once for each call of the returned function.
 pub fn host_sampler() -> impl FnMut() -> Sample {
-    let mut machine = machine::Machine::default();
-    let mut disks = disks::Disks::new(vec!["/".into(), "/var/log".into()]);
-    let (mut card, board) = (card::Card::default(), Board::default());
+    let mut procfs = procfs::ProcCollector::default();
+    let mut disks = disks::DiskCollector::new(vec!["/".into(), "/var/log".into()]);
+    let (mut card, latest) = (ena::EnaCollector::default(), LatestValues::default());
     move || {
-        let seen = [machine.look("/".as_ref()), disks.look("/".as_ref()), card.look()].concat();
-        seen.into_iter().for_each(|(signal, value)| board.note(signal, value));
-        board.sample()
+        let seen =
+            [procfs.collect("/".as_ref()), disks.collect("/".as_ref()), card.collect()].concat();
+        seen.into_iter().for_each(|(signal, value)| latest.note(signal, value));
+        latest.sample()
     }
 }
 
-/// What one look showed.
-type Seen = Vec<(Signal, Option<f64>)>;
+/// The values from one run of a collector.
+type Measurements = Vec<(Signal, Option<f64>)>;
 
 /// Looks again and again, on a thread that may hang.
-async fn repeat(board: Board, mut look: impl FnMut() -> Seen + Send + 'static) {
-    let mut ticks = interval(PACE);
+async fn repeat(latest: LatestValues, mut collect: impl FnMut() -> Measurements + Send + 'static) {
+    let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let looked = spawn_blocking(move || {
-            let seen = look();
-            (look, seen)
+            let seen = collect();
+            (collect, seen)
         });
         let Ok((again, seen)) = looked.await else { return };
-        look = again;
-        seen.into_iter().for_each(|(signal, value)| board.note(signal, value));
+        collect = again;
+        seen.into_iter().for_each(|(signal, value)| latest.note(signal, value));
     }
 }
 
-/// How much a counter grew since the last look; it began anew if it is less.
+/// Tracks a counter's increase between reads. A decrease means that the counter was reset, and yields no value.
 #[derive(Clone, Copy, Debug, Default)]
-struct Growth(Option<u64>);
+struct CounterDelta(Option<u64>);
 
-impl Growth {
+impl CounterDelta {
     fn to(&mut self, now: u64) -> Option<u64> {
         now.checked_sub(self.0.replace(now)?)
     }
