@@ -1,17 +1,17 @@
-//! Parses the command line and runs it; nothing else.
+//! The `vipward` binary: installs the panic hook and runs the command line.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     abort_on_panic();
     #[cfg(feature = "mutations")]
-    break_on_purpose();
+    enable_mutation();
     vipward::cli::main()
 }
 
-/// Turns the deliberate fault on that the environment names. Never in a shipped build.
+/// Enables the mutation that `VIPWARD_MUTATION` names, for mutation tests. Shipped builds never include this.
 #[cfg(feature = "mutations")]
-fn break_on_purpose() {
+fn enable_mutation() {
     if let Ok(name) = std::env::var("VIPWARD_MUTATION")
         && !vipward_core::mutation::choose(&name)
         && !vipward_sys::clock::choose(&name)
@@ -21,15 +21,15 @@ fn break_on_purpose() {
     }
 }
 
-/// A panic ends the process at once, whichever thread it is on, so that peers see every socket
-/// closed (rule: crash evidence). `panic = "abort"` is not enough: only what is installed is built with
-/// it, and it waits for whoever reads what it says.
+/// Makes a panic on any thread abort the process immediately, so that peers see every socket close
+/// (rule: crash evidence). `panic = "abort"` is not enough: only the shipped build uses it, and it blocks until the
+/// panic message has been written.
 fn abort_on_panic() {
-    const LAST_WORDS: std::time::Duration = std::time::Duration::from_millis(100);
+    const PANIC_REPORT_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(100);
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let aborts = std::thread::Builder::new().spawn(|| {
-            std::thread::sleep(LAST_WORDS);
+            std::thread::sleep(PANIC_REPORT_TIMEOUT);
             std::process::abort();
         });
         if aborts.is_ok() {

@@ -1,5 +1,5 @@
-//! Crashes under this build and under another one, in turn: whatever else the machine does meets
-//! both alike.
+//! Compares crash failovers of this build and another one. Runs alternate, so that background load affects both
+//! equally.
 
 use std::path::PathBuf;
 
@@ -9,9 +9,9 @@ use vipward::demo::trial::Trial;
 
 use super::suite::{Spread, crash, settings};
 
-/// One measurement of both programs, in milliseconds.
+/// One measurement of both builds, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-struct Compared {
+struct Comparison {
     /// The median of this build.
     this: f64,
     /// The median of the other.
@@ -22,7 +22,7 @@ struct Compared {
     difference: f64,
 }
 
-impl Compared {
+impl Comparison {
     /// Of pairs: this build's, then the other's.
     fn of(pairs: &[(f64, f64)]) -> Self {
         let median = |of: fn(&(f64, f64)) -> f64| Spread::of(pairs.iter().map(of).collect()).median;
@@ -35,14 +35,14 @@ impl Compared {
 struct Report {
     runs: usize,
     other: PathBuf,
-    outage_ms: Compared,
-    moved_ms: Compared,
-    own_overhead_ms: Compared,
+    outage_ms: Comparison,
+    moved_ms: Comparison,
+    own_overhead_ms: Comparison,
     /// Trials of either in which the address did not move exactly once, or was not served again.
     failed: usize,
 }
 
-/// Runs so many pairs and prints them. Whether every trial went well.
+/// Runs `runs` pairs of trials and prints the comparison. Returns whether every trial passed.
 pub(super) async fn bench(
     program: PathBuf,
     other: PathBuf,
@@ -75,7 +75,7 @@ pub(super) async fn bench(
 fn report(runs: usize, other: PathBuf, pairs: &[[Trial; 2]]) -> Report {
     let compared = |of: fn(&Trial) -> Option<f64>| {
         let both = pairs.iter().filter_map(|[this, other]| Some((of(this)?, of(other)?)));
-        Compared::of(&both.collect::<Vec<_>>())
+        Comparison::of(&both.collect::<Vec<_>>())
     };
     Report {
         runs,
@@ -100,7 +100,7 @@ fn print(report: &Report) {
         ("until the address moved", report.moved_ms),
         ("own overhead (neither detection nor cloud)", report.own_overhead_ms),
     ] {
-        let Compared { this, other, ratio, difference } = compared;
+        let Comparison { this, other, ratio, difference } = compared;
         println!("| {name} | {this:.2} | {other:.2} | {ratio:.2} | {difference:+.2} |");
     }
     println!(
@@ -116,13 +116,13 @@ mod tests {
     #[test]
     fn programs_are_compared_by_medians_and_pair_by_pair() {
         // The machine was slow in the second pair: both took longer, and the difference is the same.
-        let compared = Compared::of(&[(6.0, 4.0), (102.0, 100.0), (10.0, 8.0)]);
-        assert_eq!(compared, Compared { this: 10.0, other: 8.0, ratio: 1.25, difference: 2.0 });
+        let compared = Comparison::of(&[(6.0, 4.0), (102.0, 100.0), (10.0, 8.0)]);
+        assert_eq!(compared, Comparison { this: 10.0, other: 8.0, ratio: 1.25, difference: 2.0 });
     }
 
     #[test]
     fn one_bad_pair_moves_no_figure_far() {
-        let compared = Compared::of(&[(4.0, 5.0), (4.0, 5.0), (900.0, 5.0)]);
-        assert_eq!(compared, Compared { this: 4.0, other: 5.0, ratio: 0.8, difference: -1.0 });
+        let compared = Comparison::of(&[(4.0, 5.0), (4.0, 5.0), (900.0, 5.0)]);
+        assert_eq!(compared, Comparison { this: 4.0, other: 5.0, ratio: 0.8, difference: -1.0 });
     }
 }

@@ -1,4 +1,4 @@
-//! The master of many groups is killed: all of them are to move together.
+//! Kills the master of many groups, and measures how close together the groups fail over.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use vipward::demo::ask;
-use vipward::demo::lab::{Lab, LabSettings, NAMES};
+use vipward::demo::lab::{HOST_NAMES, Lab, LabSettings};
 
 use super::suite::Spread;
 
-/// So long a lab may take for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// What was elected last is told, and the links are as they are at rest.
-const REST: Duration = Duration::from_secs(1);
+/// The time limit for each wait on the lab.
+const LAB_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time allowed for the last election to be announced and for the links to become idle.
+const SETTLE_DELAY: Duration = Duration::from_secs(1);
 
-/// The tables `[[groups]]` of so many, each with a route of its own.
+/// Returns `count` `[[groups]]` tables, each with its own route.
 pub(super) fn tables(count: u8) -> String {
     let mut text = String::new();
     for n in 0..count {
@@ -37,24 +37,24 @@ fn name(group: u8) -> String {
     format!("group-{group}")
 }
 
-/// One crash, in milliseconds.
-struct Taken {
+/// The election times after one crash, in milliseconds.
+struct ElectionTimes {
     /// From the crash to the election of the first group.
     first: f64,
     /// From that to the last group's.
     spread: f64,
 }
 
-/// Kills masters of so many groups under each program, in turn, and prints how the groups moved.
+/// Kills the master of `groups` groups, alternating between `programs`, and prints the election times.
 pub(super) async fn bench(
     programs: &[PathBuf],
     tls: Option<PathBuf>,
     groups: u8,
     runs: usize,
 ) -> anyhow::Result<bool> {
-    let mut taken: Vec<Vec<Taken>> = programs.iter().map(|_| Vec::new()).collect();
+    let mut times: Vec<Vec<ElectionTimes>> = programs.iter().map(|_| Vec::new()).collect();
     for run in 1..=runs {
-        for (program, taken) in programs.iter().zip(&mut taken) {
+        for (program, times) in programs.iter().zip(&mut times) {
             let settings = LabSettings {
                 groups: tables(groups),
                 resources: super::many::Many::of_routes(groups).resources(),
@@ -62,7 +62,7 @@ pub(super) async fn bench(
                 ..LabSettings::new(program.clone())
             };
             let one = take_over(&settings, groups).await;
-            taken.push(one.with_context(|| format!("run {run} of {}", program.display()))?);
+            times.push(one.with_context(|| format!("run {run} of {}", program.display()))?);
         }
         eprint!("\r{groups} groups: {run:>4} of {runs}");
     }
@@ -73,9 +73,9 @@ pub(super) async fn bench(
          | --- | ---: | ---: | ---: |",
         if tls.is_some() { ", links by TLS" } else { "" }
     );
-    for (program, taken) in programs.iter().zip(&taken) {
-        let first = Spread::of(taken.iter().map(|one| one.first).collect());
-        let spread = Spread::of(taken.iter().map(|one| one.spread).collect());
+    for (program, times) in programs.iter().zip(&times) {
+        let first = Spread::of(times.iter().map(|one| one.first).collect());
+        let spread = Spread::of(times.iter().map(|one| one.spread).collect());
         println!(
             "| {} | {:.0} | {:.0} | {:.0} |",
             program.display(),
@@ -87,11 +87,11 @@ pub(super) async fn bench(
     Ok(true)
 }
 
-async fn take_over(settings: &LabSettings, groups: u8) -> anyhow::Result<Taken> {
+async fn take_over(settings: &LabSettings, groups: u8) -> anyhow::Result<ElectionTimes> {
     let mut lab = Lab::start(settings).await?;
-    let master = lab.settled(PATIENCE).await?;
-    gather(&lab, master, groups).await?;
-    tokio::time::sleep(REST).await;
+    let master = lab.wait_until_ready(LAB_TIMEOUT).await?;
+    move_groups_to(&lab, master, groups).await?;
+    tokio::time::sleep(SETTLE_DELAY).await;
     #[allow(clippy::disallowed_methods)] // The journal has wall time.
     let crashed = jiff::Timestamp::now();
     lab.hosts.get(master).context("no such host")?.crash()?;
@@ -110,19 +110,19 @@ async fn take_over(settings: &LabSettings, groups: u8) -> anyhow::Result<Taken> 
     elected.sort_by(f64::total_cmp);
     match (elected.first(), elected.last()) {
         (Some(first), Some(last)) if elected.len() >= usize::from(groups) => {
-            Ok(Taken { first: first.max(0.0), spread: last - first })
+            Ok(ElectionTimes { first: first.max(0.0), spread: last - first })
         }
         _ => bail!("the journal tells of {} elections, not {groups}", elected.len()),
     }
 }
 
-/// Hands over what another leads since the start.
-async fn gather(lab: &Lab, master: usize, groups: u8) -> anyhow::Result<()> {
+/// Switches every group that started on another node over to `master`.
+async fn move_groups_to(lab: &Lab, master: usize, groups: u8) -> anyhow::Result<()> {
     let status = lab.status(master).await.unwrap_or_default();
     for group in (0..groups).map(name) {
         let all = status["groups"].as_array().context("a status without groups")?;
         if all.iter().any(|it| it["name"] == group && it["role"] != "master") {
-            let to = NAMES.get(master).copied().unwrap_or_default();
+            let to = HOST_NAMES.get(master).copied().unwrap_or_default();
             ask(lab, master, &["switchover", &group, "--to", to]).await?;
         }
     }
@@ -144,6 +144,6 @@ async fn led(lab: &Lab, host: usize, groups: u8) -> anyhow::Result<()> {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let waited = tokio::time::timeout(PATIENCE, wait).await;
-    waited.with_context(|| format!("not all groups are led by one host within {PATIENCE:?}"))
+    let waited = tokio::time::timeout(LAB_TIMEOUT, wait).await;
+    waited.with_context(|| format!("not all groups are led by one host within {LAB_TIMEOUT:?}"))
 }

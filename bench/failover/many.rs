@@ -1,4 +1,4 @@
-//! Takeovers of many addresses, against a cloud that throttles as EC2 does.
+//! Measures failovers of many addresses against a simulated cloud with EC2's API rate limit.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,22 +7,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use vipward::demo::lab::{Lab, LabSettings, NAMES, group, interface};
+use vipward::demo::lab::{HOST_NAMES, Lab, LabSettings, group, interface};
 use vipward_core::Timestamp;
 use vipward_sim_cloud::{
     AllocationSpec, Entry, Outcome, PrefixListSpec, Resources, RouteTableSpec, Rule, Selector,
     SimulatedCloud, Throttle,
 };
 
-/// One way to the cloud and back.
+/// The round-trip time of a cloud API call.
 const LATENCY: Duration = Duration::from_millis(30);
-/// EC2's, of calls that change something.
+/// EC2's rate limit for mutating calls.
 const THROTTLE: Throttle = Throttle { burst: 50, per_second: 5.0 };
-/// An empty bucket is full again, and the guard watch of the first claim has calmed down.
-const REFILL: Duration = Duration::from_secs(12);
-const PATIENCE: Duration = Duration::from_secs(90);
+/// The time for an empty token bucket to refill, and for reconciliation after the first claim to slow down.
+const REFILL_DELAY: Duration = Duration::from_secs(12);
+const LAB_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What moves.
+/// The addresses that fail over.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Many {
     /// Elastic IPs, each bound to a private address of its own.
@@ -107,15 +107,15 @@ impl Many {
     }
 }
 
-/// One takeover, in seconds after its first call.
-struct Taken {
+/// The result of one failover. Times are in seconds after its first API call.
+struct FailoverTimes {
     first_forty: f64,
     all: f64,
     calls: usize,
     throttled: usize,
 }
 
-/// Runs both benchmarks and prints them. Whether everything moved.
+/// Runs both scenarios and prints the results. Fails unless every address moved.
 pub(super) async fn bench(program: &Path, runs: usize) -> anyhow::Result<bool> {
     println!(
         "Master killed; {} ms a call; a throttle of {} calls at once and {} a second.\n\n\
@@ -131,14 +131,14 @@ pub(super) async fn bench(program: &Path, runs: usize) -> anyhow::Result<bool> {
         ("25 elastic IPs, 100 routes", large),
         ("500 destinations of a prefix list in 2 route tables", listed),
     ] {
-        let mut taken = Vec::new();
+        let mut times = Vec::new();
         for run in 1..=runs {
-            taken.push(take_over(program, many).await.with_context(|| format!("run {run}"))?);
+            times.push(take_over(program, many).await.with_context(|| format!("run {run}"))?);
             eprint!("\r{name}: {run} of {runs}");
         }
         eprintln!();
-        taken.sort_by(|a, b| a.all.total_cmp(&b.all));
-        let Some(Taken { first_forty, all, calls, throttled }) = taken.get(runs / 2) else {
+        times.sort_by(|a, b| a.all.total_cmp(&b.all));
+        let Some(FailoverTimes { first_forty, all, calls, throttled }) = times.get(runs / 2) else {
             bail!("give at least one run");
         };
         println!(
@@ -149,7 +149,7 @@ pub(super) async fn bench(program: &Path, runs: usize) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-async fn take_over(program: &Path, many: Many) -> anyhow::Result<Taken> {
+async fn take_over(program: &Path, many: Many) -> anyhow::Result<FailoverTimes> {
     let settings = LabSettings {
         latency: LATENCY,
         groups: group(&many.addresses()),
@@ -159,13 +159,13 @@ async fn take_over(program: &Path, many: Many) -> anyhow::Result<Taken> {
         ..LabSettings::new(program.into())
     };
     let mut lab = Lab::start(&settings).await?;
-    let master = lab.settled(PATIENCE).await?;
+    let master = lab.wait_until_ready(LAB_TIMEOUT).await?;
     owned(&lab, master).await?;
-    tokio::time::sleep(REFILL).await;
+    tokio::time::sleep(REFILL_DELAY).await;
     let before = lab.cloud.record().len();
     lab.hosts.get(master).context("no such host")?.crash()?;
     owned(&lab, 1 - master).await?;
-    Ok(account(&lab.cloud, before))
+    Ok(summarize(&lab.cloud, before))
 }
 
 /// Waits until a host has everything, as its own status says.
@@ -181,12 +181,12 @@ async fn owned(lab: &Lab, host: usize) -> anyhow::Result<()> {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let name = NAMES.get(host).copied().unwrap_or_default();
-    let waited = tokio::time::timeout(PATIENCE, wait).await;
-    waited.with_context(|| format!("{name} does not get everything within {PATIENCE:?}"))
+    let name = HOST_NAMES.get(host).copied().unwrap_or_default();
+    let waited = tokio::time::timeout(LAB_TIMEOUT, wait).await;
+    waited.with_context(|| format!("{name} does not get everything within {LAB_TIMEOUT:?}"))
 }
 
-fn account(cloud: &SimulatedCloud, before: usize) -> Taken {
+fn summarize(cloud: &SimulatedCloud, before: usize) -> FailoverTimes {
     let record = cloud.record();
     let calls: Vec<&Entry> = record.iter().skip(before).collect();
     let done = |call: &&&Entry| matches!(call.outcome, Outcome::Done { .. });
@@ -195,7 +195,7 @@ fn account(cloud: &SimulatedCloud, before: usize) -> Taken {
     landed.sort_unstable();
     let began = calls.first().map_or_else(Timestamp::default, |call| call.arrived);
     let after = |at: Option<&Timestamp>| at.map_or(f64::NAN, |at| at.since(began).as_secs_f64());
-    Taken {
+    FailoverTimes {
         first_forty: after(landed.get(39).or(landed.last())),
         all: after(landed.last()),
         calls: calls.len(),

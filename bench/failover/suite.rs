@@ -1,4 +1,5 @@
-//! The failover benchmark: the demo's lab, many runs, medians (`bench/run`).
+//! The benchmark's options and its main scenarios. Each repeats a fault in the demo's lab and reports the median and
+//! other percentiles (`bench/run`).
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -60,18 +61,18 @@ pub(crate) struct BenchArgs {
     signals: bool,
 }
 
-/// How long the daemons are watched for memory and processor time.
-const IDLE: Duration = Duration::from_secs(20);
-const HEARTBEAT: Duration = Duration::from_millis(100);
+/// How long the memory and CPU use of idle daemons is measured.
+const IDLE_PERIOD: Duration = Duration::from_secs(20);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Serialize)]
 struct Report {
     runs: usize,
     heartbeat_ms: u64,
-    crash: Measured,
-    silent: Measured,
-    stop: Measured,
-    switchover: Measured,
+    crash: FaultResult,
+    silent: FaultResult,
+    stop: FaultResult,
+    switchover: FaultResult,
     own_overhead_ms: Spread,
     rss_mib: f64,
     cpu_percent: f64,
@@ -80,7 +81,7 @@ struct Report {
 }
 
 #[derive(Debug, Serialize)]
-struct Measured {
+struct FaultResult {
     outage_ms: Spread,
 }
 
@@ -143,8 +144,8 @@ pub(crate) async fn bench(
         return in_turn(args.runs, kinds).await;
     }
     if args.collector.is_some() {
-        let told = LabSettings { collector: args.collector, ..plain.clone() };
-        let kinds = [("telemetry off".into(), plain), ("telemetry on".into(), told)];
+        let exporting = LabSettings { collector: args.collector, ..plain.clone() };
+        let kinds = [("telemetry off".into(), plain), ("telemetry on".into(), exporting)];
         return in_turn(args.runs, kinds).await;
     }
     if args.tls {
@@ -201,7 +202,7 @@ fn sampling_cost(samples: u32) -> Duration {
 }
 
 pub(super) fn settings(program: &Path) -> LabSettings {
-    LabSettings { heartbeat: HEARTBEAT, ..LabSettings::new(program.into()) }
+    LabSettings { heartbeat: HEARTBEAT_INTERVAL, ..LabSettings::new(program.into()) }
 }
 
 /// The master's power fails, in a lab of its own.
@@ -211,12 +212,12 @@ pub(super) async fn crash(settings: &LabSettings) -> anyhow::Result<Trial> {
 
 async fn one(settings: &LabSettings, fault: Fault) -> anyhow::Result<Trial> {
     let mut lab = Lab::start(settings).await?;
-    let master = lab.settled(Duration::from_secs(30)).await?;
+    let master = lab.wait_until_ready(Duration::from_secs(30)).await?;
     trial::run(&lab, master, fault).await
 }
 
 fn report(runs: usize, trials: &[Vec<Trial>], rss_mib: f64, cpu_percent: f64) -> Report {
-    let outage = |index: usize| Measured {
+    let outage = |index: usize| FaultResult {
         outage_ms: Spread::of(
             trials.get(index).into_iter().flatten().map(|trial| trial.outage_ms).collect(),
         ),
@@ -224,7 +225,7 @@ fn report(runs: usize, trials: &[Vec<Trial>], rss_mib: f64, cpu_percent: f64) ->
     let all = || trials.iter().flatten();
     Report {
         runs,
-        heartbeat_ms: u64::try_from(HEARTBEAT.as_millis()).unwrap_or(u64::MAX),
+        heartbeat_ms: u64::try_from(HEARTBEAT_INTERVAL.as_millis()).unwrap_or(u64::MAX),
         crash: outage(0),
         silent: outage(1),
         stop: outage(2),
@@ -264,17 +265,17 @@ fn table(report: &Report) -> String {
 /// The most memory (MiB) and processor time (percent of one core) of any daemon at rest.
 async fn idle(settings: &LabSettings) -> anyhow::Result<(f64, f64)> {
     let mut lab = Lab::start(settings).await?;
-    lab.settled(Duration::from_secs(30)).await?;
+    lab.wait_until_ready(Duration::from_secs(30)).await?;
     let pids: Vec<u32> = lab.hosts.iter().map(vipward::demo::host::Host::daemon_pid).collect();
     let ticks = |pid: u32| -> Option<f64> {
         let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
         Some((stat.utime + stat.stime) as f64)
     };
     let before: Vec<f64> = pids.iter().filter_map(|pid| ticks(*pid)).collect();
-    tokio::time::sleep(IDLE).await;
+    tokio::time::sleep(IDLE_PERIOD).await;
     let per_second = f64::from(u32::try_from(rustix::param::clock_ticks_per_second())?);
     let cpu = pids.iter().zip(before).filter_map(|(pid, before)| {
-        Some((ticks(*pid)? - before) / per_second / IDLE.as_secs_f64() * 100.0)
+        Some((ticks(*pid)? - before) / per_second / IDLE_PERIOD.as_secs_f64() * 100.0)
     });
     let rss = pids.iter().filter_map(|pid| {
         Some(Status::from_file(format!("/proc/{pid}/status")).ok()?.vmrss? as f64 / 1024.0)
@@ -368,13 +369,13 @@ async fn busy(program: &Path, how_long: Duration) -> anyhow::Result<bool> {
     for realtime in [true, false] {
         let settings = LabSettings { realtime, ..settings(program) };
         let mut lab = Lab::start(&settings).await?;
-        let master = lab.settled(Duration::from_secs(30)).await?;
+        let master = lab.wait_until_ready(Duration::from_secs(30)).await?;
         let calls = lab.cloud.record().len();
         let term = term(&lab, master).await;
-        let burn = Burn::start(4)?;
+        let burn = BusyLoops::start(4)?;
         tokio::time::sleep(how_long).await;
         drop(burn);
-        lab.settled(Duration::from_secs(30)).await?;
+        lab.wait_until_ready(Duration::from_secs(30)).await?;
         let moved = lab.cloud.record().len() - calls;
         let elections = self::term(&lab, master).await.saturating_sub(term);
         still &= moved == 0 && elections == 0;
@@ -393,10 +394,10 @@ async fn term(lab: &Lab, host: usize) -> u64 {
     status.and_then(|status| status["groups"][0]["term"].as_u64()).unwrap_or(0)
 }
 
-/// Busy loops on threads of their own, until dropped.
-struct Burn(Arc<AtomicBool>);
+/// Threads that spin until this value is dropped.
+struct BusyLoops(Arc<AtomicBool>);
 
-impl Burn {
+impl BusyLoops {
     fn start(threads: usize) -> anyhow::Result<Self> {
         let burning = Arc::new(AtomicBool::new(true));
         for _ in 0..threads {
@@ -413,7 +414,7 @@ impl Burn {
     }
 }
 
-impl Drop for Burn {
+impl Drop for BusyLoops {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }

@@ -16,8 +16,8 @@ use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
 use super::{Exit, print, report_run_error};
-use crate::daemon::providers::Way;
-use crate::daemon::{self, Certificates, Identified, RunError};
+use crate::daemon::providers::ProviderSet;
+use crate::daemon::{self, Certificates, NodeIdentity, RunError};
 
 /// How long to wait for a cloud client to become ready.
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ pub(super) async fn check(
         let path = path.display();
         return report_run_error(&RunError::Usage(format!("error: {path}: --node: {error}")));
     }
-    if let Err(why) = daemon::startable(&config) {
+    if let Err(why) = daemon::check_startable(&config) {
         return report_run_error(&RunError::Usage(format!("error: {}: {why}", path.display())));
     }
     let valid = print::out(format_args!(
@@ -85,7 +85,7 @@ pub(super) async fn check(
 }
 
 /// Whether the program of the file keeps its contract, tried with an address that nobody uses.
-async fn move_here(identified: &Identified, id: &str) -> Exit {
+async fn move_here(identified: &NodeIdentity, id: &str) -> Exit {
     let settings = daemon::cloud_settings(&identified.config, identified.me).programs;
     let mut findings = Findings::default();
     let mut tell = |line| match line {
@@ -99,8 +99,8 @@ async fn move_here(identified: &Identified, id: &str) -> Exit {
     findings.exit()
 }
 
-async fn with_cloud(identified: &Identified) -> Exit {
-    let Identified { config, name, me } = identified;
+async fn with_cloud(identified: &NodeIdentity) -> Exit {
+    let NodeIdentity { config, name, me } = identified;
     let mut findings = Findings::default();
     let certificates = check_certificate(config, name, &mut findings);
     let daemon = Client::new(&config.admin.socket);
@@ -190,7 +190,7 @@ fn check_files(config: &Config, findings: &mut Findings) {
 fn check_certificate(config: &Config, name: &str, findings: &mut Findings) -> Option<Certificates> {
     match Certificates::read(config, name) {
         Ok(certificates) => {
-            if let Some(ends) = certificates.ends() {
+            if let Some(ends) = certificates.expiry_time() {
                 findings.good(format_args!("tls: the certificate of {name} is good until {ends}"));
             }
             Some(certificates)
@@ -221,7 +221,7 @@ fn check_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
 
 /// Reports what the consistency check compares on this node. Unreadable files are only warnings, because this command
 /// may run as a different user from the daemon.
-async fn check_consistency(identified: &Identified, findings: &mut Findings) {
+async fn check_consistency(identified: &NodeIdentity, findings: &mut Findings) {
     let settings = consistency::Settings::new(&identified.config, identified.me);
     match consistency::look(&settings).await {
         Ok(look) => {
@@ -237,14 +237,14 @@ async fn check_consistency(identified: &Identified, findings: &mut Findings) {
     }
 }
 
-async fn try_cloud(identified: &Identified, findings: &mut Findings) {
+async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
     let settings = daemon::cloud_settings(&identified.config, identified.me);
-    let cloud = match Way::connect(settings).await {
+    let cloud = match ProviderSet::connect(settings).await {
         Ok(cloud) => cloud,
         Err(error) => return findings.problem(&error.to_string()),
     };
     cloud.wait_ready(CLOUD_READY_TIMEOUT).await;
-    let problems = cloud.whole_preflight().await;
+    let problems = cloud.full_preflight().await;
     if problems.is_empty() {
         findings.good("cloud: every call that a takeover needs is permitted");
     }

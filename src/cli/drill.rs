@@ -18,8 +18,8 @@ use vipward_sys::http::HttpTarget;
 use super::style::{BAD, FAINT, GOOD, STRONG};
 use super::{DEFAULT_CONFIG, Exit, SocketArgs, block_on, print};
 use crate::drill::{
-    self, Archive, ArchiveError, Asked, Condition, DrillError, Entry, Kept, Measured, Pace, Prober,
-    Ran,
+    self, Archive, ArchiveError, ArchiveListing, Condition, DrillError, DrillOptions, DrillOutcome,
+    DrillTiming, Entry, ProbeResults, Prober,
 };
 
 /// The transient systemd unit in which a drill runs, so that losing the login session does not end the drill.
@@ -245,10 +245,10 @@ fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
         return run_in_transient_unit(fault.lasts.unwrap_or(MAX_DEFAULT_FAULT_DURATION));
     }
     let user = by.unwrap_or_else(user);
-    let pace = Pace::default();
-    let asked = Asked {
+    let timing = DrillTiming::default();
+    let options = DrillOptions {
         kind,
-        lasts: fault.lasts,
+        duration: fault.lasts,
         group: fault.group,
         peer: fault.peer,
         link: fault.link,
@@ -259,9 +259,9 @@ fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
         dry_run: fault.dry_run,
         user,
         supervised: !fault.without_systemd,
-        pace: Pace {
-            before: fault.before.unwrap_or(pace.before),
-            after: fault.after.unwrap_or(pace.after),
+        timing: DrillTiming {
+            before: fault.before.unwrap_or(timing.before),
+            after: fault.after.unwrap_or(timing.after),
         },
     };
     let socket = fault.daemon.socket();
@@ -269,7 +269,7 @@ fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
         let ran = block_on(async {
             let stop = CancellationToken::new();
             tokio::spawn(end_on_signals(stop.clone()));
-            drill::run(&asked, config, &socket, stop).await
+            drill::run(&options, config, &socket, stop).await
         });
         match ran {
             Ok(ran) => print_outcome(ran, fault.shown.json),
@@ -347,10 +347,10 @@ async fn end_on_signals(stop: CancellationToken) {
     stop.cancel();
 }
 
-fn print_outcome(ran: Result<Ran, DrillError>, json: bool) -> Exit {
+fn print_outcome(ran: Result<DrillOutcome, DrillError>, json: bool) -> Exit {
     match ran {
-        Ok(Ran::Idle(why)) => print::out(format_args!("{why}: nothing was done")),
-        Ok(Ran::DryRun(conditions)) => {
+        Ok(DrillOutcome::Idle(why)) => print::out(format_args!("{why}: nothing was done")),
+        Ok(DrillOutcome::DryRun(conditions)) => {
             let shown = if json {
                 as_json(&conditions)
             } else {
@@ -359,10 +359,10 @@ fn print_outcome(ran: Result<Ran, DrillError>, json: bool) -> Exit {
             let fit = conditions.iter().all(|condition| condition.ok);
             if fit { shown } else { Exit::Failed }
         }
-        Ok(Ran::Drill(report, hash)) => {
+        Ok(DrillOutcome::Drill(report, hash)) => {
             let shown = match json {
                 true => as_json(&*report),
-                false => print::out(drill::text(&report, &hash).trim_end()),
+                false => print::out(drill::format_report(&report, &hash).trim_end()),
             };
             if report.verdict == "passed" { shown } else { Exit::Failed }
         }
@@ -395,10 +395,10 @@ fn format_conditions(conditions: &[Condition]) -> String {
 }
 
 /// All reports, compared with the journal. Says what cannot be read.
-fn kept(config: &Config) -> Result<Kept, ArchiveError> {
+fn kept(config: &Config) -> Result<ArchiveListing, ArchiveError> {
     let mut kept = Archive::of(&config.state.directory).entries()?;
-    kept.compare(&config.state.directory);
-    for error in &kept.odd {
+    kept.verify_against_journal(&config.state.directory);
+    for error in &kept.errors {
         print::err(format_args!("warning: {error}"));
     }
     Ok(kept)
@@ -449,7 +449,7 @@ fn add_measured(
 ) -> Result<(), String> {
     let wrong = |error: String| format!("{}: {error}", file.display());
     let text = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
-    let measured: Measured =
+    let measured: ProbeResults =
         serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
     let added = block_on(drill::add_measured(config, socket, id, &measured));
     let (_, untold) =
@@ -475,7 +475,7 @@ fn report(
     if json {
         return as_json(&entry);
     }
-    let mut text = drill::text(&entry.report, &entry.hash);
+    let mut text = drill::format_report(&entry.report, &entry.hash);
     let notes = entry.notes.iter().map(|note| format!("  {FAINT}note{FAINT:#}       {note}\n"));
     text.extend(notes);
     if entry.changed {
@@ -493,11 +493,11 @@ async fn watch(url: HttpTarget, lasts: Option<Duration>, json: bool) -> Exit {
     let signals = tokio::spawn(end_on_signals(stop.clone()));
     let _ = stop.run_until_cancelled(tokio::time::sleep(lasts.unwrap_or(Duration::MAX / 4))).await;
     signals.abort();
-    let measured = prober.concluded(Duration::ZERO).await;
+    let measured = prober.wait_for_results(Duration::ZERO).await;
     if json {
         return as_json(&measured);
     }
-    let Measured { due, lost, at_least_ms, at_most_ms, late, .. } = measured;
+    let ProbeResults { due, lost, at_least_ms, at_most_ms, late, .. } = measured;
     let outage = match lost {
         0 => format!("no outage was seen: shorter than {at_most_ms} ms"),
         _ => format!("not served for {at_least_ms} to {at_most_ms} ms"),

@@ -28,7 +28,7 @@ use vipward_sim_cloud as simulated_cloud;
 use vipward_sim_cloud::SimulatedCloudArgs;
 use vipward_transport as transport;
 
-use crate::daemon::{self, Protocol, RunError, RunOptions};
+use crate::daemon::{self, ProtocolVersion, RunError, RunOptions};
 use crate::demo;
 use crate::demo::{DemoArgs, DemoServiceArgs};
 
@@ -62,7 +62,7 @@ enum Command {
         listen_link: Vec<SocketAddr>,
         /// Speak to other nodes as this version, to rehearse an upgrade.
         #[arg(long, value_name = "MAJOR.MINOR", hide = true, value_parser = protocol)]
-        protocol: Option<Protocol>,
+        protocol: Option<ProtocolVersion>,
     },
     /// Validate a configuration file, and with `--cloud` everything that it needs.
     Check {
@@ -402,7 +402,7 @@ fn send_command(daemon: &SocketArgs, order: OperatorCommand) -> Exit {
     exit_or_report(block_on(operator::order(&daemon.socket(), order)))
 }
 
-fn protocol(text: &str) -> Result<Protocol, String> {
+fn protocol(text: &str) -> Result<ProtocolVersion, String> {
     let (major, minor) = text.split_once('.').ok_or("it is written as 1.0")?;
     let number = |text: &str| text.parse().map_err(|error| format!("{text:?}: {error}"));
     Ok((number(major)?, number(minor)?))

@@ -1,5 +1,5 @@
-//! The certificates of the links: read at the start, by a reload, and whenever their files change,
-//! since the tools that renew them send no signal.
+//! Loads the TLS certificates of the links at startup, on reload, and whenever their files change, because renewal
+//! tools send no signal.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,43 +17,43 @@ use vipward_config::{self as config, Config, Problem};
 use vipward_core::{Input, ProblemSource};
 use vipward_transport::{Identity, IdentityError, Pem, Stats, Tls};
 
-/// How often the files are looked at.
-const LOOK: Duration = Duration::from_secs(3);
+/// How often the files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// An end that is closer is an alarm; of a certificate with a short life, that of the last fifth.
-const SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+/// How long before a certificate expires an alarm is raised. Capped at a fifth of its validity period.
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
-/// The largest file: some dozen certificates.
-const FILE_MAX: u64 = 256 << 10;
+/// The maximum size of a PEM file in bytes: enough for dozens of certificates.
+const MAX_FILE_SIZE: u64 = 256 << 10;
 
-/// What encrypts the links now, and the files that it was made of.
+/// The current TLS settings of the links, and the files that they were loaded from.
 pub(crate) struct Certificates {
     tls: watch::Sender<Tls>,
-    files: Mutex<Files>,
+    files: Mutex<FileState>,
 }
 
-/// The files, and what became of them.
+/// The certificate files and the result of loading them.
 #[derive(Clone)]
-struct Files {
+struct FileState {
     config: Config,
     /// This node's name.
     name: String,
     /// The content in use.
-    used: Option<Content>,
+    used: Option<ContentHash>,
     /// The content at the last look.
-    last: Option<Content>,
+    last: Option<ContentHash>,
     /// Why the present content is not in use.
     refused: Option<String>,
 }
 
-/// A hash of all three files.
-type Content = [u8; 32];
+/// A hash of the certificate, key and CA files.
+type ContentHash = [u8; 32];
 
-/// What a reload makes of the files.
-pub(crate) struct Reloaded(Tls, Files);
+/// Certificates that a reload has read but not yet applied.
+pub(crate) struct PendingCertificates(Tls, FileState);
 
 impl Certificates {
-    /// Reads the files that the configuration names, for the node of that name.
+    /// Reads the files that the configuration specifies for the node `name`.
     pub(crate) fn read(config: &Config, name: &str) -> Result<Self, Problem> {
         let (tls, used) = match &config.tls {
             None => (Tls::Off, None),
@@ -63,27 +63,27 @@ impl Certificates {
             }
         };
         let (config, name) = (config.clone(), name.to_owned());
-        let files = Files { config, name, used, last: used, refused: None };
+        let files = FileState { config, name, used, last: used, refused: None };
         Ok(Self { tls: watch::Sender::new(tls), files: Mutex::new(files) })
     }
 
-    /// For the links.
+    /// Subscribes to the TLS settings.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Tls> {
         self.tls.subscribe()
     }
 
-    /// Until when the certificate is accepted, if there is one.
-    pub(crate) fn ends(&self) -> Option<String> {
+    /// Returns the expiry time of this node's certificate, if it has one.
+    pub(crate) fn expiry_time(&self) -> Option<String> {
         self.tls.borrow().identity().map(|identity| identity.expiry_time())
     }
 
-    /// Reads the files of a new configuration. `in_clear` are the peers that speak without TLS.
+    /// Reads the files of a new configuration. `in_clear` lists the peers that are connected without TLS.
     pub(crate) fn reload(
         &self,
         config: &Config,
         name: &str,
         in_clear: &[String],
-    ) -> Result<Reloaded, String> {
+    ) -> Result<PendingCertificates, String> {
         let new = Self::read(config, name).map_err(|problem| problem.to_string())?;
         let new_files = new.files().clone();
         let mut tls = new.tls.borrow().clone();
@@ -101,17 +101,16 @@ impl Certificates {
         {
             tls = policy(files, Arc::clone(identity));
         }
-        Ok(Reloaded(tls, new_files))
+        Ok(PendingCertificates(tls, new_files))
     }
 
-    /// Puts in force what a reload has read.
-    pub(crate) fn replace(&self, Reloaded(tls, files): Reloaded) {
+    /// Applies the certificates that [`Self::reload`] read.
+    pub(crate) fn replace(&self, PendingCertificates(tls, files): PendingCertificates) {
         *self.files() = files;
         self.tls.send_replace(tls);
     }
 
-    /// Follows the files, and tells the core what is wrong with this node's certificate or those
-    /// of its peers.
+    /// Watches the files, and reports problems with this node's or a peer's certificate to the core.
     pub(crate) async fn follow(
         self: Arc<Self>,
         stats: Arc<Stats>,
@@ -119,23 +118,23 @@ impl Certificates {
         inputs: mpsc::Sender<Input>,
         metrics: Metrics,
     ) {
-        let mut pace = tokio::time::interval(LOOK);
+        let mut pace = tokio::time::interval(POLL_INTERVAL);
         pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         loop {
             pace.tick().await;
             let this = Arc::clone(&self);
             let has_files = self.tls.borrow().identity().is_some();
             // A disk that hangs holds up this look, and nothing else.
-            if has_files && tokio::task::spawn_blocking(move || this.look()).await.is_err() {
+            if has_files && tokio::task::spawn_blocking(move || this.poll_files()).await.is_err() {
                 return;
             }
             let problems = self.problems(&stats, &Arc::clone(&names.borrow()));
             if let Some(identity) = self.tls.borrow().identity() {
                 metrics.certificate_expiry(identity.time_to_expiry());
             }
-            if problems != told {
-                told.clone_from(&problems);
+            if problems != reported {
+                reported.clone_from(&problems);
                 let problems = problems.into_iter().map(Arc::from).collect();
                 if inputs
                     .send(Input::Problems { with: ProblemSource::Certificates, problems })
@@ -148,8 +147,8 @@ impl Certificates {
         }
     }
 
-    /// Uses what changed, if it is good. A reload waits for it, or it for a reload.
-    fn look(&self) {
+    /// Applies changed files if they are valid. Never runs concurrently with a reload.
+    fn poll_files(&self) {
         let mut state = self.files();
         let Some(files) = &state.config.tls else { return };
         let content = contents(&state.config, files).ok().map(|(_, content)| content);
@@ -192,7 +191,7 @@ impl Certificates {
                     "this node's certificate ended {ends}: connections that are open stay, and \
                      peers refuse new ones; renew it now"
                 ));
-            } else if left < SOON.min(identity.validity_period() / 5) {
+            } else if left < EXPIRY_WARNING_PERIOD.min(identity.validity_period() / 5) {
                 problems.push(format!("this node's certificate ends {ends}; renew it"));
             }
         }
@@ -203,7 +202,7 @@ impl Certificates {
         problems
     }
 
-    fn files(&self) -> MutexGuard<'_, Files> {
+    fn files(&self) -> MutexGuard<'_, FileState> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -212,7 +211,11 @@ fn policy(files: &config::Tls, identity: Arc<Identity>) -> Tls {
     if files.required { Tls::Required(identity) } else { Tls::Preferred(identity) }
 }
 
-fn load(config: &Config, files: &config::Tls, name: &str) -> Result<(Identity, Content), Problem> {
+fn load(
+    config: &Config,
+    files: &config::Tls,
+    name: &str,
+) -> Result<(Identity, ContentHash), Problem> {
     let ([cert, key, ca], content) = contents(config, files)?;
     let identity = Identity::parse(Pem { cert: &cert, key: &key, ca: &ca }, &[name]);
     let identity = identity.map_err(|error| {
@@ -226,7 +229,7 @@ fn load(config: &Config, files: &config::Tls, name: &str) -> Result<(Identity, C
     Ok((identity, content))
 }
 
-fn contents(config: &Config, files: &config::Tls) -> Result<([Vec<u8>; 3], Content), Problem> {
+fn contents(config: &Config, files: &config::Tls) -> Result<([Vec<u8>; 3], ContentHash), Problem> {
     let read = |key: &str, path: &Path, secret| {
         read_file(path, secret)
             .map_err(|fault| config.problem(key, format!("{} {fault}", path.display())))
@@ -259,9 +262,9 @@ fn read_file(path: &Path, secret: bool) -> Result<Vec<u8>, String> {
         ));
     }
     let mut bytes = Vec::new();
-    let length = file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    if u64::try_from(length).unwrap_or(u64::MAX) > FILE_MAX {
-        return Err(format!("is larger than {FILE_MAX} bytes; is it the right file?"));
+    let length = file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if u64::try_from(length).unwrap_or(u64::MAX) > MAX_FILE_SIZE {
+        return Err(format!("is larger than {MAX_FILE_SIZE} bytes; is it the right file?"));
     }
     Ok(bytes)
 }

@@ -1,4 +1,5 @@
-//! Drills, between the operator's socket, the core and who measures.
+//! Connects drills to the daemon: passes drill steps from the admin socket to the core, and drill events to the
+//! observer, the journal and the metrics.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,15 +13,15 @@ use vipward_core::{
     Digest, Drill, DrillCommand, DrillEnd, DrillKind, DrillStep, DrillVerdict, Event, EventKind,
 };
 
-use super::ask::Runtime;
-use super::heart::{Ask, Command};
-use crate::drill::{self, Archive, Entry, Measured};
+use super::admin_handler::AdminHandler;
+use super::event_loop::{Command, CoreRequest};
+use crate::drill::{self, Archive, Entry, ProbeResults};
 
-/// So many events may wait for who measures.
-pub(super) const EVENTS: usize = 64;
+/// The maximum number of events queued for the drill observer.
+pub(super) const EVENT_CAPACITY: usize = 64;
 
-impl Runtime {
-    /// Tells a voter how far a drill is.
+impl AdminHandler {
+    /// Sends a drill step to one voter.
     pub(super) async fn drill(&self, request: &DrillRequest) -> Result<String, String> {
         let names = Arc::clone(&self.names.borrow());
         let node = |name: &str| {
@@ -39,17 +40,17 @@ impl Runtime {
         let to = node(&request.to)?;
         let (reply, outcome) = oneshot::channel();
         let stopping = || "the daemon is stopping".to_owned();
-        self.heart
-            .send(Ask::Operator(Command::Drill(to, order), reply))
+        self.core
+            .send(CoreRequest::Operator(Command::Drill(to, order), reply))
             .await
             .map_err(|_| stopping())?;
         let outcome = outcome.await.map_err(|_| stopping())?;
-        let said =
+        let describe =
             |refusal: vipward_core::Refusal| refusal.describe(|node| names.node(node).to_owned());
-        outcome.map(|_| "accepted".to_owned()).map_err(said)
+        outcome.map(|_| "accepted".to_owned()).map_err(describe)
     }
 
-    /// The drills of this node, the oldest first.
+    /// Returns this node's drill reports, oldest first.
     pub(super) async fn reports(&self) -> Vec<Entry> {
         let archive = self.drills.clone();
         let read = tokio::task::spawn_blocking(move || archive.entries()).await;
@@ -71,8 +72,9 @@ fn step(step: &DrillStepDocument) -> Result<DrillStep, String> {
     })
 }
 
-/// Where the narrator tells of drills: to the journal, which names them in each record; to who measures; to the metrics.
-pub(super) struct Drills {
+/// Tracks the open drill for the event sink. Tags journal records with the drill's ID, forwards drill events to the
+/// observer, and updates the metrics.
+pub(super) struct DrillTracker {
     pub(super) events: mpsc::Sender<EventKind>,
     pub(super) journal: Journal,
     pub(super) metrics: Metrics,
@@ -80,8 +82,8 @@ pub(super) struct Drills {
     pub(super) open: Mutex<Option<Drill>>,
 }
 
-impl Drills {
-    /// Before the record of an event is written.
+impl DrillTracker {
+    /// Call this before the event is written to the journal.
     pub(super) fn before(&self, event: &Event) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         if let EventKind::DrillStarted { drill } = event.kind {
@@ -102,7 +104,7 @@ impl Drills {
         }
     }
 
-    /// After that.
+    /// Call this after the event is written to the journal.
     pub(super) fn after(&self, event: &Event) {
         let EventKind::DrillFinished { drill, end } = event.kind else { return };
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
@@ -116,11 +118,11 @@ impl Drills {
     }
 }
 
-/// What was measured goes into the journal, where the report finds it.
-pub(super) struct Told(pub(super) Journal);
+/// Writes the observer's measurements to the journal, from which the report is built.
+pub(super) struct MeasurementRecorder(pub(super) Journal);
 
-impl drill::Observer for Told {
-    fn baseline(&self, drill: &Drill, measured: &Measured) {
+impl drill::Observer for MeasurementRecorder {
+    fn baseline(&self, drill: &Drill, measured: &ProbeResults) {
         self.write("drill-baseline", drill, json!({ "requests": measured }));
     }
 
@@ -129,12 +131,12 @@ impl drill::Observer for Told {
         self.write("drill-outage", drill, json!({ "ms": ms }));
     }
 
-    fn measured(&self, drill: &Drill, measured: &Measured, alerts: &drill::Alerts) {
+    fn measured(&self, drill: &Drill, measured: &ProbeResults, alerts: &drill::Alerts) {
         self.write("drill-measured", drill, json!({ "requests": measured, "alerts": alerts }));
     }
 }
 
-impl Told {
+impl MeasurementRecorder {
     fn write(&self, event: &'static str, drill: &Drill, fields: Value) {
         let mut record =
             Record::new(event).with("drill", vipward_config::drill_id(drill.asked_at, drill.kind));
@@ -145,8 +147,8 @@ impl Told {
     }
 }
 
-/// Brings the metrics up to date with what this node keeps: a start forgets them.
-pub(super) fn recall(archive: &Archive, metrics: &Metrics) {
+/// Restores the drill metrics from the archived reports after a restart.
+pub(super) fn restore_metrics(archive: &Archive, metrics: &Metrics) {
     for Entry { report, .. } in archive.entries().unwrap_or_default().entries {
         let at = report
             .started

@@ -1,4 +1,4 @@
-//! Shows the daemon's state to the metrics, when somebody is to read them.
+//! Updates the gauge metrics from the daemon's state, on each scrape and periodically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,63 +10,64 @@ use vipward_aws::ec2::Ec2;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
 
-use super::ask::Runtime;
-use super::balanced::Measured;
-use super::signals;
+use super::admin_handler::AdminHandler;
+use super::host_metrics;
+use super::lvs_status::LvsMetrics;
 
-/// For so long what was set is good: however many read it, the core is asked no more often.
-const FRESH: Duration = Duration::from_secs(1);
-/// So often they are set although nobody reads them: should the core stop answering, they are no older.
-const UNREAD: Duration = Duration::from_secs(10);
-/// So long a scrape waits for the core, well within any scraper's time-out.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// The minimum time between status queries to the core, however many scrapers there are.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The refresh interval without scrapes. It bounds the age of the values if the core stops responding.
+const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a scrape waits for the core. Well below any scraper's timeout.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The gauges that follow the core and the edges.
+/// The gauges that reflect the state of the core and the subsystems.
 pub(super) struct Gauges {
-    runtime: Arc<Runtime>,
+    handler: Arc<AdminHandler>,
     metrics: Metrics,
-    last: Mutex<Last>,
+    last: Mutex<LastRefresh>,
 }
 
-/// When they were set, and for which services of LVS.
+/// The time of the last refresh, and the LVS services that it covered.
 #[derive(Default)]
-struct Last {
+struct LastRefresh {
     at: Option<Timestamp>,
-    services: Measured,
+    services: LvsMetrics,
 }
 
 impl Gauges {
-    pub(super) fn new(runtime: Arc<Runtime>, metrics: Metrics) -> Arc<Self> {
-        Arc::new(Self { runtime, metrics, last: Mutex::default() })
+    pub(super) fn new(handler: Arc<AdminHandler>, metrics: Metrics) -> Arc<Self> {
+        Arc::new(Self { handler, metrics, last: Mutex::default() })
     }
 
-    /// The Prometheus text. Of a core that does not answer it has what was known last.
+    /// Renders the metrics in Prometheus text format, with the last known values if the core does not respond.
     pub(super) async fn render(self: Arc<Self>) -> String {
         self.refresh().await;
         self.metrics.render()
     }
 
-    /// Sets them between scrapes; all the time for a collector, whose exporter does not tell when it reads.
+    /// Refreshes the gauges between scrapes. With an OTLP collector it does so as often as allowed, because the
+    /// exporter gives no notice before it reads.
     pub(super) async fn keep_fresh(self: Arc<Self>, has_collector: bool) {
         loop {
             self.refresh().await;
-            sleep(if has_collector { FRESH } else { UNREAD }).await;
+            sleep(if has_collector { MIN_REFRESH_INTERVAL } else { IDLE_REFRESH_INTERVAL }).await;
         }
     }
 
     async fn refresh(&self) {
-        let Self { runtime, metrics, last } = self;
+        let Self { handler, metrics, last } = self;
         let mut last = last.lock().await;
-        if last.at.is_some_and(|at| clock::now().since(at) < FRESH) {
+        if last.at.is_some_and(|at| clock::now().since(at) < MIN_REFRESH_INTERVAL) {
             return;
         }
-        if let Ok(Some(status)) = timeout(PATIENCE, runtime.status()).await {
-            let names = Arc::clone(&runtime.names.borrow());
+        if let Ok(Some(status)) = timeout(STATUS_TIMEOUT, handler.status()).await {
+            let names = Arc::clone(&handler.names.borrow());
             metrics.observe_status(&status, &names);
         }
-        last.services.observe(runtime.lvs.borrow().as_deref(), metrics);
-        signals::measure(runtime.signals.view.borrow().as_deref(), metrics);
-        if let Some(left) = runtime.cloud.provider().ec2().and_then(Ec2::credentials_expiry) {
+        last.services.observe(handler.lvs.borrow().as_deref(), metrics);
+        host_metrics::measure(handler.signals.view.borrow().as_deref(), metrics);
+        if let Some(left) = handler.cloud.provider().ec2().and_then(Ec2::credentials_expiry) {
             metrics.credentials_expiry(left);
         }
         last.at = Some(clock::now());

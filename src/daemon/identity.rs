@@ -1,4 +1,4 @@
-//! Which node of the file this machine is.
+//! Determines which node of the configuration this machine is.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -10,25 +10,25 @@ use vipward_core::NodeId;
 use vipward_sys::netlink::Netlink;
 
 use super::start::{RunError, RunOptions};
-use super::verdict;
+use super::startup_checks;
 
-/// How long instance metadata is asked who this machine is, where the file names instances.
-const IDENTITY_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a start with `node = "auto"` waits for this machine's first address; systemd waits for a minute.
-const ADDRESS_PATIENCE: Duration = Duration::from_secs(50);
-/// From one look at the addresses to the next.
-const ADDRESS_PAUSE: Duration = Duration::from_millis(500);
+/// How long to wait for IMDS to return the instance ID, if the configuration contains instance IDs.
+const IMDS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long startup with `node = "auto"` waits for this machine's first IP address. systemd waits for a minute.
+const FIRST_ADDRESS_TIMEOUT: Duration = Duration::from_secs(50);
+/// The time between checks for the first IP address.
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A configuration, and which of its nodes this machine is.
+/// A configuration, together with the node in it that this machine is.
 #[derive(Clone, Debug)]
-pub(crate) struct Identified {
+pub(crate) struct NodeIdentity {
     pub(crate) config: Config,
     pub(crate) name: String,
     pub(crate) me: NodeId,
 }
 
-impl Identified {
-    /// The same, with the ids that a process has which started with `before`.
+impl NodeIdentity {
+    /// Renumbers the nodes so that they keep the IDs that they have in `before`.
     pub(crate) fn in_places_of(self, before: &Self) -> Self {
         let config = self.config.in_places_of(&before.config);
         let me = config.node(&self.name).map_or(self.me, |(me, _)| me);
@@ -36,33 +36,33 @@ impl Identified {
     }
 }
 
-/// Reads the file and finds out which node this machine is.
-pub(crate) async fn identify(path: &Path, node: Option<&str>) -> Result<Identified, RunError> {
+/// Loads the configuration file and determines which node this machine is.
+pub(crate) async fn identify(path: &Path, node: Option<&str>) -> Result<NodeIdentity, RunError> {
     identify_in(config::load(path)?, path, node).await
 }
 
-/// The same when the machine has just booted: its address may still be on its way.
-pub(super) async fn identify_at_start(options: &RunOptions) -> Result<Identified, RunError> {
-    let patience = tokio::time::Instant::now() + ADDRESS_PATIENCE;
+/// Like [`identify`], but waits for an IP address, which a machine that has just booted may not have yet.
+pub(super) async fn identify_at_start(options: &RunOptions) -> Result<NodeIdentity, RunError> {
+    let deadline = tokio::time::Instant::now() + FIRST_ADDRESS_TIMEOUT;
     loop {
         let found = identify(&options.config, options.node.as_deref()).await;
         let may_come = matches!(found, Err(RunError::Machine(_)))
-            && tokio::time::Instant::now() < patience
+            && tokio::time::Instant::now() < deadline
             && own_addresses().await.is_empty();
         if !may_come {
             return found;
         }
-        tokio::time::sleep(ADDRESS_PAUSE).await;
+        tokio::time::sleep(ADDRESS_POLL_INTERVAL).await;
     }
 }
 
-/// The same for a file that was read already.
+/// Like [`identify`], for a configuration that is already loaded.
 pub(crate) async fn identify_in(
     config: Config,
     path: &Path,
     node: Option<&str>,
-) -> Result<Identified, RunError> {
-    verdict::startable(&config)
+) -> Result<NodeIdentity, RunError> {
+    startup_checks::check_startable(&config)
         .map_err(|why| RunError::Usage(format!("error: {}: {why}", path.display())))?;
     let name = match (node, &config.node) {
         (Some(name), _) => name.to_owned(),
@@ -71,7 +71,7 @@ pub(crate) async fn identify_in(
             let (hostname, addresses) = (config::hostname(), own_addresses().await);
             // An address may be that of the machine before; its instance id is not.
             let named = config.nodes.iter().any(|node| node.instance_id.is_some());
-            let instance_id = if named { ec2::instance_id(IDENTITY_PATIENCE).await } else { None };
+            let instance_id = if named { ec2::instance_id(IMDS_TIMEOUT).await } else { None };
             let machine = Machine { hostname, addresses, instance_id };
             config::resolve_auto(&config, &machine)
                 .map_err(|problem| RunError::Machine(format!("error: {problem}")))?
@@ -81,7 +81,7 @@ pub(crate) async fn identify_in(
     let (me, _) = config
         .node(&name)
         .map_err(|error| RunError::Usage(format!("error: {}: --node: {error}", path.display())))?;
-    Ok(Identified { config, name, me })
+    Ok(NodeIdentity { config, name, me })
 }
 
 /// The IPv4 addresses of this machine's interfaces. Every machine has those of loopback.

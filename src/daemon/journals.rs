@@ -1,4 +1,4 @@
-//! The journals of all nodes: this one's for the others, and theirs with it in one order.
+//! Serves this node's journal to peers, and merges the journals of all nodes in time order.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -13,41 +13,41 @@ use vipward_core::{self as core, NodeId};
 use vipward_sys::clock;
 use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
-/// So much of a journal is told: its newest lines.
-const MOST: usize = 4 << 20;
-/// How long a peer may take to tell its own.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long what a peer reads part by part is kept.
-const KEPT: Duration = Duration::from_secs(10);
-/// For so long moves are shown as they were read last, unless this node hears of another one: reading them takes all
-/// nodes some work, and anybody may ask.
-const FRESH: Duration = Duration::from_secs(10);
-/// So far back moves are told.
-const DAY: jiff::SignedDuration = jiff::SignedDuration::from_hours(24);
+/// The maximum amount of a journal that is returned. The newest lines are kept.
+const MAX_JOURNAL_BYTES: usize = 4 << 20;
+/// How long a peer may take to send its journal.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a snapshot is kept for a peer that reads it in chunks.
+const SNAPSHOT_RETENTION_PERIOD: Duration = Duration::from_secs(10);
+/// How long the failover list is cached, unless this node records a new failover. Building the list takes work on every
+/// node, and anyone may request it.
+const FAILOVER_CACHE_PERIOD: Duration = Duration::from_secs(10);
+/// How far back the failover list goes.
+const FAILOVER_HISTORY_PERIOD: jiff::SignedDuration = jiff::SignedDuration::from_hours(24);
 
-/// This node's journal, and the way to the others'.
+/// Access to the journals of this node and its peers.
 pub(crate) struct Journals {
     own: Journal,
     fetcher: Fetcher,
     names: watch::Receiver<Arc<Names>>,
-    /// What peers are reading.
-    told: Arc<Mutex<Vec<Told>>>,
+    /// The snapshots that peers are reading.
+    snapshots: Arc<Mutex<Vec<Snapshot>>>,
     /// One reading at a time: peers keep one text for each node.
     reading: Turns<()>,
     /// The moves of the last day. One reader at a time.
-    moves: Turns<Option<Read>>,
+    moves: Turns<Option<CachedFailovers>>,
 }
 
-/// The moves as they were read.
-struct Read {
+/// A cached list of failovers.
+struct CachedFailovers {
     at: core::Timestamp,
-    /// How many this node's journal had told of.
+    /// The number of failover records in this node's journal when the list was built.
     known: u64,
     moves: Arc<Vec<FailoverSummary>>,
 }
 
-/// A text that a peer reads part by part.
-struct Told {
+/// A copy of the journal that a peer reads in chunks.
+struct Snapshot {
     to: NodeId,
     since_ms: u64,
     text: Arc<Vec<u8>>,
@@ -60,16 +60,16 @@ impl Journals {
         fetcher: Fetcher,
         names: watch::Receiver<Arc<Names>>,
     ) -> Arc<Self> {
-        let (told, reading, moves) = (Arc::default(), Turns::default(), Turns::default());
-        Arc::new(Self { own, fetcher, names, told, reading, moves })
+        let (snapshots, reading, moves) = (Arc::default(), Turns::default(), Turns::default());
+        Arc::new(Self { own, fetcher, names, snapshots, reading, moves })
     }
 
-    /// Writes into this node's.
+    /// Writes a record to this node's journal.
     pub(crate) fn record(&self, record: Record) {
         self.own.write(record);
     }
 
-    /// Answers a peer that asks for this node's.
+    /// Responds to a peer's query for this node's journal.
     pub(crate) async fn answer(&self, request: IncomingQuery) {
         let PeerQuery::Journal { since_ms, offset, moves_only: of_moves } = request.query else {
             return request.refuse(QueryRefusal::Gone);
@@ -80,7 +80,7 @@ impl Journals {
                     .ok()
                     .and_then(|ms| Timestamp::from_millisecond(ms).ok());
                 let text = Arc::new(self.newest(since.unwrap_or(Timestamp::MIN), of_moves).await);
-                self.keep(Told {
+                self.store_snapshot(Snapshot {
                     to: request.from,
                     since_ms,
                     text: Arc::clone(&text),
@@ -88,7 +88,7 @@ impl Journals {
                 });
                 text
             }
-            _ => match self.kept(request.from, since_ms) {
+            _ => match self.find_snapshot(request.from, since_ms) {
                 Some(text) => text,
                 None => return request.refuse(QueryRefusal::Changed),
             },
@@ -98,31 +98,33 @@ impl Journals {
         request.chunk(total, text.get(offset..).unwrap_or_default());
     }
 
-    fn keep(&self, new: Told) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.retain(|old| old.to != new.to);
-        told.push(new);
-        let told = Arc::clone(&self.told);
+    fn store_snapshot(&self, new: Snapshot) {
+        let mut snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        snapshots.retain(|old| old.to != new.to);
+        snapshots.push(new);
+        let snapshots = Arc::clone(&self.snapshots);
         tokio::spawn(async move {
-            tokio::time::sleep(KEPT).await;
-            let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-            told.retain(|old| clock::now().since(old.at) < KEPT);
+            tokio::time::sleep(SNAPSHOT_RETENTION_PERIOD).await;
+            let mut snapshots = snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+            snapshots.retain(|old| clock::now().since(old.at) < SNAPSHOT_RETENTION_PERIOD);
         });
     }
 
-    fn kept(&self, to: NodeId, since_ms: u64) -> Option<Arc<Vec<u8>>> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = told.iter().find(|old| (old.to, old.since_ms) == (to, since_ms))?;
+    fn find_snapshot(&self, to: NodeId, since_ms: u64) -> Option<Arc<Vec<u8>>> {
+        let snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = snapshots.iter().find(|old| (old.to, old.since_ms) == (to, since_ms))?;
         Some(Arc::clone(&found.text))
     }
 
     async fn newest(&self, since: Timestamp, of_moves: bool) -> Vec<u8> {
         let own = self.own.clone();
-        spawn_blocking(move || own.tail(since, of_moves, MOST)).await.unwrap_or_default()
+        spawn_blocking(move || own.tail(since, of_moves, MAX_JOURNAL_BYTES))
+            .await
+            .unwrap_or_default()
     }
 
-    /// The records of all nodes since then, in order. For a node that does not tell its own there is a record that
-    /// says so.
+    /// Returns the records of all nodes from `since` on, in time order. A node whose journal cannot be fetched is
+    /// represented by a record that reports this.
     pub(crate) async fn all(&self, since: Timestamp) -> Vec<Entry> {
         self.read(since, false).await
     }
@@ -136,9 +138,10 @@ impl Journals {
         let after = SystemTime::UNIX_EPOCH + since_1970;
         let reading = peers.map(|(peer, node)| async move {
             let mut session = self.fetcher.session(peer);
-            let told = timeout(PATIENCE, session.journal(after, of_moves)).await;
-            told.map_err(|_| format!("it took longer than {PATIENCE:?}"))
-                .and_then(|told| told.map_err(|error| error.to_string()))
+            let fetched = timeout(FETCH_TIMEOUT, session.journal(after, of_moves)).await;
+            fetched
+                .map_err(|_| format!("it took longer than {FETCH_TIMEOUT:?}"))
+                .and_then(|text| text.map_err(|error| error.to_string()))
                 .unwrap_or_else(|why| Record::unavailable_line(&node.name, &why).into_bytes())
         });
         let (own, mut journals) =
@@ -148,21 +151,24 @@ impl Journals {
         spawn_blocking(move || journal::merge_by_time(&journals)).await.unwrap_or_default()
     }
 
-    /// The moves of the last day.
+    /// Returns the failovers and switchovers of the last 24 hours.
     pub(crate) async fn moves(&self) -> Arc<Vec<FailoverSummary>> {
         let mut known = self.moves.lock().await;
-        let told = self.own.failover_records();
-        let fresh = |read: &&Read| read.known == told && clock::now().since(read.at) < FRESH;
+        let records = self.own.failover_records();
+        let fresh = |read: &&CachedFailovers| {
+            read.known == records && clock::now().since(read.at) < FAILOVER_CACHE_PERIOD
+        };
         if let Some(read) = known.as_ref().filter(fresh) {
             return Arc::clone(&read.moves);
         }
-        let since = Timestamp::now().checked_sub(DAY).unwrap_or(Timestamp::MIN);
+        let since = Timestamp::now().checked_sub(FAILOVER_HISTORY_PERIOD).unwrap_or(Timestamp::MIN);
         let entries = self.read(since, true).await;
         let moves = spawn_blocking(move || journal::summarize_failovers(&entries))
             .await
             .unwrap_or_default();
         let moves = Arc::new(moves);
-        *known = Some(Read { at: clock::now(), known: told, moves: Arc::clone(&moves) });
+        *known =
+            Some(CachedFailovers { at: clock::now(), known: records, moves: Arc::clone(&moves) });
         moves
     }
 }

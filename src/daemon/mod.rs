@@ -1,58 +1,74 @@
-//! The daemon: builds every part, hands each what it needs, and ends them in order.
+//! The daemon: builds the core and the subsystems, connects them, and shuts them down in order.
 //!
 //! ```text
-//!  main runtime (threads)                        heartbeat thread (current-thread runtime,
-//!    cloud ─┐                                     real-time priority, locked memory)
-//!    checks ─┼── Input ──> bounded queue ──────────> heart: Node::step ──┐
-//!    state ──┘                                        ▲    transport <───┤
-//!    narrator <── Event ── bounded queue <────────────┼──────────────────┤
-//!    cloud    <── CloudCall                           │                  │
-//!    arbiter  <── ArbiterCall                         │                  │
-//!    state    <── Durable (newest only) <─────────────┼──────────────────┘
-//!    admin ── Ask (status, switchover) ───────────────┘
+//!  main runtime (multi-threaded)                     heartbeat thread (real-time priority, locked memory)
+//!    cloud, checks, state, ... ── Input ───────────> ┌────────────┐
+//!    admin_handler ────────────── CoreRequest ─────> │ event_loop │
+//!    event_sink <──────────────── Event ──────────── │            │ <──> transport <──> peers
+//!    cloud, arbiter, hooks, ... <─ calls, commands ─ │ Node::step │
+//!    state <───────────────────── latest state ───── └────────────┘
 //! ```
 //!
-//! `heart` is the loop, `translate` turns the configuration into the settings of each part,
-//! `reload` and `start` do what their names say, `ask` answers the admin interface, `orders` what operators
-//! order there, `live` keeps pages up to date, `journals` reads those of all nodes, `certificates` keeps
-//! those of the links fresh, `balanced` shows what LVS does, `signals` how well the machine is, `identity` finds out which
-//! node this is, `gauges` shows the state to the metrics.
+//! Every queue between the two sides is bounded.
+//!
+//! | Area | Module | Purpose |
+//! | --- | --- | --- |
+//! | Lifecycle | `start` | Startup and shutdown |
+//! | | `identity` | Determines which node this machine is |
+//! | | `startup_checks` | Checks that a configuration can run on this machine |
+//! | | `translate` | Derives this node's settings from the configuration |
+//! | | `subsystems` | Starts, reloads and stops everything on the main runtime |
+//! | | `reload`, `reload_limits` | Unix signals and reloads; the settings that require a restart |
+//! | Heartbeat thread | `heartbeat_thread`, `realtime` | Starts the thread and sets its priority |
+//! | | `event_loop`, `timer` | Runs the core and wakes it at its deadlines |
+//! | | `queues` | Carries the core's outputs to the subsystems |
+//! | Adapters | `providers` | Routes cloud calls to EC2 or to external programs |
+//! | | `certificates`, `listen_watch` | Watch the TLS files and local addresses of the links |
+//! | | `peer_queries` | Answers queries from peers and fetches their manifests |
+//! | | `draining`, `drills`, `host_metrics` | Connect connection draining, drills and host monitoring |
+//! | Admin API | `admin_handler`, `commands` | Handle queries and operator commands |
+//! | | `journals`, `tuning` | Collect the journals and heartbeat statistics of all nodes |
+//! | | `status_feed`, `lvs_status` | Live status updates; the state of LVS |
+//! | | `admin_overload` | Raises an alarm when the read-only port is over its connection limit |
+//! | Telemetry | `event_sink`, `repeat_filter` | Record the core's events and limit repeated ones |
+//! | | `observers`, `gauges` | Record the activity of subsystems and the daemon's state |
 
-mod addresses;
-mod alarm;
-mod ask;
-mod balanced;
+mod admin_handler;
+mod admin_overload;
 mod certificates;
-mod crowding;
+mod commands;
+mod draining;
 mod drills;
+mod event_loop;
+mod event_sink;
 mod gauges;
-mod heart;
+mod heartbeat_thread;
+mod host_metrics;
 mod identity;
 mod journals;
-mod live;
-mod manifests;
-mod narrator;
+mod listen_watch;
+mod lvs_status;
 mod observers;
-mod orders;
+mod peer_queries;
 pub(crate) mod providers;
 mod queues;
 mod realtime;
 mod reload;
-mod repeats;
-mod seamless;
-mod signals;
+mod reload_limits;
+mod repeat_filter;
 mod start;
+mod startup_checks;
+mod status_feed;
 mod subsystems;
-mod thread;
+mod timer;
 mod translate;
 mod tuning;
-mod verdict;
 
 pub(crate) use certificates::Certificates;
-pub(crate) use identity::{Identified, identify};
+pub(crate) use identity::{NodeIdentity, identify};
 pub(crate) use start::read_keys;
-pub use start::{Protocol, RunError, RunOptions, run};
+pub use start::{ProtocolVersion, RunError, RunOptions, run};
+pub(crate) use startup_checks::{check_startable, machine_problems};
 pub(crate) use translate::arbiter as arbiter_settings;
 pub(crate) use translate::cloud as cloud_settings;
 pub(crate) use translate::links as link_settings;
-pub(crate) use verdict::{machine_problems, startable};

@@ -1,4 +1,4 @@
-//! What edges tell of themselves, on its way to metrics and journal.
+//! Observers that record the activity of links, API calls and hooks in the metrics, traces and journal.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,32 +13,32 @@ use vipward_core::{BootId, NodeId};
 use vipward_host::hooks::{self, Finished, Outcome};
 use vipward_transport::{self as transport, Keys, Rejection, Stats};
 
-use super::identity::Identified;
+use super::identity::NodeIdentity;
 use super::start::RunOptions;
 use super::translate;
 
-/// Links: their counters, told to the metrics.
+/// Creates the link statistics, and connects them to the metrics.
 pub(super) fn stats(
-    identified: &Identified,
+    identified: &NodeIdentity,
     boot: BootId,
     keys: &Keys,
     options: &RunOptions,
     telemetry: &Telemetry,
     names: &watch::Sender<Arc<Names>>,
 ) -> Arc<Stats> {
-    let Identified { config, me, .. } = identified;
+    let NodeIdentity { config, me, .. } = identified;
     let links = translate::links(config, *me, boot, keys.clone(), &options.listen_links);
-    let told = Told { metrics: telemetry.metrics().clone(), names: names.subscribe() };
-    Arc::new(Stats::new(&links.link_counts(), Some(Arc::new(told))))
+    let observer = LinkObserver { metrics: telemetry.metrics().clone(), names: names.subscribe() };
+    Arc::new(Stats::new(&links.link_counts(), Some(Arc::new(observer))))
 }
 
-/// What the links tell.
-struct Told {
+/// Records link activity in the metrics.
+struct LinkObserver {
     metrics: Metrics,
     names: watch::Receiver<Arc<Names>>,
 }
 
-impl transport::Observer for Told {
+impl transport::Observer for LinkObserver {
     fn round_trip(&self, peer: NodeId, link: vipward_core::LinkId, took: Duration) {
         self.metrics.round_trip(&self.names.borrow(), peer, link, took);
     }
@@ -56,15 +56,15 @@ impl transport::Observer for Told {
     }
 }
 
-/// Calls to the cloud and to the arbiter's storage.
-pub(super) struct Counted {
+/// Records calls to the cloud API and to the arbiter's storage.
+pub(super) struct ApiObserver {
     pub(super) metrics: Metrics,
     pub(super) traces: Traces,
-    /// Told when this machine's way out may have changed.
+    /// The arbiter, whose connections are reset when this machine's outbound address may have changed.
     pub(super) arbiter: Arc<OnceLock<Arbiter>>,
 }
 
-impl cloud::CallObserver for Counted {
+impl cloud::CallObserver for ApiObserver {
     fn call(&self, operation: &'static str, outcome: &'static str, took: Duration) {
         self.metrics.cloud_call(operation, outcome, took);
         if (operation, outcome) == ("AssociateAddress", "ok")
@@ -75,7 +75,7 @@ impl cloud::CallObserver for Counted {
     }
 }
 
-impl arbiter::ArbiterObserver for Counted {
+impl arbiter::ArbiterObserver for ApiObserver {
     fn call(&self, operation: &'static str, outcome: &'static str, took: Duration) {
         self.metrics.cloud_call(operation, outcome, took);
         if outcome != "ok" {
@@ -84,15 +84,15 @@ impl arbiter::ArbiterObserver for Counted {
     }
 }
 
-/// Hooks: what becomes of each command.
-pub(crate) struct HookTold {
+/// Records the result of each hook command.
+pub(crate) struct HookObserver {
     pub(crate) names: watch::Receiver<Arc<Names>>,
     pub(crate) journal: Journal,
     pub(crate) metrics: Metrics,
     pub(crate) traces: Traces,
 }
 
-impl hooks::Observer for HookTold {
+impl hooks::Observer for HookObserver {
     fn finished(&self, finished: &Finished<'_>) {
         let Finished { hook, command, outcome, took, output } = finished;
         let point = hook.point.as_str();

@@ -1,4 +1,4 @@
-//! The clouds that hold the addresses of one configuration: each call goes to the one whose address it is.
+//! Routes each cloud call to the provider that manages the address: EC2 or an external program.
 
 use std::time::Duration;
 
@@ -13,30 +13,30 @@ use vipward_core::{
 };
 
 /// Executes cloud calls with the providers of the configuration.
-pub(crate) type Cloud = CallExecutor<Way>;
+pub(crate) type Cloud = CallExecutor<ProviderSet>;
 
-/// What each cloud needs to know.
+/// The settings of all providers.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
-    /// EC2; `None` where nothing needs it: then neither its region nor credentials are looked for.
+    /// The EC2 settings. `None` if nothing uses EC2, in which case no region or credentials are looked up.
     pub(crate) ec2: Option<ec2::Settings>,
-    /// What programs move.
+    /// The settings for addresses that external programs move.
     pub(crate) programs: command::Settings,
 }
 
-/// The ways to all of them. Cheap to clone.
+/// The address providers of one configuration. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Way {
+pub(crate) struct ProviderSet {
     ec2: Option<Ec2>,
     programs: CommandProvider,
 }
 
-impl Way {
-    /// Starts the ways that are needed, and waits for none.
+impl ProviderSet {
+    /// Starts the providers that are needed, without waiting for them to become ready.
     ///
     /// # Errors
     ///
-    /// [`CloudStartError`] where the settings cannot work whatever the cloud does.
+    /// [`CloudStartError`] if the settings cannot work, regardless of the state of the cloud.
     pub(crate) async fn connect(settings: Settings) -> Result<Self, CloudStartError> {
         let ec2 = match settings.ec2 {
             Some(settings) => Some(Ec2::connect(settings).await?),
@@ -45,13 +45,13 @@ impl Way {
         Ok(Self { ec2, programs: CommandProvider::new(settings.programs) })
     }
 
-    /// EC2, if anything needs it; what only that cloud has is asked there.
+    /// Returns the EC2 provider, if there is one, for operations that only EC2 has.
     #[must_use]
     pub(crate) fn ec2(&self) -> Option<&Ec2> {
         self.ec2.as_ref()
     }
 
-    /// Takes over what a reload of the configuration changed.
+    /// Applies the settings of a reloaded configuration.
     pub(crate) fn reload(&self, settings: Settings) {
         if let (Some(ec2), Some(settings)) = (&self.ec2, settings.ec2) {
             ec2.reload(settings.cluster);
@@ -59,40 +59,41 @@ impl Way {
         self.programs.reload(settings.programs);
     }
 
-    /// The MAC address of this node's network interface in EC2: `None` until it is known.
+    /// Watches the MAC address of this node's ENI, which is `None` until it is known.
     #[must_use]
     pub(crate) fn own_mac(&self) -> watch::Receiver<Option<Mac>> {
         // Without a sender it stays so.
         self.ec2.as_ref().map_or_else(|| watch::channel(None).1, Ec2::own_mac)
     }
 
-    /// What stands in the way of a takeover, each address tried: for a node that is asked once.
-    pub(crate) async fn whole_preflight(&self) -> Vec<String> {
-        together(self.ec2.as_ref().map(Ec2::full_preflight), self.programs.preflight()).await
+    /// Runs the preflight check on every address, and returns the problems that would prevent a failover. Meant for
+    /// one-off checks.
+    pub(crate) async fn full_preflight(&self) -> Vec<String> {
+        join_messages(self.ec2.as_ref().map(Ec2::full_preflight), self.programs.preflight()).await
     }
 
-    /// A line for each thing found.
+    /// Returns one line for each resource that the providers discover.
     pub(crate) async fn discover(&self) -> Vec<String> {
-        together(self.ec2.as_ref().map(Ec2::discover), self.programs.discover()).await
+        join_messages(self.ec2.as_ref().map(Ec2::discover), self.programs.discover()).await
     }
 }
 
-/// What EC2 says, if there is a way to it, and what the programs say.
-async fn together(
+/// Runs both futures concurrently and concatenates their messages.
+async fn join_messages(
     ec2: Option<impl Future<Output = Vec<String>>>,
     programs: impl Future<Output = Vec<String>>,
 ) -> Vec<String> {
-    let (said, more) = tokio::join!(OptionFuture::from(ec2), programs);
-    let mut all = said.unwrap_or_default();
-    all.extend(more);
+    let (from_ec2, from_programs) = tokio::join!(OptionFuture::from(ec2), programs);
+    let mut all = from_ec2.unwrap_or_default();
+    all.extend(from_programs);
     all
 }
 
-fn nobody<T>() -> ProviderResponse<T> {
+fn no_provider<T>() -> ProviderResponse<T> {
     CallOutcome::Error { what: "no cloud of the configuration has such an address".into() }.into()
 }
 
-impl AddressProvider for Way {
+impl AddressProvider for ProviderSet {
     async fn wait_ready(&self, at_most: Duration) -> bool {
         match &self.ec2 {
             Some(ec2) => ec2.wait_ready(at_most).await,
@@ -118,7 +119,7 @@ impl AddressProvider for Way {
         match (kind, &self.ec2) {
             (AddressKind::Command { .. }, _) => self.programs.observe(group, kind, addresses).await,
             (_, Some(ec2)) => ec2.observe(group, kind, addresses).await,
-            (_, None) => nobody(),
+            (_, None) => no_provider(),
         }
     }
 
@@ -134,7 +135,7 @@ impl AddressProvider for Way {
                 self.programs.claim(group, address, only, fence).await
             }
             Some(ec2) => ec2.claim(group, address, only, fence).await,
-            None => nobody(),
+            None => no_provider(),
         }
     }
 
@@ -150,11 +151,11 @@ impl AddressProvider for Way {
                 self.programs.release(group, address, held, fence).await
             }
             Some(ec2) => ec2.release(group, address, held, fence).await,
-            None => nobody(),
+            None => no_provider(),
         }
     }
 
     async fn preflight(&self) -> Vec<String> {
-        together(self.ec2.as_ref().map(Ec2::preflight), self.programs.preflight()).await
+        join_messages(self.ec2.as_ref().map(Ec2::preflight), self.programs.preflight()).await
     }
 }

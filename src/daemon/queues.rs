@@ -7,7 +7,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use vipward_core::{ArbiterCall, GroupId, Hook, PersistentState};
 use vipward_host::{consistency, kernel};
 
-use super::heart::Happened;
+use super::event_loop::TimedEvent;
 
 /// One call for each address of the largest configuration, and the reads.
 const CLOUD_CALL_CAPACITY: usize = 2048;
@@ -32,7 +32,7 @@ pub(super) struct OutputSenders {
     pub(super) hooks: mpsc::Sender<Hook>,
     pub(super) consistency: mpsc::Sender<consistency::Order>,
     pub(super) persist: watch::Sender<Option<PersistentState>>,
-    pub(super) events: mpsc::Sender<Happened>,
+    pub(super) events: mpsc::Sender<TimedEvent>,
     /// The number of events dropped because their queue was full.
     pub(super) events_lost: Arc<AtomicU64>,
 }
@@ -48,7 +48,7 @@ pub(super) struct OutputReceivers {
     pub(super) hooks: mpsc::Receiver<Hook>,
     pub(super) consistency: mpsc::Receiver<consistency::Order>,
     pub(super) persist: watch::Receiver<Option<PersistentState>>,
-    pub(super) events: mpsc::Receiver<Happened>,
+    pub(super) events: mpsc::Receiver<TimedEvent>,
     pub(super) events_lost: Arc<AtomicU64>,
 }
 

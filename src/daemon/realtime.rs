@@ -1,7 +1,7 @@
-//! Real-time priority and locked memory for the heartbeat thread, where permitted.
+//! Requests real-time priority and locked memory for the heartbeat thread.
 //!
-//! A busy machine must not look dead: without these, a heartbeat waits its turn behind whatever
-//! else the machine does, and may wait for a page to be read from disk.
+//! A busy machine must not appear to have failed. Without these, a heartbeat can be delayed by other processes, or by a
+//! page that has to be read from disk.
 
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
@@ -13,19 +13,19 @@ use thread_priority::{
 /// Low among real-time priorities: above everything ordinary, below the kernel's own threads.
 const PRIORITY: u8 = 10;
 
-/// What was permitted, in words for the log.
+/// The result of [`request`], for the log.
 #[derive(Clone, Debug)]
-pub(super) struct Permitted {
+pub(super) struct RealtimeStatus {
     /// Whether the calling thread has real-time priority, or why not.
     pub(super) priority: Result<(), String>,
     /// Whether memory is locked, or why not.
     pub(super) memory: Result<(), String>,
 }
 
-/// Asks for both, for the calling thread and the process.
+/// Requests real-time priority for the calling thread, and locks the memory of the process.
 #[must_use]
-pub(super) fn request() -> Permitted {
-    Permitted { priority: priority(), memory: memory() }
+pub(super) fn request() -> RealtimeStatus {
+    RealtimeStatus { priority: priority(), memory: memory() }
 }
 
 fn priority() -> Result<(), String> {

@@ -1,4 +1,5 @@
-//! Signals: SIGTERM and SIGINT stop, SIGHUP reads the configuration again.
+//! Handles Unix signals: SIGTERM and SIGINT stop the daemon, and SIGHUP reloads the configuration. Also notifies
+//! systemd and its watchdog.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,37 +15,38 @@ use vipward_config as config;
 use vipward_core::{Input, OnStop, ProblemSource};
 use vipward_transport as transport;
 
-use super::ask::Runtime;
-use super::certificates::Reloaded;
-use super::identity::{Identified, identify_in};
+use super::admin_handler::AdminHandler;
+use super::certificates::PendingCertificates;
+use super::identity::{NodeIdentity, identify_in};
+use super::reload_limits::restart_only_changes;
 use super::start::{Daemon, RunError, read_keys};
+use super::startup_checks::machine_problems;
 use super::subsystems::Subsystems;
 use super::translate;
-use super::verdict::machine_problems;
 
-/// How often a file that was refused is looked at again.
-const LOOK: Duration = Duration::from_secs(10);
+/// How often the configuration file is read again after a rejected reload.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a reload changes.
-struct Reloads<'a> {
+/// The state that a reload reads and changes.
+struct Reloader<'a> {
     daemon: &'a mut Daemon,
     subsystems: &'a mut Subsystems,
     /// The text of the file that runs.
     running: Option<Vec<u8>>,
     /// What was refused since, if anything.
-    refused: Option<Refused>,
+    refused: Option<RejectionCause>,
 }
 
-/// What was wrong with a reload.
+/// The cause of a rejected reload.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Refused {
-    /// The file: it is well when the one that runs is back.
+enum RejectionCause {
+    /// The configuration file. The problem clears when the file matches the active configuration again.
     File,
-    /// Something else that it names, such as the key: only a reload shows that it is mended.
+    /// Something that the file refers to, such as the key file. Only a successful reload clears the problem.
     Other,
 }
 
-/// Listens to a signal from now on.
+/// Installs a handler for a Unix signal. Logs an error and returns `None` on failure.
 pub(crate) fn listen(kind: SignalKind) -> Option<Signal> {
     match signal(kind) {
         Ok(signal) => Some(signal),
@@ -55,29 +57,29 @@ pub(crate) fn listen(kind: SignalKind) -> Option<Signal> {
     }
 }
 
-/// Obeys signals until the heart has stopped.
-pub(super) async fn obey_signals(
+/// Handles signals until the event loop has stopped.
+pub(super) async fn handle_signals(
     daemon: &mut Daemon,
     subsystems: &mut Subsystems,
     mut hangup: Option<Signal>,
     mut ended: oneshot::Receiver<()>,
 ) {
-    let mut reloads = Reloads { daemon, subsystems, running: None, refused: None };
+    let mut reloader = Reloader { daemon, subsystems, running: None, refused: None };
     let mut term = listen(SignalKind::terminate());
     let mut interrupt = listen(SignalKind::interrupt());
-    tell_systemd(&[sd_notify::NotifyState::Ready]);
-    reloads.running = reloads.text().await;
-    let mut pace = tokio::time::interval(LOOK);
+    notify_systemd(&[sd_notify::NotifyState::Ready]);
+    reloader.running = reloader.text().await;
+    let mut pace = tokio::time::interval(RECHECK_INTERVAL);
     // A task of its own: a reload reads files, and their disk may hang.
     let _watchdog =
-        AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&reloads.subsystems.runtime))));
+        AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&reloader.subsystems.handler))));
     loop {
         tokio::select! {
             _ = &mut ended => return,
-            () = arrived(&mut term) => reloads.stop().await,
-            () = arrived(&mut interrupt) => reloads.stop().await,
-            () = arrived(&mut hangup) => reloads.reload().await,
-            _ = pace.tick() => reloads.look().await,
+            () = arrived(&mut term) => reloader.stop().await,
+            () = arrived(&mut interrupt) => reloader.stop().await,
+            () = arrived(&mut hangup) => reloader.reload().await,
+            _ = pace.tick() => reloader.recheck().await,
         }
     }
 }
@@ -92,19 +94,19 @@ async fn arrived(signal: &mut Option<Signal>) {
 }
 
 /// Tells systemd's watchdog that the core answers: a stuck loop is what it is for.
-async fn watch(runtime: Arc<Runtime>) {
+async fn watch(handler: Arc<AdminHandler>) {
     let every = sd_notify::watchdog_enabled().filter(|every| !every.is_zero());
     let Some(every) = every else { return };
     let mut pace = tokio::time::interval(every / 3);
     loop {
         pace.tick().await;
-        if runtime.is_alive().await {
-            tell_systemd(&[sd_notify::NotifyState::Watchdog]);
+        if handler.is_alive().await {
+            notify_systemd(&[sd_notify::NotifyState::Watchdog]);
         }
     }
 }
 
-fn tell_systemd(state: &[sd_notify::NotifyState<'_>]) {
+fn notify_systemd(state: &[sd_notify::NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::debug!(%error, "systemd cannot be told");
     }
@@ -115,22 +117,22 @@ async fn from_disk<T: Send + 'static>(
     what: &str,
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, String> {
-    const PATIENCE: Duration = Duration::from_secs(5);
-    match timeout(PATIENCE, spawn_blocking(read)).await {
+    const DISK_READ_TIMEOUT: Duration = Duration::from_secs(5);
+    match timeout(DISK_READ_TIMEOUT, spawn_blocking(read)).await {
         Ok(Ok(read)) => Ok(read),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => {
-            Err(format!("{what} could not be read within {PATIENCE:?}: does its disk answer?"))
-        }
+        Err(_) => Err(format!(
+            "{what} could not be read within {DISK_READ_TIMEOUT:?}: does its disk answer?"
+        )),
     }
 }
 
-impl Reloads<'_> {
+impl Reloader<'_> {
     async fn stop(&self) {
         self.daemon.stopping.store(true, Ordering::Relaxed);
         tracing::info!("asked to stop");
-        tell_systemd(&[sd_notify::NotifyState::Stopping]);
-        // The heart may have stopped already: then nobody is left to be told.
+        notify_systemd(&[sd_notify::NotifyState::Stopping]);
+        // The event loop may have stopped already, so send errors are ignored.
         if self.daemon.identified.config.on_stop == OnStop::Hold
             && vipward_sys::systemd::shuts_down().await
         {
@@ -144,12 +146,12 @@ impl Reloads<'_> {
             Ok(()) => {
                 tracing::info!(path = %self.daemon.options.config.display(), "configuration reloaded");
                 self.running = self.text().await;
-                self.tell_refusal(None).await;
+                self.report_rejection(None).await;
             }
             Err(problems) => {
                 let same = self.running.is_some() && self.text().await == self.running;
-                let what = if same { Refused::Other } else { Refused::File };
-                self.tell_refusal(Some((what, &problems))).await;
+                let what = if same { RejectionCause::Other } else { RejectionCause::File };
+                self.report_rejection(Some((what, &problems))).await;
                 for problem in problems.lines() {
                     tracing::error!("reload refused as a whole: {problem}");
                 }
@@ -165,31 +167,31 @@ impl Reloads<'_> {
         from_disk("the configuration", move || std::fs::read(path)).await.ok()?.ok()
     }
 
-    /// Whether the file on disk is again the one that runs, after another was refused.
-    async fn look(&mut self) {
-        if self.refused == Some(Refused::File)
+    /// Clears a rejected reload if the file on disk matches the active configuration again.
+    async fn recheck(&mut self) {
+        if self.refused == Some(RejectionCause::File)
             && self.running.is_some()
             && self.text().await == self.running
         {
-            self.tell_refusal(None).await;
+            self.report_rejection(None).await;
         }
     }
 
-    async fn tell_refusal(&mut self, refused: Option<(Refused, &str)>) {
+    async fn report_rejection(&mut self, refused: Option<(RejectionCause, &str)>) {
         if refused.is_none() && self.refused.is_none() {
             return;
         }
         self.refused = refused.map(|(what, _)| what);
         let problems = refused.map(|(_, problems)| {
-            let said = problems.lines().collect::<Vec<_>>().join("; ");
-            let remedy = match said.contains("restart the daemon") {
+            let reasons = problems.lines().collect::<Vec<_>>().join("; ");
+            let remedy = match reasons.contains("restart the daemon") {
                 true => "or put it back, and `sudo systemctl reload vipward`",
                 false => {
                     "put that right before the daemon restarts, and `sudo systemctl reload vipward`"
                 }
             };
             let path = self.daemon.options.config.display();
-            format!("{path} was refused, and the file of before runs on: {said}; {remedy}")
+            format!("{path} was refused, and the file of before runs on: {reasons}; {remedy}")
         });
         let problems = problems.into_iter().map(Into::into).collect();
         // The daemon may be stopping: then nobody is left to be told.
@@ -219,14 +221,14 @@ impl Reloads<'_> {
         let new = identify_in(config, &self.daemon.options.config, Some(node)).await;
         let new = new.map_err(|error| self.taken_out(error))?;
         let new = new.in_places_of(&self.daemon.identified);
-        let mut refusals = translate::fixed(
+        let mut refusals = restart_only_changes(
             &self.daemon.identified.config,
             &new.config,
             &self.daemon.identified.name,
         );
         let core = translate::core(&new.config, &new.name).map_err(|error| error.to_string())?;
         let core = Arc::new(core);
-        let of_core = self.subsystems.runtime.refusals(Arc::clone(&core)).await;
+        let of_core = self.subsystems.handler.refusals(Arc::clone(&core)).await;
         if new.config.nodes.len() > transport::MAX_NODE_IDS {
             refusals.push("[[nodes]]: too many have come and gone; restart the daemon".into());
         }
@@ -263,9 +265,9 @@ impl Reloads<'_> {
             &self.daemon.options.listen_links,
         );
         let links = transport::Settings { tls: self.daemon.certificates.subscribe(), ..links };
-        let told = self.subsystems.runtime.set_links(links).await
+        let applied = self.subsystems.handler.set_links(links).await
             && self.daemon.context.inputs.send(Input::Reload(core)).await.is_ok();
-        if !told {
+        if !applied {
             return Err("the daemon is stopping".into());
         }
         self.daemon.certificates.replace(certificates);
@@ -277,7 +279,7 @@ impl Reloads<'_> {
         Ok(())
     }
 
-    async fn read_certificates(&self, new: &Identified) -> Result<Reloaded, String> {
+    async fn read_certificates(&self, new: &NodeIdentity) -> Result<PendingCertificates, String> {
         let names = Arc::clone(&self.daemon.names.borrow());
         let in_clear: Vec<_> = self
             .daemon

@@ -1,4 +1,4 @@
-//! From the command line to a running daemon, and back.
+//! Starts the daemon, runs it until it is stopped, and shuts it down.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -25,96 +25,96 @@ use vipward_sys::clock;
 use vipward_transport::{self as transport, BindError, KeyError, Keys, Stats};
 
 use super::certificates::Certificates;
-use super::identity::{Identified, identify_at_start};
-use super::observers::{Counted, stats};
-use super::providers::{Cloud, Way};
+use super::heartbeat_thread::{HeartbeatThread, RunningThread};
+use super::identity::{NodeIdentity, identify_at_start};
+use super::observers::{ApiObserver, stats};
+use super::providers::{Cloud, ProviderSet};
 use super::queues::{self, OutputSenders};
 use super::subsystems::Subsystems;
-use super::thread::{HeartThread, Started};
-use super::{reload, translate, verdict};
+use super::{reload, startup_checks, translate};
 
-/// Inputs that may wait for the core: far more than it ever has.
-const INPUTS: usize = 4096;
-/// How long a thread for work that blocks waits for more: longer than from one look at the machine to the next.
-const THREADS_KEPT: Duration = Duration::from_secs(25);
-/// How long the end waits for what is still to be written.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// The maximum number of inputs queued for the core. Far more than normal operation needs.
+const INPUT_CAPACITY: usize = 4096;
+/// How long an idle blocking thread is kept. Longer than the interval between host metric samples.
+const THREAD_KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(25);
+/// How long each stage of the shutdown waits for pending writes.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What `vipward run` is asked for.
+/// The options of `vipward run`.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
-    /// The configuration file.
+    /// The path of the configuration file.
     pub config: PathBuf,
-    /// This node's name, if not as in the file.
+    /// This node's name. Overrides the name in the configuration file.
     pub node: Option<String>,
-    /// Where to listen instead of the own links, behind a forwarder.
+    /// Addresses to listen on instead of the node's configured links, for use behind a forwarder.
     pub listen_links: Vec<SocketAddr>,
-    /// Speaks as that version, to rehearse an upgrade; its own if absent.
-    pub protocol: Option<Protocol>,
+    /// The protocol version to use, for testing upgrades. Defaults to the version of this build.
+    pub protocol: Option<ProtocolVersion>,
 }
 
-/// A version of what passes between nodes: major, minor.
-pub type Protocol = (u16, u16);
+/// A version of the protocol between nodes: major, minor.
+pub type ProtocolVersion = (u16, u16);
 
-/// Why the daemon does not run. Each is a sentence with the place and the remedy.
+/// The reason why the daemon could not start. Each message names the location of the problem and the fix.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The configuration is invalid: exit code 2.
+    /// The configuration is invalid. The exit code is 2.
     #[error("{0}")]
     Config(#[from] ConfigErrors),
-    /// The node that was named on the command line is not in the file: exit code 2.
+    /// The node given on the command line is not in the file, or the file yields unusable settings. The exit code is 2.
     #[error("{0}")]
     Usage(String),
-    /// This machine lacks something; a line each.
+    /// This machine does not meet a requirement. The message has one line per problem.
     #[error("{0}")]
     Machine(String),
-    /// The keys.
+    /// The cluster key file is invalid.
     #[error("{path}: {source}", path = path.display())]
     Keys {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// What is wrong.
+        /// The problem with its contents.
         source: KeyError,
     },
-    /// The state directory.
+    /// The state directory cannot be used.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The links.
+    /// The links cannot listen on their addresses.
     #[error(transparent)]
     Links(#[from] BindError),
-    /// The cloud.
+    /// A cloud provider cannot be started.
     #[error(transparent)]
     Cloud(#[from] CloudStartError),
-    /// The kernel cannot answer for announced addresses as it must.
+    /// The kernel cannot be set up to answer for layer 2 VIPs as required.
     #[error("error: {0}")]
     Permits(#[from] NoPermits),
-    /// Logs and metrics.
+    /// Logging or metrics cannot be set up.
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
-    /// The admin interface.
+    /// The admin API cannot be started.
     #[error(transparent)]
     Admin(#[from] api::AdminError),
-    /// The system.
+    /// An operating system call failed.
     #[error("cannot {what}: {source}")]
     System {
-        /// What was tried.
+        /// The operation that failed, as a verb phrase.
         what: &'static str,
-        /// Why not.
+        /// The underlying error.
         source: std::io::Error,
     },
 }
 
-/// Runs the daemon until it is asked to stop.
+/// Runs the daemon until it receives a signal to stop.
 ///
 /// # Errors
 ///
-/// [`RunError`] if it could not start; once it runs, nothing from outside ends it.
+/// [`RunError`] if the daemon cannot start. After startup, no external failure stops it.
 pub fn run(options: &RunOptions) -> Result<(), RunError> {
     let notifier = Notifier::open(); // Before any socket.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("vipward")
-        .thread_keep_alive(THREADS_KEPT)
+        .thread_keep_alive(THREAD_KEEP_ALIVE_PERIOD)
         .enable_all()
         .build()
         .map_err(|source| RunError::System { what: "start a thread", source })?;
@@ -133,7 +133,7 @@ pub fn run(options: &RunOptions) -> Result<(), RunError> {
 pub(super) struct Daemon {
     pub(super) options: RunOptions,
     /// The active configuration.
-    pub(super) identified: Identified,
+    pub(super) identified: NodeIdentity,
     pub(super) boot: BootId,
     pub(super) context: Context,
     pub(super) names: watch::Sender<Arc<Names>>,
@@ -153,11 +153,11 @@ impl Daemon {
     async fn run(options: &RunOptions, notifier: Notifier) -> Result<(), RunError> {
         let hangup = reload::listen(SignalKind::hangup()); // It would end a process that does not.
         let identified = identify_at_start(options).await?;
-        let Identified { config, name, me } = &identified;
+        let NodeIdentity { config, name, me } = &identified;
         for warning in &config.warnings {
             let _ = writeln!(std::io::stderr(), "warning: {warning}"); // Nobody may be there.
         }
-        let problems = verdict::machine_problems(config);
+        let problems = startup_checks::machine_problems(config);
         if !problems.is_empty() {
             let lines: Vec<String> = problems.iter().map(|it| format!("error: {it}")).collect();
             return Err(RunError::Machine(lines.join("\n")));
@@ -180,16 +180,17 @@ impl Daemon {
         if let Some(foreign) = &loaded.foreign {
             tracing::warn!("{foreign}");
         }
-        let told = Arc::new(OnceLock::new());
+        let arbiter_cell = Arc::new(OnceLock::new());
         let (metrics, traces) = (telemetry.metrics().clone(), telemetry.traces().clone());
-        let counted = Arc::new(Counted { metrics, traces, arbiter: Arc::clone(&told) });
-        let way = Way::connect(translate::cloud(config, *me)).await?;
-        let cloud = Cloud::new(way, Arc::clone(&counted) as _);
+        let observer =
+            Arc::new(ApiObserver { metrics, traces, arbiter: Arc::clone(&arbiter_cell) });
+        let providers = ProviderSet::connect(translate::cloud(config, *me)).await?;
+        let cloud = Cloud::new(providers, Arc::clone(&observer) as _);
         let arbiter = translate::arbiter(config, name)
             .zip(cloud.provider().ec2())
-            .map(|(settings, ec2)| Arbiter::connect(settings, ec2.sdk_config(), counted))
-            .map(|arbiter| told.get_or_init(|| arbiter).clone());
-        let (inputs, core_inputs) = mpsc::channel(INPUTS);
+            .map(|(settings, ec2)| Arbiter::connect(settings, ec2.sdk_config(), observer))
+            .map(|arbiter| arbiter_cell.get_or_init(|| arbiter).clone());
+        let (inputs, core_inputs) = mpsc::channel(INPUT_CAPACITY);
         let is_lost = loaded.durable.is_none() && loaded.foreign.is_none();
         if loaded.maintenance || is_lost && journal::ends_in_maintenance(&config.state.directory) {
             // As if the operator said it again: it is not to lead because a file was lost.
@@ -218,8 +219,8 @@ impl Daemon {
         let mut subsystems =
             Subsystems::spawn(&daemon, core.links, outputs, store, notifier).await?;
         tracing::info!(node = %daemon.identified.name, %boot, version = crate::VERSION, "running");
-        reload::obey_signals(&mut daemon, &mut subsystems, hangup, core.end).await;
-        subsystems.shutdown(&daemon.context, LAST_WORDS).await;
+        reload::handle_signals(&mut daemon, &mut subsystems, hangup, core.end).await;
+        subsystems.shutdown(&daemon.context, SHUTDOWN_TIMEOUT).await;
         daemon.flush().await;
         Ok(())
     }
@@ -231,14 +232,14 @@ impl Daemon {
         durable: Option<PersistentState>,
         inputs: mpsc::Receiver<Input>,
         queues: OutputSenders,
-    ) -> Result<Started, RunError> {
-        let Identified { config, name, me } = &self.identified;
+    ) -> Result<RunningThread, RunError> {
+        let NodeIdentity { config, name, me } = &self.identified;
         let core =
             translate::core(config, name).map_err(|e| RunError::Machine(format!("error: {e}")))?;
         let links = translate::links(config, *me, self.boot, keys, &self.options.listen_links);
         let version = self.options.protocol.unwrap_or(links.version);
         let seed = u64::from_le_bytes(random()?);
-        let thread = HeartThread {
+        let thread = HeartbeatThread {
             node: Node::new(Arc::new(core), self.boot, seed, durable, clock::now()),
             links: transport::Settings { version, tls: self.certificates.subscribe(), ..links },
             inputs: self.context.inputs.clone(),
@@ -255,10 +256,10 @@ impl Daemon {
         self.journal.write(Record::stopped("asked to"));
         let (journal, telemetry) = (self.journal, self.telemetry);
         let last = tokio::task::spawn_blocking(move || {
-            journal.flush(LAST_WORDS);
-            telemetry.shutdown(LAST_WORDS);
+            journal.flush(SHUTDOWN_TIMEOUT);
+            telemetry.shutdown(SHUTDOWN_TIMEOUT);
         });
-        let _ = tokio::time::timeout(LAST_WORDS * 2, last).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT * 2, last).await;
     }
 }
 

@@ -16,15 +16,15 @@ use vipward_host::{
 use vipward_manifest::Notifier;
 use vipward_sys::clock;
 
-use super::ask::{self, Runtime};
-use super::crowding::Crowding;
+use super::admin_handler::{self, AdminHandler};
+use super::admin_overload::OverloadMonitor;
 use super::gauges::Gauges;
+use super::heartbeat_thread::CoreLinks;
 use super::journals::Journals;
-use super::observers::HookTold;
+use super::observers::HookObserver;
 use super::queues::OutputReceivers;
 use super::start::{Daemon, RunError};
-use super::thread::CoreLinks;
-use super::{addresses, drills, manifests, narrator, seamless as draining, signals};
+use super::{draining, drills, event_sink, host_metrics, listen_watch, peer_queries};
 use crate::drill::{self, Archive};
 
 /// How long the first cloud call waits for the node's IDs and credentials.
@@ -32,16 +32,16 @@ const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The handles of the subsystems that a reload or the shutdown concerns.
 pub(super) struct Subsystems {
-    pub(super) runtime: Arc<Runtime>,
+    pub(super) handler: Arc<AdminHandler>,
     checks: checks::Handle,
-    consistency: consistency::Handle<manifests::OverLinks>,
+    consistency: consistency::Handle<peer_queries::LinkPeers>,
     drills: drill::ObserverHandle,
     hooks: hooks::Handle,
     lvs: lvs::Handle,
     /// Whether EC2's scheduled events are acted on.
     notices: watch::Sender<bool>,
     prevention: prevention::Handle,
-    seamless: seamless::Handle<draining::OverLinks>,
+    seamless: seamless::Handle<draining::DaemonDrainContext>,
 }
 
 impl Subsystems {
@@ -63,9 +63,9 @@ impl Subsystems {
         spawn_link_watchers(daemon);
         kernel::spawn(context, config, daemon.cloud.provider().own_mac(), outputs.kernel);
         let checks = checks::spawn(context, config, outputs.run_checks);
-        let peers = manifests::OverLinks(fetcher.clone());
+        let peers = peer_queries::LinkPeers(fetcher.clone());
         let consistency = consistency::spawn(context, config, peers, notifier, outputs.consistency);
-        let observer = HookTold {
+        let observer = HookObserver {
             names: names.subscribe(),
             journal: journal.clone(),
             metrics: metrics.clone(),
@@ -75,14 +75,14 @@ impl Subsystems {
         let lvs = lvs::spawn(context, config);
         let (prevention, notices) = spawn_prevention(daemon);
         let (drills, drill_events) = spawn_drills(daemon);
-        context.tasks.spawn(narrator::narrate(
+        context.tasks.spawn(event_sink::run(
             outputs.events,
             names.subscribe(),
             journal.clone(),
             (metrics.clone(), traces.clone()),
             checks.reasons(),
             outputs.events_lost,
-            drills::Drills {
+            drills::DrillTracker {
                 events: drill_events,
                 journal: journal.clone(),
                 metrics: metrics.clone(),
@@ -91,8 +91,8 @@ impl Subsystems {
         ));
 
         let (drain_updates, drain_view) = watch::channel(seamless::View::default());
-        let runtime = Arc::new(Runtime {
-            heart: asks,
+        let handler = Arc::new(AdminHandler {
+            core: asks,
             names: names.subscribe(),
             stats: Arc::clone(stats),
             cloud: daemon.cloud.clone(),
@@ -101,38 +101,41 @@ impl Subsystems {
             journals: Journals::new(journal.clone(), fetcher.clone(), names.subscribe()),
             consistency: consistency.checker.clone(),
             lvs: lvs.view.clone(),
-            signals: signals::Signals { view: prevention.view.clone(), fetcher: fetcher.clone() },
+            signals: host_metrics::HostMetrics {
+                view: prevention.view.clone(),
+                fetcher: fetcher.clone(),
+            },
             drills: Archive::of(&config.state.directory),
             member: config.is_candidate(context.me),
-            kept: drain_view,
+            draining: drain_view,
             preflight_at: Mutex::default(),
         });
-        let drain_context = draining::OverLinks {
-            runtime: Arc::clone(&runtime),
+        let drain_context = draining::DaemonDrainContext {
+            handler: Arc::clone(&handler),
             fetcher,
             turned: outputs.state_changed,
             stops: Arc::clone(&daemon.stopping),
         };
         let seamless = seamless::spawn(context, config, drain_context, drain_updates);
-        let (drain_queries, drain_queries_rx) = mpsc::channel(draining::QUESTIONS);
+        let (drain_queries, drain_queries_rx) = mpsc::channel(draining::QUERY_CAPACITY);
         let coordinator = Arc::clone(&seamless.coordinator);
-        context.spawn(draining::obey(
+        context.spawn(draining::run(
             coordinator,
             outputs.seamless,
             drain_queries_rx,
             inputs.clone(),
         ));
-        let sources = manifests::Told {
+        let sources = peer_queries::QuerySources {
             seamless: drain_queries,
-            journals: Arc::clone(&runtime.journals),
+            journals: Arc::clone(&handler.journals),
             signals: prevention.view.clone(),
             stats: Arc::clone(stats),
             names: names.subscribe(),
         };
-        context.spawn(manifests::serve(consistency.checker.clone(), sources, requests));
-        spawn_admin(daemon, &runtime).await?;
-        spawn_preflight(daemon, &runtime);
-        Ok(Self { runtime, checks, consistency, drills, hooks, lvs, notices, prevention, seamless })
+        context.spawn(peer_queries::serve(consistency.checker.clone(), sources, requests));
+        spawn_admin(daemon, &handler).await?;
+        spawn_preflight(daemon, &handler);
+        Ok(Self { handler, checks, consistency, drills, hooks, lvs, notices, prevention, seamless })
     }
 
     pub(super) fn reload(&mut self, config: &Config) {
@@ -183,20 +186,22 @@ fn spawn_link_watchers(daemon: &Daemon) {
         daemon.telemetry.metrics().clone(),
     ));
     if daemon.options.listen_links.is_empty() {
-        context.spawn(addresses::watch(daemon.identified.clone(), context.inputs.clone()));
+        context.spawn(listen_watch::watch(daemon.identified.clone(), context.inputs.clone()));
     }
 }
 
 /// Monitors the host's signals and EC2's scheduled events. The sender turns the latter on and off.
 fn spawn_prevention(daemon: &Daemon) -> (prevention::Handle, watch::Sender<bool>) {
     let (context, config) = (&daemon.context, &daemon.identified.config);
-    let heartbeats =
-        signals::Counted { stats: Arc::clone(&daemon.stats), names: daemon.names.subscribe() };
-    let observer = signals::Told(daemon.journal.clone());
+    let heartbeats = host_metrics::HeartbeatCounts {
+        stats: Arc::clone(&daemon.stats),
+        names: daemon.names.subscribe(),
+    };
+    let observer = host_metrics::SignalRecorder(daemon.journal.clone());
     let handle = prevention::spawn(context, config, Arc::new(heartbeats), Arc::new(observer));
     let (notices, enabled) = watch::channel(config.prevention.notices);
     if let Some(ec2) = daemon.cloud.provider().ec2().cloned() {
-        context.spawn(signals::heed_notices(ec2, enabled, context.inputs.clone()));
+        context.spawn(host_metrics::watch_notices(ec2, enabled, context.inputs.clone()));
     }
     (handle, notices)
 }
@@ -204,27 +209,27 @@ fn spawn_prevention(daemon: &Daemon) -> (prevention::Handle, watch::Sender<bool>
 /// Starts the drill observer. The sender takes the core's drill events.
 fn spawn_drills(daemon: &Daemon) -> (drill::ObserverHandle, mpsc::Sender<EventKind>) {
     let config = &daemon.identified.config;
-    let (events, events_rx) = mpsc::channel(drills::EVENTS);
-    let observer = Arc::new(drills::Told(daemon.journal.clone()));
+    let (events, events_rx) = mpsc::channel(drills::EVENT_CAPACITY);
+    let observer = Arc::new(drills::MeasurementRecorder(daemon.journal.clone()));
     let archive = Archive::of(&config.state.directory);
     let metrics = daemon.telemetry.metrics().clone();
     // Detached, so that a hung disk delays nothing else.
-    drop(tokio::task::spawn_blocking(move || drills::recall(&archive, &metrics)));
+    drop(tokio::task::spawn_blocking(move || drills::restore_metrics(&archive, &metrics)));
     (drill::spawn_observer(&daemon.context, config, events_rx, observer), events)
 }
 
-fn spawn_preflight(daemon: &Daemon, runtime: &Arc<Runtime>) {
+fn spawn_preflight(daemon: &Daemon, handler: &Arc<AdminHandler>) {
     let Daemon { context, cloud, .. } = daemon;
-    if !runtime.member {
-        runtime.preflight_ended(); // A witness makes no cloud calls.
+    if !handler.member {
+        handler.preflight_ended(); // A witness makes no cloud calls.
         return;
     }
     // Each result is timestamped for the status on its way to the core.
     let (results, mut results_rx) = mpsc::channel(1);
-    let (inputs, runtime) = (context.inputs.clone(), Arc::clone(runtime));
+    let (inputs, handler) = (context.inputs.clone(), Arc::clone(handler));
     context.spawn(async move {
         while let Some(input) = results_rx.recv().await {
-            runtime.preflight_ended();
+            handler.preflight_ended();
             if inputs.send(input).await.is_err() {
                 return;
             }
@@ -236,12 +241,13 @@ fn spawn_preflight(daemon: &Daemon, runtime: &Arc<Runtime>) {
     }
 }
 
-async fn spawn_admin(daemon: &Daemon, runtime: &Arc<Runtime>) -> Result<(), RunError> {
+async fn spawn_admin(daemon: &Daemon, handler: &Arc<AdminHandler>) -> Result<(), RunError> {
     let (context, config) = (&daemon.context, &daemon.identified.config.admin);
     let metrics = daemon.telemetry.metrics().clone();
-    let gauges = Gauges::new(Arc::clone(runtime), metrics.clone());
+    let gauges = Gauges::new(Arc::clone(handler), metrics.clone());
     context.spawn(Arc::clone(&gauges).keep_fresh(daemon.telemetry.has_collector()));
-    let (handle, answers) = ask::handle(Arc::clone(runtime), daemon.journal.clone(), gauges);
+    let (handle, answers) =
+        admin_handler::handle(Arc::clone(handler), daemon.journal.clone(), gauges);
     let socket = api::bind_unix(&config.socket).await?;
     let listener = api::bind_tcp(config.listen).await?;
     context.spawn(answers);
@@ -250,11 +256,11 @@ async fn spawn_admin(daemon: &Daemon, runtime: &Arc<Runtime>) -> Result<(), RunE
     let hostname = vipward_config::hostname();
     let hosts = api::AllowedHosts::new(&[&daemon.identified.name, &hostname], &config.hosts);
     let public = api::public_routes(handle, hosts);
-    let crowding = Crowding::default();
-    context.spawn(crowding.clone().watch(context.inputs.clone()));
+    let overload = OverloadMonitor::default();
+    context.spawn(overload.clone().watch(context.inputs.clone()));
     let crowded = move || {
         metrics.admin_crowded();
-        crowding.note();
+        overload.record_eviction();
     };
     context.tasks.spawn(api::serve_tcp(listener, public, context.stop.clone(), crowded));
     Ok(())

@@ -1,4 +1,4 @@
-//! What the nodes heard of each other, brought together for an advice.
+//! Collects the heartbeat statistics of all nodes and recommends a heartbeat interval.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,35 +14,36 @@ use vipward_core::{LinkId, NodeId, Priority, Status};
 use vipward_transport::Stats;
 use vipward_transport::tuning::{HeartbeatStats, TimingAdvice, TimingOption, advise};
 
-use super::ask::Runtime;
-use super::signals::peers;
+use super::admin_handler::AdminHandler;
+use super::host_metrics::peers;
 
-/// How long a peer may take to tell what it heard.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a peer may take to send its statistics.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// After so long what was heard is worth a word that nobody asked for.
-const LONG_ENOUGH: Duration = Duration::from_secs(3_600);
+/// The minimum observation time before other commands include tuning advice.
+const MIN_OBSERVATION_PERIOD: Duration = Duration::from_secs(3_600);
 
-/// What this node heard, by the peers' names.
+/// Returns this node's heartbeat statistics, by peer name.
 pub(super) fn heard(stats: &Stats, names: &Names) -> BTreeMap<String, HeartbeatStats> {
     peers(names).map(|peer| (names.node(peer).to_owned(), stats.heartbeat_stats(peer))).collect()
 }
 
-impl Runtime {
-    /// What the cluster bears, by what all nodes heard.
+impl AdminHandler {
+    /// Recommends timing settings based on the statistics of all nodes.
     pub(super) async fn tuning(&self) -> Option<TuningDocument> {
         let status = self.status().await?;
         let names = Arc::clone(&self.names.borrow());
         let asked = peers(&names).map(|peer| async move {
             let mut session = self.signals.fetcher.session(peer);
-            let told = timeout(PATIENCE, session.heartbeat_stats()).await.ok().and_then(Result::ok);
-            (peer, told.and_then(|told| serde_json::from_slice(&told).ok()))
+            let fetched =
+                timeout(FETCH_TIMEOUT, session.heartbeat_stats()).await.ok().and_then(Result::ok);
+            (peer, fetched.and_then(|fetched| serde_json::from_slice(&fetched).ok()))
         });
-        let mut told = vec![(names.me, Some(heard(&self.stats, &names)))];
-        told.extend(join_all(asked).await);
+        let mut fetched = vec![(names.me, Some(heard(&self.stats, &names)))];
+        fetched.extend(join_all(asked).await);
         let mut untold = Vec::new();
         let mut all: Vec<(NodeId, String, HeartbeatStats)> = Vec::new();
-        for (node, heard) in told {
+        for (node, heard) in fetched {
             let heard: BTreeMap<String, HeartbeatStats> = heard.unwrap_or_else(|| {
                 untold.push(names.node(node).to_owned());
                 BTreeMap::new()
@@ -67,12 +68,13 @@ impl Runtime {
         })
     }
 
-    /// What this node alone has to say of the interval in force, if that is several times too long or too short.
+    /// Returns a warning if this node's own statistics show that the heartbeat interval is several times too long or
+    /// too short.
     pub(super) fn interval_is_off(&self, status: &Status) -> Option<String> {
         let names = Arc::clone(&self.names.borrow());
         let counts: Vec<HeartbeatStats> = heard(&self.stats, &names).into_values().collect();
         let least = counts.iter().map(|heard| heard.seconds).min()?;
-        if Duration::from_secs(least) < LONG_ENOUGH {
+        if Duration::from_secs(least) < MIN_OBSERVATION_PERIOD {
             return None;
         }
         self.advice(status, &names, &counts).warning()

@@ -1,5 +1,5 @@
-//! The client: open loop, a new connection every 5 ms to whoever the cloud says holds the
-//! address, whatever became of the connections before.
+//! The demo's open-loop client. Every 5 ms it connects to the host that holds the address in the simulated cloud,
+//! regardless of the outcome of earlier requests.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,54 +14,54 @@ use vipward_core::Timestamp;
 use vipward_sim_cloud::Holders;
 use vipward_sys::clock;
 
-/// A new connection so often.
-pub(crate) const PACE: Duration = Duration::from_millis(5);
-/// After this a request is lost.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// The time between requests.
+pub(crate) const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
+/// A request without a response after this time counts as lost.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// One request.
+/// One request and its outcome.
 #[derive(Clone, Debug)]
-pub(crate) struct Shot {
+pub(crate) struct ClientRequest {
     pub(crate) sent: Timestamp,
-    /// When it was answered and by whom; `None`: lost.
+    /// The time of the response and the name of the host that sent it. `None` if the request was lost.
     pub(crate) answered: Option<(Timestamp, Arc<str>)>,
 }
 
-/// A client at work. Dropped: it stops.
+/// A running client. It stops when dropped.
 #[derive(Debug)]
 pub(crate) struct Client {
-    shots: Arc<Mutex<Vec<Shot>>>,
+    history: Arc<Mutex<Vec<ClientRequest>>>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Client {
-    /// Starts shooting at the holder of `allocation`; `services` tells where the service of each
-    /// interface is.
+    /// Starts sending requests to the holder of `allocation`. `services` maps each ENI to the address of its web
+    /// service.
     pub(crate) fn start(
         allocation: String,
         holders: watch::Receiver<Arc<Holders>>,
         services: BTreeMap<String, SocketAddr>,
     ) -> Self {
-        let shots = Arc::new(Mutex::new(Vec::new()));
-        let task = tokio::spawn(shoot(allocation, holders, services, Arc::clone(&shots)));
-        Self { shots, _task: AbortOnDropHandle::new(task) }
+        let history = Arc::new(Mutex::new(Vec::new()));
+        let task = tokio::spawn(send_requests(allocation, holders, services, Arc::clone(&history)));
+        Self { history, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Every request whose end is known, in the order of their sending.
-    pub(crate) fn shots(&self) -> Vec<Shot> {
-        let mut shots = self.shots.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        shots.sort_by_key(|shot| shot.sent);
-        shots
+    /// Returns the completed requests, in the order in which they were sent.
+    pub(crate) fn history(&self) -> Vec<ClientRequest> {
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        history.sort_by_key(|request| request.sent);
+        history
     }
 }
 
-async fn shoot(
+async fn send_requests(
     allocation: String,
     holders: watch::Receiver<Arc<Holders>>,
     services: BTreeMap<String, SocketAddr>,
-    shots: Arc<Mutex<Vec<Shot>>>,
+    history: Arc<Mutex<Vec<ClientRequest>>>,
 ) {
-    let mut pace = tokio::time::interval(PACE);
+    let mut pace = tokio::time::interval(REQUEST_INTERVAL);
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Burst);
     loop {
         pace.tick().await;
@@ -69,16 +69,21 @@ async fn shoot(
             .borrow()
             .get(&allocation)
             .and_then(|holding| services.get(&holding.association.as_ref()?.interface).copied());
-        let shots = Arc::clone(&shots);
+        let history = Arc::clone(&history);
         // Bounded by the patience: fifty are under way at most.
         tokio::spawn(async move {
             let sent = clock::now();
             let answered = match target {
-                Some(target) => tokio::time::timeout(PATIENCE, ask(target)).await.ok().flatten(),
+                Some(target) => {
+                    tokio::time::timeout(REQUEST_TIMEOUT, ask(target)).await.ok().flatten()
+                }
                 None => None,
             };
             let answered = answered.map(|name| (clock::now(), name));
-            shots.lock().unwrap_or_else(PoisonError::into_inner).push(Shot { sent, answered });
+            history
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(ClientRequest { sent, answered });
         });
     }
 }
@@ -93,25 +98,28 @@ async fn ask(target: SocketAddr) -> Option<Arc<str>> {
     (head.starts_with("HTTP/1.1 200") && !name.is_empty()).then(|| name.into())
 }
 
-/// The longest gap between answers served, less the pace, among shots
-/// around `from`.
-pub(crate) fn outage(shots: &[Shot], from: Timestamp) -> Duration {
+/// Returns the longest gap between responses that ends at or after `from`, minus the request interval.
+pub(crate) fn outage(history: &[ClientRequest], from: Timestamp) -> Duration {
     let mut answers: Vec<Timestamp> =
-        shots.iter().filter_map(|shot| shot.answered.as_ref().map(|(at, _)| *at)).collect();
+        history.iter().filter_map(|request| request.answered.as_ref().map(|(at, _)| *at)).collect();
     answers.sort_unstable();
     let gaps = answers.windows(2).filter_map(|pair| match pair {
         [before, after] if *after >= from => Some(after.since(*before)),
         _ => None,
     });
-    gaps.max().unwrap_or_default().saturating_sub(PACE)
+    gaps.max().unwrap_or_default().saturating_sub(REQUEST_INTERVAL)
 }
 
 /// The first answer of `name` to a request sent after `from`.
-pub(crate) fn first_answer(shots: &[Shot], name: &str, from: Timestamp) -> Option<Timestamp> {
-    shots
+pub(crate) fn first_answer(
+    history: &[ClientRequest],
+    name: &str,
+    from: Timestamp,
+) -> Option<Timestamp> {
+    history
         .iter()
-        .filter(|shot| shot.sent >= from)
-        .filter_map(|shot| shot.answered.as_ref())
+        .filter(|request| request.sent >= from)
+        .filter_map(|request| request.answered.as_ref())
         .filter(|(_, by)| by.as_ref() == name)
         .map(|(at, _)| *at)
         .min()

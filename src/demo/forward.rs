@@ -1,5 +1,5 @@
-//! A forwarder in front of one host, for `--fault partition`: what is cut is not refused, it is
-//! silent, as behind a dead switch.
+//! A TCP forwarder in front of one host, for `--fault partition`. Blocked connections hang instead of being refused, as
+//! they would behind a failed switch.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

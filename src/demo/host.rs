@@ -1,6 +1,6 @@
-//! A node of the demo: one process group of the daemon and a small web service.
+//! A host of the demo: a process group that contains the daemon and a small web service.
 //!
-//! Faults come from outside, by signals to the group; the daemon has no code path for them.
+//! Faults are injected by sending signals to the group. The daemon has no code for them.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -12,34 +12,38 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-/// What a host runs.
+/// The settings of one host.
 #[derive(Clone, Debug)]
 pub struct HostSpec {
-    /// The `vipward` binary.
+    /// The path of the `vipward` binary.
     pub program: PathBuf,
+    /// The node name.
     pub name: String,
-    /// Where its web service listens; a witness has none to speak of.
+    /// The address of the web service. A witness's service is unused.
     pub service: SocketAddr,
+    /// The path of the daemon's configuration file.
     pub config: PathBuf,
+    /// The file to which the daemon's stderr is appended.
     pub log: PathBuf,
-    /// Environment of the daemon.
+    /// Additional environment variables for the daemon.
     pub environment: Vec<(String, String)>,
-    /// Where the daemon listens instead of its links, behind a forwarder.
+    /// Addresses that the daemon listens on instead of its configured links, for use behind a forwarder.
     pub listen_links: Vec<SocketAddr>,
 }
 
-/// A running host. Dropped: killed.
+/// A running host. Its processes are killed when it is dropped.
 #[derive(Debug)]
 pub struct Host {
+    /// The settings with which the host was started.
     pub spec: HostSpec,
     service: Child,
     daemon: Child,
-    /// Their numbers may belong to others from there on.
-    buried: bool,
+    /// Whether the processes have been reaped, after which their IDs can be reused.
+    reaped: bool,
 }
 
 impl Host {
-    /// Starts both processes in a group of their own.
+    /// Starts the web service and the daemon in a new process group.
     pub fn start(spec: HostSpec) -> anyhow::Result<Self> {
         let mut service = Command::new(&spec.program)
             .args(["demo-service", "--name", &spec.name, "--listen", &spec.service.to_string()])
@@ -50,7 +54,7 @@ impl Host {
             .spawn()
             .context("cannot start a host's web service")?;
         match Self::start_daemon(&spec, &service) {
-            Ok(daemon) => Ok(Self { spec, service, daemon, buried: false }),
+            Ok(daemon) => Ok(Self { spec, service, daemon, reaped: false }),
             Err(error) => {
                 let _ = service.kill();
                 let _ = service.wait();
@@ -92,36 +96,36 @@ impl Host {
             .with_context(|| format!("cannot signal {}", self.spec.name))
     }
 
-    /// The host's power fails: every process dies at once, its sockets are closed.
+    /// Simulates a crash with SIGKILL: all processes die immediately, and their sockets are closed.
     pub fn crash(&self) -> anyhow::Result<()> {
         self.signal_group(Signal::KILL)
     }
 
-    /// The host stands still, sockets open.
+    /// Suspends all processes with SIGSTOP. Their sockets stay open.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.signal_group(Signal::STOP)
     }
 
-    /// And goes on.
+    /// Resumes the processes after [`Self::freeze`].
     pub fn thaw(&self) -> anyhow::Result<()> {
         self.signal_group(Signal::CONT)
     }
 
-    /// Asks the daemon to stop; the web service goes on.
+    /// Sends SIGTERM to the daemon. The web service keeps running.
     pub fn stop_daemon(&self) -> anyhow::Result<()> {
         let pid = Pid::from_raw(i32::try_from(self.daemon.id())?).context("no process id")?;
         kill_process(pid, Signal::TERM).context("cannot signal the daemon")
     }
 
-    /// Asks the daemon to read its file again.
+    /// Sends SIGHUP to the daemon, which reloads its configuration.
     pub fn reload_daemon(&self) -> anyhow::Result<()> {
         let pid = Pid::from_raw(i32::try_from(self.daemon.id())?).context("no process id")?;
         kill_process(pid, Signal::HUP).context("cannot signal the daemon")
     }
 
-    /// Waits for processes that are dead, or about to be.
-    pub fn bury(&mut self) {
-        if std::mem::replace(&mut self.buried, true) {
+    /// Kills any remaining processes and waits for them.
+    pub fn reap(&mut self) {
+        if std::mem::replace(&mut self.reaped, true) {
             return;
         }
         // It may be gone already; then there is nothing to kill.
@@ -130,13 +134,13 @@ impl Host {
         let _ = self.daemon.wait();
     }
 
-    /// The daemon's process id.
+    /// Returns the daemon's process ID.
     pub fn daemon_pid(&self) -> u32 {
         self.daemon.id()
     }
 
-    /// Whether the daemon has ended by itself, and its last words.
-    pub fn daemon_ended(&mut self) -> Option<String> {
+    /// If the daemon has exited, returns a message with its exit status and last log lines.
+    pub fn daemon_exit_message(&mut self) -> Option<String> {
         let status = self.daemon.try_wait().ok()??;
         let log = std::fs::read_to_string(&self.spec.log).unwrap_or_default();
         let last = log.lines().rev().take(3).collect::<Vec<_>>().join(" | ");
@@ -146,14 +150,14 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
-        self.bury();
+        self.reap();
     }
 }
 
-/// The web service of a host: answers every request with the host's name.
+/// Runs a host's web service, which responds to every request with the host's name.
 ///
-/// Threads and blocking sockets: it is there to be killed and frozen. When its standard input
-/// ends, the demo is gone, and it takes its process group with it.
+/// It uses threads and blocking sockets, because it only exists to be killed and frozen. When its stdin closes, the
+/// demo has exited, so it kills its process group.
 pub fn serve(name: &str, listen: SocketAddr) -> anyhow::Result<()> {
     let listener = TcpListener::bind(listen)
         .with_context(|| format!("the demo's web service cannot listen on {listen}"))?;

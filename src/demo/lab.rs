@@ -1,5 +1,5 @@
-//! The demo's and the benchmark's small world on loopback: hosts, a simulated cloud, a client.
-//! It needs no root, touches no network, and leaves no file behind.
+//! The test cluster of the demo and the benchmark: hosts, a simulated cloud and a client, all on loopback. It needs
+//! neither root nor a network, and leaves no files behind.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -21,10 +21,10 @@ use super::forward::Forwarder;
 use super::host::{Host, HostSpec};
 use super::rejoin;
 
-/// The names of the hosts: two balancers and a witness.
-pub const NAMES: [&str; 3] = ["lb-a", "lb-b", "witness"];
-/// The address that moves.
-pub const ALLOCATION: &str = "eipalloc-0demo";
+/// The host names, by index: two load balancers and a witness.
+pub const HOST_NAMES: [&str; 3] = ["lb-a", "lb-b", "witness"];
+/// The allocation ID of the Elastic IP that fails over.
+pub const ALLOCATION_ID: &str = "eipalloc-0demo";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_STATUS_BYTES: usize = 1 << 20;
 const LINK_PORT: u16 = 7400;
@@ -34,23 +34,24 @@ const SERVICE_PORT: u16 = 8080;
 const INNER_PORT: u16 = 7410;
 const INNER_SERVICE_PORT: u16 = 8081;
 
-/// What the lab is like.
+/// The settings of a [`Lab`].
 #[derive(Clone, Debug)]
 pub struct LabSettings {
-    /// The `vipward` binary that the hosts run.
+    /// The path of the `vipward` binary that the hosts run.
     pub program: PathBuf,
+    /// The heartbeat interval.
     pub heartbeat: Duration,
+    /// The latency of each call to the simulated cloud.
     pub latency: Duration,
-    /// Whether links, services and the cloud are reached through forwarders that can be cut.
+    /// Whether links, services and the cloud are reached through forwarders. [`Lab::partition`] requires this.
     pub forwarded: bool,
-    /// Whether the daemons ask for real-time priority.
+    /// Whether the daemons request real-time priority.
     pub realtime: bool,
-    /// So many files, beside vipward's own configuration, are compared by the gate.
+    /// The number of files that the consistency check compares, in addition to vipward's own configuration.
     pub compared_files: usize,
-    /// A directory with `ca.pem`, and `NAME.pem` and `NAME.key` of each host: the links are
-    /// encrypted.
+    /// Enables TLS on the links: a directory with `ca.pem`, and `NAME.pem` and `NAME.key` for each host.
     pub certificates: Option<PathBuf>,
-    /// The third vote is a record in storage, which answers after so long; there is no witness.
+    /// Replaces the witness with a storage arbiter that has this latency.
     pub arbiter: Option<Duration>,
     /// The `[[groups]]` tables of the configuration.
     pub groups: String,
@@ -60,11 +61,12 @@ pub struct LabSettings {
     pub private_ips: [Vec<Ipv4Addr>; 2],
     /// Additional fault rules for the simulated cloud.
     pub rules: Vec<Rule>,
-    /// The collector that is sent traces and metrics.
+    /// The URL of an OTLP collector for traces and metrics.
     pub collector: Option<String>,
 }
 
 impl LabSettings {
+    /// Returns the default settings: a witness, one group with one Elastic IP, and a heartbeat interval of 100 ms.
     pub fn new(program: PathBuf) -> Self {
         Self {
             program,
@@ -75,7 +77,9 @@ impl LabSettings {
             compared_files: 0,
             certificates: None,
             arbiter: None,
-            groups: group(&format!(r#"{{ kind = "elastic-ip", allocation_id = "{ALLOCATION}" }}"#)),
+            groups: group(&format!(
+                r#"{{ kind = "elastic-ip", allocation_id = "{ALLOCATION_ID}" }}"#
+            )),
             resources: Resources::default(),
             private_ips: Default::default(),
             rules: Vec::new(),
@@ -85,29 +89,31 @@ impl LabSettings {
 
     /// How many hosts there are.
     fn hosts(&self) -> usize {
-        if self.arbiter.is_some() { 2 } else { NAMES.len() }
+        if self.arbiter.is_some() { 2 } else { HOST_NAMES.len() }
     }
 }
 
-/// The running world. Dropped: all of it ends.
+/// A running test cluster. Everything in it stops when it is dropped.
 pub struct Lab {
+    /// The hosts, in the order of [`HOST_NAMES`].
     pub hosts: Vec<Host>,
+    /// The simulated cloud.
     pub cloud: SimulatedCloud,
     pub(crate) client: Client,
     pub(crate) forwarders: Vec<Forwarder>,
-    places: Places,
+    plan: AddressPlan,
     _directory: TempDir,
 }
 
-/// Where everything is: each host has a loopback address of its own.
+/// Assigns each host its own loopback address.
 #[derive(Clone, Copy, Debug)]
-struct Places {
+struct AddressPlan {
     network: [u8; 2],
 }
 
-impl Places {
-    /// A part of 127.0.0.0/8 that hardly anybody else uses at the moment.
-    fn draw() -> anyhow::Result<Self> {
+impl AddressPlan {
+    /// Picks a random part of 127.0.0.0/8, which is unlikely to be in use.
+    fn random() -> anyhow::Result<Self> {
         let drawn = getrandom::u32().context("the system has no random numbers")?.to_le_bytes();
         Ok(Self { network: [64 + drawn[0] % 128, drawn[1]] })
     }
@@ -123,9 +129,9 @@ impl Places {
 }
 
 impl Lab {
-    /// Builds the world and starts every host.
+    /// Starts the simulated cloud, the hosts and the client.
     pub async fn start(settings: &LabSettings) -> anyhow::Result<Self> {
-        let places = Places::draw()?;
+        let plan = AddressPlan::random()?;
         let directory = tempfile::Builder::new()
             .prefix("vipward-demo-")
             .tempdir()
@@ -137,7 +143,7 @@ impl Lab {
         let mut forwarders = Vec::new();
         if settings.forwarded {
             for host in 0..settings.hosts() {
-                forwarders.push(forwarder(places, host, cloud.address()).await?);
+                forwarders.push(forwarder(plan, host, cloud.address()).await?);
             }
         }
         let mut hosts = Vec::new();
@@ -145,37 +151,37 @@ impl Lab {
             let endpoint = forwarders
                 .get(host)
                 .map_or_else(|| cloud.endpoint_url(), |it| format!("http://{}", it.cloud));
-            hosts.push(start_host(settings, places, directory.path(), host, &endpoint)?);
+            hosts.push(start_host(settings, plan, directory.path(), host, &endpoint)?);
         }
-        let services = (0..2).map(|host| (interface(host), places.at(host, SERVICE_PORT)));
-        let client = Client::start(ALLOCATION.into(), cloud.watch_holders(), services.collect());
-        Ok(Self { hosts, cloud, client, forwarders, places, _directory: directory })
+        let services = (0..2).map(|host| (interface(host), plan.at(host, SERVICE_PORT)));
+        let client = Client::start(ALLOCATION_ID.into(), cloud.watch_holders(), services.collect());
+        Ok(Self { hosts, cloud, client, forwarders, plan, _directory: directory })
     }
 
-    /// A host's read-only HTTP address.
+    /// Returns the address of a host's read-only HTTP API.
     pub fn admin(&self, host: usize) -> SocketAddr {
-        self.places.at(host, ADMIN_PORT)
+        self.plan.at(host, ADMIN_PORT)
     }
 
-    /// Starts a host anew that has died.
+    /// Restarts a host that has crashed.
     pub fn restart(&mut self, host: usize) -> anyhow::Result<()> {
         let host = self.hosts.get_mut(host).context("no such host")?;
-        host.bury();
+        host.reap();
         *host = Host::start(host.spec.clone())?;
         Ok(())
     }
 
-    /// Lets a host's daemon read its file again.
+    /// Makes a host's daemon reload its configuration.
     pub fn reload(&self, host: usize) -> anyhow::Result<()> {
         self.hosts.get(host).context("no such host")?.reload_daemon()
     }
 
-    /// The host whose interface that is.
+    /// Returns the index of the host that has the ENI `id`.
     pub fn host_of(&self, id: &str) -> Option<usize> {
-        (0..NAMES.len()).find(|host| interface(*host) == id)
+        (0..HOST_NAMES.len()).find(|host| interface(*host) == id)
     }
 
-    /// A host's status document.
+    /// Returns a host's status document, or `None` if it cannot be fetched.
     pub async fn status(&self, host: usize) -> Option<serde_json::Value> {
         let target = format!("http://{}/v1/status", self.admin(host)).parse().ok()?;
         let request = vipward_sys::http::text_of(&target, MAX_STATUS_BYTES);
@@ -183,12 +189,12 @@ impl Lab {
         serde_json::from_str(&text).ok()
     }
 
-    /// Waits until a master owns the address, the client is served, and a standby is able to
-    /// take over. Tells who leads.
-    pub async fn settled(&mut self, at_most: Duration) -> anyhow::Result<usize> {
+    /// Waits until a master owns the address and every node is ready to take part in a failover. Returns the index of
+    /// the master.
+    pub async fn wait_until_ready(&mut self, at_most: Duration) -> anyhow::Result<usize> {
         let wait = async {
             loop {
-                if let Some(problem) = self.hosts.iter_mut().find_map(Host::daemon_ended) {
+                if let Some(problem) = self.hosts.iter_mut().find_map(Host::daemon_exit_message) {
                     bail!("{problem}");
                 }
                 if let Some(master) = self.ready_master().await {
@@ -198,7 +204,7 @@ impl Lab {
             }
         };
         match tokio::time::timeout(at_most, wait).await {
-            Ok(settled) => settled,
+            Ok(result) => result,
             Err(_) => bail!("no master with a ready standby within {at_most:?}"),
         }
     }
@@ -223,18 +229,19 @@ impl Lab {
         master
     }
 
-    /// Cuts a host off: its links, its clients, its cloud.
+    /// Isolates a host from its peers, its clients and the cloud, or reconnects it if `cut` is false.
     pub fn partition(&self, host: usize, cut: bool) {
         for (index, forwarder) in self.forwarders.iter().enumerate() {
             if index == host {
                 forwarder.cut_all(cut);
             } else {
-                forwarder.cut_from(self.places.ip(host), cut);
+                forwarder.cut_from(self.plan.ip(host), cut);
             }
         }
     }
 }
 
+/// Returns the ID of a host's ENI.
 pub fn interface(host: usize) -> String {
     format!("eni-0demo{host}")
 }
@@ -255,7 +262,7 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
             forwards: true,
         });
     let resources = Resources {
-        allocations: vec![AllocationSpec { id: ALLOCATION.into(), public_ip: None }],
+        allocations: vec![AllocationSpec { id: ALLOCATION_ID.into(), public_ip: None }],
         interfaces: interfaces.collect(),
         ..Resources::default()
     };
@@ -276,10 +283,10 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
     Ok(cloud)
 }
 
-async fn forwarder(places: Places, host: usize, cloud: SocketAddr) -> anyhow::Result<Forwarder> {
+async fn forwarder(plan: AddressPlan, host: usize, cloud: SocketAddr) -> anyhow::Result<Forwarder> {
     Forwarder::start(
-        (places.at(host, LINK_PORT), places.at(host, INNER_PORT)),
-        (places.at(host, SERVICE_PORT), places.at(host, INNER_SERVICE_PORT)),
+        (plan.at(host, LINK_PORT), plan.at(host, INNER_PORT)),
+        (plan.at(host, SERVICE_PORT), plan.at(host, INNER_SERVICE_PORT)),
         cloud,
     )
     .await
@@ -287,16 +294,16 @@ async fn forwarder(places: Places, host: usize, cloud: SocketAddr) -> anyhow::Re
 
 fn start_host(
     settings: &LabSettings,
-    places: Places,
+    plan: AddressPlan,
     directory: &Path,
     host: usize,
     endpoint: &str,
 ) -> anyhow::Result<Host> {
-    let name = NAMES.get(host).copied().unwrap_or_default();
+    let name = HOST_NAMES.get(host).copied().unwrap_or_default();
     let state = directory.join(name);
     std::fs::create_dir(&state).context("cannot make a host's directory")?;
     let config = directory.join(format!("{name}.toml"));
-    std::fs::write(&config, config_text(settings, places, directory, host, endpoint))
+    std::fs::write(&config, config_text(settings, plan, directory, host, endpoint))
         .context("cannot write a host's configuration")?;
     let service_port = if settings.forwarded { INNER_SERVICE_PORT } else { SERVICE_PORT };
     let mut environment: BTreeMap<&str, &str> = BTreeMap::from([
@@ -313,20 +320,16 @@ fn start_host(
     Host::start(HostSpec {
         program: settings.program.clone(),
         name: name.into(),
-        service: places.at(host, service_port),
+        service: plan.at(host, service_port),
         config,
         log: directory.join(format!("{name}.log")),
         environment: environment.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
-        listen_links: if settings.forwarded {
-            vec![places.at(host, INNER_PORT)]
-        } else {
-            Vec::new()
-        },
+        listen_links: if settings.forwarded { vec![plan.at(host, INNER_PORT)] } else { Vec::new() },
     })
 }
 
-/// The third vote: a node, or a record.
-fn third_vote(settings: &LabSettings, witness: SocketAddr, endpoint: &str) -> String {
+/// Returns the configuration of the tiebreaker: a witness or a storage arbiter.
+fn tiebreaker(settings: &LabSettings, witness: SocketAddr, endpoint: &str) -> String {
     if settings.arbiter.is_some() {
         return format!(
             "[arbiter]\nkind = \"s3\"\nbucket = \"records\"\nendpoint_url = \"{endpoint}\"\n"
@@ -349,14 +352,14 @@ addresses = [{addresses}]
 /// The benchmark gives it to released versions too: no key that came later is in it unasked.
 fn config_text(
     settings: &LabSettings,
-    places: Places,
+    plan: AddressPlan,
     directory: &Path,
     host: usize,
     endpoint: &str,
 ) -> String {
     let directory = directory.display();
-    let name = NAMES.get(host).copied().unwrap_or_default();
-    let [a, b, witness] = [0, 1, 2].map(|host| places.at(host, LINK_PORT));
+    let name = HOST_NAMES.get(host).copied().unwrap_or_default();
+    let [a, b, witness] = [0, 1, 2].map(|host| plan.at(host, LINK_PORT));
     let consistency = match settings.compared_files {
         0 => String::new(),
         _ => format!("[consistency]\nfiles = [\"{directory}/compared/*\"]\n"),
@@ -393,7 +396,7 @@ links = ["{b}"]
 instance_id = "{i_b}"
 network_interface_id = "{eni_b}"
 
-{third_vote}
+{tiebreaker}
 {groups}
 [cloud]
 provider = "aws"
@@ -416,10 +419,10 @@ level = "info"
 {consistency}"#,
         groups = settings.groups,
         heartbeat = settings.heartbeat.as_millis(),
-        grace = rejoin::GRACE.as_secs(),
-        probation = rejoin::PROBATION.as_secs(),
-        admin = places.at(host, ADMIN_PORT),
-        third_vote = third_vote(settings, witness, endpoint),
+        grace = rejoin::RESTART_GRACE_PERIOD.as_secs(),
+        probation = rejoin::PROBATION_PERIOD.as_secs(),
+        admin = plan.at(host, ADMIN_PORT),
+        tiebreaker = tiebreaker(settings, witness, endpoint),
         i_a = instance(0),
         i_b = instance(1),
         eni_a = interface(0),

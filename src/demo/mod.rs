@@ -1,17 +1,15 @@
-//! `vipward demo`: three hosts, a simulated cloud and a client on loopback; a fault; a timeline.
+//! `vipward demo`: runs three hosts, a simulated cloud and a client on loopback, injects a fault, and prints a
+//! timeline.
 //!
-//! `lab` builds the world, `trial` injects the fault and measures, `timeline` draws. The
-//! benchmark drives the same lab.
+//! [`lab`] builds the cluster from [`host`]s, [`trial`] injects the fault and measures its effect, and `timeline` draws
+//! the result. The benchmark in `bench/failover` uses the public modules.
 
 mod client;
 mod forward;
-#[doc(hidden)]
 pub mod host;
-#[doc(hidden)]
 pub mod lab;
 mod rejoin;
 mod timeline;
-#[doc(hidden)]
 pub mod trial;
 
 use std::io::Write as _;
@@ -19,7 +17,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context;
-use lab::{Lab, LabSettings, NAMES};
+use lab::{HOST_NAMES, Lab, LabSettings};
 use trial::{Fault, Trial};
 
 /// What `vipward demo` is asked for.
@@ -57,20 +55,20 @@ pub struct DemoServiceArgs {
     listen: SocketAddr,
 }
 
-/// The hidden command behind a host of the demo.
+/// Runs the web service of a demo host. This implements the hidden `demo-service` command.
 ///
 /// # Errors
 ///
-/// If its address cannot be listened on.
+/// If the service cannot listen on its address.
 pub fn serve(args: &DemoServiceArgs) -> anyhow::Result<()> {
     host::serve(&args.name, args.listen)
 }
 
-/// Runs the demo. Whether the address moved once and is served again.
+/// Runs the demo. Returns whether the address moved exactly once and is served again.
 ///
 /// # Errors
 ///
-/// If the world could not be built; the reason is one sentence.
+/// If the lab cannot be started. The message is one sentence.
 pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
     let fault = match args.fault {
         FaultArg::Crash => Fault::Crash,
@@ -85,15 +83,15 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
     };
     tell(&format!(
         "\n  vipward demo: {} and {} in front of one elastic IP, {} to vote with\n",
-        NAMES[0], NAMES[1], NAMES[2]
+        HOST_NAMES[0], HOST_NAMES[1], HOST_NAMES[2]
     ));
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     let settings =
         LabSettings { forwarded: fault == Fault::Partition, ..LabSettings::new(program) };
     tell("  … three daemons and a simulated EC2 start on loopback, heartbeat 100 ms");
     let mut lab = Lab::start(&settings).await?;
-    let master = lab.settled(Duration::from_secs(20)).await?;
-    let name = NAMES.get(master).copied().unwrap_or_default();
+    let master = lab.wait_until_ready(Duration::from_secs(20)).await?;
+    let name = HOST_NAMES.get(master).copied().unwrap_or_default();
     tell(&format!(
         "  … {name} is elected, holds the address and serves; the standby is proven able"
     ));
@@ -134,8 +132,11 @@ fn rejoin_summary(trial: &Trial) -> String {
     )
 }
 
-/// What `vipward` prints that is asked of a host's daemon, as an operator would.
-#[doc(hidden)]
+/// Runs a `vipward` command against the admin socket of a host, and returns its stdout.
+///
+/// # Errors
+///
+/// If the command cannot be run or fails. In the latter case the message is its stderr.
 pub async fn ask(lab: &Lab, host: usize, command: &[&str]) -> anyhow::Result<String> {
     let host = lab.hosts.get(host).context("no such host")?;
     let output = tokio::process::Command::new(&host.spec.program)

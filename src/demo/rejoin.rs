@@ -1,7 +1,7 @@
-//! The second half of `--fault rejoin`: the dead master comes back with last month's file.
+//! The second half of `--fault rejoin`: the crashed master returns with an outdated configuration.
 //!
-//! What differs is vipward's own file: the hosts of the demo share one file system, so there is
-//! no other that each has for itself.
+//! The file that differs is vipward's own configuration. The demo's hosts share a file system, so it is the only file
+//! of which each host has its own copy.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use serde_json::Value;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
 
-use super::client::PACE;
-use super::lab::{Lab, NAMES};
+use super::client::REQUEST_INTERVAL;
+use super::lab::{HOST_NAMES, Lab};
 use super::trial::ms;
 
-/// A node away for longer has to prove itself; the demo's is.
-pub(super) const GRACE: Duration = Duration::from_secs(1);
-/// How long it is watched then.
-pub(super) const PROBATION: Duration = Duration::from_secs(3);
-/// How long each stage may take.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The lab's `restart_grace`. The crashed master stays down for longer, so it has to pass probation.
+pub(super) const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// The lab's `probation`.
+pub(super) const PROBATION_PERIOD: Duration = Duration::from_secs(3);
+/// The time limit for each stage.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// What last month's file says, and what it ought to say.
 const OUTDATED: &str = "moves_per_hour = 24";
 const CURRENT: &str = "moves_per_hour = 1000";
 
-/// What became of the node that came back.
+/// The measurements of the returning node.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Rejoin {
+pub(crate) struct RejoinResult {
     /// From its start to its quarantine.
     pub(crate) quarantined_ms: f64,
     /// Why, in its own words.
@@ -45,7 +45,7 @@ pub(crate) struct Rejoin {
     pub(crate) calls: usize,
 }
 
-impl Rejoin {
+impl RejoinResult {
     /// Whether nothing moved, and it is in service again.
     pub(crate) fn passed(&self) -> bool {
         self.lost == 0 && self.calls == 0
@@ -54,11 +54,15 @@ impl Rejoin {
 
 /// Brings the dead `host` back with an outdated file, and follows it until it is ready; `tell`
 /// is told each stage.
-pub(crate) async fn run(lab: &mut Lab, host: usize, tell: &dyn Fn(&str)) -> anyhow::Result<Rejoin> {
-    let name = NAMES.get(host).copied().unwrap_or_default();
-    let other = NAMES.get(1 - host.min(1)).copied().unwrap_or_default();
+pub(crate) async fn run(
+    lab: &mut Lab,
+    host: usize,
+    tell: &dyn Fn(&str),
+) -> anyhow::Result<RejoinResult> {
+    let name = HOST_NAMES.get(host).copied().unwrap_or_default();
+    let other = HOST_NAMES.get(1 - host.min(1)).copied().unwrap_or_default();
     edit(lab, host, CURRENT, OUTDATED)?;
-    tokio::time::sleep(GRACE + Duration::from_millis(500)).await;
+    tokio::time::sleep(RESTART_GRACE_PERIOD + Duration::from_millis(500)).await;
     tell(&format!("  … {name} comes back, with last month's file: {OUTDATED}"));
     let back = clock::now();
     lab.restart(host)?;
@@ -82,20 +86,20 @@ pub(crate) async fn run(lab: &mut Lab, host: usize, tell: &dyn Fn(&str)) -> anyh
     let (probation, _) = reached(lab, host, "probation", repaired).await?;
     let probation_ms = ms(probation.since(repaired));
     tell(&format!(
-        "\n  {probation_ms:>9.1} ms  {name} is on probation: last in line, for {PROBATION:?}"
+        "\n  {probation_ms:>9.1} ms  {name} is on probation: last in line, for {PROBATION_PERIOD:?}"
     ));
     let (ready, _) = reached(lab, host, "ready", probation).await?;
     let ready_ms = ms(ready.since(probation));
     tell(&format!("  {ready_ms:>9.1} ms  {name} is ready"));
-    let shots = lab.client.shots();
-    let lost = shots.iter().filter(|shot| {
-        shot.sent >= back
-            && shot.answered.is_none()
-            && shot.sent + Duration::from_millis(250) < ready
+    let history = lab.client.history();
+    let lost = history.iter().filter(|request| {
+        request.sent >= back
+            && request.answered.is_none()
+            && request.sent + Duration::from_millis(250) < ready
     });
     let calls = lab.cloud.record();
     let calls = calls.iter().filter(|entry| entry.arrived >= back).count();
-    Ok(Rejoin {
+    Ok(RejoinResult {
         quarantined_ms,
         reason,
         diff,
@@ -125,11 +129,11 @@ async fn reached(
         {
             return Ok((clock::now(), status));
         }
-        if clock::now().since(since) > PATIENCE {
-            let name = NAMES.get(host).copied().unwrap_or_default();
-            bail!("{name} is not {standing} within {PATIENCE:?}");
+        if clock::now().since(since) > STAGE_TIMEOUT {
+            let name = HOST_NAMES.get(host).copied().unwrap_or_default();
+            bail!("{name} is not {standing} within {STAGE_TIMEOUT:?}");
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The timeline that a person understands at a glance, in at most 100 columns.
+//! Draws a trial as a timeline for the terminal, at most 100 columns wide.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use anstyle::{AnsiColor, Style};
 use vipward_core::Timestamp;
 
-use super::client::Shot;
+use super::client::ClientRequest;
 use super::trial::{Trial, ms};
 
-/// Columns of a lane, those of them before the fault, and those that the outage is to fill.
+/// The number of columns in a lane, before the fault, and for the outage.
 const COLUMNS: u32 = 64;
-const BEFORE: u32 = 12;
-const OUTAGE: u32 = 20;
-/// A column is not shorter: two of them make the client's pace.
-const SHORTEST: Duration = Duration::from_micros(2500);
-/// The picture begins no earlier before the fault: until then the world was being built.
-const LEAD: Duration = Duration::from_millis(250);
+const COLUMNS_BEFORE_FAULT: u32 = 12;
+const OUTAGE_COLUMNS: u32 = 20;
+/// The minimum time per column: half of the client's request interval.
+const MIN_COLUMN_DURATION: Duration = Duration::from_micros(2500);
+/// The maximum time shown before the fault. Before that, the lab was still starting.
+const MAX_LEAD_TIME: Duration = Duration::from_millis(250);
 /// Cells of the bars of the stages.
 const CELLS: usize = 18;
-/// What a frozen or cut-off master answers after longer than this, it answers once it is back.
-const LATE: Duration = Duration::from_millis(10);
+/// A response that takes a frozen or isolated master longer than this was sent after it recovered.
+const LATE_THRESHOLD: Duration = Duration::from_millis(10);
 
 const OLD: Style = AnsiColor::Cyan.on_default();
 const NEW: Style = AnsiColor::Green.on_default();
@@ -40,9 +40,10 @@ pub(crate) fn draw(trial: &Trial) -> String {
 /// How many columns lie before the fault, and how much time a column is.
 fn window(trial: &Trial) -> (u32, Duration) {
     let outage = Duration::from_secs_f64(trial.outage_ms.max(0.0) / 1e3);
-    let column = (outage / OUTAGE).max(SHORTEST);
-    let lead = u32::try_from(LEAD.as_nanos() / column.as_nanos()).unwrap_or(BEFORE);
-    (lead.min(BEFORE), column)
+    let column = (outage / OUTAGE_COLUMNS).max(MIN_COLUMN_DURATION);
+    let lead =
+        u32::try_from(MAX_LEAD_TIME.as_nanos() / column.as_nanos()).unwrap_or(COLUMNS_BEFORE_FAULT);
+    (lead.min(COLUMNS_BEFORE_FAULT), column)
 }
 
 /// Requests by the time of their sending: who served them, or nobody.
@@ -56,8 +57,8 @@ fn lanes(text: &mut String, trial: &Trial) -> std::fmt::Result {
         write!(text, "  {style}{:<8}{style:#} ", who.unwrap_or("lost"))?;
         for index in 0..COLUMNS {
             let from = begin + column * index;
-            let marks = sent_in(&trial.shots, from, from + column).iter();
-            let mark = marks.filter_map(|shot| Mark::of(shot, who, trial)).max();
+            let marks = sent_in(&trial.history, from, from + column).iter();
+            let mark = marks.filter_map(|request| Mark::of(request, who, trial)).max();
             late |= mark == Some(Mark::Late);
             match mark {
                 Some(mark) => write!(text, "{style}{}{style:#}", mark.as_str())?,
@@ -77,11 +78,11 @@ fn lanes(text: &mut String, trial: &Trial) -> std::fmt::Result {
 }
 
 /// The requests sent in a column; where there are none, the one before goes on.
-fn sent_in(shots: &[Shot], from: Timestamp, to: Timestamp) -> &[Shot] {
-    let first = shots.partition_point(|shot| shot.sent < from);
-    let end = shots.partition_point(|shot| shot.sent < to);
+fn sent_in(history: &[ClientRequest], from: Timestamp, to: Timestamp) -> &[ClientRequest] {
+    let first = history.partition_point(|request| request.sent < from);
+    let end = history.partition_point(|request| request.sent < to);
     let first = if first == end { first.saturating_sub(1) } else { first };
-    shots.get(first..end).unwrap_or_default()
+    history.get(first..end).unwrap_or_default()
 }
 
 /// Whether the old master is back after the takeover.
@@ -99,11 +100,12 @@ enum Mark {
 
 impl Mark {
     /// As the lane of `who` shows it, or that of the lost ones.
-    fn of(shot: &Shot, who: Option<&str>, trial: &Trial) -> Option<Self> {
-        match (&shot.answered, who) {
+    fn of(request: &ClientRequest, who: Option<&str>, trial: &Trial) -> Option<Self> {
+        match (&request.answered, who) {
             (Some((at, by)), Some(who)) if by.as_ref() == who => {
-                let away = comes_back(trial) && shot.sent >= trial.faulted;
-                let late = away && who == trial.old_master && at.since(shot.sent) > LATE;
+                let away = comes_back(trial) && request.sent >= trial.faulted;
+                let late =
+                    away && who == trial.old_master && at.since(request.sent) > LATE_THRESHOLD;
                 Some(if late { Self::Late } else { Self::Served })
             }
             (None, None) => Some(Self::Lost),

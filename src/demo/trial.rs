@@ -1,4 +1,4 @@
-//! One fault and what came of it: measured from outside, on one clock.
+//! Injects one fault into the master and measures the failover from outside, on a single clock.
 
 use std::time::Duration;
 
@@ -8,28 +8,29 @@ use vipward_core::Timestamp;
 use vipward_sim_cloud::{Entry, Outcome};
 use vipward_sys::clock;
 
-use super::client::{PACE, Shot, first_answer, outage};
-use super::lab::{Lab, NAMES};
-use super::rejoin::Rejoin;
+use super::client::{ClientRequest, REQUEST_INTERVAL, first_answer, outage};
+use super::lab::{HOST_NAMES, Lab};
+use super::rejoin::RejoinResult;
 
-/// What happens to the master.
+/// A fault to inject into the master.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fault {
-    /// SIGKILL of its process group.
+    /// SIGKILL to its process group.
     Crash,
-    /// SIGSTOP of its process group, and SIGCONT after the takeover.
+    /// SIGSTOP to its process group, and SIGCONT after the failover.
     Freeze,
-    /// Its links, clients and cloud cut, and healed after the takeover.
+    /// Isolation from its peers, its clients and the cloud, until after the failover.
     Partition,
-    /// SIGTERM of its daemon; its web service goes on.
+    /// SIGTERM to its daemon. Its web service keeps running.
     Stop,
-    /// A planned handover.
+    /// A planned switchover.
     Switchover,
-    /// As a crash; afterwards it comes back with another configuration.
+    /// A crash, after which the host returns with a different configuration.
     Rejoin,
 }
 
 impl Fault {
+    /// Returns the name of the fault, as used in the output.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Crash => "crash",
@@ -42,85 +43,108 @@ impl Fault {
     }
 }
 
-/// One cloud call that could change something.
+/// A mutating call to the simulated cloud.
 #[derive(Clone, Debug, Serialize)]
-pub struct Call {
+pub struct CloudCall {
+    /// The node whose ENI the call names, or `?` if it names none.
     pub node: String,
+    /// The name of the EC2 action.
     pub operation: String,
+    /// `ok`, `pending`, `lost` or an EC2 error code.
     pub outcome: String,
+    /// The cloud's response time in milliseconds. Zero if it has not responded.
     pub ms: f64,
+    /// The time at which the call reached the cloud.
     #[serde(skip)]
     pub arrived: Timestamp,
+    /// The time at which the call took effect, if it did.
     #[serde(skip)]
     pub landed: Option<Timestamp>,
+    /// The request ID that the cloud assigned.
     #[serde(skip)]
     pub request_id: String,
 }
 
-/// Requests of the client.
+/// The client's request counts during a trial.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Requests {
+pub struct RequestCounts {
+    /// The number of requests sent.
     pub sent: usize,
+    /// The number of requests without a response.
     pub lost: usize,
 }
 
-/// The outcome; its JSON is what `demo --json` prints.
+/// The result of one fault, which `demo --json` prints. Times are in milliseconds, and `None` if a stage was not
+/// observed.
 #[derive(Clone, Debug, Serialize)]
 pub struct Trial {
+    /// The name of the fault.
     pub fault: &'static str,
+    /// The master before the fault.
     pub old_master: String,
+    /// The node that served the client after the fault, if another one did.
     pub new_master: Option<String>,
+    /// The term of the failover.
     pub term: Option<u64>,
+    /// The cause of the failover, from the standby's status.
     pub cause: Option<String>,
-    /// From the fault to the candidacy.
+    /// The time from the fault to the start of the election.
     pub detect_ms: Option<f64>,
+    /// The duration of the election.
     pub elect_ms: Option<f64>,
+    /// The time that the new master took to claim the address.
     pub claim_ms: Option<f64>,
-    /// From the cloud's answer to the first request that the new master served.
+    /// The time from the cloud's response to the first request that the new master served.
     pub visible_ms: Option<f64>,
+    /// The client outage: the longest gap between responses, minus the request interval.
     pub outage_ms: f64,
-    pub requests: Requests,
-    pub calls: Vec<Call>,
-    /// What a default keepalived waits before its hook runs: 3 x 1 s + skew.
+    /// The client's request counts.
+    pub requests: RequestCounts,
+    /// The mutating cloud calls since the fault.
+    pub calls: Vec<CloudCall>,
+    /// For comparison, the time that keepalived waits by default before it runs its hook: 3 x 1 s + skew.
     pub keepalived_ms: f64,
+    /// Whether the new master served the client.
     pub served_again: bool,
+    /// The number of times that the address changed its holder.
     pub moves: usize,
-    /// What became of the old master, where it came back with another configuration.
+    /// The measurements of the old master, if it returned with a different configuration.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rejoin: Option<Rejoin>,
-    /// Neither detection nor the cloud's answer: from the candidacy to the moment the address
-    /// moved, less the time the cloud took.
+    pub(crate) rejoin: Option<RejoinResult>,
+    /// vipward's own share of the failover: the time from the start of the election until the address moved, minus the
+    /// time spent in the cloud.
     #[serde(skip)]
     pub own_overhead_ms: Option<f64>,
-    /// From the fault to the moment the address moved, to the microsecond: the client only asks each
-    /// 5 ms.
+    /// The time from the fault until the address moved. It has microsecond resolution, whereas the client only sends a
+    /// request every 5 ms.
     #[serde(skip)]
     pub moved_ms: Option<f64>,
+    /// The time at which the fault was injected.
     #[serde(skip)]
     pub faulted: Timestamp,
     #[serde(skip)]
-    pub(crate) shots: Vec<Shot>,
+    pub(crate) history: Vec<ClientRequest>,
 }
 
 impl Trial {
-    /// Whether the address moved once and the new master serves.
+    /// Returns whether the address moved exactly once, the new master serves the client, and any rejoin was harmless.
     pub fn passed(&self) -> bool {
-        let rejoined = self.rejoin.as_ref().is_none_or(Rejoin::passed);
+        let rejoined = self.rejoin.as_ref().is_none_or(RejoinResult::passed);
         self.moves == 1 && self.served_again && self.new_master.is_some() && rejoined
     }
 }
 
-/// How long the takeover may take before the trial gives up.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// The client is watched for so long before the fault and after the takeover.
-const BEFORE: Duration = Duration::from_millis(300);
-const AFTER: Duration = Duration::from_millis(500);
-/// And longer where a healed master must be seen to leave the address alone.
-const AFTER_HEALING: Duration = Duration::from_millis(1500);
+/// How long a trial waits for the failover.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the client is observed before the fault, and after the failover.
+const BASELINE_PERIOD: Duration = Duration::from_millis(300);
+const SETTLE_PERIOD: Duration = Duration::from_millis(500);
+/// How long the client is observed after the old master recovers, to verify that it does not take the address back.
+const RECOVERY_SETTLE_PERIOD: Duration = Duration::from_millis(1500);
 
-/// Injects `fault` into the master and watches.
+/// Injects `fault` into the host `master` and measures the result.
 pub async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial> {
-    tokio::time::sleep(BEFORE).await;
+    tokio::time::sleep(BASELINE_PERIOD).await;
     let host = lab.hosts.get(master).context("no such host")?;
     let faulted = clock::now();
     match fault {
@@ -137,60 +161,60 @@ pub async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial
     let settle = match fault {
         Fault::Freeze => {
             host.thaw()?;
-            AFTER_HEALING
+            RECOVERY_SETTLE_PERIOD
         }
         Fault::Partition => {
             lab.partition(master, false);
-            AFTER_HEALING
+            RECOVERY_SETTLE_PERIOD
         }
-        Fault::Crash | Fault::Stop | Fault::Switchover | Fault::Rejoin => AFTER,
+        Fault::Crash | Fault::Stop | Fault::Switchover | Fault::Rejoin => SETTLE_PERIOD,
     };
     tokio::time::sleep(settle).await;
     let status = lab.status(standby).await;
     let calls = calls_since(lab, faulted);
-    let shots = lab.client.shots();
-    if shots.is_empty() {
+    let history = lab.client.history();
+    if history.is_empty() {
         bail!("the client sent nothing");
     }
-    Ok(account(fault, (master, faulted), taken, status.as_ref(), calls, shots))
+    Ok(summarize(fault, (master, faulted), taken, status.as_ref(), calls, history))
 }
 
 /// Waits until another host serves the client. Which.
 async fn taken_over(lab: &Lab, master: usize, faulted: Timestamp) -> Option<usize> {
     let wait = async {
         loop {
-            let shots = lab.client.shots();
+            let history = lab.client.history();
             let other = (0..2).filter(|host| *host != master).find(|host| {
-                let name = NAMES.get(*host).copied().unwrap_or_default();
-                first_answer(&shots, name, faulted).is_some()
+                let name = HOST_NAMES.get(*host).copied().unwrap_or_default();
+                first_answer(&history, name, faulted).is_some()
             });
             if let Some(other) = other {
                 return other;
             }
-            tokio::time::sleep(PACE).await;
+            tokio::time::sleep(REQUEST_INTERVAL).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.ok()
+    tokio::time::timeout(FAILOVER_TIMEOUT, wait).await.ok()
 }
 
-fn calls_since(lab: &Lab, faulted: Timestamp) -> Vec<Call> {
+fn calls_since(lab: &Lab, faulted: Timestamp) -> Vec<CloudCall> {
     let record = lab.cloud.record();
     record.iter().filter(|entry| entry.arrived >= faulted).map(|entry| call(lab, entry)).collect()
 }
 
-fn call(lab: &Lab, entry: &Entry) -> Call {
+fn call(lab: &Lab, entry: &Entry) -> CloudCall {
     let node = entry
         .parameters
         .get("NetworkInterfaceId")
         .and_then(|id| lab.host_of(id))
-        .and_then(|host| NAMES.get(host));
+        .and_then(|host| HOST_NAMES.get(host));
     let outcome = match &entry.outcome {
         Outcome::Pending => "pending".to_owned(),
         Outcome::Done { .. } => "ok".to_owned(),
         Outcome::Refused { code } => code.clone(),
         Outcome::Lost => "lost".to_owned(),
     };
-    Call {
+    CloudCall {
         node: node.map_or_else(|| "?".into(), |name| (*name).to_owned()),
         operation: entry.action.clone(),
         outcome,
@@ -201,19 +225,19 @@ fn call(lab: &Lab, entry: &Entry) -> Call {
     }
 }
 
-fn account(
+fn summarize(
     fault: Fault,
     (master, faulted): (usize, Timestamp),
     taken: Option<usize>,
     status: Option<&serde_json::Value>,
-    calls: Vec<Call>,
-    shots: Vec<Shot>,
+    calls: Vec<CloudCall>,
+    history: Vec<ClientRequest>,
 ) -> Trial {
-    let name = |host: usize| NAMES.get(host).copied().unwrap_or_default().to_owned();
+    let name = |host: usize| HOST_NAMES.get(host).copied().unwrap_or_default().to_owned();
     let failover = status.map(|status| &status["last_failover"]);
     let stage = |key: &str| failover.and_then(|failover| failover[key].as_f64());
     let (elect, claim) = (stage("elect_ms"), stage("claim_ms"));
-    let landed = |call: &&Call| call.outcome == "ok" && call.landed.is_some();
+    let landed = |call: &&CloudCall| call.outcome == "ok" && call.landed.is_some();
     let won = calls.iter().filter(landed).find(|call| call.operation == "AssociateAddress");
     let moved_ms = won.and_then(|call| Some(ms(call.landed?.since(faulted))));
     // The stages on the demo's own clock: the claim's answer less what the daemon measured.
@@ -221,15 +245,15 @@ fn account(
     let stood = claimed.zip(elect.zip(claim)).map(|(at, (elect, claim))| {
         at - Duration::from_secs_f64(elect / 1e3) - Duration::from_secs_f64(claim / 1e3)
     });
-    let served = taken.and_then(|host| first_answer(&shots, &name(host), faulted));
+    let served = taken.and_then(|host| first_answer(&history, &name(host), faulted));
     let overhead = won.zip(stood).and_then(|(call, stood)| {
         let moved = call.landed?.since(stood);
         Some((ms(moved) - call.landed.map_or(0.0, |at| ms(at.since(call.arrived)))).max(0.0))
     });
     // Requests from before the address was claimed for the first time are not the fault's.
-    let watched = faulted - BEFORE;
-    let sent = shots.iter().filter(|shot| shot.sent >= watched);
-    let lost = sent.clone().filter(|shot| shot.answered.is_none());
+    let watched = faulted - BASELINE_PERIOD;
+    let sent = history.iter().filter(|request| request.sent >= watched);
+    let lost = sent.clone().filter(|request| request.answered.is_none());
     let moves = moves(&calls);
     Trial {
         fault: fault.as_str(),
@@ -241,8 +265,8 @@ fn account(
         elect_ms: elect,
         claim_ms: claim,
         visible_ms: served.zip(claimed).map(|(served, claimed)| ms(served.since(claimed))),
-        outage_ms: ms(outage(&shots, faulted)),
-        requests: Requests { sent: sent.count(), lost: lost.count() },
+        outage_ms: ms(outage(&history, faulted)),
+        requests: RequestCounts { sent: sent.count(), lost: lost.count() },
         calls,
         keepalived_ms: keepalived_ms(),
         served_again: served.is_some(),
@@ -251,12 +275,12 @@ fn account(
         own_overhead_ms: overhead,
         moved_ms,
         faulted,
-        shots,
+        history,
     }
 }
 
 /// How often the address changed its holder.
-fn moves(calls: &[Call]) -> usize {
+fn moves(calls: &[CloudCall]) -> usize {
     let mut holder: Option<&str> = None;
     let mut moves = 0;
     for call in calls.iter().filter(|call| call.outcome == "ok") {
@@ -274,7 +298,7 @@ fn keepalived_ms() -> f64 {
     3.0 * 1000.0 + f64::from(256 - 100) / 256.0 * 1000.0
 }
 
-/// Milliseconds, to the microsecond.
+/// Converts a duration to milliseconds, rounded to the microsecond.
 pub fn ms(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e6).round() / 1e3
 }

@@ -1,5 +1,5 @@
-//! Whether Alertmanager would have told somebody: its alerts are read while the drill runs, since it leaves out those
-//! that are over.
+//! Records the alerts that a drill triggers. Alertmanager is polled during the drill, because its API omits resolved
+//! alerts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,49 +10,49 @@ use tokio::time::interval;
 use tokio_util::task::AbortOnDropHandle;
 use vipward_sys::http::{self, HttpTarget};
 
-const PACE: Duration = Duration::from_secs(2);
-/// No answer is longer.
-const LONGEST: usize = 4 << 20;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The maximum size of a response from Alertmanager.
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// An alert that was seen.
+/// An alert that Alertmanager reported during a drill.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Alert {
-    /// Its name.
+    /// The name of the alert.
     pub name: String,
-    /// When it was first seen here.
+    /// The time at which the observer first saw the alert.
     pub seen_at: String,
     /// `active`, or `suppressed` by a silence or another alert.
     pub state: String,
-    /// To whom it is routed.
+    /// The receivers to which the alert is routed.
     pub receivers: Vec<String>,
 }
 
-/// What Alertmanager said while a drill ran.
+/// The alerts and notifications that Alertmanager reported during a drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Alerts {
-    /// Each alert once.
+    /// The alerts that fired, once for each name and state.
     pub seen: Vec<Alert>,
-    /// Notifications sent since the beginning.
+    /// The number of notifications sent since the drill started.
     pub sent: u64,
-    /// Of those, failed.
+    /// The number of those notifications that failed.
     pub failed: u64,
-    /// Why it could not be asked, if so.
+    /// The error, if Alertmanager could not be queried.
     pub problem: Option<String>,
 }
 
 /// Of one manager's `/metrics`, when it was first read and when it was last.
 type Counters = BTreeMap<String, ((u64, u64), (u64, u64))>;
 
-/// Reads them until it is dropped.
+/// Polls the Alertmanagers until it is dropped.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct AlertPoller {
     known: Arc<Mutex<(Alerts, Counters)>>,
     _running: AbortOnDropHandle<()>,
 }
 
-impl Watch {
+impl AlertPoller {
     pub(super) fn start(managers: Vec<String>, cluster: &str) -> Self {
         let known = Arc::default();
         let running = tokio::spawn(watch(managers, cluster.to_owned(), Arc::clone(&known)));
@@ -70,7 +70,7 @@ impl Watch {
 }
 
 async fn watch(managers: Vec<String>, cluster: String, known: Arc<Mutex<(Alerts, Counters)>>) {
-    let mut pace = interval(PACE);
+    let mut pace = interval(POLL_INTERVAL);
     loop {
         pace.tick().await;
         for manager in &managers {
@@ -103,7 +103,8 @@ async fn ask(manager: &str, cluster: &str) -> Result<(Vec<Alert>, (u64, u64)), S
     let base = manager.trim_end_matches('/');
     let get = |path: String| async move {
         let target: HttpTarget = path.parse().map_err(|error| format!("{error}"))?;
-        let read = tokio::time::timeout(PACE, http::text_of(&target, LONGEST)).await;
+        let read =
+            tokio::time::timeout(POLL_INTERVAL, http::text_of(&target, MAX_RESPONSE_BYTES)).await;
         read.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error.to_string())
     };
     let alerts = get(format!("{base}/api/v2/alerts?filter={filter}")).await?;
@@ -111,9 +112,9 @@ async fn ask(manager: &str, cluster: &str) -> Result<(Vec<Alert>, (u64, u64)), S
     Ok((read(&alerts, &jiff::Timestamp::now().to_string())?, notifications(&metrics)))
 }
 
-/// As `GET /api/v2/alerts` answers.
+/// An alert in the response to `GET /api/v2/alerts`.
 #[derive(Deserialize)]
-struct Told {
+struct ApiAlert {
     labels: BTreeMap<String, String>,
     status: State,
     #[serde(default)]
@@ -131,15 +132,15 @@ struct Receiver {
 }
 
 fn read(text: &str, at: &str) -> Result<Vec<Alert>, String> {
-    let told: Vec<Told> =
+    let alert_data: Vec<ApiAlert> =
         serde_json::from_str(text).map_err(|error| format!("its answer is odd: {error}"))?;
-    let alert = |told: Told| Alert {
-        name: told.labels.get("alertname").cloned().unwrap_or_default(),
+    let alert = |alert_data: ApiAlert| Alert {
+        name: alert_data.labels.get("alertname").cloned().unwrap_or_default(),
         seen_at: at.to_owned(),
-        state: told.status.state,
-        receivers: told.receivers.into_iter().map(|it| it.name).collect(),
+        state: alert_data.status.state,
+        receivers: alert_data.receivers.into_iter().map(|it| it.name).collect(),
     };
-    Ok(told.into_iter().map(alert).collect())
+    Ok(alert_data.into_iter().map(alert).collect())
 }
 
 /// How many notifications were sent, and how many of them failed.

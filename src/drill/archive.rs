@@ -1,5 +1,5 @@
-//! The reports that a node keeps. Each names the hash of the one before, and its own stands in every node's journal: one
-//! that was changed shows.
+//! Stores a node's drill reports. Each report contains the hash of the previous one, and its own hash is in every
+//! node's journal, so a modified report can be detected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,95 +15,96 @@ use vipward_admin::journal;
 use vipward_config::drill_id;
 use vipward_core::{Digest, DrillKind};
 
-use super::probe::Measured;
+use super::probe::ProbeResults;
 use super::report::Report;
 use super::with_measured;
 
-/// In the state directory.
-pub const DIRECTORY: &str = "drills";
-/// So many are kept.
-const MOST: usize = 400;
-/// So many of a fault make a trend.
-const TREND: usize = 5;
-/// The process that makes a drill.
-const RUNNING: &str = "running";
-/// What was added to a report.
-const NOTES: &str = "notes";
-/// What another machine measured.
-const MEASURED: &str = "measured";
+/// The name of the archive's directory within the state directory.
+pub const ARCHIVE_DIRECTORY: &str = "drills";
+/// The number of reports that are kept.
+const MAX_REPORTS: usize = 400;
+/// The number of earlier drills of the same fault in a report's trend.
+const TREND_LENGTH: usize = 5;
+/// The file that identifies the running drill and its process.
+const RUNNING_FILE: &str = "running";
+/// The extension of the file with the notes on a report.
+const NOTES_EXTENSION: &str = "notes";
+/// The extension of the file with measurements from another machine.
+const MEASURED_EXTENSION: &str = "measured";
 
-/// Where reports are.
+/// A node's directory of drill reports.
 #[derive(Clone, Debug)]
 pub struct Archive {
     directory: PathBuf,
 }
 
-/// Why a report cannot be had.
+/// An error in reading or writing a report.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The disk.
+    /// A file system operation failed.
     #[error("{path}: {source}", path = path.display())]
     Disk {
-        /// Which file or directory.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Its text.
+    /// A report could not be parsed or serialized.
     #[error("{path} is no report: {source}", path = path.display())]
-    Odd {
-        /// Which file.
+    Malformed {
+        /// The path of the report.
         path: PathBuf,
-        /// Why not.
+        /// The JSON error.
         source: serde_json::Error,
     },
-    /// There is none.
+    /// The requested report does not exist.
     #[error("there is no report {0}; see `vipward drill history`")]
-    None(String),
+    NotFound(String),
 }
 
-/// A drill that is being made.
+/// A drill in progress.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub(super) struct Running {
-    /// By that process.
+pub(super) struct RunningDrill {
+    /// The ID of the process that runs the drill.
     pub(super) pid: i32,
-    /// When it was asked for, in seconds since 1970.
+    /// The time at which the drill was requested, in seconds since the Unix epoch.
     pub(super) asked_at: u64,
-    /// What is done.
+    /// The name of the fault.
     pub(super) fault: String,
 }
 
-/// A report, and whether it is as it was written.
+/// An archived report, with the result of its integrity check.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Entry {
-    /// The report.
+    /// The report, including any measurements that were added later.
     #[serde(flatten)]
     pub report: Report,
-    /// Its hash.
+    /// The SHA-256 hash of the report file.
     pub hash: String,
-    /// Whether the next report, or the journal, names another hash.
+    /// Whether the report was modified: the next report or the journal has a different hash for it.
     pub changed: bool,
-    /// Whether the report before it is gone.
+    /// Whether the previous report is missing.
     pub gap: bool,
-    /// The hash of what another machine measured, if that was added.
+    /// The hash of the measurements from another machine, if any were added.
     pub measured_hash: Option<String>,
-    /// What was added later, one line each.
+    /// The notes that were added later, one line each.
     pub notes: Vec<String>,
 }
 
-/// What is kept.
+/// The contents of an [`Archive`].
 #[derive(Debug, Default)]
-pub struct Kept {
-    /// The oldest first.
+pub struct ArchiveListing {
+    /// The readable reports, oldest first.
     pub entries: Vec<Entry>,
-    /// What cannot be read.
-    pub odd: Vec<ArchiveError>,
+    /// An error for each report that could not be read.
+    pub errors: Vec<ArchiveError>,
 }
 
-impl Kept {
-    /// Compares them with the hashes that a node's journal has, as far back as it goes.
-    pub fn compare(&mut self, journal: &Path) {
-        let mut told: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+impl ArchiveListing {
+    /// Marks the reports whose hashes differ from those in the journal in the directory `journal`. Reports older than
+    /// the journal are not checked.
+    pub fn verify_against_journal(&mut self, journal: &Path) {
+        let mut recorded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         // Without a journal the chain has to do.
         let lines = journal::read(journal, None).into_iter().flatten();
         for line in lines.filter(|it| it.line.contains("drill-finished")) {
@@ -111,20 +112,20 @@ impl Kept {
                 continue;
             };
             if let (Some(id), Some(hash)) = (record["drill"].as_str(), record["report"].as_str()) {
-                told.entry(id.to_owned()).or_default().insert(hash.to_owned());
+                recorded.entry(id.to_owned()).or_default().insert(hash.to_owned());
             }
         }
         for entry in &mut self.entries {
-            let Some(hashes) = told.get(&entry.report.id) else { continue };
+            let Some(hashes) = recorded.get(&entry.report.id) else { continue };
             let known = |hash: &String| hashes.contains(hash);
             entry.changed |= !known(&entry.hash) || !entry.measured_hash.iter().all(known);
         }
     }
 }
 
-/// What a new report continues.
+/// The data that a new report takes from earlier ones.
 #[derive(Debug, Default)]
-pub(super) struct Before {
+pub(super) struct History {
     /// The last report.
     pub(super) id: Option<String>,
     /// Its hash.
@@ -133,11 +134,11 @@ pub(super) struct Before {
     pub(super) outages: Vec<u64>,
 }
 
-/// The directory, open, and nobody's but the user's who makes drills: no other user can put a link in the way of what
-/// root writes.
-struct Own(OwnedFd);
+/// An open handle to the archive's directory, verified to belong to the current user. This prevents other users from
+/// redirecting root's writes with a symlink.
+struct OwnedDirectory(OwnedFd);
 
-impl Own {
+impl OwnedDirectory {
     fn path(&self, name: &str) -> PathBuf {
         format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd()).into()
     }
@@ -152,29 +153,29 @@ impl Own {
     }
 }
 
-impl Kept {
-    /// One of them; the last if none is named.
+impl ArchiveListing {
+    /// Returns the report `id`, or the latest one if `id` is `None`.
     ///
     /// # Errors
     ///
-    /// [`ArchiveError`] if it cannot be read, or there is none.
+    /// [`ArchiveError`] if the report does not exist or could not be read.
     pub fn take(self, id: Option<&str>) -> Result<Entry, ArchiveError> {
-        let Self { entries, odd } = self;
+        let Self { entries, errors } = self;
         let mut found = entries.into_iter().rev();
         let found = found.find(|entry| id.is_none_or(|id| entry.report.id == id));
         let this = |error: &ArchiveError| id.is_some_and(|id| error.to_string().contains(id));
         found.ok_or_else(|| {
-            let none = || ArchiveError::None(id.unwrap_or("yet").to_owned());
-            odd.into_iter().find(this).unwrap_or_else(none)
+            let none = || ArchiveError::NotFound(id.unwrap_or("yet").to_owned());
+            errors.into_iter().find(this).unwrap_or_else(none)
         })
     }
 }
 
 impl Archive {
-    /// That of a node, below its state directory.
+    /// Returns the archive in the state directory `state`.
     #[must_use]
     pub fn of(state: &Path) -> Self {
-        Self { directory: state.join(DIRECTORY) }
+        Self { directory: state.join(ARCHIVE_DIRECTORY) }
     }
 
     fn disk(&self, name: &str) -> impl FnOnce(io::Error) -> ArchiveError {
@@ -182,13 +183,13 @@ impl Archive {
         move |source| ArchiveError::Disk { path, source }
     }
 
-    fn own(&self) -> Result<Own, ArchiveError> {
+    fn own(&self) -> Result<OwnedDirectory, ArchiveError> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let opened = rustix::fs::open(&self.directory, flags, Mode::empty());
         let directory = opened.map_err(|error| self.disk("")(error.into()))?;
         let owner = rustix::fs::fstat(&directory).map_err(|error| self.disk("")(error.into()))?;
         if owner.st_uid == rustix::process::geteuid().as_raw() {
-            return Ok(Own(directory));
+            return Ok(OwnedDirectory(directory));
         }
         let why = match rustix::process::geteuid().is_root() {
             true => "it does not belong to root: move it away",
@@ -198,7 +199,7 @@ impl Archive {
     }
 
     /// The same; there is one afterwards.
-    fn made(&self) -> Result<Own, ArchiveError> {
+    fn made(&self) -> Result<OwnedDirectory, ArchiveError> {
         // The daemon shows the reports: it may read them as another user.
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o755);
@@ -219,28 +220,28 @@ impl Archive {
         Ok(names)
     }
 
-    /// All of them.
+    /// Reads all reports and verifies their hash chain.
     ///
     /// # Errors
     ///
     /// [`ArchiveError`] if the directory cannot be read.
-    pub fn entries(&self) -> Result<Kept, ArchiveError> {
+    pub fn entries(&self) -> Result<ArchiveListing, ArchiveError> {
         let names = self.names()?;
-        let mut kept = Kept::default();
+        let mut kept = ArchiveListing::default();
         for name in &names {
             match self.read(name) {
                 Ok(mut entry) => {
                     let before = kept.entries.last_mut();
                     let follows = before.as_ref().map(|before| &before.report.id);
                     // The oldest are let go.
-                    let first = follows.is_none() && names.len() >= MOST;
+                    let first = follows.is_none() && names.len() >= MAX_REPORTS;
                     entry.gap = entry.report.previous_id.as_ref() != follows && !first;
                     if let Some(before) = before.filter(|_| !entry.gap) {
                         before.changed = entry.report.previous.as_ref() != Some(&before.hash);
                     }
                     kept.entries.push(entry);
                 }
-                Err(error) => kept.odd.push(error),
+                Err(error) => kept.errors.push(error),
             }
         }
         Ok(kept)
@@ -250,14 +251,14 @@ impl Archive {
         let file = format!("{name}.json");
         let path = self.directory.join(&file);
         let bytes = fs::read(&path).map_err(self.disk(&file))?;
-        let mut report: Report =
-            serde_json::from_slice(&bytes).map_err(|source| ArchiveError::Odd { path, source })?;
+        let mut report: Report = serde_json::from_slice(&bytes)
+            .map_err(|source| ArchiveError::Malformed { path, source })?;
         let beside = |what: &str| fs::read(self.directory.join(format!("{name}.{what}"))).ok();
-        let notes = beside(NOTES).unwrap_or_default();
+        let notes = beside(NOTES_EXTENSION).unwrap_or_default();
         let notes = String::from_utf8_lossy(&notes).lines().map(str::to_owned).collect();
         let mut measured_hash = None;
-        if let Some(text) = beside(MEASURED)
-            && let Ok(measured) = serde_json::from_slice::<Measured>(&text)
+        if let Some(text) = beside(MEASURED_EXTENSION)
+            && let Ok(measured) = serde_json::from_slice::<ProbeResults>(&text)
         {
             report = with_measured(report, measured);
             measured_hash = Some(hash(&text).to_string());
@@ -266,24 +267,24 @@ impl Archive {
         Ok(Entry { report, hash, changed: false, gap: false, measured_hash, notes })
     }
 
-    /// One of them; the last if none is named.
+    /// Reads the report `id`, or the latest one if `id` is `None`.
     ///
     /// # Errors
     ///
-    /// [`ArchiveError`].
+    /// [`ArchiveError`] if the report does not exist or cannot be read.
     pub fn entry(&self, id: Option<&str>) -> Result<Entry, ArchiveError> {
         self.entries()?.take(id)
     }
 
-    /// What a new report continues.
-    pub(super) fn before(&self, fault: &str) -> Before {
-        let Kept { entries, .. } = self.entries().unwrap_or_default();
+    /// Returns the latest report's ID and hash, and the recent outages of `fault`.
+    pub(super) fn before(&self, fault: &str) -> History {
+        let ArchiveListing { entries, .. } = self.entries().unwrap_or_default();
         let same =
             entries.iter().filter(|it| it.report.fault == fault && it.report.verdict == "passed");
         let outages: Vec<u64> =
             same.filter_map(|it| Some(it.report.measured.as_ref()?.measured.at_most_ms)).collect();
-        let skipped = outages.len().saturating_sub(TREND);
-        Before {
+        let skipped = outages.len().saturating_sub(TREND_LENGTH);
+        History {
             id: entries.last().map(|it| it.report.id.clone()),
             hash: entries.last().map(|it| it.hash.clone()),
             outages: outages.into_iter().skip(skipped).collect(),
@@ -306,28 +307,28 @@ impl Archive {
         let own = self.made()?;
         let file = format!("{}.json", report.id);
         let path = self.directory.join(&file);
-        let odd = |source| ArchiveError::Odd { path: path.clone(), source };
-        let mut bytes = serde_json::to_vec_pretty(report).map_err(odd)?;
+        let malformed = |source| ArchiveError::Malformed { path: path.clone(), source };
+        let mut bytes = serde_json::to_vec_pretty(report).map_err(malformed)?;
         bytes.push(b'\n');
         own.write(&file, &bytes).map_err(self.disk(&file))?;
         let names = self.names()?;
-        for old in names.iter().take(names.len().saturating_sub(MOST)) {
+        for old in names.iter().take(names.len().saturating_sub(MAX_REPORTS)) {
             // The next drill tries again.
-            for kind in ["json", NOTES, MEASURED] {
+            for kind in ["json", NOTES_EXTENSION, MEASURED_EXTENSION] {
                 let _ = fs::remove_file(own.path(&format!("{old}.{kind}")));
             }
         }
         Ok(hash(&bytes))
     }
 
-    /// Adds a line to a report, which stays as it is.
+    /// Adds a timestamped note to the report `id`, or to the latest one. The report file is not changed.
     ///
     /// # Errors
     ///
-    /// [`ArchiveError`].
+    /// [`ArchiveError`] if the report cannot be read or the note cannot be written.
     pub fn note(&self, id: Option<&str>, note: &str) -> Result<Entry, ArchiveError> {
         let entry = self.entry(id)?;
-        let name = format!("{}.{NOTES}", entry.report.id);
+        let name = format!("{}.{NOTES_EXTENSION}", entry.report.id);
         let line = format!("{:.0} {}\n", jiff::Timestamp::now(), note.replace(['\n', '\r'], " "));
         let own = self.own()?;
         let opened = fs::OpenOptions::new().append(true).create(true).open(own.path(&name));
@@ -344,36 +345,37 @@ impl Archive {
     pub(super) fn add_measured(
         &self,
         id: Option<&str>,
-        measured: &Measured,
+        measured: &ProbeResults,
     ) -> Result<(Entry, String), ArchiveError> {
         let id = self.entry(id)?.report.id;
-        let name = format!("{id}.{MEASURED}");
-        let bytes = serde_json::to_vec_pretty(measured)
-            .map_err(|source| ArchiveError::Odd { path: self.directory.join(&name), source })?;
+        let name = format!("{id}.{MEASURED_EXTENSION}");
+        let bytes = serde_json::to_vec_pretty(measured).map_err(|source| {
+            ArchiveError::Malformed { path: self.directory.join(&name), source }
+        })?;
         self.own()?.write(&name, &bytes).map_err(self.disk(&name))?;
         Ok((self.entry(Some(&id))?, hash(&bytes).to_string()))
     }
 
     /// Notes which process makes which drill; `None`: none any more.
-    pub(super) fn set_running(&self, running: Option<Running>) {
+    pub(super) fn set_running(&self, running: Option<RunningDrill>) {
         let Ok(own) = self.made() else { return }; // Then the report says why.
         // Without it `vipward drill stop` finds nothing, and Ctrl-C works.
         let _ = match running {
             Some(running) => {
-                serde_json::to_vec(&running).map(|bytes| own.write(RUNNING, &bytes)).is_ok()
+                serde_json::to_vec(&running).map(|bytes| own.write(RUNNING_FILE, &bytes)).is_ok()
             }
-            None => fs::remove_file(own.path(RUNNING)).is_ok(),
+            None => fs::remove_file(own.path(RUNNING_FILE)).is_ok(),
         };
     }
 
     /// The drill that was begun last, and is not over.
-    fn begun(&self) -> Option<Running> {
+    fn begun(&self) -> Option<RunningDrill> {
         let own = self.own().ok()?;
-        serde_json::from_slice(&fs::read(own.path(RUNNING)).ok()?).ok()
+        serde_json::from_slice(&fs::read(own.path(RUNNING_FILE)).ok()?).ok()
     }
 
     /// A drill whose process was killed.
-    pub(super) fn abandoned(&self) -> Option<Running> {
+    pub(super) fn abandoned(&self) -> Option<RunningDrill> {
         self.begun().filter(|_| self.running().is_none())
     }
 
@@ -400,7 +402,7 @@ mod tests {
         let archive = Archive::of(state.path());
         assert_eq!((archive.running(), archive.abandoned()), (None, None));
         // No process has that number.
-        let running = Running { pid: i32::MAX, asked_at: 7, fault: "api".into() };
+        let running = RunningDrill { pid: i32::MAX, asked_at: 7, fault: "api".into() };
         archive.set_running(Some(running.clone()));
         assert_eq!((archive.running(), archive.abandoned()), (None, Some(running)));
         archive.set_running(None);
@@ -413,7 +415,7 @@ mod tests {
         let archive = Archive::of(state.path());
         assert!(archive.entries().unwrap().entries.is_empty());
         for day in 10..13 {
-            let Before { id: previous_id, hash: previous, .. } = archive.before("crash");
+            let History { id: previous_id, hash: previous, .. } = archive.before("crash");
             let id = format!("202612{day}-100000-crash");
             let fault = "crash".to_owned();
             archive
@@ -431,18 +433,18 @@ mod tests {
         let text = fs::read_to_string(&path).unwrap();
         fs::write(&path, text.replace("\"verdict\": \"\"", "\"verdict\": \"passed\"")).unwrap();
         assert_eq!(changed(&archive), [false, true, false]);
-        assert!(matches!(archive.entry(Some("x")), Err(ArchiveError::None(_))));
+        assert!(matches!(archive.entry(Some("x")), Err(ArchiveError::NotFound(_))));
         // One that is gone does not accuse the others, and one that is damaged hides none.
         let marks = |archive: &Archive| {
             let kept = archive.entries().unwrap();
             let marks = kept.entries.iter().map(|it| (it.changed, it.gap)).collect::<Vec<_>>();
-            (marks, kept.odd.len())
+            (marks, kept.errors.len())
         };
         fs::write(&path, "{").unwrap();
         assert_eq!(marks(&archive), (vec![(false, false), (false, true)], 1));
         assert!(matches!(
             archive.entry(Some("20261211-100000-crash")),
-            Err(ArchiveError::Odd { .. })
+            Err(ArchiveError::Malformed { .. })
         ));
         fs::remove_file(&path).unwrap();
         assert_eq!(marks(&archive), (vec![(false, false), (false, true)], 0));
@@ -455,13 +457,13 @@ mod tests {
         let report = Report { id: "x".into(), ..Report::default() };
         let hash = archive.keep(&report).unwrap();
         let line = |report: &str| {
-            let told = serde_json::json!({
+            let recorded = serde_json::json!({
                 "seq": 1, "at": "2026-12-18T21:30:00.000Z", "node": "a", "boot": "b",
                 "event": "drill-finished", "drill": "x", "report": report,
             });
-            fs::write(state.path().join("journal.jsonl"), format!("{told}\n")).unwrap();
+            fs::write(state.path().join("journal.jsonl"), format!("{recorded}\n")).unwrap();
             let mut kept = archive.entries().unwrap();
-            kept.compare(state.path());
+            kept.verify_against_journal(state.path());
             kept.entries[0].changed
         };
         assert_eq!((line(&hash.to_string()), line("sha256:00")), (false, true));
@@ -473,7 +475,7 @@ mod tests {
         let archive = Archive::of(state.path());
         let verdict = "inconclusive".to_owned();
         let hash = archive.keep(&Report { id: "x".into(), verdict, ..Report::default() }).unwrap();
-        let measured = Measured { due: 100, answered: 100, ..Measured::default() };
+        let measured = ProbeResults { due: 100, answered: 100, ..ProbeResults::default() };
         let (entry, added) = archive.add_measured(None, &measured).unwrap();
         assert_eq!(entry.report.measured.unwrap().by, "another machine");
         let again = archive.entry(Some("x")).unwrap();
@@ -483,7 +485,7 @@ mod tests {
     #[test]
     fn nothing_is_written_through_a_link() {
         let state = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink("/tmp", state.path().join(DIRECTORY)).unwrap();
+        std::os::unix::fs::symlink("/tmp", state.path().join(ARCHIVE_DIRECTORY)).unwrap();
         let archive = Archive::of(state.path());
         assert!(archive.keep(&Report::default()).is_err());
     }

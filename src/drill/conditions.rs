@@ -1,4 +1,4 @@
-//! What has to be so before a drill, as far as the machine that suffers it can tell. The voters look for themselves.
+//! Checks the preconditions of a drill on the target machine. Each voter runs its own checks in addition.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use vipward_core::{CheckEffect, DrillKind};
 use super::report::Condition;
 use super::{alerts, fault};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn condition(name: &str, found: Result<String, String>) -> Condition {
     let (ok, detail) = match found {
@@ -123,12 +123,12 @@ async fn is_restarted(pid: i32) -> Result<String, String> {
         .args(["show", "-p", "Restart", "--value", unit])
         .kill_on_drop(true)
         .output();
-    let told = timeout(PATIENCE, asked)
+    let output = timeout(SYSTEMCTL_TIMEOUT, asked)
         .await
         .ok()
         .and_then(Result::ok)
         .ok_or_else(|| bad("systemctl does not answer"))?;
-    match String::from_utf8_lossy(&told.stdout).trim() {
+    match String::from_utf8_lossy(&output.stdout).trim() {
         "no" | "on-success" | "" => Err(bad(&format!("{unit} has no Restart="))),
         restart => Ok(format!("{unit} has Restart={restart}")),
     }

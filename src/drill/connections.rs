@@ -1,4 +1,4 @@
-//! Connections that a move cuts.
+//! Counts the client connections that a failover would break.
 
 use vipward_sys::tcp_table::{self, TcpSocket, TcpState};
 

@@ -1,4 +1,4 @@
-//! Makes a drill, from the first question to the report: a process of its own, on the node that suffers it.
+//! Runs a drill, from the precondition checks to the report. This is a separate process on the target node.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,52 +18,52 @@ use vipward_config::{Config, Drills};
 use vipward_core::{DrillKind, DrillVerdict};
 
 use super::alerts::Alerts;
-use super::archive::{Archive, ArchiveError, Before, Entry, Running};
-use super::asked::Asked;
-use super::fault::{self, Cut, Lasting};
-use super::probe::Measured;
-use super::report::{By, Condition, Early, Moved, Report, Seen};
+use super::archive::{Archive, ArchiveError, Entry, History, RunningDrill};
+use super::fault::{self, ActiveFault, PacketBlock};
+use super::options::DrillOptions;
+use super::probe::ProbeResults;
+use super::report::{Condition, EarlyEnd, GroupMove, Observation, Report, Requester};
 use super::voters::Voters;
 use super::{conditions, connections, plan, records, verdict};
 
-/// How long a node may take to be well again, and to get its groups back.
-const RECOVERY: Duration = Duration::from_secs(60);
-/// How long what a node wrote may take to be read here.
-const TOLD: Duration = Duration::from_secs(8);
-const POLL: Duration = Duration::from_millis(250);
-/// How often other journals are read while a fault lasts.
-const READ: Duration = Duration::from_secs(2);
-/// By schedule nobody repeats what another node made so lately: the groups have just moved.
-const LATELY: SignedDuration = SignedDuration::from_hours(1);
+/// How long the node may take to recover, and to get its groups back.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for another node's journal record to become readable here.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the journals of other nodes are read during a fault.
+const JOURNAL_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A scheduled drill is skipped if any node ran it within this time, because the groups have only just moved.
+const MIN_REPEAT_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 
-/// What came of it.
+/// The outcome of [`run`].
 #[derive(Debug)]
-pub enum Ran {
-    /// There was nothing to do, for that reason.
+pub enum DrillOutcome {
+    /// The drill was skipped, for the given reason.
     Idle(&'static str),
-    /// What was looked at.
+    /// The results of the precondition checks of a dry run.
     DryRun(Vec<Condition>),
-    /// A drill, or its refusal.
+    /// The report of a drill that ran or was refused, and the report's hash.
     Drill(Box<Report>, String),
 }
 
-/// Why there is not even a report.
+/// An error that prevents a drill from producing a report.
 #[derive(Debug, thiserror::Error)]
 pub enum DrillError {
-    /// The daemon.
+    /// A request to the daemon failed.
     #[error(transparent)]
     Daemon(#[from] ClientError),
-    /// What was typed makes no sense here.
+    /// The options do not apply to this cluster.
     #[error("{0}")]
     Usage(String),
-    /// The report cannot be kept.
+    /// The report could not be read or saved.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
 }
 
 /// One drill under way.
 struct Driver<'a> {
-    asked: &'a Asked,
+    options: &'a DrillOptions,
     config: &'a Config,
     client: Client,
     status: StatusDocument,
@@ -75,59 +75,62 @@ struct Driver<'a> {
     stop: CancellationToken,
 }
 
-/// Makes a drill.
+/// Runs a drill on this node through the daemon at `socket`. Cancelling `stop` ends the fault early.
 ///
 /// # Errors
 ///
-/// [`DrillError`]; a drill that is refused or fails has a report.
+/// [`DrillError`] if no report could be produced. A drill that is refused or fails is not an error.
 pub async fn run(
-    asked: &Asked,
+    options: &DrillOptions,
     config: &Config,
     socket: &Path,
     stop: CancellationToken,
-) -> Result<Ran, DrillError> {
+) -> Result<DrillOutcome, DrillError> {
     let client = Client::new(socket);
     let status = client.status().await?;
-    let led = plan::led(&status, asked.group.as_deref());
+    let led = plan::led(&status, options.group.as_deref());
     let now = Timestamp::now();
-    if asked.if_master {
-        let since = (now - LATELY).to_string();
+    if options.if_master {
+        let since = (now - MIN_REPEAT_INTERVAL).to_string();
         if led.is_empty() {
-            return Ok(Ran::Idle("this node leads nothing"));
+            return Ok(DrillOutcome::Idle("this node leads nothing"));
         }
-        if records::was_made(&client.journals(Some(&since)).await.unwrap_or_default(), asked.kind) {
-            return Ok(Ran::Idle("the cluster has made that drill within the last hour"));
+        if records::was_made(&client.journals(Some(&since)).await.unwrap_or_default(), options.kind)
+        {
+            return Ok(DrillOutcome::Idle("the cluster has made that drill within the last hour"));
         }
     }
     let archive = Archive::of(&config.state.directory);
     let driver = Driver {
-        asked,
+        options,
         config,
         observer: plan::observer(&status),
         status,
         client,
         daemon: daemon(socket).await,
-        asked_at: archive.free(seconds(now), asked.kind),
-        lasts: asked.lasts.unwrap_or_else(|| plan::lasts(asked.kind, config.drills.as_ref())),
+        asked_at: archive.free(seconds(now), options.kind),
+        lasts: options
+            .duration
+            .unwrap_or_else(|| plan::lasts(options.kind, config.drills.as_ref())),
         stop,
     };
-    let cut = plan::cut(asked, config, &driver.status.node, driver.daemon.1, driver.lasts);
+    let cut = plan::cut(options, config, &driver.status.node, driver.daemon.1, driver.lasts);
     let cut = cut.map_err(DrillError::Usage)?;
     let mut conditions = driver.conditions(&led).await;
-    if asked.dry_run {
-        return Ok(Ran::DryRun(conditions));
+    if options.dry_run {
+        return Ok(DrillOutcome::DryRun(conditions));
     }
-    let mut report = driver.report(archive.before(asked.kind.as_str()), led, now);
+    let mut report = driver.report(archive.before(options.kind.as_str()), led, now);
     if conditions.iter().all(|condition| condition.ok) {
-        conditions.extend(driver.voters().tell(DrillStepDocument::Open).await);
+        conditions.extend(driver.voters().broadcast(DrillStepDocument::Open).await);
     }
     // One that agreed is told that it came to nothing.
     let is_open = conditions.iter().all(|condition| condition.ok);
     let outcome = if is_open {
-        archive.set_running(Some(Running {
+        archive.set_running(Some(RunningDrill {
             pid: i32::try_from(std::process::id()).unwrap_or_default(),
             asked_at: driver.asked_at,
-            fault: asked.kind.as_str().to_owned(),
+            fault: options.kind.as_str().to_owned(),
         }));
         driver.carry_out(&mut report, cut, &mut conditions).await
     } else {
@@ -139,32 +142,32 @@ pub async fn run(
         Err(reasons) => (DrillVerdict::Refused, reasons),
     };
     (report.verdict, report.reasons) = (verdict.as_str().to_owned(), reasons);
-    if asked.hand_back {
+    if options.hand_back {
         report.reasons.extend(driver.hand_back(&report.moves).await);
     }
     report.ended = format!("{:.3}", Timestamp::now());
     let hash = archive.keep(&report)?.to_string();
-    driver.voters().tell(close(&report, &hash)).await;
+    driver.voters().broadcast(close(&report, &hash)).await;
     if is_open {
         archive.set_running(None);
     }
-    Ok(Ran::Drill(Box::new(report), hash))
+    Ok(DrillOutcome::Drill(Box::new(report), hash))
 }
 
-/// Ends what a drill that was killed has left: its rules on this machine, and what the voters know of it. Whether there
-/// was anything.
+/// Cleans up after a killed drill: removes its firewall rules from this machine, and closes it on the voters. Returns
+/// whether there was anything to clean up.
 ///
 /// # Errors
 ///
-/// [`DrillError`] if its report cannot be kept, or no daemon answers.
+/// [`DrillError`] if the report cannot be saved or the daemon does not respond.
 pub async fn revert(config: &Config, socket: &Path) -> Result<bool, DrillError> {
     let left = fault::revert().await;
     let archive = Archive::of(&config.state.directory);
-    let Some(Running { asked_at, fault, .. }) = archive.abandoned() else { return Ok(left) };
+    let Some(RunningDrill { asked_at, fault, .. }) = archive.abandoned() else { return Ok(left) };
     let client = Client::new(socket);
     let status = client.status().await?;
     let kind = DrillKind::named(&fault).unwrap_or(DrillKind::Busy);
-    let Before { id, hash, .. } = archive.before(&fault);
+    let History { id, hash, .. } = archive.before(&fault);
     let now = Timestamp::now();
     let report = Report {
         schema: 1,
@@ -185,40 +188,41 @@ pub async fn revert(config: &Config, socket: &Path) -> Result<bool, DrillError> 
     };
     let hash = archive.keep(&report)?.to_string();
     archive.set_running(None);
-    tell_end(&client, &status, &report, &hash).await;
+    broadcast_result(&client, &status, &report, &hash).await;
     Ok(true)
 }
 
-/// Adds to a report what was measured on another machine, and tells every node what has become of the verdict.
+/// Adds measurements from another machine to a report, and sends the updated verdict to every node. Returns the report,
+/// and the error if the nodes could not be notified.
 ///
 /// # Errors
 ///
-/// [`DrillError`] if there is no such report, or it cannot be kept. With the report: why nobody was told, if so.
+/// [`DrillError`] if the report does not exist or the measurements cannot be saved.
 pub async fn add_measured(
     config: &Config,
     socket: &Path,
     id: Option<&str>,
-    measured: &Measured,
+    measured: &ProbeResults,
 ) -> Result<(Entry, Option<ClientError>), DrillError> {
     let (entry, hash) = Archive::of(&config.state.directory).add_measured(id, measured)?;
     let client = Client::new(socket);
-    let untold = match client.status().await {
+    let notify_error = match client.status().await {
         Ok(status) => {
-            tell_end(&client, &status, &entry.report, &hash).await;
+            broadcast_result(&client, &status, &entry.report, &hash).await;
             None
         }
         Err(error) => Some(error),
     };
-    Ok((entry, untold))
+    Ok((entry, notify_error))
 }
 
-/// Tells every voter what came of a drill that is over.
-async fn tell_end(client: &Client, status: &StatusDocument, report: &Report, hash: &str) {
+/// Sends the result of a finished drill to every voter.
+async fn broadcast_result(client: &Client, status: &StatusDocument, report: &Report, hash: &str) {
     let Some(kind) = DrillKind::named(&report.fault) else { return };
     let asked_at = report.started.parse::<Timestamp>().map(seconds).unwrap_or_default();
     let lasts = Duration::ZERO;
     let voters = Voters { client, status, asked_at, kind, observer: None, lasts };
-    voters.tell(close(report, hash)).await;
+    voters.broadcast(close(report, hash)).await;
 }
 
 fn close(report: &Report, hash: &str) -> DrillStepDocument {
@@ -229,7 +233,7 @@ fn close(report: &Report, hash: &str) -> DrillStepDocument {
     }
 }
 
-/// Ends the drill of this machine. Whether there was one.
+/// Sends SIGTERM to the drill that is running with the state directory `state`. Returns whether there was one.
 #[must_use]
 pub fn stop(state: &Path) -> bool {
     let pid = Archive::of(state).running().and_then(Pid::from_raw);
@@ -256,7 +260,8 @@ fn refusals(conditions: &[Condition]) -> Vec<String> {
 }
 
 async fn daemon(socket: &Path) -> (Option<i32>, u32) {
-    let connected = timeout(TOLD, UnixStream::connect(socket)).await.ok().and_then(Result::ok);
+    let connected =
+        timeout(RECORD_TIMEOUT, UnixStream::connect(socket)).await.ok().and_then(Result::ok);
     let credentials = connected.and_then(|stream| stream.peer_cred().ok());
     credentials.map_or((None, 0), |it| (it.pid(), it.uid()))
 }
@@ -271,18 +276,18 @@ impl Driver<'_> {
             client: &self.client,
             status: &self.status,
             asked_at: self.asked_at,
-            kind: self.asked.kind,
+            kind: self.options.kind,
             observer: self.observer.as_deref(),
-            lasts: self.asked.pace.before
+            lasts: self.options.timing.before
                 + self.lasts
-                + RECOVERY * 2
-                + self.asked.pace.after
-                + TOLD * 6,
+                + RECOVERY_TIMEOUT * 2
+                + self.options.timing.after
+                + RECORD_TIMEOUT * 6,
         }
     }
 
-    fn report(&self, before: Before, groups: Vec<String>, now: Timestamp) -> Report {
-        let Asked { kind, user, reason, .. } = self.asked;
+    fn report(&self, before: History, groups: Vec<String>, now: Timestamp) -> Report {
+        let DrillOptions { kind, user, reason, .. } = self.options;
         let alerts = self.drills().map_or(&[][..], |drills| drills.alerts_of(*kind));
         let expected = verdict::expected(*kind, groups.len(), alerts);
         Report {
@@ -292,7 +297,7 @@ impl Driver<'_> {
             fault: kind.as_str().to_owned(),
             node: self.status.node.clone(),
             groups,
-            by: By { user: user.clone(), reason: reason.clone() },
+            by: Requester { user: user.clone(), reason: reason.clone() },
             started: format!("{now:.0}"),
             version: self.status.version.clone(),
             digest: self.status.digest.clone(),
@@ -308,14 +313,14 @@ impl Driver<'_> {
     }
 
     async fn conditions(&self, led: &[String]) -> Vec<Condition> {
-        let pid = self.daemon.0.filter(|_| self.asked.supervised);
+        let pid = self.daemon.0.filter(|_| self.options.supervised);
         let mut all =
-            conditions::of_this_machine(self.asked.kind, self.config, self.drills(), pid).await;
+            conditions::of_this_machine(self.options.kind, self.config, self.drills(), pid).await;
         if Archive::of(&self.config.state.directory).running().is_some() {
             let detail = "another drill runs: `vipward drill stop` ends it".to_owned();
             all.push(Condition { name: "this machine".to_owned(), ok: false, detail });
         }
-        if self.asked.kind == DrillKind::Switchover && led.is_empty() {
+        if self.options.kind == DrillKind::Switchover && led.is_empty() {
             let detail = "it leads nothing that could be handed over: run the drill on the master"
                 .to_owned();
             all.push(Condition { name: self.status.node.clone(), ok: false, detail });
@@ -325,7 +330,7 @@ impl Driver<'_> {
             |observer| format!("by {observer}"),
         );
         all.push(Condition { name: "measured".to_owned(), ok: true, detail });
-        all.extend(self.voters().tell(DrillStepDocument::Ask).await);
+        all.extend(self.voters().broadcast(DrillStepDocument::Ask).await);
         all
     }
 
@@ -333,13 +338,13 @@ impl Driver<'_> {
     async fn carry_out(
         &self,
         report: &mut Report,
-        cut: Option<Cut>,
+        cut: Option<PacketBlock>,
         conditions: &mut Vec<Condition>,
     ) -> Result<(), Vec<String>> {
-        if self.stop.run_until_cancelled(sleep(self.asked.pace.before)).await.is_none() {
+        if self.stop.run_until_cancelled(sleep(self.options.timing.before)).await.is_none() {
             return Err(vec!["it was stopped before the fault".to_owned()]);
         }
-        let struck = self.voters().tell(DrillStepDocument::Strike).await;
+        let struck = self.voters().broadcast(DrillStepDocument::Strike).await;
         let changed = refusals(&struck);
         if !changed.is_empty() {
             conditions.extend(struck.into_iter().filter(|condition| !condition.ok));
@@ -374,13 +379,13 @@ impl Driver<'_> {
         let ended = Instant::now();
         report.after.ready_after_ms = self.recover(ended).await;
         report.after.reverted = !fault::is_left().await;
-        sleep(self.asked.pace.after).await;
-        self.voters().tell(DrillStepDocument::End).await;
+        sleep(self.options.timing.after).await;
+        self.voters().broadcast(DrillStepDocument::End).await;
         if let Some(observer) = &self.observer
             && let Some(record) = self.await_record("drill-measured").await
         {
             let measured = serde_json::from_value(record["requests"].clone()).unwrap_or_default();
-            report.measured = Some(Seen { by: observer.clone(), measured });
+            report.measured = Some(Observation { by: observer.clone(), measured });
             let alerts = serde_json::from_value::<Alerts>(record["alerts"].clone()).ok();
             report.alerts =
                 alerts.filter(|_| self.drills().is_some_and(|it| !it.alertmanagers.is_empty()));
@@ -398,13 +403,13 @@ impl Driver<'_> {
     async fn strike(
         &self,
         report: &mut Report,
-        cut: Option<Cut>,
-    ) -> Result<Option<Lasting>, String> {
-        match (self.asked.kind, cut) {
+        cut: Option<PacketBlock>,
+    ) -> Result<Option<ActiveFault>, String> {
+        match (self.options.kind, cut) {
             (_, Some(cut)) => {
                 let addresses = fault::listed(&cut.peers);
                 tracing::debug!(addresses, "packets are dropped");
-                Lasting::cut(&cut).await.map(Some)
+                ActiveFault::cut(&cut).await.map(Some)
             }
             (DrillKind::Switchover, None) => {
                 for group in &report.groups {
@@ -421,27 +426,27 @@ impl Driver<'_> {
                 fault::kill(self.daemon.0.unwrap_or_default())?;
                 Ok(None)
             }
-            (_, None) => Ok(Some(Lasting::busy(self.lasts))),
+            (_, None) => Ok(Some(ActiveFault::busy(self.lasts))),
         }
     }
 
     /// Until the fault has lasted long enough, or something ends it early.
-    async fn last(&self, fault: &mut Lasting, began: Instant) -> Option<Early> {
+    async fn last(&self, fault: &mut ActiveFault, began: Instant) -> Option<EarlyEnd> {
         let mut read = Instant::now();
         while began.elapsed() < self.lasts {
             if self.stop.is_cancelled() {
-                return Some(Early::Stopped);
+                return Some(EarlyEnd::Stopped);
             }
             if fault.is_over() {
-                return Some(Early::RulesGone);
+                return Some(EarlyEnd::RulesGone);
             }
             let left = self.lasts.saturating_sub(began.elapsed());
-            let _ = self.stop.run_until_cancelled(sleep(left.min(POLL))).await;
-            if read.elapsed() >= READ {
+            let _ = self.stop.run_until_cancelled(sleep(left.min(POLL_INTERVAL))).await;
+            if read.elapsed() >= JOURNAL_POLL_INTERVAL {
                 read = Instant::now();
                 // Who is cut off hears of nothing: then the ports are heard again by themselves.
                 if self.find("drill-outage").await.is_some() {
-                    return Some(Early::Outage);
+                    return Some(EarlyEnd::Outage);
                 }
             }
         }
@@ -450,17 +455,17 @@ impl Driver<'_> {
 
     /// How long the node takes to be well again.
     async fn recover(&self, ended: Instant) -> Option<u64> {
-        while ended.elapsed() < RECOVERY {
+        while ended.elapsed() < RECOVERY_TIMEOUT {
             if self.client.status().await.is_ok_and(|status| is_well(&status)) {
                 return Some(millis(ended.elapsed()));
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         None
     }
 
     /// Fetches the groups that this node has lost. Why one does not come back, one sentence each.
-    async fn hand_back(&self, moves: &[Moved]) -> Vec<String> {
+    async fn hand_back(&self, moves: &[GroupMove]) -> Vec<String> {
         let mut kept = Vec::new();
         for group in moves.iter().map(|moved| &moved.group).collect::<BTreeSet<_>>() {
             let to = Some(self.status.node.clone());
@@ -471,8 +476,8 @@ impl Driver<'_> {
             });
             let begun = Instant::now();
             let mut outcome = self.client.order(&order).await;
-            while outcome.is_err() && begun.elapsed() < RECOVERY {
-                sleep(READ).await;
+            while outcome.is_err() && begun.elapsed() < RECOVERY_TIMEOUT {
+                sleep(JOURNAL_POLL_INTERVAL).await;
                 outcome = self.client.order(&order).await;
             }
             kept.extend(outcome.err().map(|why| format!("{group} was not handed back: {why}")));
@@ -484,7 +489,7 @@ impl Driver<'_> {
     async fn records(&self) -> Vec<Value> {
         let since = moment(self.asked_at).to_string();
         let text = self.client.journals(Some(&since)).await.unwrap_or_default();
-        let id = drill_id(self.asked_at, self.asked.kind);
+        let id = drill_id(self.asked_at, self.options.kind);
         records::parse(&text).filter(|record| record["drill"] == id.as_str()).collect()
     }
 
@@ -494,11 +499,11 @@ impl Driver<'_> {
 
     async fn await_record(&self, event: &str) -> Option<Value> {
         let since = Instant::now();
-        while since.elapsed() < TOLD {
+        while since.elapsed() < RECORD_TIMEOUT {
             if let Some(found) = self.find(event).await {
                 return Some(found);
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         None
     }

@@ -1,24 +1,25 @@
-//! Drills: a fault made on purpose, on a living cluster, with a report.
+//! Failover drills: inject a fault into a running cluster, measure the effect, and write a report.
 //!
 //! ```text
-//!  vipward drill (root, on the node that suffers)          the daemons
-//!    conditions ──> ask every voter ───────────────────────> core: all well? no other drill?
-//!    open ─────────────────────────────────────────────────> observer: probes the service, reads alerts
-//!    fault (nft, SIGKILL, busy loops) ──> ends by itself
-//!    journals of all nodes <── what was measured, who led when
-//!    verdict ──> report ──> archive; its hash into every journal
+//!  vipward drill (root, on the target node)           the daemons
+//!    check preconditions, ask every voter ──────────> core: cluster healthy? no other drill?
+//!    open the drill ────────────────────────────────> observer: probes the service, polls alerts
+//!    inject the fault (nft, SIGKILL, CPU load), which ends automatically
+//!    read the journals of all nodes <──────────────── measurements and role changes
+//!    decide the verdict, archive the report ────────> the report's hash, in every journal
 //! ```
 //!
-//! No message between nodes starts a fault: a daemon has no code for one. It agrees, and it measures.
+//! No message between nodes can start a fault, because the daemon has no code that injects one. It only agrees to a
+//! drill and measures it.
 
 mod alerts;
 mod archive;
-mod asked;
 mod conditions;
 mod connections;
 mod driver;
 mod fault;
 mod observer;
+mod options;
 mod plan;
 mod probe;
 mod records;
@@ -27,17 +28,17 @@ mod verdict;
 mod voters;
 
 pub use alerts::Alerts;
-pub use archive::{Archive, ArchiveError, DIRECTORY, Entry, Kept};
-pub use asked::{Asked, Pace};
-pub use driver::{DrillError, Ran, add_measured, revert, run, stop};
+pub use archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, ArchiveListing, Entry};
+pub use driver::{DrillError, DrillOutcome, add_measured, revert, run, stop};
 pub use observer::{Observer, ObserverHandle, spawn_observer};
-pub use probe::{Measured, Prober};
-pub use report::{Condition, Report, Seen, text};
+pub use options::{DrillOptions, DrillTiming};
+pub use probe::{ProbeResults, Prober};
+pub use report::{Condition, Observation, Report, format_report};
 
-/// The same report with what was measured elsewhere.
-fn with_measured(mut report: Report, measured: Measured) -> Report {
+/// Adds measurements from another machine to a report, and evaluates it again.
+fn with_measured(mut report: Report, measured: ProbeResults) -> Report {
     if report.verdict != "refused" {
-        report.measured = Some(Seen { by: "another machine".to_owned(), measured });
+        report.measured = Some(Observation { by: "another machine".to_owned(), measured });
         let (verdict, reasons) = verdict::judge(&report);
         (report.verdict, report.reasons) = (verdict.as_str().to_owned(), reasons);
     }

@@ -1,5 +1,6 @@
-//! The daemon's part: while a drill is open, one node measures what clients notice, and writes it into its journal,
-//! where the report finds it. What is asked is in its own file, and never in a message.
+//! The daemon's part of a drill. While a drill is open, one node measures the client outage and writes it to its
+//! journal, from which the report is built. The URLs that it queries come from its own configuration, never from a
+//! message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use vipward_core::{Drill, EventKind, NodeId};
 use vipward_host::Context;
 
 use super::alerts;
-use super::probe::{INTERVAL, Measured, Prober};
+use super::probe::{PROBE_INTERVAL, ProbeResults, Prober};
 
-/// How often an outage is looked for.
-const LOOK: Duration = Duration::from_millis(500);
+/// How often the observer checks for an outage that should abort the drill.
+const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The running drill observer.
 pub struct ObserverHandle {
@@ -41,24 +42,24 @@ impl ObserverHandle {
     }
 }
 
-/// Who writes down what was measured.
+/// Receives the measurements of a drill.
 pub trait Observer: Send + Sync {
-    /// In the ten seconds before the fault.
-    fn baseline(&self, drill: &Drill, measured: &Measured);
-    /// Clients have not been served for too long.
+    /// Called with the measurements from before the fault, by default ten seconds of them.
+    fn baseline(&self, drill: &Drill, measured: &ProbeResults);
+    /// Called once if the client outage exceeds `drills.abort_after`.
     fn outage(&self, drill: &Drill, lasts: Duration);
-    /// From the fault on, and what Alertmanager said.
-    fn measured(&self, drill: &Drill, measured: &Measured, alerts: &alerts::Alerts);
+    /// Called at the end, with the measurements since the fault and the alerts that Alertmanager reported.
+    fn measured(&self, drill: &Drill, measured: &ProbeResults, alerts: &alerts::Alerts);
 }
 
-/// A drill that this node measures.
-struct Watching {
+/// A drill that this node is measuring.
+struct ObservedDrill {
     drill: Drill,
     prober: Prober,
-    alerts: alerts::Watch,
+    alerts: alerts::AlertPoller,
     /// When the fault came, by the prober's time.
     struck_at: Option<Duration>,
-    told: bool,
+    outage_reported: bool,
 }
 
 /// Measures, for as long as there are events.
@@ -69,15 +70,15 @@ async fn observe(
     mut events: mpsc::Receiver<EventKind>,
     observer: Arc<dyn Observer>,
 ) {
-    let mut watching: Option<Watching> = None;
-    let mut look = interval(LOOK);
+    let mut observed: Option<ObservedDrill> = None;
+    let mut check_outage = interval(OUTAGE_CHECK_INTERVAL);
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
-            _ = look.tick() => {
-                if let Some(watching) = &mut watching {
+            _ = check_outage.tick() => {
+                if let Some(observed) = &mut observed {
                     let abort_after = settings.borrow().as_ref().map_or(Duration::MAX, |it| it.abort_after);
-                    watching.look(abort_after, &*observer);
+                    observed.check_outage(abort_after, &*observer);
                 }
                 continue;
             }
@@ -86,48 +87,51 @@ async fn observe(
             None => return,
             Some(EventKind::DrillStarted { drill }) => {
                 let settings = settings.borrow().clone();
-                watching =
-                    settings.filter(|_| drill.observer == Some(me)).map(|settings| Watching {
+                observed =
+                    settings.filter(|_| drill.observer == Some(me)).map(|settings| ObservedDrill {
                         drill,
                         prober: Prober::start(settings.probe.clone()),
-                        alerts: alerts::Watch::start(settings.alertmanagers.clone(), &cluster),
+                        alerts: alerts::AlertPoller::start(
+                            settings.alertmanagers.clone(),
+                            &cluster,
+                        ),
                         struck_at: None,
-                        told: false,
+                        outage_reported: false,
                     });
             }
             Some(EventKind::DrillStruck { drill }) => {
-                if let Some(watching) = watching.as_mut().filter(|it| it.drill == drill) {
-                    let now = watching.prober.since_begin();
+                if let Some(observed) = observed.as_mut().filter(|it| it.drill == drill) {
+                    let now = observed.prober.elapsed();
                     // Those under way may still be answered.
-                    let until = now.saturating_sub(INTERVAL * 2);
-                    observer.baseline(&drill, &watching.prober.measured(Duration::ZERO, until));
-                    watching.struck_at = Some(until);
+                    let until = now.saturating_sub(PROBE_INTERVAL * 2);
+                    observer.baseline(&drill, &observed.prober.measured(Duration::ZERO, until));
+                    observed.struck_at = Some(until);
                 }
             }
             Some(EventKind::DrillEnded { drill }) => {
-                if let Some(Watching { prober, alerts, struck_at, .. }) =
-                    watching.take_if(|it| it.drill == drill)
+                if let Some(ObservedDrill { prober, alerts, struck_at, .. }) =
+                    observed.take_if(|it| it.drill == drill)
                 {
-                    let measured = prober.concluded(struck_at.unwrap_or_default()).await;
+                    let measured = prober.wait_for_results(struck_at.unwrap_or_default()).await;
                     observer.measured(&drill, &measured, &alerts.seen());
                 }
             }
             // Another node's may have been refused meanwhile.
             Some(EventKind::DrillFinished { drill, .. }) => {
-                watching.take_if(|it| it.drill == drill);
+                observed.take_if(|it| it.drill == drill);
             }
             Some(_) => {}
         }
     }
 }
 
-impl Watching {
-    fn look(&mut self, abort_after: Duration, observer: &dyn Observer) {
-        let Some(struck_at) = self.struck_at.filter(|_| !self.told) else { return };
-        let measured = self.prober.measured(struck_at, self.prober.since_begin());
+impl ObservedDrill {
+    fn check_outage(&mut self, abort_after: Duration, observer: &dyn Observer) {
+        let Some(struck_at) = self.struck_at.filter(|_| !self.outage_reported) else { return };
+        let measured = self.prober.measured(struck_at, self.prober.elapsed());
         let lasts = Duration::from_millis(measured.at_least_ms);
         if lasts > abort_after {
-            self.told = true;
+            self.outage_reported = true;
             observer.outage(&self.drill, lasts);
         }
     }

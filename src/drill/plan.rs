@@ -1,5 +1,5 @@
-//! What follows from the configuration and the cluster's state: how long a fault lasts, what it keeps back, who
-//! measures.
+//! Plans a drill from the configuration and the cluster's status: the duration of the fault, the packets to block, and
+//! the observer.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -8,23 +8,23 @@ use vipward_admin::api::StatusDocument;
 use vipward_config::{Config, Drills};
 use vipward_core::DrillKind;
 
-use super::asked::Asked;
-use super::fault::{Cut, Way};
+use super::fault::{Direction, PacketBlock};
+use super::options::DrillOptions;
 
-/// How long a fault lasts.
-const LASTS: Duration = Duration::from_secs(30);
-/// Where a standby has to miss the cloud's API: it proves each minute that it could call it.
-const MISSES: Duration = Duration::from_secs(90);
-/// Where alerts are to fire.
-const ALERTS: Duration = Duration::from_secs(300);
+/// The default duration of a fault.
+const DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(30);
+/// The default duration of an API fault. A standby must notice it, and checks its API access once a minute.
+const API_FAULT_DURATION: Duration = Duration::from_secs(90);
+/// The default duration of a fault that is expected to trigger alerts.
+const ALERTING_FAULT_DURATION: Duration = Duration::from_secs(300);
 
 /// How long a fault lasts, unless somebody says otherwise.
 pub(super) fn lasts(kind: DrillKind, drills: Option<&Drills>) -> Duration {
     let alerts = drills.is_some_and(|drills| !drills.alerts_of(kind).is_empty());
     match (alerts, kind) {
-        (true, _) => ALERTS,
-        (false, DrillKind::Api) => MISSES,
-        (false, _) => LASTS,
+        (true, _) => ALERTING_FAULT_DURATION,
+        (false, DrillKind::Api) => API_FAULT_DURATION,
+        (false, _) => DEFAULT_FAULT_DURATION,
     }
 }
 
@@ -53,19 +53,19 @@ pub(super) fn observer(status: &StatusDocument) -> Option<String> {
 
 /// Which packets the fault keeps back, if any. `user`: the daemon's.
 pub(super) fn cut(
-    asked: &Asked,
+    options: &DrillOptions,
     config: &Config,
     node: &str,
     user: u32,
     lasts: Duration,
-) -> Result<Option<Cut>, String> {
+) -> Result<Option<PacketBlock>, String> {
     let Some(drills) = config.drills.as_ref() else { return Ok(None) };
     let ports = drills.ports.clone();
     let peers = |only: Option<&str>, link| peers(config, node, only, link);
-    let nothing = Cut { lasts, ..Cut::default() };
-    Ok(match asked.kind {
+    let nothing = PacketBlock { lasts, ..PacketBlock::default() };
+    Ok(match options.kind {
         DrillKind::Switchover | DrillKind::Crash | DrillKind::Busy => None,
-        DrillKind::Silence => Some(Cut {
+        DrillKind::Silence => Some(PacketBlock {
             peers: peers(None, None)?,
             silent_ports: ports,
             silent_for: lasts.min(drills.abort_after),
@@ -73,26 +73,26 @@ pub(super) fn cut(
             user: Some((user, None)),
             ..nothing
         }),
-        DrillKind::Balancer => Some(Cut { refused_ports: ports, ..nothing }),
+        DrillKind::Balancer => Some(PacketBlock { refused_ports: ports, ..nothing }),
         DrillKind::Link => {
-            let way = match asked.one_way {
-                None => Way::Both,
-                Some(true) => Way::In,
-                Some(false) => Way::Out,
+            let direction = match options.one_way {
+                None => Direction::Both,
+                Some(true) => Direction::In,
+                Some(false) => Direction::Out,
             };
             // All peers on one link, if there are several; else one peer.
             let several = config.nodes.iter().any(|node| node.links.len() > 1);
-            let link = asked.link.or((several && asked.peer.is_none()).then_some(0));
+            let link = options.link.or((several && options.peer.is_none()).then_some(0));
             let first = others(config, node).next().map(|peer| peer.name.clone());
-            let peer = asked.peer.clone().or(first.filter(|_| link.is_none()));
-            Some(Cut { peers: peers(peer.as_deref(), link)?, way, ..nothing })
+            let peer = options.peer.clone().or(first.filter(|_| link.is_none()));
+            Some(PacketBlock { peers: peers(peer.as_deref(), link)?, direction, ..nothing })
         }
         DrillKind::Api => {
             let url = config.cloud.endpoint_url().and_then(|url| url.parse::<hyper::Uri>().ok());
             let port = url.as_ref().and_then(|url| {
                 url.port_u16().or((url.scheme_str() == Some("http")).then_some(80))
             });
-            Some(Cut { user: Some((user, Some(port.unwrap_or(443)))), ..nothing })
+            Some(PacketBlock { user: Some((user, Some(port.unwrap_or(443)))), ..nothing })
         }
     })
 }

@@ -1,5 +1,5 @@
-//! What a client notices: requests at fixed times, whatever became of the others. Who waits for answers sends one
-//! during an outage, and calls it one loss.
+//! Measures the client outage with open-loop HTTP requests, sent at fixed times regardless of earlier ones. A client
+//! that waited for each response would see a whole outage as one lost request.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_sys::http::{self, HttpError, HttpTarget};
 
-/// From one request to the next.
-pub(super) const INTERVAL: Duration = Duration::from_millis(50);
-/// How long an answer may take.
-const TIMEOUT: Duration = Duration::from_secs(1);
-/// Losses that are no further apart are one outage.
-const CALM: Duration = Duration::from_secs(1);
-/// What is sent later than that says nothing of the service.
-const LATE: Duration = Duration::from_millis(25);
+/// The time between requests.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// A request without a response after this time counts as lost.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Lost requests that are at most this far apart belong to the same outage.
+const MAX_GAP_IN_OUTAGE: Duration = Duration::from_secs(1);
+/// A request that is sent later than this counts as late, and is no evidence that the service was available.
+const MAX_SEND_DELAY: Duration = Duration::from_millis(25);
 
 /// One request, by the time since the first was due.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -26,16 +26,16 @@ struct Request {
     due: Duration,
     sent: Duration,
     ended: Duration,
-    missed: Option<Missed>,
+    missed: Option<ProbeFailure>,
 }
 
 impl Request {
     fn is_late(&self) -> bool {
-        self.sent.saturating_sub(self.due) > LATE
+        self.sent.saturating_sub(self.due) > MAX_SEND_DELAY
     }
 }
 
-/// Asks again and again, until it is dropped.
+/// Sends a request every 50 ms until it is dropped.
 #[derive(Debug)]
 pub struct Prober {
     seen: Arc<Mutex<Vec<Request>>>,
@@ -44,7 +44,7 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Begins now.
+    /// Starts probing `target`.
     #[must_use]
     pub fn start(target: HttpTarget) -> Self {
         let (seen, begun) = (Arc::default(), Instant::now());
@@ -52,40 +52,40 @@ impl Prober {
         Self { seen, begun, _running: AbortOnDropHandle::new(running) }
     }
 
-    /// How long it has been asking.
+    /// Returns the time since the prober started.
     #[must_use]
-    pub fn since_begin(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
-    /// What came of all requests that were due from then until now, once each of them has ended.
-    pub async fn concluded(&self, from: Duration) -> Measured {
-        let until = self.since_begin();
+    /// Waits for the requests in flight, and summarizes those that were scheduled from `from` until this call.
+    pub async fn wait_for_results(&self, from: Duration) -> ProbeResults {
+        let until = self.elapsed();
         let all_ended = || {
             let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
             let ended = seen.iter().filter(|request| request.due < until).count();
-            INTERVAL * u32::try_from(ended).unwrap_or(u32::MAX) >= until
+            PROBE_INTERVAL * u32::try_from(ended).unwrap_or(u32::MAX) >= until
         };
-        let deadline = Instant::now() + TIMEOUT + INTERVAL;
+        let deadline = Instant::now() + PROBE_TIMEOUT + PROBE_INTERVAL;
         while !all_ended() && Instant::now() < deadline {
-            sleep(INTERVAL).await;
+            sleep(PROBE_INTERVAL).await;
         }
         self.measured(from, until)
     }
 
-    /// What came of the requests that were due in that time, of those that have ended.
+    /// Summarizes the completed requests that were scheduled in `from..until`, measured from the prober's start.
     #[must_use]
-    pub fn measured(&self, from: Duration, until: Duration) -> Measured {
+    pub fn measured(&self, from: Duration, until: Duration) -> ProbeResults {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone();
         seen.retain(|request| (from..until).contains(&request.due));
         seen.sort_unstable_by_key(|request| request.due);
-        Measured::of(&seen)
+        ProbeResults::of(&seen)
     }
 }
 
-/// How a client's request was lost.
+/// The reason why a request was lost.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Missed {
+enum ProbeFailure {
     /// Nothing listens there.
     Refused,
     /// The connection broke.
@@ -97,32 +97,34 @@ enum Missed {
 }
 
 /// Asks as a client does, on a connection of its own. `None`: it was served.
-async fn probe(target: &HttpTarget) -> Option<Missed> {
+async fn probe(target: &HttpTarget) -> Option<ProbeFailure> {
     match http::get(target).await.err()? {
-        HttpError::Status(_) => Some(Missed::Status),
+        HttpError::Status(_) => Some(ProbeFailure::Status),
         HttpError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            Some(Missed::Refused)
+            Some(ProbeFailure::Refused)
         }
-        HttpError::Io(error) if error.kind() == io::ErrorKind::TimedOut => Some(Missed::Timeout),
-        HttpError::Protocol(_) | HttpError::Io(_) => Some(Missed::Reset),
+        HttpError::Io(error) if error.kind() == io::ErrorKind::TimedOut => {
+            Some(ProbeFailure::Timeout)
+        }
+        HttpError::Protocol(_) | HttpError::Io(_) => Some(ProbeFailure::Reset),
     }
 }
 
 async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>) {
     let mut under_way = JoinSet::new();
     for number in 0_u32.. {
-        let due = INTERVAL * number;
+        let due = PROBE_INTERVAL * number;
         sleep_until(begun + due).await;
         let sent = begun.elapsed();
         while under_way.try_join_next().is_some() {}
         let (target, seen) = (target.clone(), Arc::clone(&seen));
         // After a long pause of this machine there would be thousands at once.
-        let skipped = sent.saturating_sub(due) > TIMEOUT;
+        let skipped = sent.saturating_sub(due) > PROBE_TIMEOUT;
         under_way.spawn(async move {
             let missed = if skipped {
                 None
             } else {
-                timeout(TIMEOUT, probe(&target)).await.unwrap_or(Some(Missed::Timeout))
+                timeout(PROBE_TIMEOUT, probe(&target)).await.unwrap_or(Some(ProbeFailure::Timeout))
             };
             let ended = begun.elapsed();
             let request = Request { due, sent, ended, missed };
@@ -131,36 +133,36 @@ async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>)
     }
 }
 
-/// What clients noticed.
+/// The results of probing the service.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Measured {
-    /// Requests that were due.
+pub struct ProbeResults {
+    /// The number of requests that were scheduled.
     pub due: usize,
-    /// Those answered in time with 2xx or 3xx.
+    /// The number of requests that were sent on time and received a 2xx or 3xx response in time.
     pub answered: usize,
-    /// Those that were not.
+    /// The number of requests that failed.
     pub lost: usize,
-    /// Those that the prober itself sent late.
+    /// The number of requests that the prober sent late.
     pub late: usize,
-    /// Of those lost: refused connections.
+    /// The number of requests that failed because the connection was refused.
     pub refused: usize,
-    /// Connections that broke.
+    /// The number of requests that failed because the connection broke.
     pub reset: usize,
-    /// No answer within a second.
+    /// The number of requests without a response within one second.
     pub timeout: usize,
-    /// Another status.
+    /// The number of responses with a status other than 2xx or 3xx.
     pub status: usize,
-    /// For how long nobody was served at least, in milliseconds.
+    /// The lower bound of the longest outage, in milliseconds.
     pub at_least_ms: u64,
-    /// And at most.
+    /// The upper bound of the longest outage, in milliseconds.
     pub at_most_ms: u64,
 }
 
-impl Measured {
+impl ProbeResults {
     fn of(requests: &[Request]) -> Self {
         let count = |fits: &dyn Fn(&Request) -> bool| requests.iter().filter(|it| fits(it)).count();
-        let missed = |what: Missed| count(&|it: &Request| it.missed == Some(what));
+        let missed = |what: ProbeFailure| count(&|it: &Request| it.missed == Some(what));
         let (at_least, at_most) = outage(requests);
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Self {
@@ -168,18 +170,18 @@ impl Measured {
             answered: count(&|it| it.missed.is_none() && !it.is_late()),
             lost: count(&|it| it.missed.is_some()),
             late: count(&Request::is_late),
-            refused: missed(Missed::Refused),
-            reset: missed(Missed::Reset),
-            timeout: missed(Missed::Timeout),
-            status: missed(Missed::Status),
+            refused: missed(ProbeFailure::Refused),
+            reset: missed(ProbeFailure::Reset),
+            timeout: missed(ProbeFailure::Timeout),
+            status: missed(ProbeFailure::Status),
             at_least_ms: millis(at_least),
             at_most_ms: millis(at_most),
         }
     }
 
-    /// Whether the prober was too busy itself to tell.
+    /// Returns whether the results are unreliable: there were no requests, or more than 1% were sent late.
     #[must_use]
-    pub fn is_vague(&self) -> bool {
+    pub fn is_unreliable(&self) -> bool {
         self.due == 0 || self.late * 100 > self.due
     }
 }
@@ -187,11 +189,13 @@ impl Measured {
 /// The longest time without service: at least, and at most.
 fn outage(requests: &[Request]) -> (Duration, Duration) {
     let lost: Vec<&Request> = requests.iter().filter(|it| it.missed.is_some()).collect();
-    let near = |before: &&Request, after: &&Request| after.due.saturating_sub(before.due) <= CALM;
+    let near = |before: &&Request, after: &&Request| {
+        after.due.saturating_sub(before.due) <= MAX_GAP_IN_OUTAGE
+    };
     let outages = lost.chunk_by(near).filter_map(|run| Some((*run.first()?, *run.last()?)));
     let outages = outages.map(|(first, last)| bounds(requests, first, last));
     // Without a loss, a short one can lie between two requests.
-    outages.max_by_key(|(_, at_most)| *at_most).unwrap_or((Duration::ZERO, INTERVAL))
+    outages.max_by_key(|(_, at_most)| *at_most).unwrap_or((Duration::ZERO, PROBE_INTERVAL))
 }
 
 /// The service was away from the first request that was lost to the last, and no longer than from the last that was
@@ -244,11 +248,11 @@ mod tests {
             away.store(false, Ordering::SeqCst);
             let truth = begins.elapsed();
             sleep(Duration::from_millis(500)).await;
-            let measured = prober.concluded(Duration::ZERO).await;
+            let measured = prober.wait_for_results(Duration::ZERO).await;
             let truth = if away_ms == 0 { Duration::ZERO } else { truth };
             let range = Duration::from_millis(measured.at_least_ms)
                 ..=Duration::from_millis(measured.at_most_ms + 1);
-            assert!(range.contains(&truth) || measured.is_vague(), "{truth:?}: {measured:?}");
+            assert!(range.contains(&truth) || measured.is_unreliable(), "{truth:?}: {measured:?}");
             if away_ms >= 200 {
                 assert!(measured.reset + measured.status + measured.timeout > 0, "{measured:?}");
             }
@@ -256,7 +260,7 @@ mod tests {
         }
     }
 
-    fn request(due: u64, late: u64, missed: Option<Missed>) -> Request {
+    fn request(due: u64, late: u64, missed: Option<ProbeFailure>) -> Request {
         let (due, late) = (Duration::from_millis(due), Duration::from_millis(late));
         Request { due, sent: due + late, ended: due + late + Duration::from_millis(1), missed }
     }
@@ -265,17 +269,17 @@ mod tests {
     fn a_prober_that_stood_still_cannot_tell() {
         let seen: Vec<Request> =
             (0..100).map(|n| request(n * 50, if n == 7 { 900 } else { 0 }, None)).collect();
-        assert!(!Measured::of(&seen).is_vague());
+        assert!(!ProbeResults::of(&seen).is_unreliable());
         let seen: Vec<Request> =
             (0..100).map(|n| request(n * 50, if n < 2 { 900 } else { 0 }, None)).collect();
-        assert!(Measured::of(&seen).is_vague() && Measured::of(&[]).is_vague());
+        assert!(ProbeResults::of(&seen).is_unreliable() && ProbeResults::of(&[]).is_unreliable());
     }
 
     #[test]
     fn losses_far_apart_are_no_outage_in_between() {
-        let lost = |n: u64| [20, 700, 701].contains(&n).then_some(Missed::Timeout);
+        let lost = |n: u64| [20, 700, 701].contains(&n).then_some(ProbeFailure::Timeout);
         let seen: Vec<Request> = (0..800).map(|n| request(n * 50, 0, lost(n))).collect();
-        let measured = Measured::of(&seen);
+        let measured = ProbeResults::of(&seen);
         assert_eq!((measured.at_least_ms, measured.at_most_ms, measured.lost), (50, 151, 3));
     }
 
@@ -283,10 +287,10 @@ mod tests {
     fn an_outage_that_does_not_end_lasts_until_the_last_request_ended() {
         let seen = [
             request(0, 0, None),
-            request(50, 0, Some(Missed::Refused)),
-            request(100, 0, Some(Missed::Refused)),
+            request(50, 0, Some(ProbeFailure::Refused)),
+            request(100, 0, Some(ProbeFailure::Refused)),
         ];
-        let measured = Measured::of(&seen);
+        let measured = ProbeResults::of(&seen);
         assert_eq!((measured.at_least_ms, measured.at_most_ms, measured.refused), (50, 101, 2));
     }
 }

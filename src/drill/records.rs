@@ -1,11 +1,11 @@
-//! What the journals of all nodes tell of a drill.
+//! Extracts the baseline, the failovers and the timeline of a drill from the journals of all nodes.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 use vipward_core::{DrillKind, DrillVerdict};
 
-use super::report::{Happened, Moved};
+use super::report::{GroupMove, TimelineEvent};
 
 /// Each line of a journal.
 pub(super) fn parse(text: &str) -> impl Iterator<Item = Value> {
@@ -34,7 +34,7 @@ pub(super) fn steady(record: &Value) -> Result<String, String> {
 }
 
 /// Who led after whom.
-pub(super) fn moves(records: &[Value], node: &str) -> Vec<Moved> {
+pub(super) fn moves(records: &[Value], node: &str) -> Vec<GroupMove> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut masters: BTreeMap<String, String> = BTreeMap::new();
     let mut moves = Vec::new();
@@ -54,7 +54,7 @@ pub(super) fn moves(records: &[Value], node: &str) -> Vec<Moved> {
         let stages = stages.filter_map(|stage| {
             Some((stage.to_owned(), finished?[format!("{stage}_ms")].as_f64()?))
         });
-        moves.push(Moved {
+        moves.push(GroupMove {
             group,
             from,
             to,
@@ -66,7 +66,7 @@ pub(super) fn moves(records: &[Value], node: &str) -> Vec<Moved> {
 }
 
 /// What is worth a line of the report.
-pub(super) fn happened(record: &Value) -> Option<Happened> {
+pub(super) fn happened(record: &Value) -> Option<TimelineEvent> {
     let text = |key: &str| record[key].as_str().unwrap_or_default().to_owned();
     let event = text("event");
     let worth = matches!(
@@ -89,7 +89,7 @@ pub(super) fn happened(record: &Value) -> Option<Happened> {
         text("cause"),
     ];
     let detail: Vec<String> = detail.into_iter().filter(|it| !it.is_empty()).collect();
-    (worth || event.starts_with("drill-")).then(|| Happened {
+    (worth || event.starts_with("drill-")).then(|| TimelineEvent {
         at: text("at"),
         node: text("node"),
         event,

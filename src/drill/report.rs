@@ -1,4 +1,4 @@
-//! The report of a drill: a document that is kept, and the same for people.
+//! The drill report: its JSON document, which is archived, and its text form.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,185 +7,186 @@ use anstyle::{AnsiColor, Style};
 use serde::{Deserialize, Serialize};
 
 use super::alerts::Alerts;
-use super::probe::Measured;
+use super::probe::ProbeResults;
 
 const STRONG: Style = Style::new().bold();
 const FAINT: Style = Style::new().dimmed();
 
-/// What is kept of a drill.
+/// The report of one drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Report {
-    /// The version of this document.
+    /// The version of the report format.
     pub schema: u32,
-    /// What it goes by.
+    /// The ID of the drill, such as `20261215-100312-crash`.
     pub id: String,
-    /// The cluster.
+    /// The name of the cluster.
     pub cluster: String,
-    /// What was done.
+    /// The fault that was injected.
     pub fault: String,
-    /// To whom.
+    /// The target node, on which the fault was injected.
     pub node: String,
-    /// The groups that it led.
+    /// The groups in the drill of which the target node was master.
     pub groups: Vec<String>,
-    /// `passed`, `failed`, `refused` or `inconclusive`.
+    /// The result: `passed`, `failed`, `refused` or `inconclusive`.
     pub verdict: String,
-    /// Why, one sentence each.
+    /// The reasons for the verdict, one sentence each.
     pub reasons: Vec<String>,
-    /// Who ordered it.
-    pub by: By,
-    /// When it was asked for.
+    /// The user who requested the drill, and the reason.
+    pub by: Requester,
+    /// The time at which the drill was requested.
     pub started: String,
-    /// When the last of it was measured.
+    /// The time at which the drill ended.
     pub ended: String,
-    /// vipward's version on the node.
+    /// The version of vipward on the target node.
     pub version: String,
-    /// The digest of the node's configuration.
+    /// The digest of the target node's configuration.
     pub digest: String,
-    /// For how long clients may be without service.
+    /// The longest client outage that is allowed, in milliseconds.
     pub max_outage_ms: u64,
-    /// How long the fault lasted, if it is one that lasts.
+    /// The duration of the fault in milliseconds; null for a switchover or a crash.
     pub for_ms: Option<u64>,
-    /// Why that was shorter than planned, if it was: `stopped`, `rules-gone` or `outage`.
+    /// The reason why the fault ended early, if it did: `stopped`, `rules-gone` or `outage`.
     #[cfg_attr(test, schemars(with = "Option<String>"))]
-    pub ended_early: Option<Early>,
-    /// What did not work while the fault was made, one sentence each.
+    pub ended_early: Option<EarlyEnd>,
+    /// Errors that occurred while the fault was injected, one sentence each.
     pub problems: Vec<String>,
-    /// What was to happen.
+    /// The expected effects of the fault.
     pub expected: Expected,
-    /// What was looked at before.
+    /// The checks that ran before the fault.
     pub preconditions: Vec<Condition>,
-    /// What clients noticed.
-    pub measured: Option<Seen>,
-    /// Established connections on the balancer's ports when the fault came; each is cut by a move.
+    /// The client outage; null if it was not measured.
+    pub measured: Option<Observation>,
+    /// The number of established connections on the load balancer's ports at the time of the fault. A failover breaks
+    /// them.
     pub connections: Option<usize>,
-    /// Who led afterwards, in order.
-    pub moves: Vec<Moved>,
-    /// What Alertmanager said; null where none is configured.
+    /// The failovers and switchovers during the drill, in order.
+    pub moves: Vec<GroupMove>,
+    /// The alerts that Alertmanager reported; null if no Alertmanager is configured.
     pub alerts: Option<Alerts>,
-    /// What happened at which node.
-    pub timeline: Vec<Happened>,
-    /// How the cluster was afterwards.
-    pub after: After,
-    /// The report before.
+    /// The relevant journal events of all nodes, in order.
+    pub timeline: Vec<TimelineEvent>,
+    /// The state of the target node after the drill.
+    pub after: FinalState,
+    /// The ID of the previous report on this node.
     pub previous_id: Option<String>,
-    /// Its hash.
+    /// The hash of the previous report on this node.
     pub previous: Option<String>,
-    /// The longest outages of the drills of that fault before, the newest last.
+    /// The longest outage in each recent passed drill of the same fault, in milliseconds, newest last.
     pub trend: Vec<u64>,
 }
 
-/// Why a fault ended before its time.
+/// The reason why a fault ended early.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub enum Early {
-    /// Somebody stopped it.
+pub enum EarlyEnd {
+    /// An operator stopped the drill.
     Stopped,
-    /// Its rules were gone.
+    /// The drill's firewall rules were removed.
     RulesGone,
-    /// Clients had not been served for too long.
+    /// The client outage exceeded `drills.abort_after`.
     Outage,
 }
 
-/// Who ordered a drill.
+/// The user who requested a drill, and the reason.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct By {
-    /// Who had logged in.
+pub struct Requester {
+    /// The login name of the user who requested the drill.
     pub user: String,
-    /// What for.
+    /// The reason that the user gave for the drill.
     pub reason: Option<String>,
 }
 
-/// What a fault should bring about.
+/// The expected effects of a fault.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Expected {
-    /// So many groups move.
+    /// The number of groups that are expected to move.
     pub moves: usize,
-    /// For that.
+    /// The expected cause of the moves; null if none are expected.
     pub cause: Option<String>,
-    /// These alerts fire.
+    /// The alerts that are expected to fire.
     pub alerts: Vec<String>,
 }
 
-/// Something that has to be so before a drill.
+/// The result of checking one precondition of a drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Condition {
-    /// Who or what was looked at.
+    /// The name of the precondition, or of the voter that was asked.
     pub name: String,
-    /// Whether it was so.
+    /// Whether the precondition was met.
     pub ok: bool,
-    /// What was found.
+    /// The finding of the check.
     pub detail: String,
 }
 
-/// What clients noticed, and who measured it.
+/// The client outage, and where it was measured.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Seen {
-    /// Who.
+pub struct Observation {
+    /// The node that measured the outage, or `another machine`.
     pub by: String,
-    /// What.
+    /// The results of probing the service.
     #[serde(flatten)]
-    pub measured: Measured,
+    pub measured: ProbeResults,
 }
 
-/// One move.
+/// A failover or switchover during a drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Moved {
-    /// Of which group.
+pub struct GroupMove {
+    /// The group that moved.
     pub group: String,
-    /// Who led before.
+    /// The previous master.
     pub from: String,
-    /// Who leads.
+    /// The new master.
     pub to: String,
-    /// Why.
+    /// The cause of the move, as recorded in the journal.
     pub cause: String,
-    /// The stages of the takeover, in milliseconds; those that nobody saw are absent.
+    /// The duration of each stage of the failover, in milliseconds. Stages that were not recorded are absent.
     pub stages: BTreeMap<String, f64>,
 }
 
-/// One line of the timeline.
+/// One event in the timeline of a drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Happened {
-    /// When, by that node's clock.
+pub struct TimelineEvent {
+    /// The time of the event, by the clock of the node that recorded it.
     pub at: String,
-    /// At which node.
+    /// The node that recorded the event.
     pub node: String,
-    /// The journal's word.
+    /// The name of the journal event.
     pub event: String,
-    /// What it is about.
+    /// The main fields of the event, such as its group, peer and cause, separated by spaces.
     pub detail: String,
 }
 
-/// How the cluster was afterwards.
+/// The state of the target node after a drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct After {
-    /// Whether nothing of the fault was left.
+pub struct FinalState {
+    /// Whether the fault was removed completely.
     pub reverted: bool,
-    /// How long after the fault the node was well again; null if it was not.
+    /// The time from the end of the fault until the node recovered, in milliseconds; null if it did not recover.
     pub ready_after_ms: Option<u64>,
-    /// Alarms that it still had.
+    /// The alarms that were still active on the node.
     pub alarms: Vec<String>,
 }
 
-/// The report for people.
+/// Formats a report and its hash as text with terminal colours.
 #[must_use]
-pub fn text(report: &Report, hash: &str) -> String {
+pub fn format_report(report: &Report, hash: &str) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = write(&mut text, report, hash);
@@ -219,8 +220,8 @@ fn write(text: &mut String, report: &Report, hash: &str) -> std::fmt::Result {
     }
     row("expected", expected(&report.expected))?;
     match &report.measured {
-        Some(Seen { by, measured }) => {
-            let Measured { due, lost, at_least_ms, at_most_ms, late, .. } = measured;
+        Some(Observation { by, measured }) => {
+            let ProbeResults { due, lost, at_least_ms, at_most_ms, late, .. } = measured;
             let outage = match lost {
                 0 => format!("none seen: shorter than {at_most_ms} ms"),
                 _ => format!("{at_least_ms} to {at_most_ms} ms"),
@@ -239,7 +240,7 @@ fn write(text: &mut String, report: &Report, hash: &str) -> std::fmt::Result {
     if let Some(connections) = report.connections.filter(|_| !report.moves.is_empty()) {
         row("clients", format!("open connections that were cut: {connections}"))?;
     }
-    for Moved { group, from, to, cause, stages } in &report.moves {
+    for GroupMove { group, from, to, cause, stages } in &report.moves {
         let order = ["detect", "elect", "claim", "verify"].into_iter();
         let stages =
             order.filter_map(|stage| Some(format!("{stage} {:.0} ms", stages.get(stage)?)));
@@ -247,9 +248,9 @@ fn write(text: &mut String, report: &Report, hash: &str) -> std::fmt::Result {
         row("switch", format!("{group}: {from} to {to}, {cause}: {}", stages.join(", ")))?;
     }
     if let Some(alerts) = &report.alerts {
-        row("alerts", told(alerts))?;
+        row("alerts", format_alerts(alerts))?;
     }
-    let After { reverted, ready_after_ms, alarms } = &report.after;
+    let FinalState { reverted, ready_after_ms, alarms } = &report.after;
     let ready = match ready_after_ms {
         Some(ms) => format!(
             "{} well again after {:.1} s",
@@ -291,7 +292,7 @@ fn expected(expected: &Expected) -> String {
     }
 }
 
-fn told(alerts: &Alerts) -> String {
+fn format_alerts(alerts: &Alerts) -> String {
     if let Some(problem) = &alerts.problem {
         return format!("not known: {problem}");
     }

@@ -1,15 +1,15 @@
-//! Whether what happened is what was expected.
+//! Decides whether a drill passed, by comparing its results with the expected effects.
 
 use std::time::Duration;
 
 use vipward_core::{DrillKind, DrillVerdict};
 
-use super::report::{Early, Expected, Report};
+use super::report::{EarlyEnd, Expected, Report};
 
-/// An alert may take so long: a scrape, its `for` of two minutes, and an evaluation.
-const ALERTS_TAKE: Duration = Duration::from_secs(240);
-/// Worse than usual: half as much again, and so much more.
-const NOTICED_MS: u64 = 100;
+/// The longest time that an alert may take to fire: a scrape, its `for` of two minutes, and an evaluation.
+const MAX_ALERT_DELAY: Duration = Duration::from_secs(240);
+/// An outage is reported as slower than usual if it exceeds the median by 50% and by this many milliseconds.
+const MIN_SLOWDOWN_MS: u64 = 100;
 
 /// What that fault should bring about on a node that leads so many groups.
 pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Expected {
@@ -31,12 +31,12 @@ pub(super) fn judge(report: &Report) -> (DrillVerdict, Vec<String>) {
     let mut faults = report.problems.clone();
     let cut_short = match ended_early {
         None => None,
-        Some(Early::Outage) => {
+        Some(EarlyEnd::Outage) => {
             faults.push("it ended early: clients were without service for too long".to_owned());
             None
         }
-        Some(Early::Stopped) => Some("it was stopped before its time"),
-        Some(Early::RulesGone) => Some("the fault was over early: somebody had ended its nft"),
+        Some(EarlyEnd::Stopped) => Some("it was stopped before its time"),
+        Some(EarlyEnd::RulesGone) => Some("the fault was over early: somebody had ended its nft"),
     };
     if cut_short.is_none() && moves.len() != expected.moves {
         faults.push(format!(
@@ -67,7 +67,7 @@ pub(super) fn judge(report: &Report) -> (DrillVerdict, Vec<String>) {
     faults.extend(missing);
     let unmeasured = match &report.measured {
         None => Some("nobody measured what clients noticed"),
-        Some(seen) if seen.measured.is_vague() => Some("who measured was too busy itself"),
+        Some(seen) if seen.measured.is_unreliable() => Some("who measured was too busy itself"),
         Some(_) => None,
     };
     let unnoticed = (report.fault == DrillKind::Api.as_str() && !missed_the_api(report))
@@ -104,7 +104,7 @@ fn alert_faults(report: &Report) -> (Vec<String>, Vec<String>) {
             return (Vec::new(), unsure.into_iter().collect());
         }
     };
-    let long = report.for_ms.is_some_and(|ms| Duration::from_millis(ms) >= ALERTS_TAKE);
+    let long = report.for_ms.is_some_and(|ms| Duration::from_millis(ms) >= MAX_ALERT_DELAY);
     let fired = |name: &String| alerts.seen.iter().any(|alert| alert.name == *name);
     let missing = wanted.iter().filter(|name| !fired(name));
     let missing = missing.map(|name| format!("the alert {name} did not fire")).collect();
@@ -112,7 +112,7 @@ fn alert_faults(report: &Report) -> (Vec<String>, Vec<String>) {
         true => (missing, Vec::new()),
         false => {
             let short = |missing: String| {
-                format!("{missing}: that may take {} min", ALERTS_TAKE.as_secs() / 60)
+                format!("{missing}: that may take {} min", MAX_ALERT_DELAY.as_secs() / 60)
             };
             (Vec::new(), missing.into_iter().map(short).collect())
         }
@@ -133,7 +133,7 @@ fn worse(report: &Report) -> Option<String> {
     let mut before = report.trend.clone();
     before.sort_unstable();
     let usual = *before.get(before.len() / 2)?;
-    (now * 2 > usual * 3 && now > usual + NOTICED_MS).then(|| {
+    (now * 2 > usual * 3 && now > usual + MIN_SLOWDOWN_MS).then(|| {
         format!(
             "it took longer than usual: {now} ms, where {usual} ms are the median of the last ones"
         )
@@ -143,8 +143,8 @@ fn worse(report: &Report) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::super::alerts::{Alert, Alerts};
-    use super::super::probe::Measured;
-    use super::super::report::{After, Happened, Moved, Seen};
+    use super::super::probe::ProbeResults;
+    use super::super::report::{FinalState, GroupMove, Observation, TimelineEvent};
     use super::*;
 
     /// A crash as it should be.
@@ -152,17 +152,22 @@ mod tests {
         Report {
             node: "lb-a".into(),
             expected: expected(DrillKind::Crash, 1, &[]),
-            moves: vec![Moved {
+            moves: vec![GroupMove {
                 group: "web".into(),
                 cause: "master-crashed".into(),
-                ..Moved::default()
+                ..GroupMove::default()
             }],
-            measured: Some(Seen {
+            measured: Some(Observation {
                 by: "witness".into(),
-                measured: Measured { due: 1_600, lost: 3, at_most_ms: 250, ..Measured::default() },
+                measured: ProbeResults {
+                    due: 1_600,
+                    lost: 3,
+                    at_most_ms: 250,
+                    ..ProbeResults::default()
+                },
             }),
             max_outage_ms: 5_000,
-            after: After { reverted: true, ready_after_ms: Some(1_900), alarms: Vec::new() },
+            after: FinalState { reverted: true, ready_after_ms: Some(1_900), alarms: Vec::new() },
             trend: vec![230, 250, 240],
             ..Report::default()
         }
@@ -215,11 +220,11 @@ mod tests {
     #[test]
     fn a_drill_that_ended_early_or_hit_nothing_has_not_passed() {
         let early = |early| judged(|it| it.ended_early = Some(early));
-        assert_eq!(early(Early::Stopped).0, DrillVerdict::Inconclusive);
-        assert_eq!(early(Early::RulesGone).0, DrillVerdict::Inconclusive);
-        assert_eq!(early(Early::Outage).0, DrillVerdict::Failed);
+        assert_eq!(early(EarlyEnd::Stopped).0, DrillVerdict::Inconclusive);
+        assert_eq!(early(EarlyEnd::RulesGone).0, DrillVerdict::Inconclusive);
+        assert_eq!(early(EarlyEnd::Outage).0, DrillVerdict::Failed);
         let stopped = judged(|it| {
-            it.ended_early = Some(Early::Stopped);
+            it.ended_early = Some(EarlyEnd::Stopped);
             it.moves.clear();
         });
         assert_eq!(stopped.0, DrillVerdict::Inconclusive, "{}", stopped.1);
@@ -230,11 +235,11 @@ mod tests {
                 it.expected = expected(DrillKind::Api, 1, &[]);
                 it.moves.clear();
                 it.fault = "api".into();
-                it.timeline.extend(noticed.then(|| Happened {
+                it.timeline.extend(noticed.then(|| TimelineEvent {
                     node: "lb-a".into(),
                     event: "alarm-raised".into(),
                     detail: "preflight".into(),
-                    ..Happened::default()
+                    ..TimelineEvent::default()
                 }));
             })
         };

@@ -1,4 +1,4 @@
-//! Everyone who has to agree to a drill, and hears how far it is.
+//! Sends the steps of a drill to the voters, all of which must agree to it.
 
 use std::time::Duration;
 
@@ -23,11 +23,11 @@ pub(super) struct Voters<'a> {
 }
 
 impl Voters<'_> {
-    /// Tells every voter, this node first. What each answers.
-    pub(super) async fn tell(&self, step: DrillStepDocument) -> Vec<Condition> {
+    /// Sends a step to every voter, this node first. Returns each voter's response.
+    pub(super) async fn broadcast(&self, step: DrillStepDocument) -> Vec<Condition> {
         let peers = self.status.peers.iter().map(|peer| peer.name.clone());
         let voters: Vec<String> = std::iter::once(self.status.node.clone()).chain(peers).collect();
-        let told = voters.iter().map(|voter| {
+        let requests = voters.iter().map(|voter| {
             let request = DrillRequest {
                 to: voter.clone(),
                 asked_at: self.asked_at,
@@ -39,7 +39,7 @@ impl Voters<'_> {
             };
             async move { self.client.order(&OperatorCommand::Drill(request)).await }
         });
-        let answers = join_all(told).await;
+        let answers = join_all(requests).await;
         let condition = |(voter, answer): (String, Result<String, ClientError>)| {
             let (ok, detail) = match answer {
                 Ok(_) => (true, "all is well".to_owned()),

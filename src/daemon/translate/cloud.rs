@@ -1,4 +1,4 @@
-//! What the clouds and the storage arbiter get to know of the configuration.
+//! Derives a node's settings for the cloud providers and the storage arbiter.
 
 use std::net::SocketAddr;
 
@@ -73,7 +73,7 @@ pub(crate) fn cloud(config: &Config, me: NodeId) -> providers::Settings {
     providers::Settings { ec2: ec2(config, me), programs: programs(config, me) }
 }
 
-/// What programs move.
+/// Returns the settings for addresses that external programs move.
 fn programs(config: &Config, me: NodeId) -> command::Settings {
     let node = |node: &config::Node| command::NodeIds {
         name: node.name.clone(),
@@ -105,7 +105,8 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
     }
 }
 
-/// EC2, unless all that moves is elsewhere. The arbiter's storage is reached by the same credentials.
+/// Returns the EC2 settings, or `None` if no address is in EC2 and there is no arbiter. The arbiter's storage uses the
+/// same credentials.
 fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
     let mut addresses = config.groups.iter().flat_map(|group| &group.addresses).peekable();
     let elsewhere =
@@ -126,7 +127,7 @@ fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
     })
 }
 
-/// The storage arbiter's edge, where there is one.
+/// Returns the settings of the storage arbiter, if one is configured.
 pub(crate) fn arbiter(config: &Config, node: &str) -> Option<arbiter::Settings> {
     let arbiter = config.arbiter.as_ref()?;
     Some(arbiter::Settings {
@@ -146,7 +147,7 @@ pub(crate) fn arbiter(config: &Config, node: &str) -> Option<arbiter::Settings> 
     })
 }
 
-/// What the arbiter's records go by.
+/// Returns the names that identify the arbiter's records.
 pub(crate) fn record_names(config: &Config, node: &str) -> arbiter::RecordNames {
     arbiter::RecordNames {
         cluster: config.cluster.clone(),

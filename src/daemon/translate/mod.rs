@@ -1,5 +1,5 @@
-//! From the configuration to the settings of each edge. Edges do not know the configuration, nor
-//! one another.
+//! Derives one node's settings from the cluster's configuration: those of the core, the links, the providers, the state
+//! file, the journal and telemetry. The subsystems that read the configuration themselves have no entry here.
 
 mod cloud;
 
@@ -16,15 +16,15 @@ use vipward_core::{BootId, NodeId, Throttle};
 use vipward_host::state;
 use vipward_transport as transport;
 
-/// What may pass between neighbours one minor version apart.
-const PROTOCOL: (u16, u16) = (1, 1);
+/// The version of the protocol between nodes. Nodes that are one minor version apart are compatible.
+const PROTOCOL_VERSION: (u16, u16) = (1, 1);
 
-/// Where a node listens: nowhere, as far as this one is concerned, once it is out of the file.
+/// Returns a node's link addresses, or none if the node has been removed from the configuration.
 fn listed(node: &config::Node) -> &[SocketAddr] {
     if node.gone { &[] } else { &node.links }
 }
 
-/// The names of a configuration.
+/// Returns the display names of the nodes, groups, addresses and checks.
 pub(crate) fn names(config: &Config, me: NodeId, boot: BootId) -> Names {
     Names {
         cluster: config.cluster.clone(),
@@ -73,7 +73,7 @@ pub(crate) fn names(config: &Config, me: NodeId, boot: BootId) -> Names {
     }
 }
 
-/// How long exchanges with peers may take.
+/// Returns the timeouts for requests to peers.
 pub(crate) fn timeouts(config: &Config) -> transport::Timeouts {
     let interval = config.timing.heartbeat_interval();
     // One slow answer is not to be cut off sooner than the lease that it may still renew.
@@ -104,7 +104,7 @@ pub(crate) fn links(
     };
     transport::Settings {
         cluster: config.cluster.clone(),
-        version: PROTOCOL,
+        version: PROTOCOL_VERSION,
         me,
         boot,
         nodes: config.nodes.iter().map(links).collect(),
@@ -117,7 +117,7 @@ pub(crate) fn links(
     }
 }
 
-/// What the core of that node rests its decisions on. `VIPWARD_DRILL_SETTLES` overrides `drills.settle_time`.
+/// Returns the core's configuration for the node `name`. `VIPWARD_DRILL_SETTLES` overrides `drills.settle_time`.
 pub(crate) fn core(
     config: &Config,
     name: &str,
@@ -144,7 +144,7 @@ pub(crate) fn state(
     }
 }
 
-/// What nodes are called, by id.
+/// Returns the node names, indexed by node ID.
 pub(crate) fn node_names(config: &Config) -> Vec<String> {
     config.nodes.iter().map(|node| node.name.clone()).collect()
 }
@@ -169,57 +169,6 @@ pub(crate) fn telemetry(config: &Config, node: &str) -> telemetry::TelemetrySett
     }
 }
 
-/// Whether this node needs more than the core to hold its first address of a group: a part of the
-/// kernel's, or the preflight that a node without any group does not have.
-fn lacks_edges(config: &Config, group: &config::Group, me: NodeId) -> bool {
-    let holds =
-        |group: &config::Group| group.priorities.get(me.index()).is_some_and(Option::is_some);
-    let elastic = |address: &Address| matches!(address, Address::ElasticIp { private_ip, .. } if private_ip.is_empty());
-    let only_elastic = group.addresses.iter().all(elastic);
-    let served = holds(group) || only_elastic && config.groups.iter().any(holds);
-    !served
-}
-
-/// What a reload cannot change on the node of that name, one sentence each, naming the key.
-pub(crate) fn fixed(current: &Config, new: &Config, name: &str) -> Vec<String> {
-    let mut refusals = Vec::new();
-    let mut refuse = |key: &str, same: bool| {
-        if !same {
-            refusals.push(format!("{key} cannot be changed by a reload; restart the daemon"));
-        }
-    };
-    refuse("cluster", current.cluster == new.cluster);
-    // To which address of each node an elastic IP is bound matters to that node: others come and go.
-    let own = |address: &Address| {
-        let mut address = address.clone();
-        if let Address::ElasticIp { private_ip, .. } = &mut address {
-            private_ip.retain(|node, _| node == name);
-        }
-        address
-    };
-    let addresses = |config: &Config| -> Vec<(String, Vec<Address>)> {
-        let of = |group: &config::Group| group.addresses.iter().map(own).collect();
-        config.groups.iter().map(|group| (group.name.clone(), of(group))).collect()
-    };
-    refuse("[[groups]] (their names and addresses)", addresses(current) == addresses(new));
-    if let (Ok((me, before)), Ok((then, after))) = (current.node(name), new.node(name)) {
-        refuse("`listen` of this node", before.listen == after.listen);
-        for (before, after) in current.groups.iter().zip(&new.groups) {
-            let first = after.priorities.get(then.index()).is_some_and(Option::is_some)
-                && lacks_edges(current, before, me);
-            refuse(&format!("the first priority of this node in {}", after.name), !first);
-        }
-    }
-    refuse("security.key_file", current.key_file == new.key_file);
-    refuse("cloud.provider, cloud.endpoint_url", current.cloud.provider == new.cloud.provider);
-    refuse("cloud.region", current.cloud.region == new.cloud.region);
-    refuse("[arbiter]", current.arbiter == new.arbiter);
-    refuse("[admin]", current.admin == new.admin);
-    refuse("[state]", current.state == new.state);
-    refuse("[telemetry]", current.telemetry == new.telemetry);
-    refusals
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::IpAddr;
@@ -230,41 +179,6 @@ mod tests {
     use vipward_host::kernel;
 
     use super::*;
-
-    #[test]
-    fn a_reload_changes_what_the_other_nodes_have_and_nothing_that_an_edge_got_at_the_start() {
-        let text = r#"cluster = "c"
-nodes = [
-  { name = "a", links = ["10.0.1.10:1"] },
-  { name = "b", links = ["10.0.1.11:1"] },
-  { name = "d", links = ["10.0.1.12:1"] },
-]
-[[groups]]
-name = "g"
-priority = { a = 2, b = 1 }
-addresses = [{ kind = "elastic-ip", allocation_id = "eipalloc-0a", private_ip = { a = "10.0.1.20", b = "10.0.1.21" } }]
-[[groups]]
-name = "h"
-priority = { a = 2, b = 1 }
-addresses = [{ kind = "elastic-ip", allocation_id = "eipalloc-0b" }]
-"#;
-        let config = |text: &str| config::parse(text, "vipward.toml").unwrap();
-        let refusals = |text: &str, from: &str, to: &str, name: &str| {
-            let changed = text.replace(from, to);
-            assert_ne!(changed, text);
-            fixed(&config(text), &config(&changed), name)
-        };
-        // Another node's address is its own business; this node's is not.
-        assert_eq!(refusals(text, "10.0.1.21", "10.0.1.22", "a"), [""; 0]);
-        assert_eq!(refusals(text, "10.0.1.21", "10.0.1.22", "b").len(), 1);
-        // Who begins to hold addresses needs more than the core.
-        let first =
-            "b = 1 }\naddresses = [{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0b\"";
-        let with_d = first.replacen("b = 1", "b = 1, d = 3", 1);
-        assert_eq!(refusals(text, first, &with_d, "a"), [""; 0]);
-        let told = refusals(text, first, &with_d, "d");
-        assert!(told[0].starts_with("the first priority of this node in h cannot"), "{told:?}");
-    }
 
     #[test]
     fn the_edges_get_of_each_address_what_they_need() {

@@ -1,4 +1,4 @@
-//! Threads that compute, two for each processor.
+//! Generates CPU load with two spinning threads per CPU.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use vipward_sys::clock;
 
-/// Ends them when it is dropped. With this process they end in any case.
-pub(in crate::drill) struct Loops(Arc<AtomicBool>);
+/// The spinning threads. They stop when this value is dropped, and at the latest with the process.
+pub(in crate::drill) struct BusyLoops(Arc<AtomicBool>);
 
-impl Loops {
+impl BusyLoops {
     pub(super) fn start(lasts: Duration) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let until = clock::now() + lasts;
@@ -28,7 +28,7 @@ impl Loops {
     }
 }
 
-impl Drop for Loops {
+impl Drop for BusyLoops {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! What is done to this machine, and how it ends: by itself, whatever dies.
+//! Injects faults into this machine. Every fault ends automatically, even if the drill process crashes.
 
 mod busy;
 mod network;
@@ -6,26 +6,26 @@ mod network;
 use std::net::IpAddr;
 use std::time::Duration;
 
-pub(super) use network::{Cut, Way, is_supported};
+pub(super) use network::{Direction, PacketBlock, is_supported};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A fault that lasts.
-pub(super) enum Lasting {
+/// An injected fault that lasts until it is ended or expires.
+pub(super) enum ActiveFault {
     /// Rules of the kernel's packet filter.
     Network(network::Rules),
     /// Threads that compute.
-    Busy(busy::Loops),
+    Busy(busy::BusyLoops),
 }
 
-impl Lasting {
+impl ActiveFault {
     /// Cuts the network.
-    pub(super) async fn cut(cut: &Cut) -> Result<Self, String> {
+    pub(super) async fn cut(cut: &PacketBlock) -> Result<Self, String> {
         network::Rules::put(cut).await.map(Self::Network)
     }
 
     /// Keeps all processors busy for so long.
     pub(super) fn busy(lasts: Duration) -> Self {
-        Self::Busy(busy::Loops::start(lasts))
+        Self::Busy(busy::BusyLoops::start(lasts))
     }
 
     /// Whether somebody else has ended it.

@@ -1,6 +1,8 @@
-//! Packets dropped or refused by nftables, over sets whose elements time out, in a table that belongs to an `nft` whose
-//! input this process holds. If this process dies, the table goes within milliseconds; where the kernel is older than
-//! 5.12 and knows no owners, the elements time out all the same. ssh is never touched.
+//! Drops or rejects packets with nftables. SSH is never affected.
+//!
+//! The rules match sets whose elements expire, in a table owned by an `nft` process whose stdin this process holds. If
+//! this process dies, the table is removed within milliseconds. Kernels before 5.12 do not support table owners, but
+//! the elements still expire.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -12,17 +14,17 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 const TABLE: &str = "vipward_drill";
-/// How long `nft` may take.
-const PATIENCE: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(50);
+/// The time limit for each `nft` operation.
+const NFT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Which packets do not get through.
+/// The packets that a network fault blocks.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(in crate::drill) struct Cut {
+pub(in crate::drill) struct PacketBlock {
     /// All from and to these addresses.
     pub(in crate::drill) peers: Vec<IpAddr>,
     /// In which direction.
-    pub(in crate::drill) way: Way,
+    pub(in crate::drill) direction: Direction,
     /// What comes from elsewhere to these ports.
     pub(in crate::drill) silent_ports: Vec<u16>,
     /// For so long: the machine cannot hear that clients suffer too much.
@@ -35,9 +37,9 @@ pub(in crate::drill) struct Cut {
     pub(in crate::drill) lasts: Duration,
 }
 
-/// A direction, as this machine sees it.
+/// The direction of the blocked packets, as seen from this machine.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::drill) enum Way {
+pub(in crate::drill) enum Direction {
     #[default]
     Both,
     In,
@@ -50,7 +52,7 @@ pub(in crate::drill) struct Rules {
     is_owned: bool,
 }
 
-impl Cut {
+impl PacketBlock {
     /// The whole table on one line, as `nft -i` reads it, and its elements.
     fn script(&self, owned: bool) -> String {
         let flags = if owned { "flags owner; " } else { "" };
@@ -61,10 +63,10 @@ impl Cut {
         );
         let ssh = "tcp dport 22 accept; tcp sport 22 accept; ";
         let peers = |side: &str| format!("ip {side} @peers4 drop; ip6 {side} @peers6 drop; ");
-        let (into, out) = match self.way {
-            Way::Both => (peers("saddr"), peers("daddr")),
-            Way::In => (peers("saddr"), String::new()),
-            Way::Out => (String::new(), peers("daddr")),
+        let (into, out) = match self.direction {
+            Direction::Both => (peers("saddr"), peers("daddr")),
+            Direction::In => (peers("saddr"), String::new()),
+            Direction::Out => (String::new(), peers("daddr")),
         };
         // Writing to a string cannot fail.
         let _ = write!(
@@ -100,14 +102,14 @@ impl Cut {
 }
 
 impl Rules {
-    pub(super) async fn put(cut: &Cut) -> Result<Self, String> {
+    pub(super) async fn put(cut: &PacketBlock) -> Result<Self, String> {
         match Self::try_put(cut, true).await {
             Ok(rules) => Ok(rules),
             Err(_) => Self::try_put(cut, false).await,
         }
     }
 
-    async fn try_put(cut: &Cut, is_owned: bool) -> Result<Self, String> {
+    async fn try_put(cut: &PacketBlock, is_owned: bool) -> Result<Self, String> {
         let mut nft = Command::new("nft")
             .arg("-i")
             .stdin(Stdio::piped())
@@ -120,19 +122,19 @@ impl Rules {
             })?;
         let input = nft.stdin.as_mut().ok_or("nft has no input")?;
         let script = cut.script(is_owned);
-        let written = timeout(PATIENCE, input.write_all(script.as_bytes())).await;
+        let written = timeout(NFT_TIMEOUT, input.write_all(script.as_bytes())).await;
         written
             .map_err(|_| "nft does not read")?
             .map_err(|error| format!("nft does not read: {error}"))?;
         let wanted = script.matches(" timeout ").count();
-        for _ in 0..PATIENCE.as_millis() / POLL.as_millis() {
+        for _ in 0..NFT_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
             if listed().await.is_some_and(|table| table.matches(" expires ").count() >= wanted) {
                 return Ok(Self { nft, is_owned });
             }
             if !matches!(nft.try_wait(), Ok(None)) {
                 break;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         remove().await;
         Err("the kernel's packet filter takes no rules: `nft list ruleset` as root says why"
@@ -146,7 +148,7 @@ impl Rules {
 
     pub(super) async fn take_away(mut self) {
         drop(self.nft.stdin.take()); // At the end of its input it ends, and its table with it.
-        let _ = timeout(PATIENCE, self.nft.wait()).await;
+        let _ = timeout(NFT_TIMEOUT, self.nft.wait()).await;
         if !self.is_owned || is_there().await {
             remove().await;
         }
@@ -154,10 +156,10 @@ impl Rules {
 }
 
 async fn nft(arguments: &[&str]) -> Option<String> {
-    let told =
-        timeout(PATIENCE, Command::new("nft").args(arguments).kill_on_drop(true).output()).await;
-    let told = told.ok()?.ok()?;
-    told.status.success().then(|| String::from_utf8_lossy(&told.stdout).into_owned())
+    let output =
+        timeout(NFT_TIMEOUT, Command::new("nft").args(arguments).kill_on_drop(true).output()).await;
+    let output = output.ok()?.ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 async fn listed() -> Option<String> {
@@ -184,14 +186,14 @@ mod tests {
 
     #[test]
     fn only_what_is_meant_is_cut_and_each_element_ends() {
-        let cut = Cut {
+        let cut = PacketBlock {
             peers: vec!["10.0.1.11".parse().unwrap(), "2001:db8::1".parse().unwrap()],
-            way: Way::Out,
+            direction: Direction::Out,
             silent_ports: vec![80],
             silent_for: Duration::from_secs(20),
             user: Some((107, Some(443))),
             lasts: Duration::from_secs(30),
-            ..Cut::default()
+            ..PacketBlock::default()
         };
         let script = cut.script(true);
         let mut lines = script.lines();

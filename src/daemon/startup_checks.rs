@@ -1,4 +1,5 @@
-//! Whether a daemon can start with a configuration on this machine: `check`, a start and a reload ask the same.
+//! Checks that a daemon can start with a configuration on this machine. `vipward check`, startup and reload share these
+//! checks.
 
 use vipward_admin::telemetry;
 use vipward_aws::ec2;
@@ -8,24 +9,24 @@ use vipward_transport::Keys;
 
 use super::translate;
 
-/// Makes of the configuration what each node's daemon is made of; nothing is started.
+/// Builds and validates the settings of every node, without starting anything.
 ///
 /// # Errors
 ///
-/// What cannot be made, in a sentence that names the key.
-pub(crate) fn startable(config: &Config) -> Result<(), String> {
+/// A sentence that describes the first invalid setting and names its key.
+pub(crate) fn check_startable(config: &Config) -> Result<(), String> {
     for (me, node) in (0..).map(NodeId).zip(&config.nodes).filter(|(_, node)| !node.gone) {
         config.core(&node.name).map_err(|error| error.to_string())?;
         if let Some(settings) = translate::cloud(config, me).ec2 {
             ec2::check(&settings).map_err(|error| error.to_string())?;
         }
-        let told = translate::telemetry(config, &node.name);
-        telemetry::check(&told).map_err(|error| error.to_string())?;
+        let settings = translate::telemetry(config, &node.name);
+        telemetry::check(&settings).map_err(|error| error.to_string())?;
     }
     Ok(())
 }
 
-/// What is wrong with the key file and the directories that the configuration names.
+/// Returns the problems with the key file and the directories that the configuration refers to.
 #[must_use]
 pub(crate) fn machine_problems(config: &Config) -> Vec<Problem> {
     let key_fault = |text: &str| Keys::parse(text).map(|_| ()).map_err(|error| error.to_string());

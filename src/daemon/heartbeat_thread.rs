@@ -1,4 +1,4 @@
-//! The heartbeat thread: the loop and the links, at real-time priority where permitted.
+//! Starts the heartbeat thread, which runs the event loop and the links, at real-time priority if permitted.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use vipward_core::{Input, Node};
 use vipward_host::kernel::Permits;
 use vipward_transport::{self as transport, Fetcher, IncomingQuery, Stats, Transport};
 
-use super::heart::{Ask, Hands, Heart};
+use super::event_loop::{CoreRequest, EventLoop, Outputs};
 use super::realtime;
 use super::start::RunError;
 
-const ASK_CAPACITY: usize = 64;
+const REQUEST_CAPACITY: usize = 64;
 
-/// Everything that moves to the heartbeat thread.
-pub(crate) struct HeartThread {
+/// The state that is moved to the heartbeat thread.
+pub(crate) struct HeartbeatThread {
     pub(crate) node: Node,
     pub(crate) links: transport::Settings,
     pub(crate) inputs: mpsc::Sender<Input>,
@@ -25,12 +25,12 @@ pub(crate) struct HeartThread {
     pub(crate) metrics: Metrics,
 }
 
-/// What others than the core use of the links: to fetch manifests, and to be asked for them.
-type Links = (Fetcher, mpsc::Receiver<IncomingQuery>);
+/// The channels for queries to and from peers, which bypass the core.
+type QueryChannels = (Fetcher, mpsc::Receiver<IncomingQuery>);
 
-/// The thread runs and the links listen.
-pub(crate) struct Started {
-    /// Tells its end.
+/// A running heartbeat thread whose links are listening.
+pub(crate) struct RunningThread {
+    /// Completes when the thread ends.
     pub(crate) end: oneshot::Receiver<()>,
     pub(crate) links: CoreLinks,
 }
@@ -38,17 +38,20 @@ pub(crate) struct Started {
 /// How the rest of the daemon reaches the core and the peers.
 pub(crate) struct CoreLinks {
     /// Questions and commands for the core.
-    pub(crate) asks: mpsc::Sender<Ask>,
+    pub(crate) asks: mpsc::Sender<CoreRequest>,
     /// Queries to peers.
     pub(crate) fetcher: Fetcher,
     /// Queries from peers.
     pub(crate) requests: mpsc::Receiver<IncomingQuery>,
 }
 
-impl HeartThread {
+impl HeartbeatThread {
     /// Starts the thread; returns when the links listen.
-    pub(crate) async fn start(self, inputs: mpsc::Receiver<Input>) -> Result<Started, RunError> {
-        let (asks, received_asks) = mpsc::channel(ASK_CAPACITY);
+    pub(crate) async fn start(
+        self,
+        inputs: mpsc::Receiver<Input>,
+    ) -> Result<RunningThread, RunError> {
+        let (asks, received_asks) = mpsc::channel(REQUEST_CAPACITY);
         let (bound, listening) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         let thread = std::thread::Builder::new().name("heartbeat".into());
@@ -60,7 +63,7 @@ impl HeartThread {
             .map_err(|source| RunError::System { what: "start the heartbeat thread", source })?;
         match listening.await {
             Ok(Ok((fetcher, requests))) => {
-                Ok(Started { end, links: CoreLinks { asks, fetcher, requests } })
+                Ok(RunningThread { end, links: CoreLinks { asks, fetcher, requests } })
             }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(RunError::Machine("error: the heartbeat thread ended at once".into())),
@@ -69,9 +72,9 @@ impl HeartThread {
 
     fn run(
         self,
-        bound: oneshot::Sender<Result<Links, RunError>>,
+        bound: oneshot::Sender<Result<QueryChannels, RunError>>,
         inputs: mpsc::Receiver<Input>,
-        asks: mpsc::Receiver<Ask>,
+        asks: mpsc::Receiver<CoreRequest>,
     ) {
         let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
@@ -82,7 +85,7 @@ impl HeartThread {
             }
         };
         if std::env::var_os("VIPWARD_REALTIME").is_none_or(|value| value != "off") {
-            let realtime::Permitted { priority, memory } = realtime::request();
+            let realtime::RealtimeStatus { priority, memory } = realtime::request();
             tracing::info!(
                 priority = priority.as_ref().map_or_else(String::as_str, |()| "real-time"),
                 memory = memory.as_ref().map_or_else(String::as_str, |()| "locked"),
@@ -101,14 +104,14 @@ impl HeartThread {
             let links = (transport.fetcher(), transport.serve_queries());
             let _ = bound.send(Ok(links)); // The daemon waits for this.
             let metrics = self.metrics;
-            let hands = Hands {
+            let outputs = Outputs {
                 transport,
                 permits: self.permits,
                 queues: self.queues,
                 stalled: Box::new(move |by| metrics.loop_stall(by)),
             };
             // A task: what this thread itself sends to the future of `block_on` wakes it by way of the kernel.
-            match tokio::spawn(Heart::new(self.node, hands).beat(inputs, asks)).await {
+            match tokio::spawn(EventLoop::new(self.node, outputs).run(inputs, asks)).await {
                 // Last of all: while the listener is open, no peer takes this process for dead.
                 Ok(transport) => transport.shutdown().await,
                 Err(error) => tracing::error!(%error, "the heartbeat loop ended"),

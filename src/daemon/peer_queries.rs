@@ -1,4 +1,5 @@
-//! Between the links and the configuration: peers' manifests fetched, this node's served.
+//! Answers queries from peers (manifests, file contents, journals, host metrics, heartbeat statistics and draining),
+//! and fetches the manifests of peers for the consistency check.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,27 +16,27 @@ use vipward_transport::{
 };
 
 use super::journals::Journals;
-use super::{signals, tuning};
+use super::{host_metrics, tuning};
 
-/// How often contents that nobody asks for any more are let go.
-const FORGET: Duration = Duration::from_secs(10);
+/// How often cached file contents that are no longer requested are dropped.
+const CACHE_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The other nodes, over the links.
+/// Gives the consistency check access to peers over the links.
 #[derive(Clone)]
-pub(crate) struct OverLinks(pub(crate) Fetcher);
+pub(crate) struct LinkPeers(pub(crate) Fetcher);
 
-/// One of them, over one connection.
-pub(crate) struct OverLink(transport::FetchSession);
+/// One connection to a peer.
+pub(crate) struct LinkSession(transport::FetchSession);
 
-impl Peers for OverLinks {
-    type Session = OverLink;
+impl Peers for LinkPeers {
+    type Session = LinkSession;
 
-    fn session(&self, node: NodeId) -> OverLink {
-        OverLink(self.0.session(node))
+    fn session(&self, node: NodeId) -> LinkSession {
+        LinkSession(self.0.session(node))
     }
 }
 
-impl Session for OverLink {
+impl Session for LinkSession {
     async fn manifest(&mut self) -> Result<Manifest, String> {
         let fetched = self.0.manifest().await.map_err(|error| error.to_string())?;
         Ok(fetched.manifest)
@@ -46,26 +47,26 @@ impl Session for OverLink {
     }
 }
 
-/// What is told beside manifests.
-pub(super) struct Told {
+/// The data sources for all queries except those about manifests.
+pub(super) struct QuerySources {
     pub(super) journals: Arc<Journals>,
-    /// What the machine senses of itself.
+    /// This machine's host metrics.
     pub(super) signals: watch::Receiver<Option<Arc<View>>>,
-    /// How regularly this node hears the others.
+    /// This node's heartbeat statistics.
     pub(super) stats: Arc<Stats>,
     pub(super) names: watch::Receiver<Arc<Names>>,
-    /// Who keeps connections alive over a move.
+    /// The queue of the connection draining task.
     pub(super) seamless: mpsc::Sender<IncomingQuery>,
 }
 
-/// Answers peers, one after another: each gets a page or a part at a time.
+/// Answers peer queries one at a time. Each response is one page or chunk.
 pub(crate) async fn serve<P: Peers>(
     consistency: Consistency<P>,
-    Told { journals, signals, stats, names, seamless }: Told,
+    QuerySources { journals, signals, stats, names, seamless }: QuerySources,
     mut requests: mpsc::Receiver<IncomingQuery>,
 ) {
     let content = Content::default();
-    let mut pace = interval(FORGET);
+    let mut pace = interval(CACHE_EXPIRY_INTERVAL);
     loop {
         let request = tokio::select! {
             request = requests.recv() => request,
@@ -80,7 +81,7 @@ pub(crate) async fn serve<P: Peers>(
             continue;
         }
         if request.query == PeerQuery::HostMetrics {
-            let values = signals::values(signals.borrow().as_deref());
+            let values = host_metrics::values(signals.borrow().as_deref());
             request.chunk(u64::try_from(values.len()).unwrap_or(u64::MAX), &values);
             continue;
         }

@@ -1,10 +1,10 @@
-//! `check` never passes what `run` refuses: shown on files that are made up.
+//! Property tests on generated files: `vipward check` never accepts a configuration that `vipward run` rejects.
 
 use proptest::prelude::*;
 use vipward_config::parse;
 use vipward_test_support::sample_config::{GOOD, with};
 
-use super::startable;
+use super::check_startable;
 
 /// What people write for some keys, right and wrong: each replaces a piece of [`GOOD`].
 const PIECES: [(&str, &[&str]); 14] = [
@@ -120,7 +120,7 @@ proptest! {
     #[test]
     fn what_is_valid_starts(text in written()) {
         if let Ok(config) = parse(&text, "vipward.toml") {
-            prop_assert_eq!(startable(&config), Ok(()), "{}", text);
+            prop_assert_eq!(check_startable(&config), Ok(()), "{}", text);
         }
     }
 }
@@ -132,7 +132,7 @@ fn each_piece_alone_is_valid_or_refused_with_its_line() {
         for new in others {
             match parse(&with(old, new), "vipward.toml") {
                 Ok(config) => {
-                    assert_eq!(startable(&config), Ok(()), "{new}");
+                    assert_eq!(check_startable(&config), Ok(()), "{new}");
                     valid += 1;
                 }
                 Err(errors) => {

@@ -1,4 +1,4 @@
-//! Tells what happened: journal, log, metrics and traces. Behind a bounded queue, off the failover path.
+//! Writes the core's events to the journal, log, metrics and traces. A bounded queue keeps this off the failover path.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,22 +11,22 @@ use vipward_admin::telemetry::{Metrics, Traces};
 use vipward_core::{CheckState, Event, EventKind};
 use vipward_host::checks::Reasons;
 
-use super::drills::Drills;
-use super::heart::Happened;
-use super::repeats::Repeats;
+use super::drills::DrillTracker;
+use super::event_loop::TimedEvent;
+use super::repeat_filter::RepeatFilter;
 
-/// Writes down every event until the last has come; `lost` counts those that found no room.
-pub(crate) async fn narrate(
-    mut events: mpsc::Receiver<Happened>,
+/// Records events until the queue closes. `lost` counts the events that were dropped because the queue was full.
+pub(crate) async fn run(
+    mut events: mpsc::Receiver<TimedEvent>,
     names: watch::Receiver<Arc<Names>>,
     journal: Journal,
     (metrics, traces): (Metrics, Traces),
     reasons: Reasons,
     lost: Arc<AtomicU64>,
-    drills: Drills,
+    drills: DrillTracker,
 ) {
-    let mut repeats = Repeats::default();
-    while let Some(Happened { at, event }) = events.recv().await {
+    let mut repeats = RepeatFilter::default();
+    while let Some(TimedEvent { at, event }) = events.recv().await {
         let names = Arc::clone(&names.borrow());
         match lost.swap(0, Ordering::Relaxed) {
             0 => {}
@@ -35,7 +35,7 @@ pub(crate) async fn narrate(
         drills.before(&event);
         metrics.observe_event(&event, &names);
         traces.observe_event(at, &event, &names);
-        if !repeats.is_news(&event) {
+        if !repeats.should_record(&event) {
             continue;
         }
         let record = Record::from_event(&event, &names).happened_at(at);

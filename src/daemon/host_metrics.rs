@@ -1,4 +1,5 @@
-//! What this machine senses of itself: from the links to the watch, and from there to journal, metrics and people.
+//! Connects host monitoring to the daemon: supplies it with heartbeat counts, and publishes its signals in the journal,
+//! the metrics and `vipward signals`.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -17,39 +18,39 @@ use vipward_core::{Input, NodeId};
 use vipward_host::prevention::{Change, Heartbeats, Limit, Observer, Reading, Rule, Signal, View};
 use vipward_transport::{Fetcher, Stats};
 
-use super::ask::Runtime;
+use super::admin_handler::AdminHandler;
 
-/// How long a peer may take to tell its own.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a peer may take to send its host metrics.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is known of the signals, and the way to the peers'.
-pub(crate) struct Signals {
+/// Access to the host metrics of this node and its peers.
+pub(crate) struct HostMetrics {
     pub(crate) view: watch::Receiver<Option<Arc<View>>>,
     pub(crate) fetcher: Fetcher,
 }
 
-/// Heartbeats, as the links count them.
-pub(super) struct Counted {
+/// Supplies host monitoring with the heartbeat counts of the links.
+pub(super) struct HeartbeatCounts {
     pub(super) stats: Arc<Stats>,
     pub(super) names: watch::Receiver<Arc<Names>>,
 }
 
-/// The nodes that this one speaks to.
+/// Returns the other nodes that have links.
 pub(super) fn peers(names: &Names) -> impl Iterator<Item = NodeId> {
     let nodes = (0..=u8::MAX).map(NodeId).zip(&names.nodes);
     nodes.filter(|(id, node)| *id != names.me && !node.links.is_empty()).map(|(id, _)| id)
 }
 
-impl Heartbeats for Counted {
+impl Heartbeats for HeartbeatCounts {
     fn counted(&self) -> Vec<(u64, u64)> {
         peers(&self.names.borrow()).map(|peer| self.stats.heartbeats(peer)).collect()
     }
 }
 
-/// Writes changes into the journal.
-pub(super) struct Told(pub(super) Journal);
+/// Writes signal changes to the journal.
+pub(super) struct SignalRecorder(pub(super) Journal);
 
-impl Observer for Told {
+impl Observer for SignalRecorder {
     fn changed(&self, change: &Change) {
         let Change { signal, raised, limit, reading, what } = change;
         let thousandths = |share: f64| (share * 1_000.0).round() / 1_000.0;
@@ -69,7 +70,7 @@ fn state(raised: bool) -> &'static str {
     if raised { "raised" } else { "well" }
 }
 
-/// Brings the metrics up to date.
+/// Updates the signal metrics from `view`.
 pub(super) fn measure(view: Option<&View>, metrics: &Metrics) {
     for (signal, _, reading) in view.into_iter().flat_map(|view| &view.signals) {
         if let Some(value) = reading.value {
@@ -78,16 +79,16 @@ pub(super) fn measure(view: Option<&View>, metrics: &Metrics) {
     }
 }
 
-/// Heeds what EC2 announces, while the configuration says so.
-pub(super) async fn heed_notices(
+/// Passes EC2's scheduled events to the core while `enabled` is true.
+pub(super) async fn watch_notices(
     cloud: Ec2,
-    mut heeded: watch::Receiver<bool>,
+    mut enabled: watch::Receiver<bool>,
     inputs: mpsc::Sender<Input>,
 ) {
     loop {
-        let heeds = *heeded.borrow_and_update();
+        let is_enabled = *enabled.borrow_and_update();
         let watching = async {
-            if heeds {
+            if is_enabled {
                 cloud.clone().watch_notices(inputs.clone()).await;
             } else {
                 let _ = inputs.send(Input::Notices(Vec::new())).await; // Nobody listens at the end.
@@ -96,12 +97,12 @@ pub(super) async fn heed_notices(
         };
         tokio::select! {
             () = watching => return,
-            changed = heeded.changed() => if changed.is_err() { return },
+            changed = enabled.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// This node's values, as a peer is told them.
+/// Serializes this node's signal values for a peer.
 pub(super) fn values(view: Option<&View>) -> Vec<u8> {
     let signals = view.into_iter().flat_map(|view| &view.signals);
     let values: BTreeMap<&str, f64> = signals
@@ -110,23 +111,23 @@ pub(super) fn values(view: Option<&View>) -> Vec<u8> {
     serde_json::to_vec(&values).unwrap_or_default()
 }
 
-impl Runtime {
-    /// What this node senses, beside what its peers do.
+impl AdminHandler {
+    /// Returns this node's signals, together with the values of its peers.
     pub(super) async fn signals(&self) -> SignalsDocument {
         let names = Arc::clone(&self.names.borrow());
         let view = self.signals.view.borrow().clone();
         let asked = peers(&names).filter(|peer| !names.is_witness(*peer)).map(|peer| async move {
             let mut session = self.signals.fetcher.session(peer);
-            let told = timeout(PATIENCE, session.host_metrics()).await.ok()?.ok()?;
-            Some((peer, serde_json::from_slice::<BTreeMap<String, f64>>(&told).ok()?))
+            let fetched = timeout(FETCH_TIMEOUT, session.host_metrics()).await.ok()?.ok()?;
+            Some((peer, serde_json::from_slice::<BTreeMap<String, f64>>(&fetched).ok()?))
         });
-        let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let fetched: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         let wall = jiff::Timestamp::now();
         let at = view.as_ref().map(|view| view.at).unwrap_or_default();
         let of = |(signal, rule, reading): &(Signal, Rule, Reading)| {
             let since =
                 reading.since.and_then(|since| wall.checked_sub(at.saturating_sub(since)).ok());
-            let peers = told.iter().filter_map(|(peer, values)| {
+            let peers = fetched.iter().filter_map(|(peer, values)| {
                 Some((names.node(*peer).to_owned(), *values.get(signal.as_str())?))
             });
             SignalDocument {

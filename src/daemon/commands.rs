@@ -1,4 +1,4 @@
-//! What operators order: journaled with who it was, passed on to the core, and its outcome in a sentence.
+//! Runs operator commands: records who issued each one, passes it to the core, and describes the outcome.
 
 use std::sync::Arc;
 
@@ -10,36 +10,41 @@ use vipward_admin::journal::Record;
 use vipward_admin::names::Names;
 use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Switchover};
 
-use super::ask::Runtime;
-use super::heart::{Ask, Command};
+use super::admin_handler::AdminHandler;
+use super::event_loop::{Command, CoreRequest};
 
-impl Runtime {
-    /// Passes the order on to the core, and puts its outcome into a sentence.
+impl AdminHandler {
+    /// Passes a command to the core, and returns a message that describes the outcome.
     pub(super) async fn order(&self, order: OperatorCommand, by: &str) -> Result<String, String> {
         let names = Arc::clone(&self.names.borrow());
         if let OperatorCommand::Drill(request) = &order {
             return self.drill(request).await;
         }
-        let (command, record) = read(&order, &names)?;
+        let (command, record) = to_core_command(&order, &names)?;
         self.journals.record(record(by));
         let (reply, outcome) = oneshot::channel();
         let stopping = || "the daemon is stopping".to_owned();
-        self.heart.send(Ask::Operator(command, reply)).await.map_err(|_| stopping())?;
+        self.core.send(CoreRequest::Operator(command, reply)).await.map_err(|_| stopping())?;
         match outcome.await.map_err(|_| stopping())? {
             Ok(done) => Ok(describe(done, &order, &names)),
             Err(refusal) => {
                 let group =
                     if let Command::Switchover(it) = command { Some(it.group) } else { None };
-                Err(self.in_full(&refusal, group, &names).await)
+                Err(self.explain_refusal(&refusal, group, &names).await)
             }
         }
     }
 
-    /// A refusal with what `status` says of the nodes that it is about: why each could not take over, and what helps.
-    async fn in_full(&self, refusal: &Refusal, group: Option<GroupId>, names: &Names) -> String {
-        let said = refusal.describe(|node| names.node(node).to_owned());
-        let Some(about) = about(refusal) else { return said };
-        let Some(status) = self.status().await else { return said };
+    /// Describes a refusal, and adds from the status why each node concerned cannot take over and how to fix that.
+    async fn explain_refusal(
+        &self,
+        refusal: &Refusal,
+        group: Option<GroupId>,
+        names: &Names,
+    ) -> String {
+        let message = refusal.describe(|node| names.node(node).to_owned());
+        let Some(about) = about(refusal) else { return message };
+        let Some(status) = self.status().await else { return message };
         let verdicts =
             status.verdict.iter().filter(|it| group.is_none_or(|group| group == it.group));
         let able = verdicts.flat_map(|verdict| &verdict.able);
@@ -63,8 +68,8 @@ impl Runtime {
         reasons.sort_unstable();
         reasons.dedup();
         match reasons.is_empty() {
-            true => said,
-            false => format!("{said}. {}", reasons.join("; ")),
+            true => message,
+            false => format!("{message}. {}", reasons.join("; ")),
         }
     }
 }
@@ -105,8 +110,8 @@ fn about(refusal: &Refusal) -> Option<Option<NodeId>> {
     }
 }
 
-/// An order in the core's words, and its record once it is known who gave it.
-fn read<'a>(
+/// Converts a command for the core. Also returns a function that builds its journal record from the issuer's name.
+fn to_core_command<'a>(
     order: &'a OperatorCommand,
     names: &'a Names,
 ) -> Result<(Command, impl FnOnce(&str) -> Record + use<'a>), String> {

@@ -1,6 +1,6 @@
-//! Wakes the heartbeat thread at a deadline: once, not before, and also after the machine was suspended.
+//! The event loop's deadline timer. It fires once, never early, and counts time that the machine spent suspended.
 //!
-//! The runtime's own timers wake a thread several times for one deadline beyond 64 ms, and round it up to the next
+//! Tokio's timers wake a thread several times for a deadline more than 64 ms away, and round it up to the next
 //! millisecond.
 
 use std::future::poll_fn;
@@ -16,18 +16,18 @@ use tokio::io::unix::AsyncFd;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
 
-/// The longest time that is waited for at once.
-const LONGEST: Duration = Duration::from_secs(3_600);
+/// The maximum duration of a single wait.
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
 
-/// A timer of the kernel's.
-pub(super) struct Alarm {
+/// A `timerfd` on the boot-time clock.
+pub(super) struct Timer {
     timer: AsyncFd<std::os::fd::OwnedFd>,
-    /// For when it is set.
+    /// The deadline for which the timer is armed.
     set: Option<Timestamp>,
 }
 
-impl Alarm {
-    /// For the runtime that this is called in.
+impl Timer {
+    /// Creates a timer that is registered with the current Tokio runtime.
     #[allow(
         deprecated,
         reason = "what it is deprecated for an `OwnedFd` cannot do; the new one is unsafe"
@@ -38,9 +38,9 @@ impl Alarm {
         Ok(Self { timer: AsyncFd::with_interest(timer, Interest::READABLE)?, set: None })
     }
 
-    /// Ends when the clock shows `deadline`, or after an hour.
+    /// Waits until `deadline`, but for at most [`MAX_WAIT`].
     pub(super) async fn wait(&mut self, deadline: Timestamp) {
-        let left = deadline.left(clock::now()).min(LONGEST);
+        let left = deadline.left(clock::now()).min(MAX_WAIT);
         if left.is_zero() {
             return;
         }
@@ -74,27 +74,27 @@ mod tests {
 
     #[tokio::test]
     async fn it_rings_at_the_last_deadline_it_was_given() {
-        let mut alarm = Alarm::new().unwrap();
+        let mut timer = Timer::new().unwrap();
         let start = clock::now();
         // Given up before it rang, as when a message comes first; then set to an earlier deadline.
-        let far = alarm.wait(start + Duration::from_secs(60));
+        let far = timer.wait(start + Duration::from_secs(60));
         tokio::time::timeout(Duration::from_millis(5), far).await.unwrap_err();
         for deadline in [20, 40].map(|ms| start + Duration::from_millis(ms)) {
-            alarm.wait(deadline).await;
+            timer.wait(deadline).await;
             let late = clock::now().since(deadline);
             assert!(clock::now() >= deadline && late < Duration::from_secs(10), "{late:?}");
         }
-        alarm.wait(start).await; // It has passed.
+        timer.wait(start).await; // It has passed.
     }
 
     #[tokio::test]
     async fn ringing_that_nobody_waited_for_does_not_end_the_next_wait() {
-        let mut alarm = Alarm::new().unwrap();
-        alarm.set_to(Duration::from_millis(1)).unwrap();
-        let rung = tokio::time::timeout(Duration::from_secs(10), alarm.timer.readable());
+        let mut timer = Timer::new().unwrap();
+        timer.set_to(Duration::from_millis(1)).unwrap();
+        let rung = tokio::time::timeout(Duration::from_secs(10), timer.timer.readable());
         rung.await.unwrap().unwrap().retain_ready();
         let deadline = clock::now() + Duration::from_millis(50);
-        alarm.wait(deadline).await;
+        timer.wait(deadline).await;
         assert!(clock::now() >= deadline);
     }
 }

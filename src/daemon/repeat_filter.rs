@@ -1,26 +1,27 @@
-//! Calls that fail again and again: of a long outage the journal keeps the beginning, and then ever fewer lines.
+//! Limits repeated failures in the journal. During a long outage the first ones are recorded, and then exponentially
+//! fewer.
 
 use std::collections::BTreeMap;
 
 use vipward_core::{AddressId, Event, EventKind, GroupId, RoleName};
 
-/// So many failures in a row are all written down; of later ones the 64th, the 128th and so on.
-const KEPT: u32 = 32;
+/// The number of consecutive failures that are all recorded. After that only the 64th, the 128th and so on are.
+const MAX_UNFILTERED_REPEATS: u32 = 32;
 
-/// What happens again and again.
+/// Counts consecutive failed cloud calls and elections.
 #[derive(Debug, Default)]
-pub(super) struct Repeats {
+pub(super) struct RepeatFilter {
     /// By address: how often calls for it have failed in a row, without anybody having refused them.
     calls: BTreeMap<(Option<GroupId>, AddressId), u32>,
     /// By group: how often this node has stood in a row, and was not elected.
     candidacies: BTreeMap<Option<GroupId>, u32>,
 }
 
-impl Repeats {
-    /// Whether the event is worth a line. Both ends of a call are, or neither.
-    pub(super) fn is_news(&mut self, event: &Event) -> bool {
+impl RepeatFilter {
+    /// Returns whether to write the event to the journal. The start and end of a call are both written, or neither is.
+    pub(super) fn should_record(&mut self, event: &Event) -> bool {
         if let EventKind::RoleChanged { from, to, .. } = &event.kind {
-            return self.is_news_of_role(event.group, *from, *to);
+            return self.should_record_role(event.group, *from, *to);
         }
         if let EventKind::CallStarted { address: Some(address), .. } = &event.kind {
             let times = self.calls.get(&(event.group, *address));
@@ -40,9 +41,9 @@ impl Repeats {
     }
 }
 
-impl Repeats {
-    /// A node that is cut off stands every second, for as long as it is.
-    fn is_news_of_role(&mut self, group: Option<GroupId>, from: RoleName, to: RoleName) -> bool {
+impl RepeatFilter {
+    /// Filters role changes. An isolated node starts an election every second for as long as it is isolated.
+    fn should_record_role(&mut self, group: Option<GroupId>, from: RoleName, to: RoleName) -> bool {
         let times = self.candidacies.entry(group).or_default();
         match (from, to) {
             (RoleName::Backup, RoleName::Candidate) => {
@@ -59,7 +60,7 @@ impl Repeats {
 }
 
 fn is_kept(times: u32) -> bool {
-    times <= KEPT || times.is_power_of_two()
+    times <= MAX_UNFILTERED_REPEATS || times.is_power_of_two()
 }
 
 #[cfg(test)]
@@ -70,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    fn ends(repeats: &mut Repeats, outcome: &'static str) -> [bool; 2] {
+    fn ends(repeats: &mut RepeatFilter, outcome: &'static str) -> [bool; 2] {
         let (call, address, operation) = (CallId(1), Some(AddressId(0)), "AssociateAddress");
         let started = EventKind::CallStarted { call, operation, address, reason: "takeover" };
         let (detail, request_id, took) = (None, None, Duration::ZERO);
@@ -78,14 +79,14 @@ mod tests {
             EventKind::CallFinished { call, operation, address, outcome, detail, request_id, took };
         [started, finished].map(|kind| {
             let event = Event { group: Some(GroupId(0)), term: None, cause: None, kind };
-            repeats.is_news(&event)
+            repeats.should_record(&event)
         })
     }
 
     #[test]
     fn of_an_outage_the_beginning_is_kept_and_its_end() {
         // Given an API that is away for a day, and a call each two seconds,
-        let mut repeats = Repeats::default();
+        let mut repeats = RepeatFilter::default();
         let told: Vec<[bool; 2]> = (0..43_200).map(|_| ends(&mut repeats, "error")).collect();
         // then the beginning is told whole, a few lines tell that it goes on, and no call by half,
         assert!(told.iter().take(32).all(|told| *told == [true, true]));
@@ -100,10 +101,10 @@ mod tests {
 
     #[test]
     fn a_node_that_is_cut_off_does_not_fill_the_journal() {
-        let mut repeats = Repeats::default();
+        let mut repeats = RepeatFilter::default();
         let mut tell = |from, to| {
             let kind = EventKind::RoleChanged { from, to, reason: "x" };
-            repeats.is_news(&Event { group: Some(GroupId(0)), term: None, cause: None, kind })
+            repeats.should_record(&Event { group: Some(GroupId(0)), term: None, cause: None, kind })
         };
         use RoleName::{Backup, Candidate, Master};
         let told = (0..6_000).filter(|_| tell(Backup, Candidate) & tell(Candidate, Backup)).count();

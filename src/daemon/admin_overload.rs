@@ -1,4 +1,4 @@
-//! Whether the read-only port has more connections than it takes: told while it is so.
+//! Raises an alarm while the read-only admin port is over its connection limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,31 +8,31 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use vipward_core::{Input, ProblemSource};
 
-/// From one look to the next: an alarm ends so long after the last connection that had to go.
-const PACE: Duration = Duration::from_secs(10);
+/// The time between checks. The alarm clears after one interval without an eviction.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Connections that had to go for others.
+/// Counts the connections that were closed to make room for new ones.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Crowding(Arc<AtomicU64>);
+pub(super) struct OverloadMonitor(Arc<AtomicU64>);
 
-impl Crowding {
-    /// One more.
-    pub(super) fn note(&self) {
+impl OverloadMonitor {
+    /// Counts one closed connection.
+    pub(super) fn record_eviction(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Tells the core, for as long as it listens.
+    /// Reports the start and end of each overload to the core. Runs until the core stops.
     pub(super) async fn watch(self, inputs: mpsc::Sender<Input>) {
-        let (mut seen, mut told) = (0, false);
+        let (mut seen, mut reported) = (0, false);
         loop {
-            sleep(PACE).await;
+            sleep(CHECK_INTERVAL).await;
             let now = self.0.load(Ordering::Relaxed);
             let crowded = now != seen;
             seen = now;
-            if crowded == told {
+            if crowded == reported {
                 continue;
             }
-            told = crowded;
+            reported = crowded;
             let problem = "admin.listen has more connections than it takes, and those that ask nothing are closed: \
                            let health checkers and monitoring in, and nobody else";
             let problems = if crowded { vec![problem.into()] } else { Vec::new() };

@@ -1,4 +1,4 @@
-//! Keeps pages up to date: the status, sent to everybody who watches, made once for all of them.
+//! Publishes status updates to the web status page. Each document is built once for all subscribers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,21 +7,21 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use vipward_admin::journal::{Journal, JournalQuery};
 
-use super::ask::Runtime;
+use super::admin_handler::AdminHandler;
 
-/// How often the status is sent when nothing happens.
-const PACE: Duration = Duration::from_secs(1);
-/// What happens within this time is shown at once.
-const TOGETHER: Duration = Duration::from_millis(50);
+/// How often the status is sent when there are no events.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Events within this time of each other cause a single update.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// Makes documents as long as somebody watches: each second, and when something is journaled.
-pub(super) async fn show(
-    runtime: Arc<Runtime>,
+/// Publishes the status every second and after each journal record, while there are subscribers.
+pub(super) async fn publish(
+    handler: Arc<AdminHandler>,
     journal: Journal,
     documents: watch::Sender<Arc<str>>,
     watched: Arc<Notify>,
 ) {
-    let mut pace = interval(PACE);
+    let mut pace = interval(REFRESH_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let follow = JournalQuery { follow: true, ..JournalQuery::default() };
     let Ok(mut happened) = journal.stream(&follow) else { return };
@@ -37,14 +37,14 @@ pub(super) async fn show(
                         Err(_) => return,
                     }
                 }
-                sleep(TOGETHER).await;
+                sleep(BATCH_DELAY).await;
                 while happened.try_recv().is_ok() {}
             }
         }
         if documents.receiver_count() == 0 {
             continue;
         }
-        let Some(document) = runtime.document().await else { continue };
+        let Some(document) = handler.document().await else { continue };
         match serde_json::to_string(&document) {
             Ok(text) => {
                 documents.send_replace(text.into());

@@ -1,4 +1,4 @@
-//! What LVS does, for people and for metrics.
+//! Converts the state of LVS to status output and metrics.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use vipward_admin::api::{LvsDocument, LvsServerDocument, LvsServiceDocument};
 use vipward_admin::telemetry::{LvsServiceLoad, Metrics};
 use vipward_host::lvs::{Service, View};
 
-/// For `status --json`.
+/// Builds the LVS section of `status --json`.
 pub(super) fn document(view: &View) -> LvsDocument {
     let server = |server: &vipward_host::lvs::Server| LvsServerDocument {
         address: server.at.to_string(),
@@ -31,12 +31,12 @@ pub(super) fn document(view: &View) -> LvsDocument {
     }
 }
 
-/// The services that have metrics: one that is gone has zeros from then on.
+/// The LVS services that have metrics. The metrics of a removed service are set to zero.
 #[derive(Default)]
-pub(super) struct Measured(BTreeSet<String>);
+pub(super) struct LvsMetrics(BTreeSet<String>);
 
-impl Measured {
-    /// Brings the metrics up to date.
+impl LvsMetrics {
+    /// Updates the metrics from `view`.
     pub(super) fn observe(&mut self, view: Option<&View>, metrics: &Metrics) {
         let services = view.map_or(&[][..], |view| &view.services);
         let present = services.iter().map(|service| service.name.to_string()).collect();

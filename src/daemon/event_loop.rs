@@ -1,8 +1,8 @@
-//! The one loop: inputs in, `Node::step`, orders out. It owns the core.
+//! The event loop, which owns the core: it passes each input to `Node::step` and dispatches the outputs.
 //!
-//! It runs on a thread of its own with the links, so that nothing else in the process can delay
-//! a heartbeat. It waits for nobody: what cannot be handed over at once is dropped and counted,
-//! but for cloud calls, whose queue is longer than the core can have under way.
+//! The loop shares a dedicated thread with the links, so that nothing else in the process can delay a heartbeat. It
+//! never blocks: an output whose queue is full is dropped and counted. The queue of cloud calls holds more than the
+//! core can have in flight.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,34 +21,34 @@ use vipward_host::kernel::Permits;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Transport};
 
-use super::alarm::Alarm;
+use super::timer::Timer;
 
-/// What others ask of the loop.
-pub(crate) enum Ask {
-    /// Its account of itself.
+/// A request to the event loop from the rest of the daemon.
+pub(crate) enum CoreRequest {
+    /// Returns the core's status.
     Status(oneshot::Sender<Status>),
-    /// What would follow from each failure in a group; `None`: there is no such group.
+    /// Explains the effect of each possible failure on a group. The reply is `None` if the group does not exist.
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),
-    /// An operator's command; the outcome may take as long as it takes.
+    /// Runs an operator command. The reply has no time limit.
     Operator(Command, oneshot::Sender<OperatorResult>),
-    /// Why the core cannot take that configuration now, one sentence each: empty if it can.
+    /// Returns the core's reasons for rejecting a configuration now, one sentence each. Empty if it is acceptable.
     Refusals(Arc<vipward_core::Config>, oneshot::Sender<Vec<String>>),
-    /// The nodes, keys and time-outs of the links from now on.
+    /// Applies new nodes, keys and timeouts to the links.
     Links(Box<transport::Settings>),
 }
 
-/// What operators command.
+/// An operator command for the core.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Command {
-    /// A planned handover.
+    /// Performs a planned switchover.
     Switchover(Switchover),
-    /// A node is to lead with the configuration that it has now.
+    /// Makes a node eligible to become master with its current configuration.
     Admit(NodeId),
-    /// A node out of candidacy, or back.
+    /// Enables or disables maintenance mode on a node.
     Maintenance(NodeId, bool),
-    /// The list in the file is the cluster's.
+    /// Makes the node list in the configuration file the cluster membership.
     Bootstrap,
-    /// How far a drill is, for that voter.
+    /// Sends a drill step to a voter.
     Drill(NodeId, DrillCommand),
 }
 
@@ -64,53 +64,53 @@ impl Command {
     }
 }
 
-/// An event and when it happened, by the wall clock.
-pub(crate) struct Happened {
+/// An event with its wall-clock time.
+pub(crate) struct TimedEvent {
     pub(crate) at: SystemTime,
     pub(crate) event: Event,
 }
 
-/// Where orders go.
-pub(crate) struct Hands {
+/// The destinations of the core's outputs.
+pub(crate) struct Outputs {
     pub(crate) transport: Transport,
     pub(crate) permits: Permits,
     pub(super) queues: super::queues::OutputSenders,
-    /// Told how late each deadline was met.
+    /// Called with the delay by which each deadline was handled late.
     pub(crate) stalled: Box<dyn Fn(Duration) + Send>,
 }
 
-/// The loop's state.
-pub(crate) struct Heart {
+/// The state of the event loop.
+pub(crate) struct EventLoop {
     node: Node,
-    hands: Hands,
+    outputs: Outputs,
     /// Operators who wait for an outcome.
     operators: HashMap<OperatorId, oneshot::Sender<OperatorResult>>,
     last_operator: u64,
-    /// Cloud calls that have not ended.
-    ordered: cloud::PendingCalls,
-    /// What could not be handed over, in the words by which the core hears of it.
-    undone: Vec<Input>,
+    /// The cloud calls in flight.
+    pending_calls: cloud::PendingCalls,
+    /// Inputs that report to the core which outputs could not be carried out.
+    feedback: Vec<Input>,
 }
 
-impl Heart {
-    pub(crate) fn new(node: Node, hands: Hands) -> Self {
+impl EventLoop {
+    pub(crate) fn new(node: Node, outputs: Outputs) -> Self {
         Self {
             node,
-            hands,
+            outputs,
             operators: HashMap::new(),
             last_operator: 0,
-            ordered: cloud::PendingCalls::default(),
-            undone: Vec::new(),
+            pending_calls: cloud::PendingCalls::default(),
+            feedback: Vec::new(),
         }
     }
 
-    /// Runs until the core has given everything up.
-    pub(crate) async fn beat(
+    /// Runs until the core has stopped. Returns the transport, which is still open.
+    pub(crate) async fn run(
         mut self,
         mut inputs: mpsc::Receiver<Input>,
-        mut asks: mpsc::Receiver<Ask>,
+        mut requests: mpsc::Receiver<CoreRequest>,
     ) -> Transport {
-        let mut alarm = Alarm::new()
+        let mut timer = Timer::new()
             .inspect_err(|error| tracing::warn!(%error, "no timer of the kernel's; deadlines are met less exactly"))
             .ok();
         loop {
@@ -118,65 +118,65 @@ impl Heart {
                 biased;
                 // Messages before timers: after a pause, what arrived meanwhile is heard first.
                 Some(input) = inputs.recv() => input,
-                Some(ask) = asks.recv() => match self.on_ask(ask) {
+                Some(request) = requests.recv() => match self.on_request(request) {
                     Some(input) => input,
                     None => continue,
                 },
-                deadline = next_deadline(&mut alarm, &self.node) => {
-                    (self.hands.stalled)(clock::now().since(deadline));
+                deadline = next_deadline(&mut timer, &self.node) => {
+                    (self.outputs.stalled)(clock::now().since(deadline));
                     Input::DeadlineReached
                 }
             };
             if self.step(input) {
-                return self.hands.transport;
+                return self.outputs.transport;
             }
         }
     }
 
-    fn on_ask(&mut self, ask: Ask) -> Option<Input> {
-        match ask {
-            Ask::Status(reply) => {
+    fn on_request(&mut self, request: CoreRequest) -> Option<Input> {
+        match request {
+            CoreRequest::Status(reply) => {
                 let _ = reply.send(self.node.status(clock::now())); // Gone if it gave up waiting.
                 None
             }
-            Ask::Explain(group, reply) => {
+            CoreRequest::Explain(group, reply) => {
                 let _ = reply.send(self.node.explain(group, clock::now())); // As above.
                 None
             }
-            Ask::Operator(command, reply) => {
+            CoreRequest::Operator(command, reply) => {
                 self.last_operator += 1;
                 let id = OperatorId(self.last_operator);
                 self.operators.retain(|_, waiting| !waiting.is_closed());
                 self.operators.insert(id, reply);
                 Some(command.input(id))
             }
-            Ask::Refusals(config, reply) => {
+            CoreRequest::Refusals(config, reply) => {
                 let _ = reply.send(self.node.reload_refusals(&config)); // As above.
                 None
             }
-            Ask::Links(settings) => {
-                self.hands.transport.set_nodes(&settings);
-                self.hands.transport.set_keys(settings.keys);
-                self.hands.transport.set_timeouts(settings.timeouts);
+            CoreRequest::Links(settings) => {
+                self.outputs.transport.set_nodes(&settings);
+                self.outputs.transport.set_keys(settings.keys);
+                self.outputs.transport.set_timeouts(settings.timeouts);
                 None
             }
         }
     }
 
-    /// One step, its orders carried out. Whether it was the last.
+    /// Runs one step of the core and dispatches its outputs. Returns whether the core has stopped.
     fn step(&mut self, input: Input) -> bool {
         if let Input::CallFinished { call, .. } = &input
-            && !self.ordered.finish(*call)
+            && !self.pending_calls.finish(*call)
         {
             return false; // It was revoked, and the core has heard so.
         }
         let mut stopped = false;
         for output in self.node.step(clock::now(), input) {
-            stopped |= self.carry_out(output);
+            stopped |= self.dispatch(output);
         }
-        while let Some(input) = self.undone.pop() {
+        while let Some(input) = self.feedback.pop() {
             for output in self.node.step(clock::now(), input) {
-                stopped |= self.carry_out(output);
+                stopped |= self.dispatch(output);
             }
         }
         stopped
@@ -184,57 +184,59 @@ impl Heart {
 
     /// At once: what comes after it relies on it.
     fn permit(&mut self, group: GroupId, permit: Permit) {
-        if !self.hands.permits.obey(group, permit) {
-            self.undone.push(Input::PermitRanOut { group });
+        if !self.outputs.permits.obey(group, permit) {
+            self.feedback.push(Input::PermitRanOut { group });
         }
     }
 
     fn to_consistency(&self, order: consistency::Order) {
         // The core asks again: both have a time after which they count as failed.
-        if let Err(error) = self.hands.queues.consistency.try_send(order) {
+        if let Err(error) = self.outputs.queues.consistency.try_send(order) {
             tracing::error!(order = ?error.into_inner(), "dropped: too many such orders wait");
         }
     }
 
-    fn carry_out(&mut self, output: Output) -> bool {
+    fn dispatch(&mut self, output: Output) -> bool {
         match output {
-            Output::Send { to, request } => self.hands.transport.send(to, &request),
-            Output::Answer { id, answer } => self.hands.transport.answer(id, answer),
-            Output::Probe { peer } => self.hands.transport.probe(peer),
+            Output::Send { to, request } => self.outputs.transport.send(to, &request),
+            Output::Answer { id, answer } => self.outputs.transport.answer(id, answer),
+            Output::Probe { peer } => self.outputs.transport.probe(peer),
             Output::Prepare { group } => {
-                if self.hands.queues.seamless.try_send(group).is_err() {
-                    self.undone.push(Input::Prepared { group });
+                if self.outputs.queues.seamless.try_send(group).is_err() {
+                    self.feedback.push(Input::Prepared { group });
                 }
             }
             Output::Call(call) => {
-                if let Err(error) = self.hands.queues.calls.try_send(self.ordered.register(call)) {
+                if let Err(error) =
+                    self.outputs.queues.calls.try_send(self.pending_calls.register(call))
+                {
                     let call = error.into_inner().into_call();
-                    self.ordered.finish(call.id);
-                    self.undone.push(not_made(&call));
+                    self.pending_calls.finish(call.id);
+                    self.feedback.push(not_made(&call));
                 }
             }
             Output::Revoke { call } => {
-                if self.ordered.revoke(call) {
-                    self.undone.push(ended(call, CallOutcome::NotStarted));
+                if self.pending_calls.revoke(call) {
+                    self.feedback.push(ended(call, CallOutcome::NotStarted));
                 }
             }
             Output::Arbiter(call) => {
-                if let Err(error) = self.hands.queues.arbiter.try_send(call) {
+                if let Err(error) = self.outputs.queues.arbiter.try_send(call) {
                     let call = error.into_inner().id;
                     let outcome = ArbiterOutcome::NotStarted;
                     let took = Duration::ZERO;
-                    self.undone.push(Input::ArbiterFinished { call, outcome, took });
+                    self.feedback.push(Input::ArbiterFinished { call, outcome, took });
                 }
             }
             Output::Kernel { group, address, wanted } => {
-                self.hands.queues.kernel.send_modify(|all| {
+                self.outputs.queues.kernel.send_modify(|all| {
                     all.insert((group, address), wanted);
                 })
             }
             Output::Permit { group, permit } => self.permit(group, permit),
-            Output::RunChecks => self.hands.queues.run_checks.send_replace(()),
+            Output::RunChecks => self.outputs.queues.run_checks.send_replace(()),
             Output::Hook(hook) => {
-                if let Err(error) = self.hands.queues.hooks.try_send(hook) {
+                if let Err(error) = self.outputs.queues.hooks.try_send(hook) {
                     let point = error.into_inner().point;
                     tracing::error!(hook = point.as_str(), "dropped: too many hooks are waiting");
                 }
@@ -244,7 +246,7 @@ impl Heart {
                 self.to_consistency(consistency::Order::Pull { from, digest });
             }
             Output::Persist(durable) => {
-                self.hands.queues.persist.send_replace(Some(durable));
+                self.outputs.queues.persist.send_replace(Some(durable));
             }
             Output::OperatorDone { id, result } => {
                 if let Some(reply) = self.operators.remove(&id) {
@@ -254,12 +256,12 @@ impl Heart {
             Output::Event(event) => {
                 use EventKind::{OwnershipChanged, RoleChanged};
                 if matches!(event.kind, RoleChanged { .. } | OwnershipChanged { .. }) {
-                    self.hands.queues.state_changed.notify_one();
+                    self.outputs.queues.state_changed.notify_one();
                 }
                 #[allow(clippy::disallowed_methods)] // Shown in the journal, never compared.
                 let at = SystemTime::now();
-                if self.hands.queues.events.try_send(Happened { at, event }).is_err() {
-                    self.hands.queues.events_lost.fetch_add(1, Ordering::Relaxed);
+                if self.outputs.queues.events.try_send(TimedEvent { at, event }).is_err() {
+                    self.outputs.queues.events_lost.fetch_add(1, Ordering::Relaxed);
                 }
             }
             Output::Stopped => return true,
@@ -284,10 +286,10 @@ fn ended(call: CallId, outcome: CallOutcome) -> Input {
 
 /// Sleeps until the core's next deadline, which is only asked for when no input waits. The runtime's timer
 /// stops in suspend, so it wakes late after one: the core then sees by its own clock what has lapsed.
-async fn next_deadline(alarm: &mut Option<Alarm>, node: &Node) -> Timestamp {
+async fn next_deadline(timer: &mut Option<Timer>, node: &Node) -> Timestamp {
     let deadline = node.next_deadline();
-    match alarm {
-        Some(alarm) => alarm.wait(deadline).await,
+    match timer {
+        Some(timer) => timer.wait(deadline).await,
         None => {
             let left = deadline.left(clock::now());
             tokio::time::sleep(left.min(Duration::from_secs(3_600))).await;

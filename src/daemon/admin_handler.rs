@@ -1,4 +1,4 @@
-//! Answers the admin interface's questions.
+//! Handles the requests of the admin API.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -22,63 +22,63 @@ use vipward_manifest::DiffDocument;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Stats};
 
-use super::balanced;
+use super::draining;
+use super::event_loop::CoreRequest;
 use super::gauges::Gauges;
-use super::heart::Ask;
+use super::host_metrics::HostMetrics;
 use super::journals::Journals;
-use super::live;
-use super::manifests::OverLinks;
+use super::lvs_status;
+use super::peer_queries::LinkPeers;
 use super::providers::Cloud;
-use super::seamless;
-use super::signals::Signals;
+use super::status_feed;
 use crate::drill::Archive;
 
-/// The core's loop answers in microseconds; if it takes this long, it does not turn.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// So long a peer that is not heard may take to answer a question.
-const ANSWER: Duration = Duration::from_secs(3);
-/// Questions that may wait.
-const QUESTIONS: usize = 64;
+/// The event loop replies in microseconds. If it takes this long, it is stuck.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an unreachable peer has to respond, and how long the arbiter client has to become ready.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of queued admin requests.
+const REQUEST_CAPACITY: usize = 64;
 
-/// What the admin interface asks, answered.
-pub(crate) struct Runtime {
-    pub(super) heart: mpsc::Sender<Ask>,
+/// Handles admin requests by querying the core and the subsystems.
+pub(crate) struct AdminHandler {
+    pub(super) core: mpsc::Sender<CoreRequest>,
     pub(super) names: watch::Receiver<Arc<Names>>,
     pub(super) stats: Arc<Stats>,
     pub(super) cloud: Cloud,
     pub(super) arbiter: Option<Arbiter>,
     pub(super) reasons: Reasons,
     pub(super) journals: Arc<Journals>,
-    pub(super) consistency: Consistency<OverLinks>,
+    pub(super) consistency: Consistency<LinkPeers>,
     pub(super) lvs: watch::Receiver<Option<Arc<lvs::View>>>,
-    pub(super) signals: Signals,
+    pub(super) signals: HostMetrics,
     pub(super) drills: Archive,
     pub(super) member: bool,
-    /// What is done for connections over a planned move.
-    pub(super) kept: watch::Receiver<View>,
+    /// The state of connection draining.
+    pub(super) draining: watch::Receiver<View>,
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
 }
 
-impl Runtime {
-    /// Whether the core's loop turns.
+impl AdminHandler {
+    /// Returns whether the event loop is responding.
     pub(crate) async fn is_alive(&self) -> bool {
         self.status().await.is_some()
     }
 
-    /// Gives the links other nodes, keys and time-outs. False if the daemon is stopping.
+    /// Applies new nodes, keys and timeouts to the links. Returns false if the daemon is stopping.
     pub(crate) async fn set_links(&self, settings: transport::Settings) -> bool {
-        self.heart.send(Ask::Links(Box::new(settings))).await.is_ok()
+        self.core.send(CoreRequest::Links(Box::new(settings))).await.is_ok()
     }
 
-    /// Why the core cannot take a configuration now: `None` if the daemon is stopping.
+    /// Returns the core's reasons for rejecting `config` now, or `None` if the daemon is stopping.
     pub(crate) async fn refusals(&self, config: Arc<vipward_core::Config>) -> Option<Vec<String>> {
         let (reply, refusals) = oneshot::channel();
-        self.heart.send(Ask::Refusals(config, reply)).await.ok()?;
+        self.core.send(CoreRequest::Refusals(config, reply)).await.ok()?;
         refusals.await.ok()
     }
 
-    /// A preflight has ended just now.
+    /// Records that a preflight check has just finished.
     pub(crate) fn preflight_ended(&self) {
         *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(clock::now());
     }
@@ -86,10 +86,10 @@ impl Runtime {
     pub(super) async fn status(&self) -> Option<Status> {
         let (reply, answer) = oneshot::channel();
         let asked = async {
-            self.heart.send(Ask::Status(reply)).await.ok()?;
+            self.core.send(CoreRequest::Status(reply)).await.ok()?;
             answer.await.ok()
         };
-        tokio::time::timeout(PATIENCE, asked).await.ok().flatten()
+        tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok().flatten()
     }
 
     pub(super) async fn document(&self) -> Option<StatusDocument> {
@@ -108,8 +108,8 @@ impl Runtime {
                 preflight_checked_ago: preflight_at.map(|at| clock::now().since(at)),
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
-                lvs: self.lvs.borrow().as_deref().map(balanced::document),
-                draining: seamless::document(&self.kept),
+                lvs: self.lvs.borrow().as_deref().map(lvs_status::document),
+                draining: draining::document(&self.draining),
             },
         ))
     }
@@ -128,14 +128,14 @@ impl Runtime {
             }
         };
         let (reply, explanation) = oneshot::channel();
-        self.heart.send(Ask::Explain(group, reply)).await.map_err(|_| stopping())?;
+        self.core.send(CoreRequest::Explain(group, reply)).await.map_err(|_| stopping())?;
         let explanation = explanation.await.map_err(|_| stopping())?;
         let explanation = explanation.ok_or("there is no such group")?;
         let interval = self.status().await.and_then(|status| self.interval_is_off(&status));
         Ok(ExplainDocument::new(&explanation, &names, interval))
     }
 
-    /// The journals of all nodes, line by line.
+    /// Returns the merged journal lines of all nodes.
     async fn all_journals(&self, since: Option<&str>) -> Result<Vec<String>, String> {
         let since = since.map(parse_since).transpose().map_err(|error| error.to_string())?;
         let entries = self.journals.all(since.unwrap_or(jiff::Timestamp::MIN)).await;
@@ -148,21 +148,21 @@ impl Runtime {
             named.ok_or_else(|| format!("no node is named {node:?}; see `vipward status`"))?;
         tokio::select! {
             document = self.consistency.diff(with) => document,
-            () = self.silence(with) => Err(format!(
+            () = self.wait_until_unreachable(with) => Err(format!(
                 "{node} does not answer: no link to it is up; see `vipward status`, and the daemon and \
                  the network there"
             )),
         }
     }
 
-    /// Ends when a peer is not heard on any link, and had a while to answer all the same.
-    async fn silence(&self, of: NodeId) {
+    /// Returns once all links to a peer are down and the peer has had [`RESPONSE_TIMEOUT`] to respond.
+    async fn wait_until_unreachable(&self, of: NodeId) {
         let silent = |status: Status| {
             let peer = status.peers.into_iter().find(|peer| peer.node == of);
             peer.is_some_and(|peer| peer.links.iter().all(|(up, _)| !up))
         };
         loop {
-            tokio::time::sleep(ANSWER).await;
+            tokio::time::sleep(RESPONSE_TIMEOUT).await;
             if self.status().await.is_some_and(silent) {
                 return;
             }
@@ -192,7 +192,7 @@ impl Runtime {
         findings
             .extend(found.map(|message| CheckFinding { severity: FindingSeverity::Ok, message }));
         if let Some(arbiter) = &self.arbiter {
-            let tried = match arbiter.wait_ready(ANSWER).await {
+            let tried = match arbiter.wait_ready(RESPONSE_TIMEOUT).await {
                 true => arbiter.preflight().await,
                 false => Some(arbiter::NO_REGION_MESSAGE.into()),
             };
@@ -205,7 +205,7 @@ impl Runtime {
             findings.push(CheckFinding { severity, message });
         }
         findings.extend(self.status().await.and_then(|status| self.interval_finding(&status)));
-        if let Some(problem) = &self.kept.borrow().problem {
+        if let Some(problem) = &self.draining.borrow().problem {
             let message = format!("a planned move would break connections: {problem}");
             findings.push(CheckFinding { severity: FindingSeverity::Warning, message });
         }
@@ -255,17 +255,21 @@ impl Runtime {
     }
 }
 
-/// What the admin interface holds on to, and the task that answers it.
+/// Returns the admin API's handle to the daemon, and the task that serves it.
 pub(super) fn handle(
-    runtime: Arc<Runtime>,
+    handler: Arc<AdminHandler>,
     journal: Journal,
     gauges: Arc<Gauges>,
 ) -> (DaemonHandle, impl Future<Output = ()> + Send) {
-    let (asks, mut questions) = mpsc::channel(QUESTIONS);
+    let (asks, mut questions) = mpsc::channel(REQUEST_CAPACITY);
     let live = watch::Sender::new(Arc::from(""));
     let watched = Arc::new(Notify::new());
-    let showing =
-        live::show(Arc::clone(&runtime), journal.clone(), live.clone(), Arc::clone(&watched));
+    let showing = status_feed::publish(
+        Arc::clone(&handler),
+        journal.clone(),
+        live.clone(),
+        Arc::clone(&watched),
+    );
     let events: EventSource = Arc::new(move |query| {
         let EventQuery { since, after, follow } = query.clone();
         // A reader with an id that is not ours gets what comes from now on.
@@ -276,9 +280,9 @@ pub(super) fn handle(
     let metrics: MetricsSource = Arc::new(move || Box::pin(Arc::clone(&gauges).render()));
     let answering = async move {
         while let Some(ask) = questions.recv().await {
-            let runtime = Arc::clone(&runtime);
+            let handler = Arc::clone(&handler);
             // Each in a task: a handover that takes its time delays no status.
-            tokio::spawn(async move { runtime.answer(ask).await });
+            tokio::spawn(async move { handler.answer(ask).await });
         }
     };
     let both = async move {

@@ -1,4 +1,4 @@
-//! Between the daemon and what keeps connections alive over a planned move.
+//! Connects the daemon to connection draining, which keeps connections alive during a switchover.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use vipward_core::{GroupId, Input, OwnershipName, RoleName};
 use vipward_host::seamless::{Address, Around, Hand, Lead, Settings, Unanswered, View};
 use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
-use super::ask::Runtime;
+use super::admin_handler::AdminHandler;
 
-/// Questions of the other node that may wait.
-pub(super) const QUESTIONS: usize = 8;
+/// The maximum number of queued drain queries from the peer.
+pub(super) const QUERY_CAPACITY: usize = 8;
 
-/// What the edge knows of the rest of the daemon.
-pub(super) struct OverLinks {
-    pub(super) runtime: Arc<Runtime>,
+/// Gives connection draining access to the core's status and to the peer.
+pub(super) struct DaemonDrainContext {
+    pub(super) handler: Arc<AdminHandler>,
     pub(super) fetcher: Fetcher,
-    /// Told when a role has changed, or what is known of an address.
+    /// Notified when a role or an address's ownership changes.
     pub(super) turned: Arc<Notify>,
-    /// Whether the daemon was told to stop.
+    /// Whether the daemon is stopping.
     pub(super) stops: Arc<AtomicBool>,
 }
 
-impl Around for OverLinks {
+impl Around for DaemonDrainContext {
     async fn lead(&self, group: GroupId) -> Option<Lead> {
-        let status = self.runtime.status().await?;
+        let status = self.handler.status().await?;
         let group = status.groups.into_iter().find(|it| it.group == group)?;
         let owned = group.addresses.iter().all(|it| it.ownership == OwnershipName::Owned);
         let leads = group.role == RoleName::Master;
@@ -42,8 +42,8 @@ impl Around for OverLinks {
         from: Address,
     ) -> Result<Vec<u8>, Unanswered> {
         let mut session = self.fetcher.session(settings.peer);
-        let told = session.drain(order, from.tunnel, from.service).await;
-        told.map_err(|error| Unanswered {
+        let response = session.drain(order, from.tunnel, from.service).await;
+        response.map_err(|error| Unanswered {
             is_down: error.problem.is_connection_refused(),
             why: error.to_string(),
         })
@@ -58,40 +58,40 @@ impl Around for OverLinks {
     }
 }
 
-/// Obeys the core, and answers the other node, each in a task of its own.
-pub(super) async fn obey(
-    hand: Arc<Hand<OverLinks>>,
+/// Handles the core's requests to prepare a switchover, and the peer's queries, each in its own task.
+pub(super) async fn run(
+    coordinator: Arc<Hand<DaemonDrainContext>>,
     mut orders: mpsc::Receiver<GroupId>,
     mut questions: mpsc::Receiver<IncomingQuery>,
     inputs: mpsc::Sender<Input>,
 ) {
     loop {
-        let hand = Arc::clone(&hand);
+        let coordinator = Arc::clone(&coordinator);
         tokio::select! {
             Some(group) = orders.recv() => {
                 let inputs = inputs.clone();
                 tokio::spawn(async move {
-                    hand.prepare().await;
+                    coordinator.prepare().await;
                     let _ = inputs.send(Input::Prepared { group }).await; // Nobody listens at the end.
                 });
             }
             Some(question) = questions.recv() => {
-                tokio::spawn(async move { answer(&hand, question).await });
+                tokio::spawn(async move { answer(&coordinator, question).await });
             }
             else => pending().await,
         }
     }
 }
 
-async fn answer(hand: &Hand<OverLinks>, question: IncomingQuery) {
+async fn answer(coordinator: &Hand<DaemonDrainContext>, question: IncomingQuery) {
     let PeerQuery::Drain { order, tunnel, service } = question.query else {
         return question.refuse(QueryRefusal::Gone);
     };
-    let answer = hand.answer(question.from, order, Address { tunnel, service }).await;
+    let answer = coordinator.answer(question.from, order, Address { tunnel, service }).await;
     question.chunk(u64::try_from(answer.len()).unwrap_or(u64::MAX), &answer);
 }
 
-/// The same for people.
+/// Builds the draining section of the status, if connections are being drained.
 pub(super) fn document(view: &watch::Receiver<View>) -> Option<DrainingDocument> {
     let draining = view.borrow().draining.clone()?;
     Some(DrainingDocument {
