@@ -10,8 +10,8 @@ use anyhow::{Context, bail};
 use vipward::demo::lab::{HOST_NAMES, Lab, LabSettings, group, interface};
 use vipward_core::Timestamp;
 use vipward_sim_cloud::{
-    AllocationSpec, Entry, Outcome, PrefixListSpec, Resources, RouteTableSpec, Rule, Selector,
-    SimulatedCloud, Throttle,
+    AllocationSpec, CallOutcome, PrefixListSpec, RecordedCall, Resources, RouteTableSpec, Rule,
+    Selector, SimulatedCloud, Throttle,
 };
 
 /// The round-trip time of a cloud API call.
@@ -188,8 +188,8 @@ async fn owned(lab: &Lab, host: usize) -> anyhow::Result<()> {
 
 fn summarize(cloud: &SimulatedCloud, before: usize) -> FailoverTimes {
     let record = cloud.record();
-    let calls: Vec<&Entry> = record.iter().skip(before).collect();
-    let done = |call: &&&Entry| matches!(call.outcome, Outcome::Done { .. });
+    let calls: Vec<&RecordedCall> = record.iter().skip(before).collect();
+    let done = |call: &&&RecordedCall| matches!(call.outcome, CallOutcome::Done { .. });
     let mut landed: Vec<Timestamp> =
         calls.iter().filter(done).filter_map(|call| call.landed).collect();
     landed.sort_unstable();

@@ -13,7 +13,7 @@ use procfs_core::process::{Stat, Status};
 use serde::Serialize;
 use vipward::demo::lab::{Lab, LabSettings};
 use vipward::demo::trial::{self, Fault, Trial};
-use vipward_host::prevention::{Rules, Watch, host_sampler};
+use vipward_host::prevention::{SignalEvaluator, SignalRules, host_sampler};
 
 use super::{against, groups, many};
 
@@ -193,10 +193,10 @@ fn sampling_cost(samples: u32) -> Duration {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
         Duration::try_from(time).unwrap_or_default()
     };
-    let (mut sample, mut watch) = (host_sampler(), Watch::new(Rules::default()));
+    let (mut sample, mut watch) = (host_sampler(), SignalEvaluator::new(SignalRules::default()));
     let begun = cpu_time();
     for index in 0..samples {
-        watch.put(Duration::from_secs(10) * index, &sample());
+        watch.update(Duration::from_secs(10) * index, &sample());
     }
     cpu_time().saturating_sub(begun) / samples.max(1)
 }

@@ -26,7 +26,7 @@ mod machine;
 
 /// What was understood of the file.
 pub(super) fn show(path: &Path, json: bool) -> Exit {
-    let understood = match config::understand(path) {
+    let understood = match config::load_effective(path) {
         Ok(understood) => understood,
         Err(errors) => return report_run_error(&errors.into()),
     };
@@ -223,7 +223,7 @@ fn check_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
 /// may run as a different user from the daemon.
 async fn check_consistency(identified: &NodeIdentity, findings: &mut Findings) {
     let settings = consistency::Settings::new(&identified.config, identified.me);
-    match consistency::look(&settings).await {
+    match consistency::scan_once(&settings).await {
         Ok(look) => {
             findings.good(match look.entries {
                 1 => "consistency: vipward's own file is compared, and nothing else".to_owned(),

@@ -9,7 +9,7 @@ use super::{Exit, operator, print};
 pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
     match Client::new(socket).diff(node).await {
         // Whether stdout takes colours is seen where it is written.
-        Ok(document) if !json => print::out(document.paint(true).trim_end()),
+        Ok(document) if !json => print::out(document.render(true).trim_end()),
         Ok(document) => match serde_json::to_string(&document) {
             Ok(text) => print::out(text),
             Err(error) => {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use vipward_import::{Files, Import, Options, Provider, Source};
+use vipward_import::{DiskResolver, ImportOptions, ImportOutput, ImportProvider, NodeConf};
 
 use super::{Exit, print};
 
@@ -43,16 +43,16 @@ fn link(text: &str) -> Result<(String, IpAddr), String> {
 
 /// Prints the file that vipward makes of keepalived's.
 pub(super) fn import(args: ImportArgs) -> Exit {
-    let options = Options {
+    let options = ImportOptions {
         links: args.link.into_iter().collect(),
         witness: args.witness,
         provider: args.provider.map(|cloud| match cloud {
-            Cloud::Aws => Provider::Aws,
-            Cloud::Announced => Provider::Announced,
+            Cloud::Aws => ImportProvider::Aws,
+            Cloud::Announced => ImportProvider::Announced,
         }),
     };
     match convert(&args.files, args.root, &options) {
-        Ok(Import { toml, findings, gaps }) => {
+        Ok(ImportOutput { toml, findings, gaps }) => {
             for finding in findings {
                 print::err(finding);
             }
@@ -66,7 +66,11 @@ pub(super) fn import(args: ImportArgs) -> Exit {
     }
 }
 
-fn convert(files: &[String], root: Option<PathBuf>, options: &Options) -> Result<Import, String> {
+fn convert(
+    files: &[String],
+    root: Option<PathBuf>,
+    options: &ImportOptions,
+) -> Result<ImportOutput, String> {
     // A path may have a = too, but no node's name a /.
     let named = |file: &'_ String| match file.split_once('=') {
         Some((name, path)) if !name.contains('/') => (Some(name.to_owned()), PathBuf::from(path)),
@@ -77,10 +81,11 @@ fn convert(files: &[String], root: Option<PathBuf>, options: &Options) -> Result
         return Err(format!("--root {}: there is no such folder", root.display()));
     }
     let read = |(node, path): &(Option<String>, PathBuf)| {
-        let text = vipward_import::read(path).map_err(|why| format!("{} {why}", path.display()))?;
-        Ok(Source { node: node.clone(), text })
+        let text =
+            vipward_import::read_conf(path).map_err(|why| format!("{} {why}", path.display()))?;
+        Ok(NodeConf { node: node.clone(), text })
     };
     let sources = files.iter().map(read).collect::<Result<Vec<_>, String>>()?;
-    let library = Files::new(root, files.iter().map(|(_, path)| Path::new(path)));
+    let library = DiskResolver::new(root, files.iter().map(|(_, path)| Path::new(path)));
     vipward_import::import(&sources, &library, options).map_err(|why| why.to_string())
 }

@@ -9,8 +9,8 @@ use vipward_admin::journal::parse_since;
 use vipward_config as config;
 use vipward_core::Permille;
 use vipward_host::prevention::{
-    Adjustment, Follows, Found, RECORDING, Recorded, Recording, Rules, Signal, minutes, percent,
-    read_recording, replay,
+    RECORDING_DIRECTORY, RecordedSample, Recording, ReplayEvent, ReplayOutcome, RuleOverride,
+    Signal, SignalRules, format_duration, format_percent, read_recording, replay,
 };
 
 use super::operator::report_client_error;
@@ -63,7 +63,7 @@ fn table(document: &SignalsDocument) -> String {
     let _ = writeln!(text, "  state{FAINT:#}");
     for signal in signals {
         let now = format_value(signal, signal.value);
-        let limit = signal.limit.map_or_else(|| "-".to_owned(), percent);
+        let limit = signal.limit.map_or_else(|| "-".to_owned(), format_percent);
         let _ = write!(text, "{:<16} {:<7} {now:>7} {limit:>7}", signal.name, signal.kind);
         for peer in &peers {
             let width = peer.len().max(8);
@@ -83,7 +83,11 @@ fn table(document: &SignalsDocument) -> String {
             let _ = write!(text, " since {since}");
         }
         if let Some(within) = signal.full_in_s {
-            let _ = write!(text, ", full in {}", minutes(std::time::Duration::from_secs(within)));
+            let _ = write!(
+                text,
+                ", full in {}",
+                format_duration(std::time::Duration::from_secs(within))
+            );
         }
         text.push('\n');
     }
@@ -94,7 +98,7 @@ fn format_value(signal: &SignalDocument, value: Option<f64>) -> String {
     match value {
         None => "-".to_owned(),
         Some(value) if signal.counted => format!("{value:.0}"),
-        Some(value) => percent(value),
+        Some(value) => format_percent(value),
     }
 }
 
@@ -121,7 +125,7 @@ pub(super) fn replay_recorded(options: &ReplayOptions<'_>) -> Exit {
         None
     };
     let mut rules =
-        config.as_ref().map_or_else(Rules::default, |config| config.prevention.rules.clone());
+        config.as_ref().map_or_else(SignalRules::default, |config| config.prevention.rules.clone());
     for change in options.changes {
         if let Err(why) = change_rule(&mut rules, change) {
             print::err(format_args!("error: --set {change}: {why}"));
@@ -140,7 +144,7 @@ pub(super) fn replay_recorded(options: &ReplayOptions<'_>) -> Exit {
             ));
         };
         match parse_since(options.what) {
-            Ok(since) => (config.state.directory.join(RECORDING), since),
+            Ok(since) => (config.state.directory.join(RECORDING_DIRECTORY), since),
             Err(error) => return report_error(format_args!("--replay: {error}")),
         }
     };
@@ -156,72 +160,83 @@ pub(super) fn replay_recorded(options: &ReplayOptions<'_>) -> Exit {
 }
 
 /// Returns the samples of a recording, and warns about lines that could not be parsed.
-fn valid_samples(recording: Recording) -> Vec<Recorded> {
-    if let Some(error) = recording.first_odd {
+fn valid_samples(recording: Recording) -> Vec<RecordedSample> {
+    if let Some(error) = recording.first_malformed {
         print::err(format_args!(
             "warning: lines left out: {}; the first is {error}",
-            recording.odd
+            recording.malformed
         ));
     }
     recording.samples
 }
 
-fn format_replay(own: &[Recorded], found: &[Found]) -> String {
+fn format_replay(own: &[RecordedSample], found: &[ReplayEvent]) -> String {
     let (Some((first, _)), Some((last, _))) = (own.first(), own.last()) else {
         return "nothing was recorded in that time".to_owned();
     };
     let mut text = String::new();
-    for Found { at, signal, what, follows } in found {
+    for ReplayEvent { at, signal, description: what, outcome: follows } in found {
         let follows = match (follows, signal) {
-            (Follows::Moves(Some(theirs)), _) => format!("would move: the other node has {theirs}"),
-            (Follows::Moves(None), _) => "would move if the other node is better off".into(),
-            (Follows::NoBetter(theirs), _) => {
+            (ReplayOutcome::Switchover(Some(theirs)), _) => {
+                format!("would move: the other node has {theirs}")
+            }
+            (ReplayOutcome::Switchover(None), _) => {
+                "would move if the other node is better off".into()
+            }
+            (ReplayOutcome::PeerNotHealthier(theirs), _) => {
                 format!(
                     "stays: the other node has {}",
                     theirs.map_or("no such number".into(), |it: Permille| it.to_string())
                 )
             }
-            (Follows::Spent, _) => "stays: it has moved twice that day, or a moment ago".into(),
-            (Follows::Told, Signal::Load(_)) => "an alarm: load moves nothing".into(),
-            (Follows::Told, Signal::Degradation(_)) => "an alarm: it is no reason to move".into(),
+            (ReplayOutcome::RateLimited, _) => {
+                "stays: it has moved twice that day, or a moment ago".into()
+            }
+            (ReplayOutcome::AlarmOnly, Signal::Load(_)) => "an alarm: load moves nothing".into(),
+            (ReplayOutcome::AlarmOnly, Signal::Degradation(_)) => {
+                "an alarm: it is no reason to move".into()
+            }
         };
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{FAINT}{at:.0}{FAINT:#}  {STRONG}{what}{STRONG:#}  {follows}");
     }
-    let moves = found.iter().filter(|found| matches!(found.follows, Follows::Moves(_))).count();
+    let moves =
+        found.iter().filter(|found| matches!(found.outcome, ReplayOutcome::Switchover(_))).count();
     let span = std::time::Duration::try_from(last.duration_since(*first)).unwrap_or_default();
     let _ = writeln!(
         text,
         "{} samples of {}, from {first:.0} on: raised {} times, moved {moves} times",
         own.len(),
-        minutes(span),
+        format_duration(span),
         found.len(),
     );
     text
 }
 
 /// `memory.level=85%`, `memory.hold=10m`, `steal.move=false`, `cpu=off`.
-fn change_rule(rules: &mut Rules, change: &str) -> Result<(), String> {
+fn change_rule(rules: &mut SignalRules, change: &str) -> Result<(), String> {
     let how = "write it like memory.level=85%, memory.hold=10m, steal.move=false or cpu=off";
     let (key, value) = change.split_once('=').ok_or(how)?;
     let (name, key) = key.split_once('.').unwrap_or((key, ""));
-    let signal = Signal::named(name).ok_or_else(|| {
+    let signal = Signal::from_name(name).ok_or_else(|| {
         format!(
             "there is no signal of that name; known are {}",
             Signal::ALL.map(Signal::as_str).join(", ")
         )
     })?;
-    let mut change = Adjustment::default();
+    let mut change = RuleOverride::default();
     match (key, value) {
         ("", "off") => change.off = true,
-        ("level", _) => change.level = Some(config::share(value)?),
+        ("level", _) => {
+            change.level = Some(config::parse_percentage(value).map_err(|error| error.to_string())?)
+        }
         ("hold", _) => {
             change.hold = Some(humantime::parse_duration(value).map_err(|error| error.to_string())?)
         }
         ("move", "true" | "false") => change.moves = Some(value == "true"),
         _ => return Err(how.to_owned()),
     }
-    rules.adjust(signal, &change).map_err(str::to_owned)
+    rules.adjust(signal, &change).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -231,8 +246,8 @@ mod tests {
 
     #[test]
     fn a_change_of_a_rule_is_read_or_refused_with_an_example() {
-        let mut rules = Rules::default();
-        let memory = Signal::named("memory").unwrap();
+        let mut rules = SignalRules::default();
+        let memory = Signal::from_name("memory").unwrap();
         change_rule(&mut rules, "memory.level=85%").unwrap();
         assert_eq!(rules.of(memory).level(), Some(0.85));
         change_rule(&mut rules, "memory=off").unwrap();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use vipward_admin::api::{Client, HeartbeatStatsDocument, TimingDocument, TuningDocument};
-use vipward_host::prevention::minutes;
+use vipward_host::prevention::format_duration;
 
 use super::operator::report_client_error;
 use super::style::{BAD, FAINT, GOOD, STRONG};
@@ -26,7 +26,7 @@ pub(super) async fn tune(socket: &Path, json: bool) -> Exit {
 
 fn page(document: &TuningDocument) -> String {
     let TuningDocument { advice, now, better, seconds, heard, untold } = document;
-    let listened = minutes(Duration::from_secs(*seconds));
+    let listened = format_duration(Duration::from_secs(*seconds));
     if heard.is_empty() {
         return "no other node was heard yet: ask again when `vipward status` shows one\n"
             .to_owned();
@@ -99,7 +99,7 @@ fn row(heard: &HeartbeatStatsDocument) -> String {
         1 => ", and gone for seconds once".to_owned(),
         more => format!(", and gone for seconds {more} times"),
     };
-    let listened = minutes(Duration::from_secs(*seconds));
+    let listened = format_duration(Duration::from_secs(*seconds));
     format!(
         "{node:<10} {peer:<10} {listened:>10} {heartbeats:>12} {lost:>6}  {}{away}",
         milliseconds(latest.into())

@@ -14,10 +14,10 @@ use vipward_aws::arbiter::{self, Arbiter};
 use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
 use vipward_core::{NodeId, Status, Timestamp};
-use vipward_host::checks::Reasons;
-use vipward_host::consistency::Consistency;
+use vipward_host::checks::FailureReasons;
+use vipward_host::consistency::ConsistencyChecker;
 use vipward_host::lvs;
-use vipward_host::seamless::View;
+use vipward_host::seamless::DrainStatus;
 use vipward_manifest::DiffDocument;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Stats};
@@ -47,15 +47,15 @@ pub(crate) struct AdminHandler {
     pub(super) stats: Arc<Stats>,
     pub(super) cloud: Cloud,
     pub(super) arbiter: Option<Arbiter>,
-    pub(super) reasons: Reasons,
+    pub(super) reasons: FailureReasons,
     pub(super) journals: Arc<Journals>,
-    pub(super) consistency: Consistency<LinkPeers>,
-    pub(super) lvs: watch::Receiver<Option<Arc<lvs::View>>>,
+    pub(super) consistency: ConsistencyChecker<LinkPeers>,
+    pub(super) lvs: watch::Receiver<Option<Arc<lvs::LvsStatus>>>,
     pub(super) signals: HostMetrics,
     pub(super) drills: Archive,
     pub(super) member: bool,
     /// The state of connection draining.
-    pub(super) draining: watch::Receiver<View>,
+    pub(super) draining: watch::Receiver<DrainStatus>,
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
 }
@@ -96,15 +96,15 @@ impl AdminHandler {
         let status = self.status().await?;
         let names = Arc::clone(&self.names.borrow());
         let preflight_at = *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = self.consistency.known();
+        let known = self.consistency.snapshot();
         Some(StatusDocument::new(
             &status,
             &StatusContext {
                 names: &names,
                 wall: jiff::Timestamp::now(),
                 round_trip: &|peer, link| self.stats.last_round_trip(peer, link),
-                check_reason: &|check| self.reasons.of(check),
-                check_runs: &|check| self.reasons.runs(check),
+                check_reason: &|check| self.reasons.get(check),
+                check_runs: &|check| self.reasons.is_runnable(check),
                 preflight_checked_ago: preflight_at.map(|at| clock::now().since(at)),
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
@@ -147,7 +147,7 @@ impl AdminHandler {
         let with =
             named.ok_or_else(|| format!("no node is named {node:?}; see `vipward status`"))?;
         tokio::select! {
-            document = self.consistency.diff(with) => document,
+            document = self.consistency.diff(with) => document.map_err(|error| error.to_string()),
             () = self.wait_until_unreachable(with) => Err(format!(
                 "{node} does not answer: no link to it is up; see `vipward status`, and the daemon and \
                  the network there"

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{mpsc, watch};
 use vipward_admin::names::Names;
 use vipward_admin::telemetry::Metrics;
-use vipward_config::{self as config, Config, Problem};
+use vipward_config::{self as config, Config, ConfigProblem};
 use vipward_core::{Input, ProblemSource};
 use vipward_transport::{Identity, IdentityError, Pem, Stats, Tls};
 
@@ -54,7 +54,7 @@ pub(crate) struct PendingCertificates(Tls, FileState);
 
 impl Certificates {
     /// Reads the files that the configuration specifies for the node `name`.
-    pub(crate) fn read(config: &Config, name: &str) -> Result<Self, Problem> {
+    pub(crate) fn read(config: &Config, name: &str) -> Result<Self, ConfigProblem> {
         let (tls, used) = match &config.tls {
             None => (Tls::Off, None),
             Some(files) => {
@@ -215,7 +215,7 @@ fn load(
     config: &Config,
     files: &config::Tls,
     name: &str,
-) -> Result<(Identity, ContentHash), Problem> {
+) -> Result<(Identity, ContentHash), ConfigProblem> {
     let ([cert, key, ca], content) = contents(config, files)?;
     let identity = Identity::parse(Pem { cert: &cert, key: &key, ca: &ca }, &[name]);
     let identity = identity.map_err(|error| {
@@ -229,7 +229,10 @@ fn load(
     Ok((identity, content))
 }
 
-fn contents(config: &Config, files: &config::Tls) -> Result<([Vec<u8>; 3], ContentHash), Problem> {
+fn contents(
+    config: &Config,
+    files: &config::Tls,
+) -> Result<([Vec<u8>; 3], ContentHash), ConfigProblem> {
     let read = |key: &str, path: &Path, secret| {
         read_file(path, secret)
             .map_err(|fault| config.problem(key, format!("{} {fault}", path.display())))

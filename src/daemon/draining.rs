@@ -8,7 +8,9 @@ use tokio::sync::{Notify, mpsc, watch};
 use vipward_admin::api::DrainingDocument;
 use vipward_core::DrainRequest;
 use vipward_core::{GroupId, Input, OwnershipName, RoleName};
-use vipward_host::seamless::{Address, Around, Hand, Lead, Settings, Unanswered, View};
+use vipward_host::seamless::{
+    DrainContext, DrainCoordinator, DrainEndpoint, DrainPeerError, DrainStatus, GroupRole, Settings,
+};
 use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
 use super::admin_handler::AdminHandler;
@@ -26,41 +28,41 @@ pub(super) struct DaemonDrainContext {
     pub(super) stops: Arc<AtomicBool>,
 }
 
-impl Around for DaemonDrainContext {
-    async fn lead(&self, group: GroupId) -> Option<Lead> {
+impl DrainContext for DaemonDrainContext {
+    async fn role(&self, group: GroupId) -> Option<GroupRole> {
         let status = self.handler.status().await?;
         let group = status.groups.into_iter().find(|it| it.group == group)?;
         let owned = group.addresses.iter().all(|it| it.ownership == OwnershipName::Owned);
         let leads = group.role == RoleName::Master;
-        Some(Lead { term: group.term, leads, holds: leads && owned })
+        Some(GroupRole { term: group.term, is_master: leads, has_addresses: leads && owned })
     }
 
-    async fn ask(
+    async fn request(
         &self,
         settings: &Settings,
         order: DrainRequest,
-        from: Address,
-    ) -> Result<Vec<u8>, Unanswered> {
+        from: DrainEndpoint,
+    ) -> Result<Vec<u8>, DrainPeerError> {
         let mut session = self.fetcher.session(settings.peer);
         let response = session.drain(order, from.tunnel, from.service).await;
-        response.map_err(|error| Unanswered {
-            is_down: error.problem.is_connection_refused(),
-            why: error.to_string(),
+        response.map_err(|error| DrainPeerError {
+            daemon_down: error.problem.is_connection_refused(),
+            message: error.to_string(),
         })
     }
 
-    async fn turned(&self) {
+    async fn changed(&self) {
         self.turned.notified().await;
     }
 
-    fn stops(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         self.stops.load(Ordering::Relaxed)
     }
 }
 
 /// Handles the core's requests to prepare a switchover, and the peer's queries, each in its own task.
 pub(super) async fn run(
-    coordinator: Arc<Hand<DaemonDrainContext>>,
+    coordinator: Arc<DrainCoordinator<DaemonDrainContext>>,
     mut orders: mpsc::Receiver<GroupId>,
     mut questions: mpsc::Receiver<IncomingQuery>,
     inputs: mpsc::Sender<Input>,
@@ -83,20 +85,21 @@ pub(super) async fn run(
     }
 }
 
-async fn answer(coordinator: &Hand<DaemonDrainContext>, question: IncomingQuery) {
+async fn answer(coordinator: &DrainCoordinator<DaemonDrainContext>, question: IncomingQuery) {
     let PeerQuery::Drain { order, tunnel, service } = question.query else {
         return question.refuse(QueryRefusal::Gone);
     };
-    let answer = coordinator.answer(question.from, order, Address { tunnel, service }).await;
+    let answer =
+        coordinator.handle_request(question.from, order, DrainEndpoint { tunnel, service }).await;
     question.chunk(u64::try_from(answer.len()).unwrap_or(u64::MAX), &answer);
 }
 
 /// Builds the draining section of the status, if connections are being drained.
-pub(super) fn document(view: &watch::Receiver<View>) -> Option<DrainingDocument> {
+pub(super) fn document(view: &watch::Receiver<DrainStatus>) -> Option<DrainingDocument> {
     let draining = view.borrow().draining.clone()?;
     Some(DrainingDocument {
         node: draining.node,
         connections: draining.connections,
-        left_s: draining.left.as_secs(),
+        left_s: draining.remaining.as_secs(),
     })
 }

@@ -184,12 +184,12 @@ impl EventLoop {
 
     /// At once: what comes after it relies on it.
     fn permit(&mut self, group: GroupId, permit: Permit) {
-        if !self.outputs.permits.obey(group, permit) {
+        if !self.outputs.permits.apply(group, permit) {
             self.feedback.push(Input::PermitRanOut { group });
         }
     }
 
-    fn to_consistency(&self, order: consistency::Order) {
+    fn to_consistency(&self, order: consistency::ConsistencyCommand) {
         // The core asks again: both have a time after which they count as failed.
         if let Err(error) = self.outputs.queues.consistency.try_send(order) {
             tracing::error!(order = ?error.into_inner(), "dropped: too many such orders wait");
@@ -241,9 +241,11 @@ impl EventLoop {
                     tracing::error!(hook = point.as_str(), "dropped: too many hooks are waiting");
                 }
             }
-            Output::Compare { with } => self.to_consistency(consistency::Order::Compare { with }),
+            Output::Compare { with } => {
+                self.to_consistency(consistency::ConsistencyCommand::Compare { with })
+            }
             Output::Pull { from, digest } => {
-                self.to_consistency(consistency::Order::Pull { from, digest });
+                self.to_consistency(consistency::ConsistencyCommand::Pull { from, digest });
             }
             Output::Persist(durable) => {
                 self.outputs.queues.persist.send_replace(Some(durable));

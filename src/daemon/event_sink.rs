@@ -9,7 +9,7 @@ use vipward_admin::journal::{Journal, Record};
 use vipward_admin::names::Names;
 use vipward_admin::telemetry::{Metrics, Traces};
 use vipward_core::{CheckState, Event, EventKind};
-use vipward_host::checks::Reasons;
+use vipward_host::checks::FailureReasons;
 
 use super::drills::DrillTracker;
 use super::event_loop::TimedEvent;
@@ -21,7 +21,7 @@ pub(crate) async fn run(
     names: watch::Receiver<Arc<Names>>,
     journal: Journal,
     (metrics, traces): (Metrics, Traces),
-    reasons: Reasons,
+    reasons: FailureReasons,
     lost: Arc<AtomicU64>,
     drills: DrillTracker,
 ) {
@@ -45,9 +45,9 @@ pub(crate) async fn run(
 }
 
 /// Why the check fails that the event is about; null of any other event.
-fn failed_check(event: &Event, reasons: &Reasons) -> Value {
+fn failed_check(event: &Event, reasons: &FailureReasons) -> Value {
     if let EventKind::CheckChanged { check, state: CheckState::Failing } = event.kind {
-        return reasons.of(check).into();
+        return reasons.get(check).into();
     }
     Value::Null
 }

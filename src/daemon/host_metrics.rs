@@ -15,7 +15,10 @@ use vipward_admin::names::Names;
 use vipward_admin::telemetry::Metrics;
 use vipward_aws::ec2::Ec2;
 use vipward_core::{Input, NodeId};
-use vipward_host::prevention::{Change, Heartbeats, Limit, Observer, Reading, Rule, Signal, View};
+use vipward_host::prevention::{
+    HeartbeatCounters, Reading, Signal, SignalChange, SignalObserver, SignalRule, SignalStatus,
+    Trigger,
+};
 use vipward_transport::{Fetcher, Stats};
 
 use super::admin_handler::AdminHandler;
@@ -25,7 +28,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Access to the host metrics of this node and its peers.
 pub(crate) struct HostMetrics {
-    pub(crate) view: watch::Receiver<Option<Arc<View>>>,
+    pub(crate) view: watch::Receiver<Option<Arc<SignalStatus>>>,
     pub(crate) fetcher: Fetcher,
 }
 
@@ -41,8 +44,8 @@ pub(super) fn peers(names: &Names) -> impl Iterator<Item = NodeId> {
     nodes.filter(|(id, node)| *id != names.me && !node.links.is_empty()).map(|(id, _)| id)
 }
 
-impl Heartbeats for HeartbeatCounts {
-    fn counted(&self) -> Vec<(u64, u64)> {
+impl HeartbeatCounters for HeartbeatCounts {
+    fn counters(&self) -> Vec<(u64, u64)> {
         peers(&self.names.borrow()).map(|peer| self.stats.heartbeats(peer)).collect()
     }
 }
@@ -50,9 +53,9 @@ impl Heartbeats for HeartbeatCounts {
 /// Writes signal changes to the journal.
 pub(super) struct SignalRecorder(pub(super) Journal);
 
-impl Observer for SignalRecorder {
-    fn changed(&self, change: &Change) {
-        let Change { signal, raised, limit, reading, what } = change;
+impl SignalObserver for SignalRecorder {
+    fn changed(&self, change: &SignalChange) {
+        let SignalChange { signal, raised, limit, reading, what } = change;
         let thousandths = |share: f64| (share * 1_000.0).round() / 1_000.0;
         self.0.write(
             Record::new("signal-changed")
@@ -71,7 +74,7 @@ fn state(raised: bool) -> &'static str {
 }
 
 /// Updates the signal metrics from `view`.
-pub(super) fn measure(view: Option<&View>, metrics: &Metrics) {
+pub(super) fn measure(view: Option<&SignalStatus>, metrics: &Metrics) {
     for (signal, _, reading) in view.into_iter().flat_map(|view| &view.signals) {
         if let Some(value) = reading.value {
             metrics.signal(signal.as_str(), value, reading.raised_at.is_some());
@@ -103,7 +106,7 @@ pub(super) async fn watch_notices(
 }
 
 /// Serializes this node's signal values for a peer.
-pub(super) fn values(view: Option<&View>) -> Vec<u8> {
+pub(super) fn values(view: Option<&SignalStatus>) -> Vec<u8> {
     let signals = view.into_iter().flat_map(|view| &view.signals);
     let values: BTreeMap<&str, f64> = signals
         .filter_map(|(signal, _, reading)| Some((signal.as_str(), reading.value?)))
@@ -124,7 +127,7 @@ impl AdminHandler {
         let fetched: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
         let wall = jiff::Timestamp::now();
         let at = view.as_ref().map(|view| view.at).unwrap_or_default();
-        let of = |(signal, rule, reading): &(Signal, Rule, Reading)| {
+        let of = |(signal, rule, reading): &(Signal, SignalRule, Reading)| {
             let since =
                 reading.since.and_then(|since| wall.checked_sub(at.saturating_sub(since)).ok());
             let peers = fetched.iter().filter_map(|(peer, values)| {
@@ -144,7 +147,7 @@ impl AdminHandler {
                 }
                 .to_owned(),
                 value: reading.value,
-                counted: matches!(rule.limit, Limit::Events { .. }),
+                counted: matches!(rule.trigger, Trigger::Events { .. }),
                 limit: rule.level(),
                 moves: rule.moves,
                 since: since.map(|since| format!("{since:.0}")),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use vipward_aws::ec2;
-use vipward_config::{self as config, Config, Machine, NodeChoice};
+use vipward_config::{self as config, Config, HostIdentity, NodeChoice};
 use vipward_core::NodeId;
 use vipward_sys::netlink::Netlink;
 
@@ -30,7 +30,7 @@ pub(crate) struct NodeIdentity {
 impl NodeIdentity {
     /// Renumbers the nodes so that they keep the IDs that they have in `before`.
     pub(crate) fn in_places_of(self, before: &Self) -> Self {
-        let config = self.config.in_places_of(&before.config);
+        let config = self.config.with_node_ids_of(&before.config);
         let me = config.node(&self.name).map_or(self.me, |(me, _)| me);
         Self { config, me, ..self }
     }
@@ -72,7 +72,7 @@ pub(crate) async fn identify_in(
             // An address may be that of the machine before; its instance id is not.
             let named = config.nodes.iter().any(|node| node.instance_id.is_some());
             let instance_id = if named { ec2::instance_id(IMDS_TIMEOUT).await } else { None };
-            let machine = Machine { hostname, addresses, instance_id };
+            let machine = HostIdentity { hostname, addresses, instance_id };
             config::resolve_auto(&config, &machine)
                 .map_err(|problem| RunError::Machine(format!("error: {problem}")))?
         }
@@ -87,6 +87,6 @@ pub(crate) async fn identify_in(
 /// The IPv4 addresses of this machine's interfaces. Every machine has those of loopback.
 pub(super) async fn own_addresses() -> Vec<IpAddr> {
     let Ok(netlink) = Netlink::open() else { return Vec::new() };
-    let held = netlink.view().await.map(|view| view.held).unwrap_or_default();
+    let held = netlink.snapshot().await.map(|view| view.addresses).unwrap_or_default();
     held.iter().map(|held| held.ip).filter(|ip| ip.is_ipv4() && !ip.is_loopback()).collect()
 }

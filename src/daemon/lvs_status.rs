@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use vipward_admin::api::{LvsDocument, LvsServerDocument, LvsServiceDocument};
 use vipward_admin::telemetry::{LvsServiceLoad, Metrics};
-use vipward_host::lvs::{Service, View};
+use vipward_host::lvs::{LvsStatus, Service};
 
 /// Builds the LVS section of `status --json`.
-pub(super) fn document(view: &View) -> LvsDocument {
+pub(super) fn document(view: &LvsStatus) -> LvsDocument {
     let server = |server: &vipward_host::lvs::Server| LvsServerDocument {
         address: server.at.to_string(),
         weight: server.weight,
@@ -37,7 +37,7 @@ pub(super) struct LvsMetrics(BTreeSet<String>);
 
 impl LvsMetrics {
     /// Updates the metrics from `view`.
-    pub(super) fn observe(&mut self, view: Option<&View>, metrics: &Metrics) {
+    pub(super) fn observe(&mut self, view: Option<&LvsStatus>, metrics: &Metrics) {
         let services = view.map_or(&[][..], |view| &view.services);
         let present = services.iter().map(|service| service.name.to_string()).collect();
         for gone in self.0.difference(&present) {

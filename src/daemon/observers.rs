@@ -10,7 +10,7 @@ use vipward_admin::telemetry::{Metrics, Telemetry, Traces};
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud as cloud;
 use vipward_core::{BootId, NodeId};
-use vipward_host::hooks::{self, Finished, Outcome};
+use vipward_host::hooks::{self, HookOutcome, HookResult};
 use vipward_transport::{self as transport, Keys, Rejection, Stats};
 
 use super::identity::NodeIdentity;
@@ -92,16 +92,18 @@ pub(crate) struct HookObserver {
     pub(crate) traces: Traces,
 }
 
-impl hooks::Observer for HookObserver {
-    fn finished(&self, finished: &Finished<'_>) {
-        let Finished { hook, command, outcome, took, output } = finished;
+impl hooks::HookObserver for HookObserver {
+    fn finished(&self, finished: &HookResult<'_>) {
+        let HookResult { hook, command, outcome, duration: took, output } = finished;
         let point = hook.point.as_str();
         self.metrics.hook(point, outcome.as_str());
         let (status, reason) = match outcome {
-            Outcome::Ok => (Some(0), None),
-            Outcome::Failed(status) => (status.code(), Some(status.to_string())),
-            Outcome::Timeout { why } | Outcome::Dropped { why } => (None, Some((*why).to_owned())),
-            Outcome::NotStarted(error) => (None, Some(error.to_string())),
+            HookOutcome::Ok => (Some(0), None),
+            HookOutcome::Failed(status) => (status.code(), Some(status.to_string())),
+            HookOutcome::Timeout { why } | HookOutcome::Dropped { why } => {
+                (None, Some((*why).to_owned()))
+            }
+            HookOutcome::NotStarted(error) => (None, Some(error.to_string())),
         };
         let names = self.names.borrow();
         self.traces.hook((hook.group, hook.term), (point, outcome.as_str()), *took, &names);

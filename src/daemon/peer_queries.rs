@@ -8,9 +8,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::interval;
 use vipward_admin::names::Names;
 use vipward_core::NodeId;
-use vipward_host::consistency::{Consistency, Content, Known, Peers, Session};
-use vipward_host::prevention::View;
-use vipward_manifest::{EntryName, Hash, Manifest, Refused};
+use vipward_host::consistency::{
+    ConfigSnapshot, ConsistencyChecker, ContentCache, ManifestPeers, ManifestSession,
+    PeerFetchError,
+};
+use vipward_host::prevention::SignalStatus;
+use vipward_manifest::{ContentError, EntryName, Hash, Manifest};
 use vipward_transport::{
     self as transport, Fetcher, IncomingQuery, PeerQuery, QueryRefusal, Stats,
 };
@@ -28,7 +31,7 @@ pub(crate) struct LinkPeers(pub(crate) Fetcher);
 /// One connection to a peer.
 pub(crate) struct LinkSession(transport::FetchSession);
 
-impl Peers for LinkPeers {
+impl ManifestPeers for LinkPeers {
     type Session = LinkSession;
 
     fn session(&self, node: NodeId) -> LinkSession {
@@ -36,14 +39,14 @@ impl Peers for LinkPeers {
     }
 }
 
-impl Session for LinkSession {
-    async fn manifest(&mut self) -> Result<Manifest, String> {
-        let fetched = self.0.manifest().await.map_err(|error| error.to_string())?;
+impl ManifestSession for LinkSession {
+    async fn manifest(&mut self) -> Result<Manifest, PeerFetchError> {
+        let fetched = self.0.manifest().await.map_err(|error| PeerFetchError(error.to_string()))?;
         Ok(fetched.manifest)
     }
 
-    async fn content(&mut self, name: &EntryName, digest: Hash) -> Result<Vec<u8>, String> {
-        self.0.entry(name, digest).await.map_err(|error| error.to_string())
+    async fn content(&mut self, name: &EntryName, digest: Hash) -> Result<Vec<u8>, PeerFetchError> {
+        self.0.entry(name, digest).await.map_err(|error| PeerFetchError(error.to_string()))
     }
 }
 
@@ -51,7 +54,7 @@ impl Session for LinkSession {
 pub(super) struct QuerySources {
     pub(super) journals: Arc<Journals>,
     /// This machine's host metrics.
-    pub(super) signals: watch::Receiver<Option<Arc<View>>>,
+    pub(super) signals: watch::Receiver<Option<Arc<SignalStatus>>>,
     /// This node's heartbeat statistics.
     pub(super) stats: Arc<Stats>,
     pub(super) names: watch::Receiver<Arc<Names>>,
@@ -60,18 +63,18 @@ pub(super) struct QuerySources {
 }
 
 /// Answers peer queries one at a time. Each response is one page or chunk.
-pub(crate) async fn serve<P: Peers>(
-    consistency: Consistency<P>,
+pub(crate) async fn serve<P: ManifestPeers>(
+    consistency: ConsistencyChecker<P>,
     QuerySources { journals, signals, stats, names, seamless }: QuerySources,
     mut requests: mpsc::Receiver<IncomingQuery>,
 ) {
-    let content = Content::default();
+    let content = ContentCache::default();
     let mut pace = interval(CACHE_EXPIRY_INTERVAL);
     loop {
         let request = tokio::select! {
             request = requests.recv() => request,
             _ = pace.tick() => {
-                content.forget().await;
+                content.evict_expired().await;
                 continue;
             }
         };
@@ -97,29 +100,29 @@ pub(crate) async fn serve<P: Peers>(
             request.chunk(u64::try_from(heard.len()).unwrap_or(u64::MAX), &heard);
             continue;
         }
-        match consistency.known() {
+        match consistency.snapshot() {
             Some(known) => answer(&content, &known, request).await,
             None => request.refuse(QueryRefusal::Unserved),
         }
     }
 }
 
-async fn answer(content: &Content, known: &Arc<Known>, request: IncomingQuery) {
+async fn answer(content: &ContentCache, known: &Arc<ConfigSnapshot>, request: IncomingQuery) {
     let PeerQuery::Chunk { name, digest, offset } = request.query.clone() else {
         request.page(&known.manifest, known.digest);
         return;
     };
-    match content.of(known, &name, digest).await {
+    match content.get(known, &name, digest).await {
         Ok(whole) => {
             let offset = usize::try_from(offset).unwrap_or(usize::MAX);
             let total = u64::try_from(whole.len()).unwrap_or(u64::MAX);
             request.chunk(total, whole.get(offset..).unwrap_or_default());
         }
-        Err(Refused::Gone) => request.refuse(QueryRefusal::Gone),
-        Err(Refused::Changed) => request.refuse(QueryRefusal::Changed),
-        Err(Refused::DigestOnly) => request.refuse(QueryRefusal::DigestOnly),
-        Err(Refused::None(why)) => {
-            tracing::info!(entry = name.words(), "its content cannot be told: {why}");
+        Err(ContentError::Gone) => request.refuse(QueryRefusal::Gone),
+        Err(ContentError::Changed) => request.refuse(QueryRefusal::Changed),
+        Err(ContentError::DigestOnly) => request.refuse(QueryRefusal::DigestOnly),
+        Err(ContentError::None(why)) => {
+            tracing::info!(entry = name.describe(), "its content cannot be told: {why}");
             request.refuse(QueryRefusal::Gone);
         }
     }

@@ -134,7 +134,7 @@ impl Reloader<'_> {
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
         // The event loop may have stopped already, so send errors are ignored.
         if self.daemon.identified.config.on_stop == OnStop::Hold
-            && vipward_sys::systemd::shuts_down().await
+            && vipward_sys::systemd::is_shutting_down().await
         {
             let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
         }

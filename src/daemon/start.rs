@@ -18,9 +18,9 @@ use vipward_aws::ec2::CloudStartError;
 use vipward_config::ConfigErrors;
 use vipward_core::{BootId, Input, Node, OperatorId, PersistentState};
 use vipward_host::Context;
-use vipward_host::kernel::{self, NoPermits, Permits};
+use vipward_host::kernel::{self, PermitError, Permits};
 use vipward_host::state::{self, StateError};
-use vipward_manifest::Notifier;
+use vipward_manifest::InotifyHandle;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, BindError, KeyError, Keys, Stats};
 
@@ -87,7 +87,7 @@ pub enum RunError {
     Cloud(#[from] CloudStartError),
     /// The kernel cannot be set up to answer for layer 2 VIPs as required.
     #[error("error: {0}")]
-    Permits(#[from] NoPermits),
+    Permits(#[from] PermitError),
     /// Logging or metrics cannot be set up.
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
@@ -110,7 +110,7 @@ pub enum RunError {
 ///
 /// [`RunError`] if the daemon cannot start. After startup, no external failure stops it.
 pub fn run(options: &RunOptions) -> Result<(), RunError> {
-    let notifier = Notifier::open(); // Before any socket.
+    let notifier = InotifyHandle::open(); // Before any socket.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("vipward")
@@ -150,7 +150,7 @@ pub(super) struct Daemon {
 }
 
 impl Daemon {
-    async fn run(options: &RunOptions, notifier: Notifier) -> Result<(), RunError> {
+    async fn run(options: &RunOptions, notifier: InotifyHandle) -> Result<(), RunError> {
         let hangup = reload::listen(SignalKind::hangup()); // It would end a process that does not.
         let identified = identify_at_start(options).await?;
         let NodeIdentity { config, name, me } = &identified;
@@ -169,7 +169,7 @@ impl Daemon {
         let names = Arc::new(translate::names(config, *me, boot));
         let telemetry = vipward_admin::telemetry::init(&translate::telemetry(config, name))?;
         let (nodes, node_names) = watch::channel(translate::node_names(config));
-        let machine = state::Machine::find();
+        let machine = state::MachineId::find();
         let (store, loaded) = state::open(translate::state(config, name, machine, node_names))?;
         let journal = Journal::open(translate::journal(config, name, boot));
         journal.write(Record::started(crate::VERSION));
@@ -244,7 +244,7 @@ impl Daemon {
             links: transport::Settings { version, tls: self.certificates.subscribe(), ..links },
             inputs: self.context.inputs.clone(),
             stats: Arc::clone(&self.stats),
-            permits: Permits::new(kernel::announced(config, *me))?,
+            permits: Permits::new(kernel::announced_addresses(config, *me))?,
             queues,
             metrics: self.telemetry.metrics().clone(),
         };

@@ -13,7 +13,7 @@ use vipward_host::{
     Context, checks, consistency, hooks, kernel, lvs, prevention, seamless, state,
     update_if_changed,
 };
-use vipward_manifest::Notifier;
+use vipward_manifest::InotifyHandle;
 use vipward_sys::clock;
 
 use super::admin_handler::{self, AdminHandler};
@@ -49,8 +49,8 @@ impl Subsystems {
         daemon: &Daemon,
         core: CoreLinks,
         outputs: OutputReceivers,
-        store: state::Store,
-        notifier: Notifier,
+        store: state::StateStore,
+        notifier: InotifyHandle,
     ) -> Result<Self, RunError> {
         let Daemon { context, names, journal, stats, telemetry, .. } = daemon;
         let (config, inputs) = (&daemon.identified.config, &context.inputs);
@@ -90,7 +90,7 @@ impl Subsystems {
             },
         ));
 
-        let (drain_updates, drain_view) = watch::channel(seamless::View::default());
+        let (drain_updates, drain_view) = watch::channel(seamless::DrainStatus::default());
         let handler = Arc::new(AdminHandler {
             core: asks,
             names: names.subscribe(),
@@ -151,7 +151,7 @@ impl Subsystems {
 
     /// Stops everything after the core has stopped. Hooks come last, because no peer waits for them.
     pub(super) async fn shutdown(self, context: &Context, timeout: Duration) {
-        self.seamless.coordinator.leave().await;
+        self.seamless.coordinator.shutdown().await;
         context.shutdown(timeout).await;
         self.hooks.finish().await;
     }

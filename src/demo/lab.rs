@@ -11,8 +11,8 @@ use anyhow::{Context, bail};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use vipward_sim_cloud::{
-    AllocationSpec, Fault, Faults, InterfaceSpec, Options, Resources, Rule, Selector,
-    SimulatedCloud,
+    AllocationSpec, Fault, Faults, InterfaceSpec, Resources, Rule, Selector, SimulatedCloud,
+    SimulatedCloudOptions,
 };
 use vipward_transport::Keys;
 
@@ -184,7 +184,7 @@ impl Lab {
     /// Returns a host's status document, or `None` if it cannot be fetched.
     pub async fn status(&self, host: usize) -> Option<serde_json::Value> {
         let target = format!("http://{}/v1/status", self.admin(host)).parse().ok()?;
-        let request = vipward_sys::http::text_of(&target, MAX_STATUS_BYTES);
+        let request = vipward_sys::http::get_text(&target, MAX_STATUS_BYTES);
         let text = tokio::time::timeout(STATUS_TIMEOUT, request).await.ok()?.ok()?;
         serde_json::from_str(&text).ok()
     }
@@ -266,7 +266,7 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
         interfaces: interfaces.collect(),
         ..Resources::default()
     };
-    let options = Options { resources, ..Options::default() };
+    let options = SimulatedCloudOptions { resources, ..SimulatedCloudOptions::default() };
     let cloud = SimulatedCloud::start(listener, options)?;
     cloud.add(&settings.resources)?;
     let slow = |latency| Fault { latency: Some(latency), ..Fault::default() };

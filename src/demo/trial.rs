@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::Serialize;
 use vipward_core::Timestamp;
-use vipward_sim_cloud::{Entry, Outcome};
+use vipward_sim_cloud::{CallOutcome, RecordedCall};
 use vipward_sys::clock;
 
 use super::client::{ClientRequest, REQUEST_INTERVAL, first_answer, outage};
@@ -202,17 +202,17 @@ fn calls_since(lab: &Lab, faulted: Timestamp) -> Vec<CloudCall> {
     record.iter().filter(|entry| entry.arrived >= faulted).map(|entry| call(lab, entry)).collect()
 }
 
-fn call(lab: &Lab, entry: &Entry) -> CloudCall {
+fn call(lab: &Lab, entry: &RecordedCall) -> CloudCall {
     let node = entry
         .parameters
         .get("NetworkInterfaceId")
         .and_then(|id| lab.host_of(id))
         .and_then(|host| HOST_NAMES.get(host));
     let outcome = match &entry.outcome {
-        Outcome::Pending => "pending".to_owned(),
-        Outcome::Done { .. } => "ok".to_owned(),
-        Outcome::Refused { code } => code.clone(),
-        Outcome::Lost => "lost".to_owned(),
+        CallOutcome::Pending => "pending".to_owned(),
+        CallOutcome::Done { .. } => "ok".to_owned(),
+        CallOutcome::Refused { code } => code.clone(),
+        CallOutcome::Lost => "lost".to_owned(),
     };
     CloudCall {
         node: node.map_or_else(|| "?".into(), |name| (*name).to_owned()),

@@ -104,7 +104,7 @@ async fn ask(manager: &str, cluster: &str) -> Result<(Vec<Alert>, (u64, u64)), S
     let get = |path: String| async move {
         let target: HttpTarget = path.parse().map_err(|error| format!("{error}"))?;
         let read =
-            tokio::time::timeout(POLL_INTERVAL, http::text_of(&target, MAX_RESPONSE_BYTES)).await;
+            tokio::time::timeout(POLL_INTERVAL, http::get_text(&target, MAX_RESPONSE_BYTES)).await;
         read.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error.to_string())
     };
     let alerts = get(format!("{base}/api/v2/alerts?filter={filter}")).await?;

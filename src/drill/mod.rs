@@ -47,10 +47,10 @@ fn with_measured(mut report: Report, measured: ProbeResults) -> Report {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::compat_fixtures::{keys_of, on_the_page};
+    use vipward_test_support::compat_fixtures::{assert_documented_table, json_key_table};
 
     #[test]
     fn the_page_of_interfaces_has_every_report_key() {
-        on_the_page("drill", &keys_of::<super::Report>());
+        assert_documented_table("drill", &json_key_table::<super::Report>());
     }
 }

@@ -13,7 +13,8 @@ use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use vipward_sim_cloud::{
-    AllocationSpec, Entry, Faults, InterfaceSpec, Options, Outcome, Resources, SimulatedCloud,
+    AllocationSpec, CallOutcome, Faults, InterfaceSpec, RecordedCall, Resources, SimulatedCloud,
+    SimulatedCloudOptions,
 };
 
 const WEB: &str = "eipalloc-0web";
@@ -26,14 +27,14 @@ async fn cloud(faults: &str) -> SimulatedCloud {
         private_ips: vec![ip.parse().unwrap()],
         forwards: false,
     };
-    let options = Options {
+    let options = SimulatedCloudOptions {
         resources: Resources {
             allocations: vec![AllocationSpec { id: WEB.to_owned(), public_ip: None }],
             interfaces: vec![interface("a", "10.0.1.10"), interface("b", "10.0.1.11")],
             ..Resources::default()
         },
         faults: Faults::from_json(faults.as_bytes()).unwrap(),
-        ..Options::default()
+        ..SimulatedCloudOptions::default()
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     SimulatedCloud::start(listener, options).unwrap()
@@ -83,10 +84,10 @@ fn holder(cloud: &SimulatedCloud) -> Option<String> {
 }
 
 /// Waits until every call has landed, and gives the record.
-async fn landed(cloud: &SimulatedCloud) -> Vec<Entry> {
+async fn landed(cloud: &SimulatedCloud) -> Vec<RecordedCall> {
     for _ in 0..1_000 {
         let record = cloud.record();
-        if record.iter().all(|entry| entry.outcome != Outcome::Pending) {
+        if record.iter().all(|entry| entry.outcome != CallOutcome::Pending) {
             return record;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -152,7 +153,9 @@ async fn errors_have_their_code_status_and_request_id() {
     let record = cloud.record();
     assert_eq!(refused.request_id(), Some(record[0].request_id.as_str()));
     assert_eq!(record[0].caller.access_key.as_deref(), Some("a"));
-    assert!(matches!(&record[0].outcome, Outcome::Refused { code } if code.ends_with("NotFound")));
+    assert!(
+        matches!(&record[0].outcome, CallOutcome::Refused { code } if code.ends_with("NotFound"))
+    );
     let unknown = client.describe_vpcs().send().await.unwrap_err();
     assert_eq!(code(&unknown), "InvalidAction");
     let answer = client.describe_addresses().send().await.unwrap();
@@ -193,7 +196,7 @@ async fn a_late_associate_without_reassociation_is_refused() {
     assert_eq!(code(&failed), "InternalError");
     associate(&b, "eni-b", Some(false)).await.unwrap();
     let record = landed(&cloud).await;
-    let refused = Outcome::Refused { code: "Resource.AlreadyAssociated".to_owned() };
+    let refused = CallOutcome::Refused { code: "Resource.AlreadyAssociated".to_owned() };
     assert_eq!(record[0].outcome, refused);
     assert!(record[0].landed > record[1].landed);
     assert_eq!(holder(&cloud).as_deref(), Some("eni-b"));
@@ -212,7 +215,7 @@ async fn a_late_disassociate_with_a_stale_id_is_refused() {
     assert_eq!(code(&failed), "InternalError");
     associate(&b, "eni-b", Some(true)).await.unwrap();
     let record = landed(&cloud).await;
-    let refused = Outcome::Refused { code: "InvalidAssociationID.NotFound".to_owned() };
+    let refused = CallOutcome::Refused { code: "InvalidAssociationID.NotFound".to_owned() };
     assert_eq!(record[1].outcome, refused);
     assert_eq!(holder(&cloud).as_deref(), Some("eni-b"));
 }
@@ -234,7 +237,7 @@ async fn a_late_unconditional_associate_takes_the_address_back() {
     holders.changed().await.unwrap();
     assert_eq!(holder(&cloud).as_deref(), Some("eni-a"));
     let record = cloud.record();
-    assert!(matches!(&record[0].outcome, Outcome::Done { .. }));
+    assert!(matches!(&record[0].outcome, CallOutcome::Done { .. }));
     assert!(record[0].landed > record[1].landed);
     assert_eq!(cloud.holders()[WEB].since, record[0].landed);
 }

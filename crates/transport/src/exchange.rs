@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 use tokio_util::either::Either;
-use vipward_sys::socket::keep_packets_small;
+use vipward_sys::socket::limit_segment_size;
 
 use super::auth::{Keys, Mac, SignedFields};
 use super::header::{self, Envelope};
@@ -69,7 +69,7 @@ async fn dial(path: &LinkPath) -> Result<TcpStream, DialError> {
         std::net::SocketAddr::V6(_) => TcpSocket::new_v6(),
     }
     .map_err(DialError::Failed)?;
-    keep_packets_small(&socket);
+    limit_segment_size(&socket);
     socket.bind((path.local, 0).into()).map_err(DialError::Failed)?;
     let stream = socket.connect(path.remote).await.map_err(|error| {
         if error.kind() == io::ErrorKind::ConnectionRefused {

@@ -5,16 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use vipward_admin::api::CheckDocument;
 use vipward_config::{Address, Config, Node};
 use vipward_core::NodeId;
-use vipward_host::checks::{self, Tried};
+use vipward_host::checks::{self, CheckOutcome};
 use vipward_host::kernel;
-use vipward_host::prevention::is_told;
+use vipward_host::prevention::is_available;
 
 use super::super::print::err;
 use super::Findings;
 
 /// Tries every health check once. One that fails may pass when the balancer runs; one that cannot be run never does.
 pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findings) {
-    let tried = checks::try_once(config, me).await;
+    let tried = checks::run_once(config, me).await;
     if !tried.is_empty() && rustix::process::geteuid().is_root() {
         err(
             "warning: the checks are tried as root; the service runs them as its own user: `sudo -u vipward vipward \
@@ -23,9 +23,11 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
     }
     for (name, tried) in tried {
         match tried {
-            Tried::Passes => findings.good(format_args!("check {name}: passes")),
-            Tried::Fails(why) => err(format_args!("warning: check {name}: fails now: {why}")),
-            Tried::CannotRun(why) => findings.problem(&format!("check {name}: {why}")),
+            CheckOutcome::Passed => findings.good(format_args!("check {name}: passes")),
+            CheckOutcome::Failed(why) => {
+                err(format_args!("warning: check {name}: fails now: {why}"))
+            }
+            CheckOutcome::NotRunnable(why) => findings.problem(&format!("check {name}: {why}")),
         }
     }
 }
@@ -56,7 +58,9 @@ pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Fi
             }
         }
     }
-    for signal in config.prevention.named.iter().filter(|it| !is_told(**it, &config.prevention)) {
+    for signal in
+        config.prevention.named.iter().filter(|it| !is_available(**it, &config.prevention))
+    {
         err(format_args!(
             "warning: prevention.signals.{}: this machine does not tell it, so that it is never raised here",
             signal.as_str()
@@ -67,7 +71,7 @@ pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Fi
 /// Checks that replies from each address leave through the interface that has the address, as clouds require.
 pub(super) async fn check_egress_routes(config: &Config, me: &Node, findings: &mut Findings) {
     let ipv4 = |at: &SocketAddr| if let IpAddr::V4(ip) = at.ip() { Some(ip) } else { None };
-    let mut addresses: Vec<Ipv4Addr> = me.own_links().iter().filter_map(ipv4).collect();
+    let mut addresses: Vec<Ipv4Addr> = me.bind_addresses().iter().filter_map(ipv4).collect();
     let moving = config.groups.iter().flat_map(|group| &group.addresses);
     addresses.extend(moving.filter_map(|address| match address {
         Address::SecondaryIp { ip, .. } => Some(*ip),
@@ -79,11 +83,11 @@ pub(super) async fn check_egress_routes(config: &Config, me: &Node, findings: &m
     addresses.dedup();
     let peers = config.nodes.iter().filter(|node| node.name != me.name && !node.gone);
     let peers: Vec<Ipv4Addr> = peers.flat_map(|node| &node.links).filter_map(ipv4).collect();
-    match kernel::strays(&addresses, &peers).await {
+    match kernel::egress_mismatches(&addresses, &peers).await {
         Ok(strays) if strays.is_empty() => {
             findings.good("routes: what comes from each address leaves by its own interface");
         }
-        Ok(strays) => strays.iter().for_each(|kernel::Stray { ip, on, leaves_by }| {
+        Ok(strays) => strays.iter().for_each(|kernel::EgressMismatch { ip, interface: on, egress_interface: leaves_by }| {
             err(format_args!(
                 "warning: routes: what comes from {ip} of {on} leaves by {leaves_by}, where EC2 drops it: give {on} \
                  a routing table of its own, and `ip rule add from {ip} lookup TABLE` (docs/addresses.md, policy \

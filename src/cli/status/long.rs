@@ -216,7 +216,7 @@ mod tests {
 
     use serde_json::{Value, json};
     use vipward_admin::api::{Client, ClientError};
-    use vipward_test_support::compat_fixtures::earlier;
+    use vipward_test_support::compat_fixtures::read_compat_fixture;
 
     use super::super::fixture::document;
     use super::super::page;
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn the_status_of_an_older_daemon_is_shown() {
-        for line in earlier("status.jsonl").lines() {
+        for line in read_compat_fixture("status.jsonl").lines() {
             let status = parse(line).unwrap();
             for form in [StatusFormat::Short, StatusFormat::Long] {
                 let page = plain(&page(&status, form));

@@ -2,11 +2,11 @@
 
 use proptest::prelude::*;
 use vipward_config::parse;
-use vipward_test_support::sample_config::{GOOD, with};
+use vipward_test_support::sample_config::{VALID_CONFIG, config_with};
 
 use super::check_startable;
 
-/// What people write for some keys, right and wrong: each replaces a piece of [`GOOD`].
+/// What people write for some keys, right and wrong: each replaces a piece of [`VALID_CONFIG`].
 const PIECES: [(&str, &[&str]); 14] = [
     (
         "http = \"http://127.0.0.1:80/healthz\"",
@@ -103,11 +103,11 @@ const PIECES: [(&str, &[&str]); 14] = [
 ];
 
 prop_compose! {
-    /// [`GOOD`] with up to three pieces exchanged.
+    /// [`VALID_CONFIG`] with up to three pieces exchanged.
     fn written()(
         changes in prop::collection::vec((0..PIECES.len(), any::<prop::sample::Index>()), 0..4),
     ) -> String {
-        changes.into_iter().fold(GOOD.to_owned(), |text, (piece, which)| {
+        changes.into_iter().fold(VALID_CONFIG.to_owned(), |text, (piece, which)| {
             let (old, others) = PIECES[piece];
             text.replacen(old, others[which.index(others.len())], 1)
         })
@@ -130,7 +130,7 @@ fn each_piece_alone_is_valid_or_refused_with_its_line() {
     let (mut valid, mut refused) = (0, 0);
     for (old, others) in PIECES {
         for new in others {
-            match parse(&with(old, new), "vipward.toml") {
+            match parse(&config_with(old, new), "vipward.toml") {
                 Ok(config) => {
                     assert_eq!(check_startable(&config), Ok(()), "{new}");
                     valid += 1;

@@ -96,7 +96,7 @@ pub(crate) fn links(
     keys: transport::Keys,
     listen: &[SocketAddr],
 ) -> transport::Settings {
-    let own = config.nodes.get(me.index()).map_or(&[][..], config::Node::own_links);
+    let own = config.nodes.get(me.index()).map_or(&[][..], config::Node::bind_addresses);
     let listen = if listen.is_empty() { own } else { listen };
     let links = |node: &config::Node| transport::NodeLinks {
         name: node.name.clone(),
@@ -121,7 +121,7 @@ pub(crate) fn links(
 pub(crate) fn core(
     config: &Config,
     name: &str,
-) -> Result<vipward_core::Config, config::UnknownNode> {
+) -> Result<vipward_core::Config, config::UnknownNodeError> {
     let mut core = config.core(name)?;
     let settles = std::env::var("VIPWARD_DRILL_SETTLES").ok();
     let settles = settles.and_then(|text| humantime::parse_duration(&text).ok());
@@ -132,13 +132,13 @@ pub(crate) fn core(
 pub(crate) fn state(
     config: &Config,
     name: &str,
-    machine: Option<state::Machine>,
+    machine: Option<state::MachineId>,
     nodes: watch::Receiver<Vec<String>>,
 ) -> state::Settings {
     let (cluster, node) = (config.cluster.clone(), name.to_owned());
     state::Settings {
         directory: config.state.directory.clone(),
-        owner: state::Owner { cluster, node, machine },
+        owner: state::StateOwner { cluster, node, machine },
         groups: config.groups.iter().map(|group| group.name.clone()).collect(),
         nodes,
     }
@@ -206,15 +206,17 @@ addresses = [{ kind = "secondary-ip", ip = "10.0.1.51" }]
         let mac = watch::channel(None).1;
         // then its kernel may have its own ones, each when it should,
         let settings = kernel::Settings::for_node(&config, NodeId(0), mac);
-        let own = |ip: [u8; 4], interface: Option<&str>, keep, id| kernel::Address {
+        let own = |ip: [u8; 4], interface: Option<&str>, keep, id| kernel::LocalAddress {
             ip: IpAddr::from(ip),
-            place: interface.map_or(kernel::Place::Cloud, |it| kernel::Place::Named(it.to_owned())),
-            keep,
+            interface_selector: interface.map_or(kernel::InterfaceSelector::Cloud, |it| {
+                kernel::InterfaceSelector::Named(it.to_owned())
+            }),
+            policy: keep,
             id: (GroupId(0), AddressId(id)),
         };
-        let ordered = kernel::Keep::Ordered;
+        let ordered = kernel::AddressPolicy::OnDemand;
         let expected = [
-            own([10, 0, 1, 20], None, kernel::Keep::Always, 0),
+            own([10, 0, 1, 20], None, kernel::AddressPolicy::Always, 0),
             own([10, 0, 1, 50], Some("eth1"), ordered, 1),
             // an overlay address once, for all tables of its route,
             own([172, 31, 255, 1], Some("lo"), ordered, 2),

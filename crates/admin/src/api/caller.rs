@@ -42,7 +42,9 @@ impl Caller {
             let login = login.and_then(|text| text.trim().parse().ok());
             named(&users, uid, login)
         };
-        timeout(LOOKUP_TIMEOUT, asked).await.unwrap_or_else(|_| named(&Accounts::default(), uid, None))
+        timeout(LOOKUP_TIMEOUT, asked)
+            .await
+            .unwrap_or_else(|_| named(&Accounts::default(), uid, None))
     }
 }
 

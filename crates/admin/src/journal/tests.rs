@@ -523,12 +523,14 @@ fn the_journal_knows_whether_an_operator_took_the_node_out() {
 fn fuzz_journals() {
     let lines = ["lb-a", "lb-b", "witness"]
         .map(|node| {
-            vipward_test_support::compat_fixtures::earlier(&format!("state/{node}/journal.jsonl"))
+            vipward_test_support::compat_fixtures::read_compat_fixture(&format!(
+                "state/{node}/journal.jsonl"
+            ))
         })
         .concat();
     let samples: Vec<&str> = lines.lines().collect();
     let known: Vec<Entry> = samples.iter().filter_map(|line| Entry::parse(line)).collect();
-    vipward_test_support::fuzz::vary(&samples, |line| {
+    vipward_test_support::fuzz::fuzz_parser(&samples, |line| {
         let line = String::from_utf8_lossy(line);
         let _ = parse_since(&line);
         if let Some(entry) = Entry::parse(&line) {

@@ -11,7 +11,7 @@ use vipward_core::{
     OwnershipName, PeerStatus, Reference, ReferenceVersion, RoleName, Standing, Status, Term,
     Timestamp, Timing, Verdict,
 };
-use vipward_test_support::compat_fixtures::{earlier, on_the_page};
+use vipward_test_support::compat_fixtures::{assert_documented_table, read_compat_fixture};
 
 use super::*;
 use crate::names::tests::names;
@@ -279,13 +279,13 @@ fn the_page_of_interfaces_has_every_metric() {
         let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
         table += &format!("| `{name}{labels}` | {kind} | {help} |\n");
     }
-    on_the_page("metrics", &table);
+    assert_documented_table("metrics", &table);
 }
 
 #[test]
 fn every_metric_of_an_earlier_version_is_there_with_its_type_and_labels() {
     let text = whole();
-    for line in earlier("metrics.txt").lines() {
+    for line in read_compat_fixture("metrics.txt").lines() {
         let mut words = line.split(' ');
         let (name, kind) = (words.next().unwrap(), words.next().unwrap());
         assert!(text.contains(&format!("# TYPE {name} {kind}\n")), "{name} is no {kind}");

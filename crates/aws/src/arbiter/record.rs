@@ -172,11 +172,11 @@ mod tests {
     /// The other balancer may be of that version: it must be able to read the record, too.
     #[test]
     fn the_record_of_an_earlier_version_is_read_and_written_as_before() {
-        let text = vipward_test_support::compat_fixtures::earlier("arbiter.json");
+        let text = vipward_test_support::compat_fixtures::read_compat_fixture("arbiter.json");
         let record = read(&text, "demo", "web").unwrap();
         let again = write(&record, "demo", "web").text;
         let [old, new] = [text, again].map(|text| serde_json::from_str(&text).unwrap());
-        assert_eq!(vipward_test_support::compat_fixtures::lost(&old, &new), None);
+        assert_eq!(vipward_test_support::compat_fixtures::first_incompatibility(&old, &new), None);
         let free = ArbiterRecord { vote: ArbiterVote::Free, ..record };
         assert!(write(&free, "demo", "web").text.contains("\"holder\":null"));
     }
@@ -217,9 +217,9 @@ mod tests {
     fn fuzz_records() {
         let samples = [
             write(&held(), "c", "g").text,
-            vipward_test_support::compat_fixtures::earlier("arbiter.json"),
+            vipward_test_support::compat_fixtures::read_compat_fixture("arbiter.json"),
         ];
-        vipward_test_support::fuzz::vary(&samples, |text| {
+        vipward_test_support::fuzz::fuzz_parser(&samples, |text| {
             let _ = read(&String::from_utf8_lossy(text), "c", "g");
         });
     }

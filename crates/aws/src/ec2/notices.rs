@@ -166,7 +166,7 @@ impl Ec2Notice {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::fuzz::vary;
+    use vipward_test_support::fuzz::fuzz_parser;
 
     use super::*;
 
@@ -225,7 +225,7 @@ mod tests {
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_notices() {
         let spot_action = r#"{"action":"stop","time":"2017-09-18T08:22:00Z"}"#;
-        vary(&[EVENTS, spot_action, r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#], |text| {
+        fuzz_parser(&[EVENTS, spot_action, r#"{"noticeTime":"2020-10-26T12:00:00Z"}"#], |text| {
             let text = String::from_utf8_lossy(text);
             let latest = scheduled(&text).into_iter().chain(spot(&text)).chain(rebalance(&text));
             latest.for_each(|it| drop(it.notice(jiff::Timestamp::now(), Timestamp::default())));

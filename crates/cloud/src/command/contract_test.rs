@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_core::{AssociationId, CallOutcome, Condition, Fencing, Holder, Term};
-use vipward_sys::process::Leftovers;
+use vipward_sys::process::OrphanPolicy;
 
 use super::output::{self, Assignment};
 use super::run::{Invocation, Subcommand, describe_outcome};
@@ -355,7 +355,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
             term: Some(self.nonce),
             within,
         };
-        let (result, _) = call.run_with(variables, Leftovers::Left).await;
+        let (result, _) = call.run_with(variables, OrphanPolicy::Keep).await;
         let at_most = Instant::now() + EXIT_GRACE_PERIOD;
         while !remaining(self.nonce).is_empty() && Instant::now() < at_most {
             sleep(EXIT_POLL_INTERVAL).await;

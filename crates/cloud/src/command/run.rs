@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use vipward_core::{AddressId, CallOutcome, Condition, GroupId, Term};
-use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
+use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
 use super::output::{error, last_line, lines};
 use super::settings::{Address, Settings};
@@ -105,35 +105,36 @@ impl<'a> Invocation<'a> {
 
     /// Runs the program. Dropping the future kills it and all that it started.
     pub(super) async fn run(self) -> ProgramResult {
-        self.run_with(&[], Leftovers::Killed).await
+        self.run_with(&[], OrphanPolicy::Kill).await
     }
 
     /// The same, with variables that take the place of others.
     pub(super) async fn run_with(
         self,
         variables: &[(&'static str, String)],
-        leftovers: Leftovers,
+        leftovers: OrphanPolicy,
     ) -> ProgramResult {
-        let limits = Limits {
-            run: self.within,
-            grace: Duration::ZERO,
-            most: MAX_OUTPUT_BYTES as u64,
-            leftovers,
-            heard: Heard::All,
+        let limits = ProcessLimits {
+            timeout: self.within,
+            grace_period: Duration::ZERO,
+            max_output_bytes: MAX_OUTPUT_BYTES as u64,
+            orphans: leftovers,
+            capture: CaptureMode::Combined,
         };
         let mut environment = self.environment();
         environment.extend(variables.iter().cloned());
         let never = CancellationToken::new();
         let (end, stdout, errors) =
-            process::run_apart(&self.argv(), &environment, MAX_OUTPUT_BYTES, limits, &never).await;
-        let too_much = stdout.length > MAX_OUTPUT_BYTES as u64;
+            process::run_split_output(&self.argv(), &environment, MAX_OUTPUT_BYTES, limits, &never)
+                .await;
+        let too_much = stdout.total_bytes > MAX_OUTPUT_BYTES as u64;
         let (lines, request_id) = lines(&stdout.text());
         let ended = match end {
-            End::Exited(_) if too_much => Err(error("printed too much")),
-            End::Exited(status) => of_status(status, &errors.text()),
-            End::Ended(_) => Err(CallOutcome::Timeout),
-            End::Full => Err(error("printed too much")),
-            End::NotStarted(cause) => Err(error(format!("cannot be run: {cause}"))),
+            ProcessOutcome::Exited(_) if too_much => Err(error("printed too much")),
+            ProcessOutcome::Exited(status) => of_status(status, &errors.text()),
+            ProcessOutcome::Terminated(_) => Err(CallOutcome::Timeout),
+            ProcessOutcome::OutputLimitExceeded => Err(error("printed too much")),
+            ProcessOutcome::NotStarted(cause) => Err(error(format!("cannot be run: {cause}"))),
         };
         (ended.map(|()| lines), request_id)
     }

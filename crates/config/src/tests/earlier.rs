@@ -71,7 +71,7 @@ fn narrower(path: &str, old: &Value, new: &Value, faults: &mut Vec<String>) {
             let new = demanded.find(|key| before.is_none_or(|before| !before.contains(key)));
             faults.extend(new.map(|key| format!("{path}: {key} is demanded")));
         } else if known.is_none()
-            && !["description", "default", "properties"].contains(&word.as_str())
+            && !["description", "default", "properties", "x-change"].contains(&word.as_str())
         {
             faults.push(format!("{path}: {word} is {after}"));
         }

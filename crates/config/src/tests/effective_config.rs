@@ -5,9 +5,9 @@ use super::*;
 #[test]
 fn what_is_shown_means_the_same_and_has_every_default() {
     for file in [
-        "config/two-balancers-and-witness.toml",
-        "config/two-balancers-and-s3.toml",
-        "config/overlay-route.toml",
+        "../../config/two-balancers-and-witness.toml",
+        "../../config/two-balancers-and-s3.toml",
+        "../../config/overlay-route.toml",
     ] {
         let text = std::fs::read_to_string(file).unwrap();
         let shown = effective::of_text(&text, file).unwrap().toml().unwrap();

@@ -1,6 +1,6 @@
 //! Validates `[consistency]`: glob patterns, regular expressions and commands.
 
-use vipward_manifest::{Settings, Variables, Wanted};
+use vipward_manifest::{RawScanSettings, Settings, Variables};
 
 use super::super::problem::Diagnostics;
 use super::super::raw::{RawConfig, RawRepair};
@@ -28,7 +28,7 @@ pub(super) fn consistency(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Opt
             Repair::Pull { test, reload }
         }
     };
-    let wanted = Wanted {
+    let wanted = RawScanSettings {
         files: raw.files.clone(),
         ignore: raw.ignore.clone(),
         digest_only: raw.digest_only.clone(),
@@ -47,7 +47,7 @@ pub(super) fn consistency(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Opt
     }
     for mistake in Settings::parse(&wanted).err().unwrap_or_default() {
         let index = mistake.index.map(|index| format!("[{index}]")).unwrap_or_default();
-        diagnostics.error(&format!("consistency.{}{index}", mistake.key), mistake.sentence);
+        diagnostics.error(&format!("consistency.{}{index}", mistake.key), mistake.message);
     }
     Some(Consistency {
         files: raw.files.clone(),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
-use vipward_sys::netlink::is;
-use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
+use vipward_sys::netlink::is_errno;
+use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
 use super::CheckError;
 
@@ -15,13 +15,13 @@ use super::CheckError;
 const MAX_STDERR_BYTES: usize = 512;
 /// Effectively unlimited: the check's own timeout drops the future first.
 const FALLBACK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
-const LIMITS: Limits = Limits {
-    run: FALLBACK_TIMEOUT,
-    grace: Duration::ZERO,
-    most: u64::MAX,
+const LIMITS: ProcessLimits = ProcessLimits {
+    timeout: FALLBACK_TIMEOUT,
+    grace_period: Duration::ZERO,
+    max_output_bytes: u64::MAX,
     // One left behind by each run, and soon none can start.
-    leftovers: Leftovers::Killed,
-    heard: Heard::Errors,
+    orphans: OrphanPolicy::Kill,
+    capture: CaptureMode::StderrOnly,
 };
 
 /// Directories that the systemd sandbox hides from child processes, each with the responsible directive.
@@ -57,7 +57,7 @@ pub(super) fn hint(program: &str, error: &io::Error) -> String {
         io::ErrorKind::PermissionDenied => {
             format!("; vipward's user must be able to run it: `chmod a+rx {program}`, and to reach its directory")
         }
-        _ if is(error, Errno::NOEXEC) => {
+        _ if is_errno(error, Errno::NOEXEC) => {
             "; a script begins with a line that names its interpreter, such as #!/bin/sh".to_owned()
         }
         _ => String::new(),
@@ -76,8 +76,8 @@ impl CommandCheck {
         let never = CancellationToken::new();
         let (end, stderr) = process::run(&self.argv, &[], MAX_STDERR_BYTES, LIMITS, &never).await;
         match end {
-            End::Exited(status) if status.success() => Ok(()),
-            End::Exited(status) => {
+            ProcessOutcome::Exited(status) if status.success() => Ok(()),
+            ProcessOutcome::Exited(status) => {
                 let stderr = stderr.text();
                 // The last line mostly has the reason; control characters are for terminals.
                 let last = stderr.lines().rfind(|line| !line.trim().is_empty());
@@ -86,9 +86,11 @@ impl CommandCheck {
                 let remark = self.remark.iter().map(|remark| format!("; {remark}"));
                 Err(CheckError::Exit { status, detail: parts.chain(remark).collect() })
             }
-            End::Ended(why) => Err(std::io::Error::other(why).into()),
-            End::Full => Err(std::io::Error::other("it said too much").into()),
-            End::NotStarted(error) => {
+            ProcessOutcome::Terminated(why) => Err(std::io::Error::other(why).into()),
+            ProcessOutcome::OutputLimitExceeded => {
+                Err(std::io::Error::other("it said too much").into())
+            }
+            ProcessOutcome::NotStarted(error) => {
                 let program = self.argv.first().cloned().unwrap_or_default();
                 Err(CheckError::NotRun { program, error })
             }

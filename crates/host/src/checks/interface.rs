@@ -17,7 +17,7 @@ mod tests {
     use std::time::Duration;
 
     use tokio::time::{sleep, timeout};
-    use vipward_test_support::namespace::{ip, isolated, pair};
+    use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
     use super::*;
 
@@ -38,7 +38,7 @@ mod tests {
     fn it_passes_while_the_interface_has_a_carrier() {
         isolated(None, async {
             until("Err(NoInterface)").await;
-            pair("eth0", "peer");
+            veth_pair("eth0", "peer");
             until("Ok(())").await;
             ip("link set peer down");
             until("Err(LinkDown)").await;

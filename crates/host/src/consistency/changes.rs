@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use vipward_manifest::{Notifier, Patterns, Seen, Watch};
+use vipward_manifest::{InotifyHandle, Patterns, Watch, WatchOutcome};
 
 /// How often the thread checks for new patterns and for shutdown.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ pub(super) struct FileChanges {
 
 impl FileChanges {
     /// A thread of its own, for which no end of the daemon waits. It watches nothing yet.
-    pub(super) fn by(notifier: Notifier) -> Self {
+    pub(super) fn by(notifier: InotifyHandle) -> Self {
         let (changed, seen) = mpsc::channel(1);
         let (orders, mut ordered) = mpsc::channel(1);
         let work = move || watch(notifier, &mut ordered, &changed);
@@ -53,7 +53,7 @@ impl FileChanges {
 }
 
 fn watch(
-    notifier: Notifier,
+    notifier: InotifyHandle,
     orders: &mut mpsc::Receiver<WatchRequest>,
     changed: &mpsc::Sender<()>,
 ) {
@@ -63,20 +63,20 @@ fn watch(
     loop {
         match orders.try_recv() {
             Ok((patterns, begun)) => {
-                watch.follow(patterns);
+                watch.set_patterns(patterns);
                 begin(&watch, begun, changed);
             }
             Err(mpsc::error::TryRecvError::Empty) => {}
             Err(mpsc::error::TryRecvError::Disconnected) => return,
         }
-        if watch.wait(POLL_INTERVAL) == Seen::Change {
+        if watch.wait(POLL_INTERVAL) == WatchOutcome::Change {
             let _ = changed.try_send(()); // One that is still to be heard says the same.
         }
     }
 }
 
 fn begin(watch: &Watch, begun: oneshot::Sender<()>, changed: &mpsc::Sender<()>) {
-    if let Some(why) = watch.limited() {
+    if let Some(why) = watch.limitation() {
         tracing::warn!("changes of files may be noticed some seconds late: {why}");
     }
     if begun.send(()).is_err() {

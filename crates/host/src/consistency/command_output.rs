@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use vipward_manifest::{LARGEST_OUTPUT, Outcome, Outside, printable};
-use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
+use vipward_manifest::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, printable};
+use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
 use super::Settings;
 
@@ -18,9 +18,9 @@ const MAX_OUTPUT_BYTES: u64 = 8 << 20;
 const MAX_CAPTURED_BYTES: usize = 4 << 10;
 
 /// Runs every command, all at once, and asks for every version.
-pub(super) async fn outside(settings: &Settings, within: Duration) -> Outside {
+pub(super) async fn outside(settings: &Settings, within: Duration) -> ExternalInputs {
     let commands = settings.commands.iter().map(|argv| async {
-        let printed = output(argv, LARGEST_OUTPUT + 1, within, Leftovers::Killed).await;
+        let printed = output(argv, MAX_ENTRY_OUTPUT_SIZE + 1, within, OrphanPolicy::Kill).await;
         (argv.join(" "), printed)
     });
     let packages = settings.packages.iter().map(|package| async {
@@ -31,7 +31,7 @@ pub(super) async fn outside(settings: &Settings, within: Duration) -> Outside {
         futures_util::future::join_all(commands),
         futures_util::future::join_all(packages)
     );
-    Outside {
+    ExternalInputs {
         shared: settings.shared.clone(),
         commands: commands.into_iter().collect(),
         packages: packages.into_iter().collect(),
@@ -43,28 +43,36 @@ async fn output(
     argv: &[String],
     kept: usize,
     within: Duration,
-    leftovers: Leftovers,
-) -> Outcome<Vec<u8>> {
+    leftovers: OrphanPolicy,
+) -> ExternalResult<Vec<u8>> {
     // Of one that prints without end, what is beyond the limit counts as little as the rest.
     let most = u64::try_from(kept).unwrap_or(u64::MAX).max(MAX_OUTPUT_BYTES);
-    let limits = Limits { run: within, grace: KILL_DELAY, most, leftovers, heard: Heard::All };
+    let limits = ProcessLimits {
+        timeout: within,
+        grace_period: KILL_DELAY,
+        max_output_bytes: most,
+        orphans: leftovers,
+        capture: CaptureMode::Combined,
+    };
     let (end, captured) = process::run(argv, &[], kept, limits, &CancellationToken::new()).await;
     match end {
-        End::Exited(status) if status.success() => Ok(captured.bytes()),
-        End::Exited(status) => Err(match last_lines(&captured.text()) {
+        ProcessOutcome::Exited(status) if status.success() => Ok(captured.bytes()),
+        ProcessOutcome::Exited(status) => Err(match last_lines(&captured.text()) {
             lines if lines.is_empty() => format!("it failed ({status})"),
             lines => format!("it failed ({status}): {lines}"),
         }),
-        End::Ended(_) => Err(format!("it did not end within {within:?}")),
-        End::Full => Err(format!("it printed more than {} MiB", most >> 20)),
-        End::NotStarted(error) => Err(format!("it could not be run: {error}")),
+        ProcessOutcome::Terminated(_) => Err(format!("it did not end within {within:?}")),
+        ProcessOutcome::OutputLimitExceeded => {
+            Err(format!("it printed more than {} MiB", most >> 20))
+        }
+        ProcessOutcome::NotStarted(error) => Err(format!("it could not be run: {error}")),
     }
 }
 
 /// Runs a command of a repair.
 pub(super) async fn succeed(argv: &[String], within: Duration) -> Result<(), String> {
     // It may start a balancer.
-    let done = output(argv, MAX_CAPTURED_BYTES, within, Leftovers::Left).await;
+    let done = output(argv, MAX_CAPTURED_BYTES, within, OrphanPolicy::Keep).await;
     done.map(drop).map_err(|why| format!("{}: {why}", argv.join(" ")))
 }
 
@@ -83,13 +91,13 @@ fn last_lines(text: &str) -> String {
 }
 
 /// The installed version, by whichever package manager knows the package.
-async fn version(package: &str, within: Duration) -> Outcome<String> {
+async fn version(package: &str, within: Duration) -> ExternalResult<String> {
     let ask = |argv: [&str; 4]| argv.map(str::to_owned);
     let by_dpkg = ask(["dpkg-query", "-W", "-f=${Version}", package]);
     let by_rpm = ask(["rpm", "-q", "--qf=%{VERSION}-%{RELEASE}", package]);
     let mut failed = String::new();
     for argv in [by_dpkg, by_rpm] {
-        match output(&argv, MAX_CAPTURED_BYTES, within, Leftovers::Killed).await {
+        match output(&argv, MAX_CAPTURED_BYTES, within, OrphanPolicy::Kill).await {
             Ok(bytes) if !bytes.is_empty() => {
                 return Ok(String::from_utf8_lossy(&bytes).trim().to_owned());
             }

@@ -7,7 +7,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::sleep;
 use vipward_core::{Differences, NodeId};
 use vipward_manifest::{
-    Contents, DiffDocument, Difference, Entry, EntryName, Manifest, Nodes, Refused, compare,
+    ContentError, Contents, DiffDocument, DiffNodes, Difference, Entry, EntryName, Manifest,
+    compare,
 };
 
 use super::{ConfigSnapshot, ConsistencyChecker, ConsistencyError, ManifestPeers, ManifestSession};
@@ -36,7 +37,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             }
             tries += 1;
         };
-        let words = |difference: &Difference| difference.name.words().into();
+        let words = |difference: &Difference| difference.name.describe().into();
         Some(Differences {
             named: compared.iter().take(MAX_NAMED_ENTRIES).map(words).collect(),
             total: u32::try_from(compared.len()).unwrap_or(u32::MAX),
@@ -56,7 +57,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let mut peer = self.peers.session(with);
         let (own, theirs, differences) = self.compared(&mut peer, with).await?;
         let there = settings.rules(with)?;
-        let nodes = Nodes {
+        let nodes = DiffNodes {
             here: settings.name(settings.me),
             there: settings.name(with),
             own: &own.scanned.rules,
@@ -138,11 +139,11 @@ fn shared(manifest: &Manifest) -> Manifest {
 }
 
 /// Why a content of this node is not told.
-fn sentence(refused: Refused) -> String {
+fn sentence(refused: ContentError) -> String {
     match refused {
-        Refused::Gone => "it is not there any more".to_owned(),
-        Refused::Changed => "it has just changed: compare again".to_owned(),
-        Refused::DigestOnly => "it never leaves its node".to_owned(),
-        Refused::None(why) => why,
+        ContentError::Gone => "it is not there any more".to_owned(),
+        ContentError::Changed => "it has just changed: compare again".to_owned(),
+        ContentError::DigestOnly => "it never leaves its node".to_owned(),
+        ContentError::None(why) => why,
     }
 }

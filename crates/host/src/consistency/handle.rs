@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 use vipward_config::{self as config, Config};
 use vipward_core::NodeId;
-use vipward_manifest::{Hash, Notifier, Shared, Variables, Wanted};
+use vipward_manifest::{Hash, InotifyHandle, RawScanSettings, SharedConfigEntry, Variables};
 
 use super::{ConsistencyChecker, ConsistencyCommand, ManifestPeers, Settings};
 use crate::Context;
@@ -24,7 +24,7 @@ pub fn spawn<P: ManifestPeers>(
     context: &Context,
     config: &Config,
     peers: P,
-    notifier: Notifier,
+    notifier: InotifyHandle,
     orders: mpsc::Receiver<ConsistencyCommand>,
 ) -> Handle<P> {
     let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
@@ -63,7 +63,7 @@ impl Settings {
             config::Repair::Pull { test, reload } => (test.clone(), reload.clone()),
         };
         Self {
-            wanted: Wanted {
+            wanted: RawScanSettings {
                 files: section.files.clone(),
                 ignore: section.ignore.clone(),
                 digest_only: section.digest_only.clone(),
@@ -72,7 +72,10 @@ impl Settings {
             },
             commands: section.commands.clone(),
             packages: section.packages.clone(),
-            shared: Shared { digest: Hash(config.digest.0), text: config.canonical.clone() },
+            shared: SharedConfigEntry {
+                digest: Hash(config.digest.0),
+                text: config.canonical.clone(),
+            },
             nodes,
             me,
             witnesses,

@@ -28,7 +28,10 @@ pub use scan::{ScanSummary, scan_once};
 pub use serve::ContentCache;
 use tokio::sync::{Mutex, mpsc, watch};
 use vipward_core::{Digest, Input, NodeId, PullOutcome};
-use vipward_manifest::{EntryName, Hash, Manifest, Notifier, Outside, Shared, Variables, Wanted};
+use vipward_manifest::{
+    EntryName, ExternalInputs, Hash, InotifyHandle, Manifest, RawScanSettings, SharedConfigEntry,
+    Variables,
+};
 
 /// Timeouts for operator-defined commands.
 #[derive(Clone, Copy, Debug)]
@@ -55,13 +58,13 @@ impl Default for CommandTimeouts {
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The files to scan, and this node's variables.
-    pub wanted: Wanted,
+    pub wanted: RawScanSettings,
     /// Commands whose output is compared, each a program and its arguments.
     pub commands: Vec<Vec<String>>,
     /// Packages whose versions are compared.
     pub packages: Vec<String>,
     /// The part of vipward's own configuration that all nodes share.
-    pub shared: Shared,
+    pub shared: SharedConfigEntry,
     /// Each node's name and link addresses, which may appear in its files. Indexed by `NodeId`.
     pub nodes: Vec<Variables>,
     /// This node.
@@ -152,7 +155,7 @@ pub struct ConfigSnapshot {
     pub digest: Hash,
     /// Warnings that are not differences, such as a pattern that matches no file.
     pub remarks: Vec<String>,
-    outside: Outside,
+    outside: ExternalInputs,
     /// The settings used for the scan.
     scanned: Arc<vipward_manifest::Settings>,
 }
@@ -173,7 +176,7 @@ pub struct ConsistencyChecker<P> {
 /// The state that the scan task takes ownership of.
 struct ScanTaskState {
     requests: mpsc::Receiver<scan::Request>,
-    notifier: Notifier,
+    notifier: InotifyHandle,
 }
 
 impl<P: ManifestPeers> ConsistencyChecker<P> {
@@ -181,7 +184,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     fn new(
         settings: watch::Receiver<Arc<Settings>>,
         peers: P,
-        notifier: Notifier,
+        notifier: InotifyHandle,
     ) -> (Self, ScanTaskState) {
         let (rescan, requests) = mpsc::channel(scan::REQUEST_CAPACITY);
         let known = watch::Sender::new(None);
@@ -249,9 +252,9 @@ impl Settings {
     /// The declared rules as that node reads them.
     fn rules(&self, node: NodeId) -> Result<vipward_manifest::Settings, ConsistencyError> {
         let variables = self.variables(node).ok_or(ConsistencyError::UnknownNode)?.clone();
-        let wanted = Wanted { variables, ..self.wanted.clone() };
+        let wanted = RawScanSettings { variables, ..self.wanted.clone() };
         vipward_manifest::Settings::parse(&wanted).map_err(|mistakes| {
-            let sentences: Vec<_> = mistakes.into_iter().map(|mistake| mistake.sentence).collect();
+            let sentences: Vec<_> = mistakes.into_iter().map(|mistake| mistake.message).collect();
             ConsistencyError::InvalidRules(sentences)
         })
     }

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use vipward_core::NodeId;
 use vipward_manifest::Hash;
 use vipward_manifest::pull::{
-    Kept, Plan, PullError, Recovered, RolledBack, Setup, Staging, Substitutions, Swapped, recover,
-    settled,
+    CommitOutcome, Plan, PullContext, PullError, Recovered, RolledBack, Staging, Substitutions,
+    Swapped, confirm_reload, recover,
 };
 
 use super::{
@@ -46,7 +46,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             (Some(theirs), Some(own)) => Substitutions::new(theirs, own),
             (None, _) | (_, None) => Substitutions::default(),
         };
-        let setup = Setup {
+        let setup = PullContext {
             state,
             settings: Arc::clone(&own.scanned),
             theirs: settings.rules(from).map_err(|error| error.to_string())?.rules,
@@ -101,7 +101,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
                 Err(error) => return self.undo(settings, swapped, error.to_string()).await,
             }
         }
-        if let Kept::Uncleared(why) = blocking(move || swapped.commit()).await? {
+        if let CommitOutcome::CleanupPending(why) = blocking(move || swapped.commit()).await? {
             tracing::warn!("the fetched files are in place and loaded; of those before: {why}");
         }
         Ok(())
@@ -124,7 +124,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             .await
             .map_err(|why| format!("they were not loaded again: {why}"))?;
         let state = settings.state.clone();
-        blocking(move || settled(&state)).await
+        blocking(move || confirm_reload(&state)).await
     }
 
     /// At the start: what an earlier life of this process left half done.
@@ -139,7 +139,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let state = settings.state.clone();
         match blocking(move || recover(&state)).await? {
             Recovered::Nothing => Ok(()),
-            Recovered::Cleaned | Recovered::Kept => {
+            Recovered::Cleaned | Recovered::Committed => {
                 tracing::info!("an earlier repair was brought to an end");
                 Ok(())
             }

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 use vipward_core::{ConfigScan, Digest, Input};
-use vipward_manifest::{EntryName, Manifest, Outside, Scanner};
+use vipward_manifest::{EntryName, ExternalInputs, Manifest, Scanner};
 
 use super::changes::FileChanges;
 use super::{
@@ -179,7 +179,10 @@ async fn pause(
     }
 }
 
-async fn scan(scanner: Option<Scanner>, outside: Outside) -> Option<(Scanner, Outside, Manifest)> {
+async fn scan(
+    scanner: Option<Scanner>,
+    outside: ExternalInputs,
+) -> Option<(Scanner, ExternalInputs, Manifest)> {
     let mut scanner = scanner?;
     let scanned = spawn_blocking(move || {
         let manifest = scanner.scan(&outside);
@@ -213,12 +216,12 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {
-    format!("{}: {}", name.words(), vipward_manifest::printable(why))
+    format!("{}: {}", name.describe(), vipward_manifest::printable(why))
 }
 
 /// What the core hears of it.
 fn inventory(manifest: &Manifest, known: &ConfigSnapshot, stopped: bool) -> ConfigScan {
-    let unapplied = manifest.unapplied().take(MAX_NAMED_ENTRIES).map(|name| name.words().into());
+    let unapplied = manifest.unapplied().take(MAX_NAMED_ENTRIES).map(|name| name.describe().into());
     ConfigScan {
         digest: Digest(known.digest.0),
         unapplied: unapplied.collect(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
-use vipward_manifest::{EntryName, Hash, Refused};
+use vipward_manifest::{ContentError, EntryName, Hash};
 
 use super::ConfigSnapshot;
 
@@ -38,7 +38,7 @@ impl ContentCache {
         known: &Arc<ConfigSnapshot>,
         name: &EntryName,
         digest: Hash,
-    ) -> Result<Arc<Vec<u8>>, Refused> {
+    ) -> Result<Arc<Vec<u8>>, ContentError> {
         let mut last = self.last.lock().await;
         let now = Instant::now();
         if let Some(kept) = last.as_mut()
@@ -75,12 +75,12 @@ impl ConfigSnapshot {
         self: &Arc<Self>,
         name: &EntryName,
         digest: Hash,
-    ) -> Result<Vec<u8>, Refused> {
+    ) -> Result<Vec<u8>, ContentError> {
         let (known, name) = (Arc::clone(self), name.clone());
         let read = spawn_blocking(move || {
             let ConfigSnapshot { manifest, outside, scanned, .. } = &*known;
             vipward_manifest::content(scanned, outside, manifest, &name, digest)
         });
-        read.await.unwrap_or(Err(Refused::Gone))
+        read.await.unwrap_or(Err(ContentError::Gone))
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Mutex as StdMutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use vipward_core::ConfigScan;
-use vipward_manifest::{Notifier, Refused, Scanner};
+use vipward_manifest::{ContentError, InotifyHandle, Scanner};
 
 use super::*;
 
@@ -65,8 +65,8 @@ impl ManifestSession for Peer {
 }
 
 /// What a witness looks for.
-fn nothing() -> Wanted {
-    Wanted {
+fn nothing() -> RawScanSettings {
+    RawScanSettings {
         files: Vec::new(),
         ignore: Vec::new(),
         digest_only: Vec::new(),
@@ -90,7 +90,7 @@ impl Node {
         }
         let variables = |node: &str| Variables { node: node.into(), links: Vec::new() };
         let settings = Settings {
-            wanted: Wanted {
+            wanted: RawScanSettings {
                 files: vec![directory.path().join("conf/**/*").display().to_string()],
                 ignore: vec!["^# this is {{node}}$".into()],
                 digest_only: vec!["**/*.secret".into()],
@@ -99,7 +99,7 @@ impl Node {
             },
             commands: Vec::new(),
             packages: Vec::new(),
-            shared: Shared { digest: Hash([1; 32]), text: "shared".into() },
+            shared: SharedConfigEntry { digest: Hash([1; 32]), text: "shared".into() },
             nodes: vec![variables("a"), variables("b"), variables("witness")],
             me: A,
             witnesses: vec![WITNESS],
@@ -134,7 +134,7 @@ impl Node {
     /// The peer has what this node has now, as node `b` reads it. Its digest.
     fn given_to_the_peer(&self) -> Digest {
         let settings = Arc::clone(&self.settings.borrow());
-        let outside = Outside {
+        let outside = ExternalInputs {
             shared: settings.shared.clone(),
             commands: BTreeMap::new(),
             packages: BTreeMap::new(),
@@ -151,8 +151,11 @@ impl Node {
     }
 
     fn start(&self) -> Running {
-        let (mut consistency, tasks) =
-            ConsistencyChecker::new(self.settings.subscribe(), self.peer.clone(), Notifier::open());
+        let (mut consistency, tasks) = ConsistencyChecker::new(
+            self.settings.subscribe(),
+            self.peer.clone(),
+            InotifyHandle::open(),
+        );
         consistency.timeouts = CommandTimeouts {
             command: Duration::from_millis(300),
             repair: TEST_TIMEOUT,
@@ -432,8 +435,9 @@ async fn a_witness_differs_in_the_shared_part_only() {
     let node = Node::new();
     node.write("conf/a", "1\n");
     let shared = |byte| {
-        let shared = Shared { digest: Hash([byte; 32]), text: "shared".into() };
-        let outside = Outside { shared, commands: BTreeMap::new(), packages: BTreeMap::new() };
+        let shared = SharedConfigEntry { digest: Hash([byte; 32]), text: "shared".into() };
+        let outside =
+            ExternalInputs { shared, commands: BTreeMap::new(), packages: BTreeMap::new() };
         Scanner::new(vipward_manifest::Settings::parse(&nothing()).unwrap()).scan(&outside)
     };
     let mut running = node.start();
@@ -633,12 +637,12 @@ async fn a_content_is_told_as_the_manifest_has_it_or_not_at_all() {
     let content = ContentCache::default();
     assert_eq!(**content.get(&known, &file, digest(&file)).await.unwrap(), *b"1\n");
     let told = content.get(&known, &secret, digest(&secret)).await;
-    assert!(matches!(told, Err(Refused::DigestOnly)), "{told:?}");
+    assert!(matches!(told, Err(ContentError::DigestOnly)), "{told:?}");
     let told = content.get(&known, &node.file("state/x"), Hash([0; 32])).await;
-    assert!(matches!(told, Err(Refused::Gone)), "{told:?}");
+    assert!(matches!(told, Err(ContentError::Gone)), "{told:?}");
     // What changed since is not begun to be told.
     node.write("conf/a", "2\n");
     let other = ContentCache::default();
     let told = other.get(&known, &file, digest(&file)).await;
-    assert!(matches!(told, Err(Refused::Changed | Refused::Gone)), "{told:?}");
+    assert!(matches!(told, Err(ContentError::Changed | ContentError::Gone)), "{told:?}");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use vipward_sys::process::{self, End, Heard, Leftovers};
+use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessOutcome};
 
 use super::{HookOutcome, HookTimeouts};
 
@@ -20,15 +20,21 @@ pub(super) async fn run(
 ) -> (HookOutcome, Duration, String) {
     let began = Instant::now();
     let HookTimeouts { run, grace, .. } = limits;
-    let (most, leftovers, heard) = (u64::MAX, Leftovers::Left, Heard::All);
-    let limits = process::Limits { run, grace, most, leftovers, heard };
+    let (most, leftovers, heard) = (u64::MAX, OrphanPolicy::Keep, CaptureMode::Combined);
+    let limits = process::ProcessLimits {
+        timeout: run,
+        grace_period: grace,
+        max_output_bytes: most,
+        orphans: leftovers,
+        capture: heard,
+    };
     let (end, output) = process::run(argv, environment, MAX_OUTPUT_BYTES, limits, ending).await;
     let outcome = match end {
-        End::Exited(status) if status.success() => HookOutcome::Ok,
-        End::Exited(status) => HookOutcome::Failed(status),
-        End::Ended(why) => HookOutcome::Timeout { why },
-        End::Full => HookOutcome::Timeout { why: "it said too much" },
-        End::NotStarted(error) => HookOutcome::NotStarted(error),
+        ProcessOutcome::Exited(status) if status.success() => HookOutcome::Ok,
+        ProcessOutcome::Exited(status) => HookOutcome::Failed(status),
+        ProcessOutcome::Terminated(why) => HookOutcome::Timeout { why },
+        ProcessOutcome::OutputLimitExceeded => HookOutcome::Timeout { why: "it said too much" },
+        ProcessOutcome::NotStarted(error) => HookOutcome::NotStarted(error),
     };
     (outcome, began.elapsed(), output.text())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vipward_core::{KernelState, Presence};
-use vipward_sys::netlink::{Held, Link, View, is_refusal};
+use vipward_sys::netlink::{InterfaceAddress, Link, NetworkSnapshot, is_permission_denied};
 
 use super::announce::Announcements;
 use super::interface::{InterfaceError, ObservedAddress};
@@ -33,7 +33,7 @@ pub(super) enum Action {
     Add(Link),
     /// It is there, and would go by itself.
     Renew(Link),
-    Remove(Vec<Held>),
+    Remove(Vec<InterfaceAddress>),
 }
 
 /// Why an address is not in its desired state. Each message includes the remedy.
@@ -69,7 +69,7 @@ pub(super) enum AddressError {
 
 impl AddressError {
     pub(super) fn refused(ip: IpAddr, done: &'static str, error: io::Error) -> Self {
-        if is_refusal(&error) {
+        if is_permission_denied(&error) {
             return Self::NotPermitted { ip, done };
         }
         Self::Refused { ip, done, error }
@@ -160,7 +160,7 @@ impl AddressState {
     pub(super) fn plan(
         &mut self,
         seen: &ObservedAddress,
-        view: &View,
+        view: &NetworkSnapshot,
         now: Instant,
     ) -> Result<Action, AddressError> {
         let Some(wanted) = self.wanted else { return Ok(Action::Nothing) };
@@ -290,11 +290,11 @@ pub(super) fn presence(seen: &ObservedAddress) -> Presence {
 }
 
 /// The kernel removes the others of a subnet with its first address, unless it promotes them.
-fn goes_alone(held: Held, view: &View) -> Result<(), AddressError> {
+fn goes_alone(held: InterfaceAddress, view: &NetworkSnapshot) -> Result<(), AddressError> {
     let others: Vec<String> = view
-        .held
+        .addresses
         .iter()
-        .filter(|it| it.secondary && it.ip != held.ip && held.subnet_has(it))
+        .filter(|it| it.secondary && it.ip != held.ip && held.shares_subnet(it))
         .map(|it| it.ip.to_string())
         .collect();
     let link = view.links.iter().find(|it| it.index == held.link);

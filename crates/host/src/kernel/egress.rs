@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use vipward_sys::netlink::{Netlink, View};
+use vipward_sys::netlink::{Netlink, NetworkSnapshot};
 
 /// Stands for any remote host in route lookups. The range is unassigned (RFC 5737), and nothing is sent.
 const REMOTE_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
@@ -30,16 +30,18 @@ pub async fn egress_mismatches(
     peers: &[Ipv4Addr],
 ) -> io::Result<Vec<EgressMismatch>> {
     let netlink = Netlink::open()?;
-    let view = netlink.view().await?;
+    let view = netlink.snapshot().await?;
     let mut mismatches = Vec::new();
     for ip in addresses {
-        let Some(held) = view.held.iter().find(|held| held.ip == IpAddr::V4(*ip)) else { continue };
+        let Some(held) = view.addresses.iter().find(|held| held.ip == IpAddr::V4(*ip)) else {
+            continue;
+        };
         let lo = view.links.iter().any(|link| link.index == held.link && link.loopback);
         if lo {
             continue; // It belongs to the machine as a whole.
         }
         for to in peers.iter().chain([&REMOTE_ADDRESS]) {
-            let out = netlink.way_out(*ip, *to).await?;
+            let out = netlink.egress_link(*ip, *to).await?;
             if let Some(out) = out.filter(|out| *out != held.link) {
                 let (interface, egress_interface) = (name(&view, held.link), name(&view, out));
                 mismatches.push(EgressMismatch { ip: *ip, interface, egress_interface });
@@ -50,14 +52,14 @@ pub async fn egress_mismatches(
     Ok(mismatches)
 }
 
-fn name(view: &View, link: u32) -> String {
+fn name(view: &NetworkSnapshot, link: u32) -> String {
     let found = view.links.iter().find(|it| it.index == link);
     found.map_or_else(|| format!("interface {link}"), |link| link.name.clone())
 }
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::namespace::{ip, isolated, pair};
+    use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
     use super::*;
 
@@ -65,8 +67,8 @@ mod tests {
     fn answers_that_leave_by_another_interface_are_found_until_there_is_a_rule() {
         let test = async {
             // Given two interfaces in one subnet, and the way out at the first,
-            pair("eth0", "far0");
-            pair("eth1", "far1");
+            veth_pair("eth0", "far0");
+            veth_pair("eth1", "far1");
             ip("address add 10.0.1.10/24 dev eth0");
             ip("address add 10.0.1.20/24 dev eth1");
             ip("route add default via 10.0.1.1 dev eth0");

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use vipward_sys::netlink::{Held, Link, View};
+use vipward_sys::netlink::{InterfaceAddress, Link, NetworkSnapshot};
 
 use super::{InterfaceSelector, LocalAddress};
 
@@ -39,14 +39,14 @@ fn hex(mac: &[u8; 6]) -> String {
 pub(super) struct ObservedAddress {
     pub(super) link: Result<Link, InterfaceError>,
     /// As the kernel has it, with whatever prefix.
-    pub(super) held: Vec<Held>,
+    pub(super) held: Vec<InterfaceAddress>,
 }
 
 impl ObservedAddress {
-    pub(super) fn of(address: &LocalAddress, view: &View, mac: Option<[u8; 6]>) -> Self {
+    pub(super) fn of(address: &LocalAddress, view: &NetworkSnapshot, mac: Option<[u8; 6]>) -> Self {
         let link = select_interface(address, view, mac).cloned();
         let loopback = |index| view.links.iter().any(|it| it.index == index && it.loopback);
-        let counts = |held: &Held| match &link {
+        let counts = |held: &InterfaceAddress| match &link {
             Ok(link) => held.link == link.index,
             // As long as its interface is not known, it is wherever it is.
             Err(InterfaceError::UnknownMac { .. }) => !loopback(held.link),
@@ -56,14 +56,14 @@ impl ObservedAddress {
                 | InterfaceError::Subnet { .. },
             ) => false,
         };
-        let held = view.held.iter().filter(|it| it.ip == address.ip && counts(it));
+        let held = view.addresses.iter().filter(|it| it.ip == address.ip && counts(it));
         Self { held: held.copied().collect(), link }
     }
 }
 
 fn select_interface<'a>(
     address: &LocalAddress,
-    view: &'a View,
+    view: &'a NetworkSnapshot,
     mac: Option<[u8; 6]>,
 ) -> Result<&'a Link, InterfaceError> {
     let ip = address.ip;
@@ -73,10 +73,12 @@ fn select_interface<'a>(
             return named.ok_or_else(|| InterfaceError::Name { ip, name: name.clone() });
         }
         InterfaceSelector::Subnet => {
-            let of_subnet = |held: &&Held| {
-                held.ip != ip && held.subnet_has(&Held { ip, ..**held }) && held.prefix > 0
+            let of_subnet = |held: &&InterfaceAddress| {
+                held.ip != ip
+                    && held.shares_subnet(&InterfaceAddress { ip, ..**held })
+                    && held.prefix > 0
             };
-            let narrowest = view.held.iter().filter(of_subnet).max_by_key(|held| held.prefix);
+            let narrowest = view.addresses.iter().filter(of_subnet).max_by_key(|held| held.prefix);
             let link =
                 narrowest.and_then(|held| view.links.iter().find(|it| it.index == held.link));
             return link.ok_or(InterfaceError::Subnet { ip });
@@ -116,21 +118,21 @@ mod tests {
         }
     }
 
-    fn held(link: u32) -> Held {
-        Held { link, ip: IpAddr::from([10, 0, 1, 50]), prefix: 32, secondary: false }
+    fn held(link: u32) -> InterfaceAddress {
+        InterfaceAddress { link, ip: IpAddr::from([10, 0, 1, 50]), prefix: 32, secondary: false }
     }
 
     #[test]
     fn an_address_belongs_to_the_interface_named_or_to_that_with_the_mac() {
         let port = Link { port: true, ..link(2, "eth0", Some(MAC)) };
-        let view = View {
+        let view = NetworkSnapshot {
             links: vec![
                 link(1, "lo", None),
                 port,
                 link(3, "br0", Some(MAC)),
                 link(4, "br0.7", Some(MAC)),
             ],
-            held: vec![held(1), held(2)],
+            addresses: vec![held(1), held(2)],
         };
         let seen = |interface, mac| ObservedAddress::of(&address(interface), &view, mac);
 
@@ -147,7 +149,7 @@ mod tests {
 
     #[test]
     fn without_a_place_it_says_what_to_do() {
-        let view = View { links: vec![link(2, "eth0", None)], held: vec![held(2)] };
+        let view = NetworkSnapshot { links: vec![link(2, "eth0", None)], addresses: vec![held(2)] };
         for (interface, mac, expected) in [
             (Some("eth1"), None, "there is no interface \"eth1\"; correct `interface`"),
             (None, None, "is not known, as neither instance metadata nor the cloud told it; set"),

@@ -8,7 +8,9 @@ use rustix::io::Errno;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use vipward_core::{Input, KernelState, Presence};
-use vipward_sys::netlink::{Changes, Netlink, View, is, is_refusal};
+use vipward_sys::netlink::{
+    ChangeMonitor, Netlink, NetworkSnapshot, is_errno, is_permission_denied,
+};
 
 use super::address_state::{Action, AddressError, AddressState, VIP_LIFETIME, presence};
 use super::announce::{announce, may_announce};
@@ -61,9 +63,9 @@ impl Reconciler {
     /// Until netlink breaks.
     async fn keep_over_netlink(&mut self) -> io::Result<()> {
         // Before the first reading, so that what changes meanwhile is told.
-        let mut changes = Changes::open()?;
+        let mut changes = ChangeMonitor::open()?;
         let kernel = Netlink::open()?;
-        self.permitted = kernel.may_change().await?;
+        self.permitted = kernel.can_change_addresses().await?;
         loop {
             let next = self.reconcile(&kernel).await?;
             let quiet = Instant::now() + MIN_READ_INTERVAL;
@@ -97,7 +99,7 @@ impl Reconciler {
     /// Reads the kernel's addresses and corrects them. Returns when the next pass is due.
     async fn reconcile(&mut self, kernel: &Netlink) -> io::Result<Instant> {
         self.take_orders();
-        let view = kernel.view().await?;
+        let view = kernel.snapshot().await?;
         let mac = *self.mac.borrow_and_update();
         let mut next = Instant::now() + RESYNC_INTERVAL;
         for item in &mut self.items {
@@ -142,7 +144,7 @@ async fn reconcile_address(
     kernel: &Netlink,
     item: &mut AddressState,
     seen: &ObservedAddress,
-    view: &View,
+    view: &NetworkSnapshot,
     permitted: bool,
 ) -> Vec<KernelState> {
     let (ip, before, now) = (item.address.ip, presence(seen), Instant::now());
@@ -155,7 +157,10 @@ async fn reconcile_address(
             item.note((before, before), result, now)
         }
         Ok(Action::Later) => Vec::new(),
-        Ok(Action::Renew(link)) => match kernel.add(link.index, ip, Some(VIP_LIFETIME)).await {
+        Ok(Action::Renew(link)) => match kernel
+            .add_address(link.index, ip, Some(VIP_LIFETIME))
+            .await
+        {
             Ok(()) => {
                 if item.note_added(now) {
                     item.announcements.repeat(now);
@@ -166,7 +171,7 @@ async fn reconcile_address(
                 item.note((before, before), Err(AddressError::refused(ip, "renewed", error)), now)
             }
         },
-        Ok(Action::Add(link)) => match kernel.add(link.index, ip, lasts).await {
+        Ok(Action::Add(link)) => match kernel.add_address(link.index, ip, lasts).await {
             Ok(()) => {
                 item.note_added(now);
                 item.announcements.begin(now);
@@ -179,7 +184,7 @@ async fn reconcile_address(
         Ok(Action::Remove(all)) => {
             let mut result = Ok(());
             for held in all {
-                let removed = kernel.remove(held).await;
+                let removed = kernel.remove_address(held).await;
                 result = result.and(removed.map_err(|it| AddressError::refused(ip, "removed", it)));
             }
             let after = if result.is_ok() { Presence::Absent } else { before };
@@ -193,7 +198,7 @@ async fn reconcile_address(
 fn warn_once(announced: io::Result<()>, what: &str, warned: bool) -> bool {
     match announced {
         Ok(()) => false,
-        Err(error) if is_refusal(&error) || is(&error, Errno::AFNOSUPPORT) => {
+        Err(error) if is_permission_denied(&error) || is_errno(&error, Errno::AFNOSUPPORT) => {
             if !warned {
                 tracing::warn!(
                     %error,

@@ -47,7 +47,7 @@ impl Settings {
         // An address that others reach it by may be none of this machine's.
         let bound = |(_, node): &(NodeId, &config::Node)| {
             let own =
-                node.own_links().first().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
+                node.bind_addresses().first().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
             own.or_else(|| node.links.first().map(SocketAddr::ip))
         };
         let from = own.first().and_then(bound)?;

@@ -12,7 +12,7 @@ use netlink_packet_core::{
     NetlinkDeserializable, NetlinkHeader, NetlinkSerializable, NlasIterator,
 };
 use netlink_proto::sys::protocols::NETLINK_GENERIC;
-use vipward_sys::netlink::Talk;
+use vipward_sys::netlink::NetlinkClient;
 
 /// Command, version and two reserved bytes.
 const HEADER: usize = 4;
@@ -251,17 +251,17 @@ pub(super) struct Daemon {
 
 /// IPVS of this network namespace.
 pub(super) struct Ipvs {
-    talk: Talk<Message>,
+    talk: NetlinkClient<Message>,
     family: u16,
 }
 
 impl Ipvs {
     /// `NotFound`: the kernel has none, or has not loaded it.
     pub(super) async fn open() -> io::Result<Self> {
-        let talk = Talk::open(NETLINK_GENERIC)?;
+        let talk = NetlinkClient::open(NETLINK_GENERIC)?;
         let name = DefaultNla::new(FAMILY_NAME, b"IPVS\0".to_vec());
         let question = Message { family: CONTROL, command: GET_FAMILY, attributes: emit(&[name]) };
-        let answers = talk.ask(question, NLM_F_ACK).await?;
+        let answers = talk.request(question, NLM_F_ACK).await?;
         let answer = answers.first().ok_or(io::ErrorKind::NotFound)?;
         let family = Attributes::read(&answer.attributes).small(FAMILY_ID);
         let family = u16::try_from(family).map_err(|_| io::ErrorKind::InvalidData)?;
@@ -311,13 +311,13 @@ impl Ipvs {
     async fn order(&self, command: u8, daemon: &[DefaultNla]) -> io::Result<()> {
         let attributes = emit(&[nested(DAEMON, daemon)]);
         let order = Message { family: self.family, command, attributes };
-        self.talk.ask(order, NLM_F_ACK).await.map(drop)
+        self.talk.request(order, NLM_F_ACK).await.map(drop)
     }
 
     async fn list(&self, command: u8, attributes: Vec<u8>) -> io::Result<Vec<Message>> {
         let question = Message { family: self.family, command, attributes };
         // One that changed meanwhile is read again in a moment.
-        self.talk.ask(question, NLM_F_DUMP).await
+        self.talk.request(question, NLM_F_DUMP).await
     }
 }
 
@@ -382,7 +382,7 @@ fn emit(attributes: &[DefaultNla]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::fuzz::vary;
+    use vipward_test_support::fuzz::fuzz_parser;
 
     use super::*;
 
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_services() {
-        vary(&[service()], |told| {
+        fuzz_parser(&[service()], |told| {
             let told = Attributes::read(told);
             let _ = (read_service(&told), read_server(&told, told.number(1)), service_key(&told));
         });

@@ -35,7 +35,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use vipward_core::{Director, Input, ProblemSource};
-use vipward_sys::netlink::{Netlink, Way, is, is_refusal};
+use vipward_sys::netlink::{Netlink, TunnelEndpoints, is_errno, is_permission_denied};
 
 /// The VXLAN network identifier that distinguishes vipward's sync tunnel from others.
 const VNI: u32 = 7400;
@@ -121,7 +121,7 @@ impl From<io::Error> for LvsError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::NotFound {
             Self::NoLvs
-        } else if is_refusal(&error) {
+        } else if is_permission_denied(&error) {
             Self::NotPermitted
         } else {
             Self::Query(error)
@@ -175,7 +175,7 @@ async fn clean_up(label: &str) -> Result<(), LvsError> {
 async fn reconcile(
     kernel: &Netlink,
     ipvs: &Ipvs,
-    wanted: Option<Way>,
+    wanted: Option<TunnelEndpoints>,
     label: &str,
 ) -> Result<(), LvsError> {
     for _ in 0..MAX_SYNC_STEPS {
@@ -186,8 +186,9 @@ async fn reconcile(
             SyncStep::Rest => return Ok(()),
             SyncStep::Stop(role) => answered(ipvs.stop(role).await)?,
             SyncStep::Make(way) => {
-                kernel.make_tunnel(TUNNEL, VNI, way, None).await.map(drop).map_err(|error| {
-                    let taken = is(&error, Errno::EXIST) || is(&error, Errno::ADDRINUSE);
+                kernel.create_tunnel(TUNNEL, VNI, way, None).await.map(drop).map_err(|error| {
+                    let taken =
+                        is_errno(&error, Errno::EXIST) || is_errno(&error, Errno::ADDRINUSE);
                     if taken { LvsError::PortTaken(error) } else { LvsError::NoTunnel(error) }
                 })?
             }
@@ -196,7 +197,7 @@ async fn reconcile(
                 for role in SyncRole::BOTH {
                     answered(ipvs.start(role, TUNNEL).await)?;
                 }
-                kernel.label(link, label).await?;
+                kernel.set_label(link, label).await?;
             }
         }
     }
@@ -267,7 +268,8 @@ impl<'a> LvsMonitor<'a> {
             None => clean_up(self.label).await,
             Some(SyncTunnel { from, to, port }) => {
                 let kernel = Netlink::open()?;
-                reconcile(&kernel, &ipvs, Some(Way { from, to, port }), self.label).await
+                reconcile(&kernel, &ipvs, Some(TunnelEndpoints { from, to, port }), self.label)
+                    .await
             }
         };
         self.ipvs = Some(ipvs);

@@ -1,6 +1,6 @@
 //! Plans the tunnel and the IPVS sync daemons that synchronise connections with the other director.
 
-use vipward_sys::netlink::{Tunnel, Way};
+use vipward_sys::netlink::{Tunnel, TunnelEndpoints};
 
 use super::ipvs::{Daemon, SyncRole};
 
@@ -20,7 +20,7 @@ pub(super) enum SyncStep {
     /// Stops a daemon that speaks where nobody hears it.
     Stop(SyncRole),
     /// Makes the tunnel.
-    Make(Way),
+    Make(TunnelEndpoints),
     /// Removes the tunnel.
     Remove(u32),
     /// Starts both daemons on the tunnel.
@@ -43,7 +43,7 @@ pub(super) enum SyncConflictError {
 
 /// The next step from what there is to what is wanted.
 pub(super) fn next_step(
-    wanted: Option<Way>,
+    wanted: Option<TunnelEndpoints>,
     tunnel: Option<&Tunnel>,
     daemons: &[Daemon],
     label: &str,
@@ -67,7 +67,7 @@ pub(super) fn next_step(
         return Ok(ours().map_or(SyncStep::Make(wanted), |stale| SyncStep::Stop(stale.role)));
     };
     let ours_or_new = tunnel.label == label || tunnel.label.is_empty();
-    let way = tunnel.way.filter(|_| ours_or_new).ok_or(SyncConflictError::Link)?;
+    let way = tunnel.endpoints.filter(|_| ours_or_new).ok_or(SyncConflictError::Link)?;
     let right = way == wanted && tunnel.up;
     if right && tunnel.label == label && daemons.len() == SyncRole::BOTH.len() {
         return Ok(SyncStep::Rest);
@@ -83,8 +83,8 @@ pub(super) fn next_step(
 mod tests {
     use super::*;
 
-    fn way(to: [u8; 4]) -> Way {
-        Way { from: [10, 0, 1, 10].into(), to: to.into(), port: 4789 }
+    fn way(to: [u8; 4]) -> TunnelEndpoints {
+        TunnelEndpoints { from: [10, 0, 1, 10].into(), to: to.into(), port: 4789 }
     }
 
     /// The kernel, as far as it matters here.
@@ -97,9 +97,10 @@ mod tests {
     }
 
     impl Kernel {
-        fn make(&mut self, way: Option<Way>) {
+        fn make(&mut self, way: Option<TunnelEndpoints>) {
             self.links += 1;
-            self.tunnel = Some(Tunnel { index: self.links, label: String::new(), way, up: true });
+            self.tunnel =
+                Some(Tunnel { index: self.links, label: String::new(), endpoints: way, up: true });
         }
 
         fn listed(&self) -> Vec<Daemon> {
@@ -125,7 +126,7 @@ mod tests {
         }
 
         /// Until nothing is left to do: how many steps that took.
-        fn settle(&mut self, wanted: Option<Way>) -> Result<usize, SyncConflictError> {
+        fn settle(&mut self, wanted: Option<TunnelEndpoints>) -> Result<usize, SyncConflictError> {
             for steps in 0..10 {
                 let step = next_step(wanted, self.tunnel.as_ref(), &self.listed(), &label("web"))?;
                 if step == SyncStep::Rest {
@@ -170,7 +171,7 @@ mod tests {
             harm(&mut kernel);
             kernel.settle(wanted).unwrap();
             assert!(kernel.speaks());
-            assert_eq!(kernel.tunnel.unwrap().way, wanted);
+            assert_eq!(kernel.tunnel.unwrap().endpoints, wanted);
         }
     }
 

@@ -144,7 +144,7 @@ fn service_name(service: VirtualService) -> ServiceName {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::fuzz::vary;
+    use vipward_test_support::fuzz::fuzz_parser;
 
     use super::super::ipvs::Server;
     use super::*;
@@ -287,7 +287,7 @@ include marked.con?
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("keepalived.conf");
         std::fs::write(directory.path().join("marked.conf"), MARKED).unwrap();
-        vary(&[RULES, KEEPALIVED, VARIABLES], |text| {
+        fuzz_parser(&[RULES, KEEPALIVED, VARIABLES], |text| {
             if let Ok(text) = std::str::from_utf8(text) {
                 let _ = Table::read(&path, text)
                     .map(|table| table.differences(&[web(&["10.0.1.11:80"])], "x"));

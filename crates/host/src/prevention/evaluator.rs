@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use vipward_config::prevention::{Fill, Limit, Over, Rule, Rules};
-use vipward_config::prevention::{Sample, Signal};
+use vipward_config::prevention::{ClearThreshold, FillForecast, SignalRule, SignalRules, Trigger};
+use vipward_config::prevention::{Signal, SignalSample};
 
 /// The number of samples in one minute.
 const SAMPLES_PER_MINUTE: usize = 6;
@@ -31,20 +31,20 @@ pub struct Reading {
 /// Evaluates all signals against their rules.
 #[derive(Clone, Debug)]
 pub struct SignalEvaluator {
-    rules: Rules,
+    rules: SignalRules,
     states: Vec<SignalState>,
 }
 
 impl SignalEvaluator {
     /// Creates an evaluator without any history.
     #[must_use]
-    pub fn new(rules: Rules) -> Self {
+    pub fn new(rules: SignalRules) -> Self {
         let states = rules.each().map(|(_, rule)| SignalState::new(rule)).collect();
         Self { rules, states }
     }
 
     /// Adds a sample. Returns the signals that were raised (`true`) or cleared (`false`).
-    pub fn update(&mut self, at: Duration, sample: &Sample) -> Vec<(Signal, bool)> {
+    pub fn update(&mut self, at: Duration, sample: &SignalSample) -> Vec<(Signal, bool)> {
         let mut changes = Vec::new();
         for ((signal, rule), state) in self.rules.each().zip(&mut self.states) {
             let before = state.reading.raised_at.is_some();
@@ -58,7 +58,7 @@ impl SignalEvaluator {
     }
 
     /// Returns each signal with its rule and current reading.
-    pub fn readings(&self) -> impl Iterator<Item = (Signal, &Rule, &Reading)> {
+    pub fn readings(&self) -> impl Iterator<Item = (Signal, &SignalRule, &Reading)> {
         self.rules
             .each()
             .zip(&self.states)
@@ -92,7 +92,7 @@ struct SignalState {
 /// Detects that a resource is steadily filling up.
 #[derive(Clone, Debug)]
 struct FillTrend {
-    fill: Fill,
+    fill: FillForecast,
     /// The median of each minute.
     minutes: VecDeque<f64>,
     since: Option<Duration>,
@@ -109,12 +109,12 @@ struct EventHistory {
 }
 
 impl SignalState {
-    fn new(rule: &Rule) -> Self {
-        let fills = match &rule.limit {
-            Limit::Level { fills, .. } => *fills,
-            Limit::Events { .. } => &[],
+    fn new(rule: &SignalRule) -> Self {
+        let fills = match &rule.trigger {
+            Trigger::Level { forecasts: fills, .. } => *fills,
+            Trigger::Events { .. } => &[],
         };
-        let filling = |fill: &Fill| FillTrend {
+        let filling = |fill: &FillForecast| FillTrend {
             fill: *fill,
             minutes: VecDeque::new(),
             since: None,
@@ -132,7 +132,7 @@ impl SignalState {
         }
     }
 
-    fn update(&mut self, at: Duration, value: Option<f64>, rule: &Rule) {
+    fn update(&mut self, at: Duration, value: Option<f64>, rule: &SignalRule) {
         if self.seen_at.is_some_and(|seen| at.saturating_sub(seen) > HISTORY_TIMEOUT) {
             *self = Self::new(rule);
         }
@@ -142,11 +142,11 @@ impl SignalState {
             self.recent.pop_front();
         }
         self.recent.push_back(value);
-        let raised = match rule.limit {
-            Limit::Level { at: limit, hold, over, .. } => {
+        let raised = match rule.trigger {
+            Trigger::Level { threshold: limit, hold, clear: over, .. } => {
                 self.is_level_raised(at, value, (limit, hold, over))
             }
-            Limit::Events { minutes, quiet } => {
+            Trigger::Events { minutes, quiet } => {
                 self.reading.value = Some(self.recent.iter().sum());
                 self.events.update(at, value > 0.0, minutes);
                 self.events.are_raised(at, minutes, quiet, self.reading.raised_at.is_some())
@@ -161,13 +161,13 @@ impl SignalState {
         &mut self,
         at: Duration,
         value: f64,
-        (limit, hold, over): (f64, Duration, Over),
+        (limit, hold, over): (f64, Duration, ClearThreshold),
     ) -> bool {
         let median = median(self.recent.make_contiguous());
         self.reading.value = Some(median);
         let ends = match over {
-            Over::FivePoints => limit - 0.05,
-            Over::Half => limit / 2.0,
+            ClearThreshold::FivePointsBelow => limit - 0.05,
+            ClearThreshold::Half => limit / 2.0,
         };
         if self.is_high {
             self.is_high = median >= ends;

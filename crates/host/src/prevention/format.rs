@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vipward_config::prevention::{Load, Signal};
+use vipward_config::prevention::{LoadSignal, Signal};
 use vipward_core::DegradationSignal;
 
 use super::evaluator::Reading;
@@ -41,38 +41,48 @@ pub(super) fn describe(signal: Signal, reading: &Reading, at: Duration) -> Strin
     }
 }
 
-fn loaded(load: Load, share: &str) -> String {
+fn loaded(load: LoadSignal, share: &str) -> String {
     match load {
-        Load::Connections => format!("the balancer has {share} of the connections that it takes"),
-        Load::BalancerBusy => format!("HAProxy is busy {share} of the time"),
-        Load::Conntrack => format!("the kernel tracks {share} of the connections that it can"),
-        Load::ConntrackDrops => {
+        LoadSignal::Connections => {
+            format!("the balancer has {share} of the connections that it takes")
+        }
+        LoadSignal::BalancerBusy => format!("HAProxy is busy {share} of the time"),
+        LoadSignal::Conntrack => {
+            format!("the kernel tracks {share} of the connections that it can")
+        }
+        LoadSignal::ConntrackDrops => {
             "the kernel drops packets, as it can track no more connections".into()
         }
-        Load::EnaConntrack => {
+        LoadSignal::EnaConntrack => {
             format!(
                 "the security group tracks {share} of the connections that this instance may have"
             )
         }
-        Load::EnaDrops => {
+        LoadSignal::EnaDrops => {
             "EC2 drops packets: this instance is beyond its network allowances".into()
         }
-        Load::Listen => "clients wait a second and more, as a listener has no room for them".into(),
-        Load::Cpu => format!("processes wait for a processor {share} of the time"),
+        LoadSignal::Listen => {
+            "clients wait a second and more, as a listener has no room for them".into()
+        }
+        LoadSignal::Cpu => format!("processes wait for a processor {share} of the time"),
     }
 }
 
-fn remedy(load: Load) -> &'static str {
+fn remedy(load: LoadSignal) -> &'static str {
     match load {
-        Load::Connections => "raise worker_connections or maxconn",
-        Load::BalancerBusy | Load::Cpu => "take a larger instance, or share the load among groups",
-        Load::Conntrack | Load::ConntrackDrops => "raise net.netfilter.nf_conntrack_max",
-        Load::EnaConntrack => {
+        LoadSignal::Connections => "raise worker_connections or maxconn",
+        LoadSignal::BalancerBusy | LoadSignal::Cpu => {
+            "take a larger instance, or share the load among groups"
+        }
+        LoadSignal::Conntrack | LoadSignal::ConntrackDrops => {
+            "raise net.netfilter.nf_conntrack_max"
+        }
+        LoadSignal::EnaConntrack => {
             "let the security group admit all sources on the service's ports, which is not tracked, or take a larger \
              instance"
         }
-        Load::EnaDrops => "`ethtool -S` on the interface says which; take a larger instance",
-        Load::Listen => "raise net.core.somaxconn and the backlog of the balancer's listen",
+        LoadSignal::EnaDrops => "`ethtool -S` on the interface says which; take a larger instance",
+        LoadSignal::Listen => "raise net.core.somaxconn and the backlog of the balancer's listen",
     }
 }
 

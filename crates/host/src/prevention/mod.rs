@@ -33,8 +33,8 @@ pub use replay::{ReplayEvent, ReplayOutcome, replay};
 use tokio::sync::{mpsc, watch as channel};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
-pub use vipward_config::prevention::{Adjustment, Limit, Rule, Rules};
-pub use vipward_config::prevention::{Load, Sample, Signal};
+pub use vipward_config::prevention::{LoadSignal, Signal, SignalSample};
+pub use vipward_config::prevention::{RuleOverride, SignalRule, SignalRules, Trigger};
 use vipward_config::{Config, Prevention, PreventionMode};
 use vipward_core::{Degradation, Input, NodeId, Permille, Vitals};
 use vipward_sys::clock;
@@ -103,7 +103,7 @@ pub struct SignalStatus {
     /// The time of the latest sample, on the same clock as the times in [`Reading`].
     pub at: Duration,
     /// Each signal with its rule and current reading.
-    pub signals: Vec<(Signal, Rule, Reading)>,
+    pub signals: Vec<(Signal, SignalRule, Reading)>,
 }
 
 /// A signal was raised or cleared.
@@ -217,7 +217,7 @@ impl HostMonitor<'_> {
         self.inputs.send(Input::Vitals(Some(vitals))).await
     }
 
-    fn record(&self, sample: Sample, anew: bool) -> JoinHandle<()> {
+    fn record(&self, sample: SignalSample, anew: bool) -> JoinHandle<()> {
         let directory = self.settings.state_directory.join(RECORDING_DIRECTORY);
         spawn_blocking(move || {
             if let Err(error) = recording::write(&directory, jiff::Timestamp::now(), &sample, anew)
@@ -230,7 +230,7 @@ impl HostMonitor<'_> {
 }
 
 /// The same in the core's words.
-fn vitals(acts: bool, at: Duration, signals: &[(Signal, Rule, Reading)]) -> Vitals {
+fn vitals(acts: bool, at: Duration, signals: &[(Signal, SignalRule, Reading)]) -> Vitals {
     let mut vitals = Vitals { acts, ..Vitals::default() };
     for (signal, rule, reading) in signals {
         let raised = reading.raised_at.is_some();

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use vipward_config::prevention::{Sample, Signal};
+use vipward_config::prevention::{Signal, SignalSample};
 
 /// How many days are kept in addition to today.
 const MAX_PAST_DAYS: usize = 7;
@@ -17,7 +17,7 @@ const MAX_FILE_BYTES: u64 = 2 << 20;
 const TIME_COLUMN: &str = "at";
 
 /// A sample and the time at which it was taken.
-pub type RecordedSample = (Timestamp, Sample);
+pub type RecordedSample = (Timestamp, SignalSample);
 
 /// Why a recording cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ pub enum RecordingError {
 pub(super) fn write(
     directory: &Path,
     at: Timestamp,
-    sample: &Sample,
+    sample: &SignalSample,
     anew: bool,
 ) -> io::Result<()> {
     let day = at.to_string();
@@ -72,7 +72,7 @@ fn header() -> String {
     format!("{TIME_COLUMN},{}\n", names.join(","))
 }
 
-fn line(at: Timestamp, sample: &Sample) -> String {
+fn line(at: Timestamp, sample: &SignalSample) -> String {
     let mut text = format!("{at:.0}");
     for signal in Signal::ALL {
         text.push(',');
@@ -158,7 +158,7 @@ fn parse(text: &str) -> Result<(Vec<RecordedSample>, Vec<MalformedLine>), Malfor
         let mut fields = line.split(',').map(str::trim);
         let first = fields.next();
         if first == Some(TIME_COLUMN) {
-            columns = Some(fields.map(Signal::named).collect());
+            columns = Some(fields.map(Signal::from_name).collect());
             continue;
         }
         let columns = columns.as_ref().ok_or((
@@ -171,7 +171,7 @@ fn parse(text: &str) -> Result<(Vec<RecordedSample>, Vec<MalformedLine>), Malfor
             .collect();
         match (at, values) {
             (Some(at), Some(values)) if values.len() == columns.len() => {
-                let mut sample = Sample::default();
+                let mut sample = SignalSample::default();
                 for (column, value) in columns.iter().zip(values) {
                     if let Some(signal) = column {
                         sample.set(*signal, value);
@@ -198,7 +198,7 @@ fn parse(text: &str) -> Result<(Vec<RecordedSample>, Vec<MalformedLine>), Malfor
 #[cfg(test)]
 mod tests {
     use vipward_core::DegradationSignal;
-    use vipward_test_support::fuzz::vary;
+    use vipward_test_support::fuzz::fuzz_parser;
 
     use super::*;
 
@@ -208,8 +208,8 @@ mod tests {
         text.parse().unwrap()
     }
 
-    fn sample(memory: f64) -> Sample {
-        let mut sample = Sample::default();
+    fn sample(memory: f64) -> SignalSample {
+        let mut sample = SignalSample::default();
         sample.set(MEMORY, Some(memory));
         sample
     }
@@ -258,7 +258,7 @@ mod tests {
             all,
             [
                 (at("2026-12-18T21:30:00Z"), sample(0.5)),
-                (at("2026-12-18T21:30:10Z"), Sample::default())
+                (at("2026-12-18T21:30:10Z"), SignalSample::default())
             ]
         );
         assert_eq!((parse("").unwrap_err().0, parse("memory\n").unwrap_err().0), (1, 1));
@@ -271,6 +271,6 @@ mod tests {
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_recording() {
         let text = header() + &line(at("2026-12-18T21:30:00Z"), &sample(0.5));
-        vary(&[text], |text| drop(parse(&String::from_utf8_lossy(text))));
+        fuzz_parser(&[text], |text| drop(parse(&String::from_utf8_lossy(text))));
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use vipward_config::prevention::Rules;
 use vipward_config::prevention::Signal;
+use vipward_config::prevention::SignalRules;
 use vipward_core::{DegradationSignal, Permille};
 
 use super::evaluator::SignalEvaluator;
@@ -47,7 +47,7 @@ pub enum ReplayOutcome {
 /// help.
 #[must_use]
 pub fn replay(
-    rules: &Rules,
+    rules: &SignalRules,
     own: &[RecordedSample],
     peer: Option<&[RecordedSample]>,
 ) -> Vec<ReplayEvent> {

@@ -68,7 +68,7 @@ impl Machine {
     }
 
     /// Its sample at that second; `serves`: whether the traffic comes here; `leak`: of all memory in an hour.
-    fn sample(&mut self, at: u64, serves: bool, leak: Option<(u64, f64)>) -> Sample {
+    fn sample(&mut self, at: u64, serves: bool, leak: Option<(u64, f64)>) -> SignalSample {
         let dice = &mut self.dice;
         let day = 0.5 + 0.5 * ((at % DAY) as f64 / DAY as f64 * std::f64::consts::TAU - 2.1).sin();
         let begins = |begins: bool, lasts: f64| begins.then_some(lasts);
@@ -97,7 +97,7 @@ impl Machine {
             + dice.around(0.01);
         // Logs grow all day, and are rotated at night.
         self.disk = if at.is_multiple_of(DAY) { 0.55 } else { self.disk + load * 0.000_01 };
-        let mut sample = Sample::default();
+        let mut sample = SignalSample::default();
         let mut set = |signal: Signal, value: f64| sample.set(signal, Some(value.clamp(0.0, 1.0)));
         set(Signal::Degradation(DegradationSignal::Memory), memory);
         let odd = dice.next() > 0.99;
@@ -118,13 +118,13 @@ impl Machine {
             Signal::Degradation(DegradationSignal::Link),
             if lossy { dice.between(0.0, 0.5) } else { 0.0 },
         );
-        set(Signal::Load(Load::Cpu), load * 0.5 + extra(backup, 0.2));
-        set(Signal::Load(Load::Connections), load * 0.7);
+        set(Signal::Load(LoadSignal::Cpu), load * 0.5 + extra(backup, 0.2));
+        set(Signal::Load(LoadSignal::Connections), load * 0.7);
         sample
     }
 }
 
-fn moves(watch: &mut SignalEvaluator, at: u64, sample: &Sample) -> Option<Signal> {
+fn moves(watch: &mut SignalEvaluator, at: u64, sample: &SignalSample) -> Option<Signal> {
     let changes = watch.update(Duration::from_secs(at), sample);
     let raised = changes
         .into_iter()
@@ -137,7 +137,7 @@ fn a_year_of_noise_at_two_nodes_moves_nothing() {
     for week in 0..52 {
         for serves in [true, false] {
             let mut machine = Machine::new(week * 2 + u64::from(serves));
-            let mut watch = SignalEvaluator::new(Rules::default());
+            let mut watch = SignalEvaluator::new(SignalRules::default());
             for at in (0..7 * DAY).step_by(STEP as usize) {
                 let raised = moves(&mut watch, at, &machine.sample(at, serves, None));
                 assert_eq!(
@@ -157,7 +157,7 @@ fn a_leak_is_seen_a_minute_before_it_is_full_at_the_latest() {
     for (seed, leak) in (100..).zip([3.0, 1.0, 0.6, 0.3].repeat(5)) {
         let begins = 11 * HOUR + seed % 7 * 1_000;
         let mut machine = Machine::new(seed);
-        let mut watch = SignalEvaluator::new(Rules::default());
+        let mut watch = SignalEvaluator::new(SignalRules::default());
         let (mut seen, mut full) = (None, None);
         for at in (0..3 * DAY).step_by(STEP as usize) {
             let sample = machine.sample(at, true, Some((begins, leak)));
@@ -184,7 +184,7 @@ fn update(
 ) -> Vec<(u64, bool)> {
     let mut changes = Vec::new();
     for (at, value) in (from..).step_by(STEP as usize).zip(values) {
-        let mut sample = Sample::default();
+        let mut sample = SignalSample::default();
         sample.set(signal, Some(value));
         let changed = watch.update(Duration::from_secs(at), &sample);
         changes.extend(changed.into_iter().map(|(_, raised)| (at, raised)));
@@ -195,13 +195,13 @@ fn update(
 #[test]
 fn a_level_counts_after_its_time_and_ends_well_below() {
     let stall = Signal::Degradation(DegradationSignal::DiskStall);
-    let mut watch = SignalEvaluator::new(Rules::default());
+    let mut watch = SignalEvaluator::new(SignalRules::default());
     let high = std::iter::repeat_n(0.9, 30);
     // A little below the limit it stays raised, at half of it it is over.
     let values = high.chain(std::iter::repeat_n(0.5, 30)).chain(std::iter::repeat_n(0.3, 30));
     assert_eq!(update(&mut watch, stall, 0, values), [(120, true), (630, false)]);
     // After a gap nothing of before counts.
-    let mut watch = SignalEvaluator::new(Rules::default());
+    let mut watch = SignalEvaluator::new(SignalRules::default());
     update(&mut watch, stall, 0, std::iter::repeat_n(0.9, 11));
     assert_eq!(update(&mut watch, stall, 300, std::iter::repeat_n(0.9, 12)), []);
     assert_eq!(update(&mut watch, stall, 420, [0.9]), [(420, true)]);
@@ -209,14 +209,14 @@ fn a_level_counts_after_its_time_and_ends_well_below() {
 
 #[test]
 fn errors_of_a_disk_count_at_once_and_drops_when_they_go_on() {
-    let mut watch = SignalEvaluator::new(Rules::default());
+    let mut watch = SignalEvaluator::new(SignalRules::default());
     let errors = Signal::Degradation(DegradationSignal::DiskErrors);
     let hour = std::iter::once(2.0).chain(std::iter::repeat_n(0.0, 400));
     assert_eq!(update(&mut watch, errors, 0, hour), [(0, true), (3_600, false)]);
-    let drops = Signal::Load(Load::EnaDrops);
+    let drops = Signal::Load(LoadSignal::EnaDrops);
     // Once a minute: for two minutes it is nothing.
     let minutes = |count: usize| [5.0, 0.0, 0.0, 0.0, 0.0, 0.0].repeat(count);
-    let mut watch = SignalEvaluator::new(Rules::default());
+    let mut watch = SignalEvaluator::new(SignalRules::default());
     assert_eq!(update(&mut watch, drops, 0, minutes(2).into_iter().chain([0.0; 90])), []);
     let raised = update(&mut watch, drops, 2_000, minutes(5));
     assert_eq!(raised.iter().map(|(_, raised)| *raised).collect::<Vec<_>>(), [true]);
@@ -225,10 +225,10 @@ fn errors_of_a_disk_count_at_once_and_drops_when_they_go_on() {
 #[test]
 fn a_step_is_no_trend() {
     let memory = Signal::Degradation(DegradationSignal::Memory);
-    let mut watch = SignalEvaluator::new(Rules::default());
+    let mut watch = SignalEvaluator::new(SignalRules::default());
     let step = std::iter::repeat_n(0.60, 300).chain(std::iter::repeat_n(0.86, 400));
     assert_eq!(update(&mut watch, memory, 0, step), []);
-    let mut watch = SignalEvaluator::new(Rules::default());
+    let mut watch = SignalEvaluator::new(SignalRules::default());
     let leak = (0..400).map(|step| 0.5 + f64::from(step) * 0.001);
     let (at, _) = update(&mut watch, memory, 0, leak)[0];
     let reading = watch.reading(memory);
@@ -237,15 +237,15 @@ fn a_step_is_no_trend() {
     assert!(what.ends_with("at 0.6 % a minute") && what.contains("used, full in "), "{what}");
 }
 
-fn adjusted(signal: Signal, change: Adjustment) -> Result<Rules, &'static str> {
-    let mut rules = Rules::default();
-    rules.adjust(signal, &change).map(|()| rules)
+fn adjusted(signal: Signal, change: RuleOverride) -> Result<SignalRules, String> {
+    let mut rules = SignalRules::default();
+    rules.adjust(signal, &change).map(|()| rules).map_err(|error| error.to_string())
 }
 
 #[test]
 fn what_an_operator_says_holds_and_load_moves_nothing() {
     let steal = Signal::Degradation(DegradationSignal::Steal);
-    let change = Adjustment {
+    let change = RuleOverride {
         level: Some(0.3),
         hold: Some(Duration::from_secs(60)),
         moves: Some(false),
@@ -265,23 +265,25 @@ fn what_an_operator_says_holds_and_load_moves_nothing() {
         (declining.moves, &*declining.what, declining.value),
         (false, "steal 31 % for 2 min", Permille(310))
     );
-    let off = adjusted(steal, Adjustment { off: true, ..Adjustment::default() }).unwrap();
+    let off = adjusted(steal, RuleOverride { off: true, ..RuleOverride::default() }).unwrap();
     assert_eq!(update(&mut SignalEvaluator::new(off), steal, 0, [0.9; 200]), []);
-    let cpu = Signal::Load(Load::Cpu);
+    let cpu = Signal::Load(LoadSignal::Cpu);
     assert!(
-        adjusted(cpu, Adjustment { moves: Some(true), ..Adjustment::default() })
+        adjusted(cpu, RuleOverride { moves: Some(true), ..RuleOverride::default() })
             .unwrap_err()
             .contains("follows the addresses")
     );
-    let listen = Signal::Load(Load::Listen);
-    assert!(adjusted(listen, Adjustment { level: Some(0.5), ..Adjustment::default() }).is_err());
+    let listen = Signal::Load(LoadSignal::Listen);
+    assert!(
+        adjusted(listen, RuleOverride { level: Some(0.5), ..RuleOverride::default() }).is_err()
+    );
 }
 
 fn recorded(signal: Signal, values: impl IntoIterator<Item = f64>) -> Vec<RecordedSample> {
     let begin: jiff::Timestamp = "2026-12-18T00:00:00Z".parse().unwrap();
     let at = |index: i64| begin + jiff::SignedDuration::from_secs(index * 10);
     let sample = |value| {
-        let mut sample = Sample::default();
+        let mut sample = SignalSample::default();
         sample.set(signal, Some(value));
         sample
     };
@@ -295,7 +297,10 @@ fn a_replay_tells_what_would_have_followed() {
     let day = [vec![0.9; 90], vec![0.0; 360]].concat().repeat(3);
     let own = recorded(stall, day.clone());
     let outcome = |peer: Option<&[RecordedSample]>| {
-        replay(&Rules::default(), &own, peer).into_iter().map(|it| it.outcome).collect::<Vec<_>>()
+        replay(&SignalRules::default(), &own, peer)
+            .into_iter()
+            .map(|it| it.outcome)
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         outcome(None),
@@ -310,9 +315,9 @@ fn a_replay_tells_what_would_have_followed() {
     assert_eq!(outcome(Some(&well)), [moves, moves, ReplayOutcome::RateLimited]);
     assert_eq!(outcome(Some(&same)), [ReplayOutcome::PeerNotHealthier(Some(Permille(900))); 3]);
     let higher =
-        adjusted(stall, Adjustment { level: Some(0.95), ..Adjustment::default() }).unwrap();
+        adjusted(stall, RuleOverride { level: Some(0.95), ..RuleOverride::default() }).unwrap();
     assert_eq!(replay(&higher, &own, None), []);
-    let found = replay(&Rules::default(), &own, None);
+    let found = replay(&SignalRules::default(), &own, None);
     assert_eq!(
         (found[0].at.to_string(), &*found[0].description),
         ("2026-12-18T00:02:00Z".into(), "disk-stall 90 % for 2 min")

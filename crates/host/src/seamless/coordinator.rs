@@ -474,7 +474,7 @@ impl<A: DrainContext> DrainCoordinator<A> {
                 let _ = self.datapath.change(RuleChange::Off, here).await; // Else it runs out.
             }
             DrainState::There { .. } | DrainState::Moving { .. } => {
-                let shuts_down = vipward_sys::systemd::shuts_down().await;
+                let shuts_down = vipward_sys::systemd::is_shutting_down().await;
                 let until = clock::now()
                     + if shuts_down { SYSTEM_SHUTDOWN_TIMEOUT } else { DAEMON_STOP_TIMEOUT };
                 loop {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
-use vipward_sys::netlink::{GatewayRoute, MarkedTable, Netlink, TunnelOptions, Way};
-use vipward_sys::process::{self, End, Heard, Leftovers, Limits};
+use vipward_sys::netlink::{GatewayRoute, MarkedTable, Netlink, TunnelEndpoints, TunnelOptions};
+use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
 use super::DrainEndpoint;
 use super::coordinator::DrainSetup;
@@ -46,25 +46,27 @@ pub(super) struct Datapath {
 impl Datapath {
     async fn run(&self, words: &[&str]) -> Result<String, String> {
         let command: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        let limits = Limits {
-            run: COMMAND_TIMEOUT,
-            grace: Duration::from_millis(100),
-            most: 4 << 20,
-            leftovers: Leftovers::Killed,
-            heard: Heard::All,
+        let limits = ProcessLimits {
+            timeout: COMMAND_TIMEOUT,
+            grace_period: Duration::from_millis(100),
+            max_output_bytes: 4 << 20,
+            orphans: OrphanPolicy::Kill,
+            capture: CaptureMode::Combined,
         };
         let (end, output) =
             process::run(&command, &[], MAX_OUTPUT_BYTES, limits, &self.ending).await;
         let output = output.text();
         let name = words.first().unwrap_or(&"");
         match end {
-            End::Exited(status) if status.success() => Ok(output),
-            End::Exited(_) => {
+            ProcessOutcome::Exited(status) if status.success() => Ok(output),
+            ProcessOutcome::Exited(_) => {
                 Err(format!("{name} failed: {}", output.lines().next().unwrap_or("?")))
             }
-            End::Ended(why) => Err(format!("{name}: {why}")),
-            End::Full => Err(format!("{name} says too much")),
-            End::NotStarted(error) => Err(format!("{name} cannot be run: {error}; install it")),
+            ProcessOutcome::Terminated(why) => Err(format!("{name}: {why}")),
+            ProcessOutcome::OutputLimitExceeded => Err(format!("{name} says too much")),
+            ProcessOutcome::NotStarted(error) => {
+                Err(format!("{name} cannot be run: {error}; install it"))
+            }
         }
     }
 
@@ -97,12 +99,16 @@ impl Datapath {
     }
 
     async fn ensure_tunnel(&self, uplink: &Uplink, peer: DrainEndpoint) -> std::io::Result<()> {
-        let way = Way { from: uplink.at.tunnel.into(), to: peer.tunnel.into(), port: TUNNEL_ID };
+        let way = TunnelEndpoints {
+            from: uplink.at.tunnel.into(),
+            to: peer.tunnel.into(),
+            port: TUNNEL_ID,
+        };
         let netlink = Netlink::open()?;
         if netlink
             .tunnel(TUNNEL_NAME, TUNNEL_ID.into())
             .await?
-            .is_some_and(|tunnel| tunnel.way == Some(way))
+            .is_some_and(|tunnel| tunnel.endpoints == Some(way))
         {
             return Ok(());
         }
@@ -115,12 +121,12 @@ impl Datapath {
             mac: mac(uplink.at.tunnel),
             mtu: uplink.mtu.saturating_sub(TUNNEL_OVERHEAD).max(MIN_MTU),
         };
-        let link = netlink.make_tunnel(TUNNEL_NAME, TUNNEL_ID.into(), way, Some(options)).await?;
+        let link = netlink.create_tunnel(TUNNEL_NAME, TUNNEL_ID.into(), way, Some(options)).await?;
         for ip in [peer.tunnel, peer.service] {
             netlink.set_neighbour(link, ip, mac(peer.tunnel)).await?;
         }
         netlink.add_marked_table(TABLE, link, peer.tunnel).await?;
-        netlink.check_marked_sources(link).await
+        netlink.enable_src_valid_mark(link).await
     }
 
     async fn remove_tunnel(&self, netlink: &Netlink) -> std::io::Result<()> {

@@ -37,7 +37,7 @@ pub struct Settings {
     /// The name of `peer`.
     pub peer_name: String,
     /// The group's ports and drain time.
-    pub section: vipward_config::Seamless,
+    pub section: vipward_config::ConnectionDraining,
     /// The secondary private address that the Elastic IP is associated with on this node; `None` for the primary
     /// address.
     pub bound_to: Option<Ipv4Addr>,

@@ -305,10 +305,12 @@ async fn what_another_version_wrote_beside_is_kept() {
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_states() {
     let samples = ["lb-a", "lb-b", "witness"].map(|node| {
-        vipward_test_support::compat_fixtures::earlier(&format!("state/{node}/state.json"))
+        vipward_test_support::compat_fixtures::read_compat_fixture(&format!(
+            "state/{node}/state.json"
+        ))
     });
     let (groups, nodes) = (["web".to_owned()], ["lb-a", "lb-b", "witness"].map(str::to_owned));
-    vipward_test_support::fuzz::vary(&samples, |bytes| {
+    vipward_test_support::fuzz::fuzz_parser(&samples, |bytes| {
         let _ = StateFile::shows_maintenance(bytes);
         if let Ok(file) = StateFile::parse(bytes) {
             let durable = file.durable(&groups, &nodes);
@@ -321,7 +323,7 @@ fn fuzz_states() {
 #[test]
 fn a_file_with_absurd_numbers_is_no_state() {
     let dir = tempfile::tempdir().unwrap();
-    let text = vipward_test_support::compat_fixtures::earlier("state/lb-a/state.json");
+    let text = vipward_test_support::compat_fixtures::read_compat_fixture("state/lb-a/state.json");
     let mut file: serde_json::Value = serde_json::from_str(&text).unwrap();
     for path in ["/ceiling", "/groups/web/elected", "/reference/term", "/reference/count"] {
         let before = std::mem::replace(file.pointer_mut(path).unwrap(), Term::END.0.into());

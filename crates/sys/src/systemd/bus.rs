@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::net::UnixStream;
 use zbus::connection::Builder;
-use zbus::{Connection, OwnedVariant};
+use zbus::{Connection, DBusError as _, OwnedVariant};
 
 /// The default socket of the system bus (D-Bus specification, "System message bus").
 const SYSTEM_BUS: &str = "/run/dbus/system_bus_socket";
@@ -47,6 +47,9 @@ impl From<zbus::Error> for BusError {
     fn from(error: zbus::Error) -> Self {
         if let zbus::Error::MethodError(name, message, _) = error {
             Self::Refused { name: name.to_string(), message: message.unwrap_or_default() }
+        } else if let zbus::Error::FDO(error) = error {
+            let message = error.description().unwrap_or_default().to_owned();
+            Self::Refused { name: error.name().to_string(), message }
         } else {
             Self::Connection(Box::new(error))
         }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use vipward_manifest::Manifest;
-use vipward_test_support::compat_fixtures::{earlier, lost};
+use vipward_test_support::compat_fixtures::{first_incompatibility, read_compat_fixture};
 
 use super::arbitrary::names;
 use super::*;
@@ -51,11 +51,15 @@ fn again(line: &Value) -> (&Value, Vec<u8>) {
 
 #[test]
 fn every_message_of_version_1_0_is_read_and_said_again() {
-    let lines = earlier("wire.jsonl");
+    let lines = read_compat_fixture("wire.jsonl");
     for line in lines.lines() {
         let line = serde_json::from_str(line).unwrap();
         let (sent, written) = again(&line);
-        assert_eq!(lost(sent, &serde_json::from_slice(&written).unwrap()), None, "{line}");
+        assert_eq!(
+            first_incompatibility(sent, &serde_json::from_slice(&written).unwrap()),
+            None,
+            "{line}"
+        );
     }
     assert_eq!(lines.lines().count(), 75);
 }

@@ -1,15 +1,15 @@
 //! Fuzz tests: any input from a peer is either decoded or rejected. Run by `tests/fuzz`.
 
 use serde_json::Value;
-use vipward_test_support::compat_fixtures::earlier;
-use vipward_test_support::fuzz::vary;
+use vipward_test_support::compat_fixtures::read_compat_fixture;
+use vipward_test_support::fuzz::fuzz_parser;
 
 use super::arbitrary::names;
 use super::*;
 
 /// The version 1.0 message bodies stored under `key`.
 fn sample_bodies(key: &str) -> Vec<String> {
-    let lines = earlier("wire.jsonl");
+    let lines = read_compat_fixture("wire.jsonl");
     let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let bodies = lines.filter_map(|line| {
         let value = line.get(key)?;
@@ -27,7 +27,7 @@ fn fuzz_requests() {
     let mut samples = sample_bodies("request");
     let list = String::from_utf8(join(&samples[samples.len() - 2..])).unwrap();
     samples.push(list);
-    vary(&samples, |body| {
+    fuzz_parser(&samples, |body| {
         for kind in RequestKind::ALL {
             let _ = decode_request(kind, NodeId(1), body, &names);
         }
@@ -39,7 +39,7 @@ fn fuzz_requests() {
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_answers() {
     let names = names();
-    vary(&sample_bodies("answer"), |body| {
+    fuzz_parser(&sample_bodies("answer"), |body| {
         for kind in RequestKind::ALL {
             let _ = decode_answer(kind, body, &names);
         }
@@ -51,7 +51,7 @@ fn fuzz_answers() {
 #[ignore = "tests/fuzz runs it"]
 fn fuzz_manifests() {
     let samples = ["page", "chunk", "refused"].map(sample_bodies).concat();
-    vary(&samples, |body| {
+    fuzz_parser(&samples, |body| {
         let _ = (Page::decode(body), Chunk::decode(body), QueryRefusal::read(409, body));
     });
 }
@@ -61,7 +61,7 @@ fn fuzz_manifests() {
 fn fuzz_questions() {
     let samples: Vec<String> =
         sample_bodies("asked").iter().map(|it| it.trim_matches('"').into()).collect();
-    vary(&samples, |target| {
+    fuzz_parser(&samples, |target| {
         let target = String::from_utf8_lossy(target);
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let _ = PeerQuery::read(path, Some(query));

@@ -6,7 +6,9 @@ use vipward_core::{
     OnIsolation, OwnershipName, Reference, ReferenceVersion, Risk, RoleName, ServiceHealth, Term,
     Timing,
 };
-use vipward_test_support::compat_fixtures::{earlier, keys_of, lost, on_the_page};
+use vipward_test_support::compat_fixtures::{
+    assert_documented_table, first_incompatibility, json_key_table, read_compat_fixture,
+};
 
 use super::*;
 use crate::api::{ExplainDocument, SignalsDocument, TuningDocument};
@@ -231,25 +233,25 @@ fn ready_means_that_it_could_take_over() {
 
 #[test]
 fn the_page_of_interfaces_has_every_key() {
-    on_the_page("status", &keys_of::<StatusDocument>());
-    on_the_page("explanation", &keys_of::<ExplainDocument>());
-    on_the_page("moves", &keys_of::<FailoverSummary>());
-    on_the_page("signals", &keys_of::<SignalsDocument>());
-    on_the_page("tuning", &keys_of::<TuningDocument>());
+    assert_documented_table("status", &json_key_table::<StatusDocument>());
+    assert_documented_table("explanation", &json_key_table::<ExplainDocument>());
+    assert_documented_table("moves", &json_key_table::<FailoverSummary>());
+    assert_documented_table("signals", &json_key_table::<SignalsDocument>());
+    assert_documented_table("tuning", &json_key_table::<TuningDocument>());
 }
 
 /// A command reads the status of the daemon beside it, which may still be the former version.
 #[test]
 fn what_an_earlier_version_told_is_read_and_told_again() {
-    let told = earlier("status.jsonl");
+    let told = read_compat_fixture("status.jsonl");
     for line in told.lines() {
         let read: StatusDocument = serde_json::from_str(line).unwrap();
         let old = serde_json::from_str(line).unwrap();
-        assert_eq!(lost(&old, &serde_json::to_value(&read).unwrap()), None);
+        assert_eq!(first_incompatibility(&old, &serde_json::to_value(&read).unwrap()), None);
     }
     assert_eq!(told.lines().count(), 4);
-    let told = earlier("diff.json");
+    let told = read_compat_fixture("diff.json");
     let read: vipward_manifest::DiffDocument = serde_json::from_str(&told).unwrap();
     let old = serde_json::from_str(&told).unwrap();
-    assert_eq!(lost(&old, &serde_json::to_value(&read).unwrap()), None);
+    assert_eq!(first_incompatibility(&old, &serde_json::to_value(&read).unwrap()), None);
 }

@@ -25,7 +25,7 @@ use vipward_core::{
     ArbiterCall, ArbiterOperation, ArbiterOutcome, ArbiterRecord, ArbiterVote, BootId, CallId,
     GroupId, RecordVersion, Term, Timestamp,
 };
-use vipward_sim_cloud::{Options, SimulatedCloud};
+use vipward_sim_cloud::{SimulatedCloud, SimulatedCloudOptions};
 
 use super::*;
 
@@ -50,7 +50,7 @@ impl TestStore {
 
     async fn simulated() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let cloud = SimulatedCloud::start(listener, Options::default()).unwrap();
+        let cloud = SimulatedCloud::start(listener, SimulatedCloudOptions::default()).unwrap();
         let address = cloud.address();
         Self::new(StoreLocation::S3 { bucket: "records".into() }, address, Some(cloud))
     }

@@ -7,7 +7,7 @@ use aws_smithy_runtime_api::client::runtime_plugin::RuntimePlugin;
 use aws_smithy_runtime_api::client::ser_de::{DeserializeResponse, SharedResponseDeserializer};
 use aws_smithy_runtime_api::http::{Response, StatusCode};
 use aws_smithy_types::body::SdkBody;
-use vipward_test_support::fuzz::vary;
+use vipward_test_support::fuzz::fuzz_parser;
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn fuzz_answers() {
     let operation = DescribeAddresses::new().config().unwrap();
     let reader = operation.load::<SharedResponseDeserializer>().unwrap();
     let both = [AddressId(0), AddressId(1)];
-    vary(&samples, |text| {
+    fuzz_parser(&samples, |text| {
         for status in [200, 400, 503] {
             let body = SdkBody::from(text.to_vec());
             let response = Response::new(StatusCode::try_from(status).unwrap(), body);

@@ -22,7 +22,9 @@ use vipward_core::{
     AddressId, AddressKind, Association, AssociationId, CallId, CallOutcome, CallReply, CloudCall,
     GroupId, Holder, Input, NodeId, Observation, Operation, Term, Timestamp,
 };
-use vipward_sim_cloud::{AllocationSpec, InterfaceSpec, Options, Resources, SimulatedCloud};
+use vipward_sim_cloud::{
+    AllocationSpec, InterfaceSpec, Resources, SimulatedCloud, SimulatedCloudOptions,
+};
 
 use super::*;
 
@@ -345,7 +347,11 @@ async fn simulated() -> SimulatedCloud {
         ..Resources::default()
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    SimulatedCloud::start(listener, Options { resources, ..Options::default() }).unwrap()
+    SimulatedCloud::start(
+        listener,
+        SimulatedCloudOptions { resources, ..SimulatedCloudOptions::default() },
+    )
+    .unwrap()
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use rustix::net::{
 use tables::DropTableMode;
 use vipward_core::{GroupId, Permit, Timestamp};
 use vipward_sys::clock;
-use vipward_sys::netlink::{is, is_refusal};
+use vipward_sys::netlink::{is_errno, is_permission_denied};
 
 /// How long before the lease a permit expires, and the minimum length of a permit. The kernel counts in ticks of up to
 /// 10 ms, and a timeout below one tick would never expire.
@@ -86,7 +86,7 @@ impl Permits {
             return Ok(permits);
         }
         permits.socket = Some(permits.make().map_err(|error| {
-            if is_refusal(&error) {
+            if is_permission_denied(&error) {
                 PermitError::NotPermitted
             } else {
                 PermitError::Unsupported(error)
@@ -107,7 +107,7 @@ impl Permits {
         // Behind what is served already: no packet is lost where another program served until now.
         match done.and_then(|served| self.ensure_drop_table().map(|()| served)) {
             Ok(served) => served,
-            Err(error) if is(&error, Errno::NOENT) => false, // It had ended by itself.
+            Err(error) if is_errno(&error, Errno::NOENT) => false, // It had ended by itself.
             Err(error) => {
                 tracing::error!(%error, "the kernel takes no permits: nobody is answered for announced addresses");
                 self.socket = None; // With it go the tables, and every permit in them.
@@ -166,7 +166,8 @@ impl Permits {
             Some(DropTableMode::Owned) => return Ok(()),
             Some(DropTableMode::Open) => {}
             None => match socket.change(&tables::drop_table(&all, DropTableMode::Owned)) {
-                Err(error) if is(&error, Errno::OPNOTSUPP) || is(&error, Errno::INVAL) => {}
+                Err(error)
+                    if is_errno(&error, Errno::OPNOTSUPP) || is_errno(&error, Errno::INVAL) => {}
                 Err(error) => return Err(error),
                 Ok(()) => {
                     socket.wall = Some(DropTableMode::Owned);

@@ -64,7 +64,7 @@ isolated_test! {
 
 isolated_test! {
     async fn the_other_addresses_of_a_subnet_do_not_go_with_it() {
-        pair("eth0", "peer");
+        veth_pair("eth0", "peer");
         std::fs::write("/proc/sys/net/ipv4/conf/all/promote_secondaries", "0").unwrap();
         std::fs::write("/proc/sys/net/ipv4/conf/eth0/promote_secondaries", "0").unwrap();
         ip("addr add 10.0.1.50/24 dev eth0");
@@ -126,7 +126,7 @@ isolated_test! {
             }
         };
         reported(Some("there is no interface")).await;
-        vipward_test_support::namespace::pair("eth7", "peer7");
+        vipward_test_support::namespace::veth_pair("eth7", "peer7");
         reported(None).await;
         ip("link set peer7 down");
         reported(Some("eth7 is down or has no carrier")).await;

@@ -7,7 +7,7 @@ use std::net::UdpSocket;
 
 use bench::*;
 use vipward_core::Presence::{Absent, Present};
-use vipward_test_support::namespace::{ip, isolated, pair};
+use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
 use super::*;
 
@@ -27,7 +27,7 @@ use isolated_test;
 
 /// A machine with one interface, eth0, and a neighbour at its other end.
 fn machine() {
-    pair("eth0", "peer");
+    veth_pair("eth0", "peer");
     ip("link set eth0 address 02:00:00:00:00:0a");
     ip("addr add 10.0.1.10/24 dev eth0");
 }
@@ -177,7 +177,7 @@ isolated_test! {
 isolated_test! {
     async fn the_interface_is_that_with_the_mac_once_it_is_known() {
         machine();
-        pair("eth1", "peer1");
+        veth_pair("eth1", "peer1");
         let mut bench = Bench::start(vec![ordered(None)]);
         bench.told_is(Absent).await;
         bench.want(Present);
@@ -231,7 +231,7 @@ isolated_test! {
         assert!(bench.told_failed().await.contains("there is no interface \"eth0\""));
         for _ in 0..8 {
             // More often than something may remove it: this is no fight.
-            pair("eth0", "peer");
+            veth_pair("eth0", "peer");
             bench.told_is(Present).await;
             ip("link del eth0");
             bench.told_is(Absent).await;

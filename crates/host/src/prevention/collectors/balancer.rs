@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use vipward_config::prevention::{Load, Signal, StatusPage};
+use vipward_config::prevention::{LoadSignal, Signal, StatusPage};
 use vipward_sys::http;
 
 use super::{LatestValues, SAMPLE_INTERVAL, share};
@@ -45,8 +45,8 @@ pub(super) async fn watch(page: StatusPage, max_connections: Option<u32>, latest
         let max_connections =
             stats.and_then(|stats| stats.max_connections).or(max_connections.map(u64::from));
         let connections = stats.and_then(|stats| share(stats.connections, max_connections?));
-        latest.note(Signal::Load(Load::Connections), connections);
-        latest.note(Signal::Load(Load::BalancerBusy), stats.and_then(|stats| stats.busy));
+        latest.note(Signal::Load(LoadSignal::Connections), connections);
+        latest.note(Signal::Load(LoadSignal::BalancerBusy), stats.and_then(|stats| stats.busy));
     }
 }
 
@@ -62,7 +62,7 @@ pub async fn try_status_page(page: &StatusPage) -> Result<(), BalancerError> {
 async fn read(page: &StatusPage) -> Result<BalancerStats, BalancerError> {
     let read = async {
         match page {
-            StatusPage::Nginx(target) => http::text_of(target, MAX_RESPONSE_BYTES).await,
+            StatusPage::Nginx(target) => http::get_text(target, MAX_RESPONSE_BYTES).await,
             StatusPage::Haproxy(path) => {
                 let mut stream = UnixStream::connect(path).await?;
                 stream.write_all(b"show info\n").await?;
@@ -103,7 +103,7 @@ fn of_haproxy(text: &str) -> Option<BalancerStats> {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::fuzz::vary;
+    use vipward_test_support::fuzz::fuzz_parser;
 
     use super::*;
 
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_balancer() {
-        vary(&[NGINX, HAPROXY], |text| {
+        fuzz_parser(&[NGINX, HAPROXY], |text| {
             let text = String::from_utf8_lossy(text);
             let _ = (of_nginx(&text), of_haproxy(&text));
         });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use below_ethtool::{Ethtool, EthtoolReader};
-use vipward_config::prevention::{Load, Signal};
+use vipward_config::prevention::{LoadSignal, Signal};
 
 use super::{CounterDelta, Measurements, count, share};
 
@@ -47,8 +47,8 @@ impl EnaCollector {
             share(self.most_available - available, self.most_available)
         });
         vec![
-            (Signal::Load(Load::EnaDrops), dropped.map(count)),
-            (Signal::Load(Load::EnaConntrack), tracked),
+            (Signal::Load(LoadSignal::EnaDrops), dropped.map(count)),
+            (Signal::Load(LoadSignal::EnaConntrack), tracked),
         ]
     }
 }
@@ -70,8 +70,8 @@ mod tests {
         seen.judge(vec![card(5, 1_000), card(0, 1_000)]);
         let stats = seen.judge(vec![card(7, 300), card(1, 100)]);
         let expected = [
-            (Signal::Load(Load::EnaDrops), Some(3.0)),
-            (Signal::Load(Load::EnaConntrack), Some(0.8)),
+            (Signal::Load(LoadSignal::EnaDrops), Some(3.0)),
+            (Signal::Load(LoadSignal::EnaConntrack), Some(0.8)),
         ];
         assert_eq!(stats, expected);
         // Another card has no such numbers.

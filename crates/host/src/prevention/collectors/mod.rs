@@ -17,7 +17,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use vipward_config::Prevention;
 use vipward_config::prevention::StatusPage;
-use vipward_config::prevention::{Load, Sample, Signal};
+use vipward_config::prevention::{LoadSignal, Signal, SignalSample};
 use vipward_core::DegradationSignal;
 
 /// How often signals are collected.
@@ -37,8 +37,8 @@ impl LatestValues {
     }
 
     /// All of it, as one sample.
-    pub(super) fn sample(&self) -> Sample {
-        let mut sample = Sample::default();
+    pub(super) fn sample(&self) -> SignalSample {
+        let mut sample = SignalSample::default();
         let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (signal, value, _) in seen.iter().filter(|(.., at)| at.elapsed() <= MAX_VALUE_AGE) {
             sample.set(*signal, Some(*value));
@@ -82,17 +82,17 @@ pub fn is_available(signal: Signal, section: &Prevention) -> bool {
     match signal {
         Signal::Degradation(DegradationSignal::MemoryStall) => there("/proc/pressure/memory"),
         Signal::Degradation(DegradationSignal::DiskStall) => there("/proc/pressure/io"),
-        Signal::Load(Load::Cpu) => there("/proc/pressure/cpu"),
-        Signal::Load(Load::Conntrack | Load::ConntrackDrops) => {
+        Signal::Load(LoadSignal::Cpu) => there("/proc/pressure/cpu"),
+        Signal::Load(LoadSignal::Conntrack | LoadSignal::ConntrackDrops) => {
             there("/proc/sys/net/netfilter/nf_conntrack_max")
         }
-        Signal::Load(Load::EnaConntrack | Load::EnaDrops) => {
+        Signal::Load(LoadSignal::EnaConntrack | LoadSignal::EnaDrops) => {
             let seen = ena::EnaCollector::default().collect();
             seen.iter().any(|(_, value)| value.is_some())
         }
         Signal::Degradation(DegradationSignal::Backends) => !section.backends.is_empty(),
-        Signal::Load(Load::Connections) => section.balancer.is_some(),
-        Signal::Load(Load::BalancerBusy) => {
+        Signal::Load(LoadSignal::Connections) => section.balancer.is_some(),
+        Signal::Load(LoadSignal::BalancerBusy) => {
             matches!(section.balancer, Some(StatusPage::Haproxy(_)))
         }
         Signal::Degradation(
@@ -102,12 +102,12 @@ pub fn is_available(signal: Signal, section: &Prevention) -> bool {
             | DegradationSignal::Steal
             | DegradationSignal::Link,
         )
-        | Signal::Load(Load::Listen) => true,
+        | Signal::Load(LoadSignal::Listen) => true,
     }
 }
 
 /// Reads the host's own signals (`/proc`, disks and NIC) synchronously, once for each call of the returned function.
-pub fn host_sampler() -> impl FnMut() -> Sample {
+pub fn host_sampler() -> impl FnMut() -> SignalSample {
     let mut procfs = procfs::ProcCollector::default();
     let mut disks = disks::DiskCollector::new(vec!["/".into(), "/var/log".into()]);
     let (mut card, latest) = (ena::EnaCollector::default(), LatestValues::default());

@@ -7,7 +7,7 @@ use procfs_core::{
     ExplicitSystemInfo, FromBufRead as _, FromBufReadSI as _, KernelStats, Meminfo,
     parse_pressure_record,
 };
-use vipward_config::prevention::{Load, Signal};
+use vipward_config::prevention::{LoadSignal, Signal};
 use vipward_core::{DegradationSignal, Timestamp};
 use vipward_sys::clock;
 
@@ -59,11 +59,14 @@ impl ProcCollector {
             (Signal::Degradation(DegradationSignal::MemoryStall), memory),
             (Signal::Degradation(DegradationSignal::DiskStall), disks),
             (Signal::Degradation(DegradationSignal::Steal), steal),
-            (Signal::Load(Load::Cpu), processors),
-            (Signal::Load(Load::Listen), overflows.and_then(|it| self.overflows.to(it)).map(count)),
-            (Signal::Load(Load::Conntrack), tracked),
+            (Signal::Load(LoadSignal::Cpu), processors),
             (
-                Signal::Load(Load::ConntrackDrops),
+                Signal::Load(LoadSignal::Listen),
+                overflows.and_then(|it| self.overflows.to(it)).map(count),
+            ),
+            (Signal::Load(LoadSignal::Conntrack), tracked),
+            (
+                Signal::Load(LoadSignal::ConntrackDrops),
                 dropped.and_then(|it| self.dropped.to(it)).map(count),
             ),
         ]
@@ -124,7 +127,7 @@ fn untracked(stat: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use vipward_test_support::fuzz::vary;
+    use vipward_test_support::fuzz::fuzz_parser;
 
     use super::*;
 
@@ -162,10 +165,10 @@ mod tests {
         let seen = procfs.collect(root.path());
         assert_eq!(value(&seen, Signal::Degradation(DegradationSignal::Memory)), Some(0.75));
         // A counter tells something from the second look on.
-        assert_eq!(value(&seen, Signal::Load(Load::Listen)), None);
+        assert_eq!(value(&seen, Signal::Load(LoadSignal::Listen)), None);
         write("proc/net/netstat", &NETSTAT.replace("15", "18"));
         let seen = procfs.collect(root.path());
-        assert_eq!(value(&seen, Signal::Load(Load::Listen)), Some(3.0));
+        assert_eq!(value(&seen, Signal::Load(LoadSignal::Listen)), Some(3.0));
         assert_eq!(value(&seen, Signal::Degradation(DegradationSignal::Steal)), None);
     }
 
@@ -183,7 +186,7 @@ mod tests {
     #[test]
     #[ignore = "tests/fuzz runs it"]
     fn fuzz_proc() {
-        vary(&[PRESSURE, NETSTAT, CONNTRACK], |text| {
+        fuzz_parser(&[PRESSURE, NETSTAT, CONNTRACK], |text| {
             let text = String::from_utf8_lossy(text);
             let _ = stall(&text, "full");
             let _ = (listen_overflows(&text), untracked(&text));
