@@ -9,6 +9,7 @@
 
 mod instruments;
 mod log;
+mod log_targets;
 mod metrics;
 mod otlp;
 #[cfg(test)]
@@ -131,10 +132,11 @@ fn filter(level: &str, environment: Option<String>) -> Result<EnvFilter, Telemet
                     TelemetryError::Level(level.to_owned(), error.to_string())
                 })?;
             let others = ours.min(tracing::Level::WARN);
-            format!("{others},vipward={ours},vipward_core={ours}")
+            // Targets match by prefix, so this covers every `vipward_*` crate.
+            format!("{others},vipward={ours}")
         }
     };
-    EnvFilter::try_new(&directives)
+    EnvFilter::try_new(log_targets::with_current_paths(&directives))
         .map_err(|error| TelemetryError::Level(directives, error.to_string()))
 }
 
