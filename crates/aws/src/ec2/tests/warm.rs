@@ -68,7 +68,7 @@ async fn an_endpoint_that_is_away_is_not_asked_in_a_circle() {
     assert!(stub.connections() <= 4, "{}", stub.connections());
 }
 
-/// `cargo test --release -p vipward cloud::ec2::tests::warm -- --ignored --nocapture`
+/// `cargo test --lib ec2::tests::warm -- --ignored --nocapture`
 #[tokio::test]
 #[ignore = "a measurement"]
 async fn measure_a_warm_call() {
