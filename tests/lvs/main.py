@@ -15,7 +15,7 @@ import load
 import network
 import returning
 import table
-from cluster import fresh
+from cluster import TIMING, fresh
 from waiting import Unmet
 
 MODULES = ("ip_vs", "ip_vs_rr", "ip_vs_mh", "veth", "bridge", "ipip", "vxlan")
@@ -47,6 +47,7 @@ def main():
     network.run("modprobe", "-a", *MODULES)
     if words and words[0] in COMMANDS:
         return COMMANDS[words[0]](directory)
+    TIMING["misses"] = 5  # All machines share one CPU, which a booting machine can occupy for half a second.
     wanted = {title: test for title, test in TESTS.items() if not words or any(word in title for word in words)}
     if not wanted:
         sys.exit("no test is called so; there are:\n" + "\n".join(f"  {title}" for title in TESTS))
