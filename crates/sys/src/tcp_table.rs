@@ -25,14 +25,14 @@ pub struct TcpSocket {
 /// # Errors
 ///
 /// If the IPv4 table cannot be opened. The IPv6 table does not exist if IPv6 is disabled.
-pub fn sockets() -> io::Result<impl Iterator<Item = TcpSocket>> {
+pub fn sockets() -> io::Result<impl Iterator<Item = io::Result<TcpSocket>>> {
     let tables = [Some(File::open("/proc/self/net/tcp")?), File::open("/proc/self/net/tcp6").ok()];
     Ok(tables.into_iter().flatten().map(BufReader::new).flat_map(parse))
 }
 
 /// The sockets in a table of the format of `/proc/net/tcp`. Lines that cannot be parsed are skipped.
-pub fn parse(table: impl BufRead) -> impl Iterator<Item = TcpSocket> {
-    table.lines().map_while(Result::ok).filter_map(|line| parse_line(&line))
+pub fn parse(table: impl BufRead) -> impl Iterator<Item = io::Result<TcpSocket>> {
+    table.lines().filter_map(|line| line.map(|line| parse_line(&line)).transpose())
 }
 
 fn parse_line(line: &str) -> Option<TcpSocket> {

@@ -14,24 +14,28 @@ const CLOSING_STATES: [TcpState; 3] = [TcpState::FinWait1, TcpState::LastAck, Tc
 
 /// How many connections of the service there are, and at which of its ports something listens on that address alone.
 pub(super) fn look(service: Ipv4Addr, ports: &[u16]) -> io::Result<(u32, Option<u16>)> {
-    Ok(count(tcp_table::sockets()?, service, ports))
+    count(tcp_table::sockets()?, service, ports)
 }
 
 fn count(
-    sockets: impl Iterator<Item = TcpSocket>,
+    sockets: impl Iterator<Item = io::Result<TcpSocket>>,
     service: Ipv4Addr,
     ports: &[u16],
-) -> (u32, Option<u16>) {
-    let mine = sockets.filter(|it| it.local.ip() == service && ports.contains(&it.local.port()));
+) -> io::Result<(u32, Option<u16>)> {
     let (mut open, mut bound) = (0, None);
-    for line in mine {
-        if line.state == TcpState::Listen {
-            bound = Some(line.local.port());
-        } else if matches!(line.remote.ip(), IpAddr::V4(ip) if !is_local(ip)) && carries(&line) {
+    for socket in sockets {
+        let socket = socket?;
+        if socket.local.ip() != service || !ports.contains(&socket.local.port()) {
+            continue;
+        }
+        if socket.state == TcpState::Listen {
+            bound = Some(socket.local.port());
+        } else if matches!(socket.remote.ip(), IpAddr::V4(ip) if !is_local(ip)) && carries(&socket)
+        {
             open += 1;
         }
     }
-    (open, bound)
+    Ok((open, bound))
 }
 
 fn carries(socket: &TcpSocket) -> bool {
@@ -71,10 +75,18 @@ mod tests {
                 tcp_table::parse(FOUR.as_bytes()).chain(tcp_table::parse(SIX.as_bytes())),
                 service,
                 &ports
-            ),
+            )
+            .unwrap(),
             (3, None)
         );
         let bound = FOUR.replace("00000000:0050 00000000:0000", "0A01000A:0050 00000000:0000");
-        assert_eq!(count(tcp_table::parse(bound.as_bytes()), service, &ports), (2, Some(80)));
+        assert_eq!(
+            count(tcp_table::parse(bound.as_bytes()), service, &ports).unwrap(),
+            (2, Some(80))
+        );
+        assert!(
+            count(tcp_table::parse(&b"\xff"[..]), service, &ports).is_err(),
+            "a failed read is not zero"
+        );
     }
 }

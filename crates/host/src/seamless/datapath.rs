@@ -132,10 +132,14 @@ impl Datapath {
     async fn remove_tunnel(&self, netlink: &Netlink) -> std::io::Result<()> {
         // The table may not exist.
         let _ = self.run(&["nft", "delete", "table", "ip", "vipward_seamless"]).await;
-        if let Some(link) = netlink.link(TUNNEL_NAME).await? {
-            netlink.remove_tunnel(link.index).await?;
+        let mut peer = None;
+        if let Some(tunnel) = netlink.tunnel(TUNNEL_NAME, TUNNEL_ID.into()).await? {
+            netlink.remove_tunnel(tunnel.index).await?;
+            if let Some(std::net::IpAddr::V4(ip)) = tunnel.endpoints.map(|it| it.to) {
+                peer = Some(ip);
+            }
         }
-        netlink.remove_marked_table(TABLE).await
+        netlink.remove_marked_table(TABLE, peer).await
     }
 
     pub(super) fn has_tunnel(&self) -> bool {

@@ -37,6 +37,7 @@ impl Netlink {
     /// Opens a socket in the calling thread's network namespace.
     pub fn open() -> io::Result<Self> {
         let (mut connection, handle, _) = rtnetlink::new_connection()?;
+        connection.set_forward_done(true); // The last message of a dump carries its error.
         let broken = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&broken);
         let task = tokio::spawn(async move {
@@ -128,10 +129,7 @@ impl Netlink {
         for _ in 0..MAX_DUMP_ATTEMPTS {
             let read = async { Ok(self.handle.clone().request(request.clone())?.collect().await) };
             replies = self.execute(read).await?;
-            if replies
-                .iter()
-                .all(|reply: &NetlinkMessage<_>| reply.header.flags & NLM_F_DUMP_INTR == 0)
-            {
+            if !replies.iter().any(is_interrupted) {
                 break;
             }
         }
@@ -139,6 +137,10 @@ impl Netlink {
         for reply in replies {
             if let NetlinkPayload::Error(error) = reply.payload {
                 return Err(error.to_io());
+            } else if let NetlinkPayload::Done(done) = &reply.payload
+                && done.code < 0
+            {
+                return Err(io::Error::from_raw_os_error(-done.code));
             } else if let NetlinkPayload::InnerMessage(message) = reply.payload {
                 messages.push(message);
             }
@@ -158,6 +160,10 @@ impl Netlink {
             Ok(result) => result.map_err(io::Error::other),
         }
     }
+}
+
+fn is_interrupted(reply: &NetlinkMessage<RouteNetlinkMessage>) -> bool {
+    reply.header.flags & NLM_F_DUMP_INTR != 0 || matches!(reply.payload, NetlinkPayload::Overrun(_))
 }
 
 /// Turns the given errors into the default value.

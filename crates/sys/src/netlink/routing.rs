@@ -5,7 +5,9 @@ use std::net::Ipv4Addr;
 
 use futures_util::TryStreamExt as _;
 use netlink_packet_route::link::LinkAttribute;
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
+};
 use netlink_packet_route::rule::RuleAction;
 use rtnetlink::{RouteMessageBuilder, RuleAddRequest};
 use rustix::io::Errno;
@@ -39,6 +41,11 @@ pub struct MarkedTable {
 
 fn route() -> RouteMessageBuilder<Ipv4Addr> {
     RouteMessageBuilder::<Ipv4Addr>::new()
+}
+
+/// The tunnel's own packets inherit the mark. This route lets them fall through to the main table.
+fn exception(peer: Ipv4Addr) -> RouteMessageBuilder<Ipv4Addr> {
+    route().destination_prefix(peer, 32).kind(RouteType::Throw)
 }
 
 impl Netlink {
@@ -90,30 +97,28 @@ impl Netlink {
         link: u32,
         peer: Ipv4Addr,
     ) -> io::Result<()> {
-        // The tunnel's own packets inherit the mark, and must fall through to the main table.
-        let exception = route().destination_prefix(peer, 32).kind(RouteType::Throw);
         let default = route().gateway(peer).output_interface(link).onlink();
-        for route in [exception, default] {
+        for route in [exception(peer), default] {
             let request = self.handle.route().add(route.table_id(table.id).build());
             self.execute(request.replace().execute()).await?;
         }
         ignoring(&[Errno::EXIST], self.execute(self.rule(table).execute()).await)
     }
 
-    /// Removes the rule and the routes of a table. A missing rule or route is not an error.
-    pub async fn remove_marked_table(&self, table: MarkedTable) -> io::Result<()> {
+    /// Undoes [`Self::add_marked_table`], except for the default route, which goes with its link. A missing rule or
+    /// route is not an error.
+    pub async fn remove_marked_table(
+        &self,
+        table: MarkedTable,
+        peer: Option<Ipv4Addr>,
+    ) -> io::Result<()> {
         // Old kernels accept the same rule several times.
         let rule = self.rule(table).message_mut().clone();
         while self.execute(self.handle.rule().del(rule.clone()).execute()).await.is_ok() {}
-        let routes = self.handle.route().get(route().build()).execute();
-        let in_table = |route: &RouteMessage| {
-            std::future::ready(route.attributes.contains(&RouteAttribute::Table(table.id)))
-        };
-        let routes: Vec<_> = self.execute(routes.try_filter(in_table).try_collect()).await?;
-        for route in routes {
-            ignoring(&[Errno::SRCH], self.execute(self.handle.route().del(route).execute()).await)?;
-        }
-        Ok(())
+        let Some(peer) = peer else { return Ok(()) };
+        // Of any protocol: earlier releases added it with `ip route`.
+        let route = exception(peer).table_id(table.id).protocol(RouteProtocol::Unspec).build();
+        ignoring(&[Errno::SRCH], self.execute(self.handle.route().del(route).execute()).await)
     }
 
     fn rule(&self, table: MarkedTable) -> RuleAddRequest<Ipv4Addr> {
@@ -181,7 +186,7 @@ mod tests {
             assert!(ip("route get 192.0.2.1").contains("dev eth0"));
 
             netlink.remove_tunnel(link).await.unwrap();
-            netlink.remove_marked_table(table).await.unwrap();
+            netlink.remove_marked_table(table, Some(peer)).await.unwrap();
             assert_eq!((ip("rule"), ip("route show table 7601")), (rules, String::new()));
         });
     }
