@@ -14,7 +14,7 @@ fn main() -> ExitCode {
 fn enable_mutation() {
     if let Ok(name) = std::env::var("VIPWARD_MUTATION")
         && !vipward_core::mutation::choose(&name)
-        && !vipward_sys::clock::choose(&name)
+        && !vipward_sys::clock::enable_mutation(&name)
     {
         eprintln!("there is no deliberate fault {name:?}");
         std::process::exit(2);

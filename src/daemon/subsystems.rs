@@ -57,7 +57,7 @@ impl Subsystems {
         let (metrics, traces) = (telemetry.metrics(), telemetry.traces());
         let CoreLinks { asks, fetcher, requests } = core;
 
-        context.spawn(store.run(outputs.persist, inputs.clone(), context.stop.clone()));
+        state::spawn(context, store, outputs.persist);
         spawn_cloud(daemon, outputs.calls);
         spawn_arbiter(daemon, outputs.arbiter);
         spawn_link_watchers(daemon);

@@ -1,7 +1,7 @@
 //! The subsystems that observe or change the local host.
 //!
-//! Each starts with `spawn`, which takes a [`Context`] and the configuration. Those that a reload affects return a
-//! `Handle` with a `reload` method.
+//! Each starts with `spawn`, which takes a [`Context`]. Those that a reload affects return a `Handle` with
+//! a `reload` method.
 
 pub mod checks;
 pub mod consistency;

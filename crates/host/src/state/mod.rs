@@ -200,10 +200,19 @@ fn move_aside(path: &Path, extension: &str) -> String {
     }
 }
 
+/// Starts writing each new value of `states` to the store. It is opened earlier, because the core starts from its content.
+pub fn spawn(
+    context: &crate::Context,
+    store: StateStore,
+    states: watch::Receiver<Option<PersistentState>>,
+) {
+    context.spawn(store.run(states, context.inputs.clone(), context.stop.clone()));
+}
+
 impl StateStore {
     /// Writes the newest value of `updates` whenever it changes, and notifies the core. Returns when `stop` is
     /// cancelled, or when `updates` is closed and its last value is on disk.
-    pub async fn run(
+    async fn run(
         self,
         mut updates: watch::Receiver<Option<PersistentState>>,
         inputs: mpsc::Sender<Input>,
