@@ -27,8 +27,9 @@ fn answers(at: &SocketAddr) -> bool {
 fn the_kernel_answers_under_a_permit_alone_and_ends_it_by_itself() {
     isolated(None, async {
         ip("link set lo up");
-        for (address, length) in [("10.0.9.9", 32), ("2001:db8::9", 128)] {
-            ip(&format!("addr add {address}/{length} dev lo"));
+        // Without `nodad`, an IPv6 address is tentative for a moment and cannot be bound.
+        for (address, length, flags) in [("10.0.9.9", 32, ""), ("2001:db8::9", 128, "nodad")] {
+            ip(&format!("addr add {address}/{length} dev lo {flags}"));
             ends_by_itself(address.parse().unwrap());
             ip(&format!("addr del {address}/{length} dev lo"));
         }
