@@ -39,7 +39,12 @@ fn the_kernel_answers_under_a_permit_alone_and_ends_it_by_itself() {
 fn ends_by_itself(address: IpAddr) {
     let listener = TcpListener::bind((address, 0)).unwrap();
     let at = listener.local_addr().unwrap();
-    assert!(answers(&at), "before anybody is told");
+    // The kernel adds the local route of an IPv6 address asynchronously.
+    let deadline = after(5_000);
+    while !answers(&at) {
+        assert!(clock::now() < deadline, "the address is unreachable before any rule exists");
+        sleep(Duration::from_millis(10));
+    }
 
     // On the first day another program may serve it still: it does until this one is told.
     let mut first = permits(address);
