@@ -1,6 +1,8 @@
 """The cloud as a scenario sees it: its record of calls, who holds what, what an operator does, and how it fails."""
+import dataclasses
 import itertools
 
+from cloud_profile import REALISTIC
 from records import now, read_lines
 from topology import OVERLAY, Filter, link_address
 from waiting import demand, wait_until
@@ -74,6 +76,10 @@ class Cloud:
         wait_until("the last call lands", lambda: self.gateway.ask("pending") == 0)
 
     # --- what befalls it -----------------------------------------------------------------------
+
+    def realistic(self, lag: float = REALISTIC.traffic_lag) -> None:
+        """Applies the realistic profile until the scenario ends. Traffic follows each change after `lag` seconds: by default the profile's maximum."""
+        self.gateway.ask("profile", **dataclasses.asdict(dataclasses.replace(REALISTIC, traffic_lag=lag)))
 
     def fault(self, kind, node=None, operations=None, **detail):
         """Harms requests (see gateway_faults.py for the kinds): of one node or all, of some operations ("mutating", "Describe*") or all.

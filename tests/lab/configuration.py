@@ -14,6 +14,8 @@ PULL = {**CONSISTENCY, "repair": "pull", "pull_test": "nginx -t -q -e stderr", "
 GATE_TIMING = {"probation": "1500ms", "restart_grace": "1s"}
 # The third vote of two balancers without a witness: objects in LocalStack's S3, reached through the gateway.
 ARBITER = {"kind": "s3", "bucket": BUCKET, "lease": "5s"}
+# Settings for a scenario that calls `lab.cloud.realistic()`: the product's defaults for a cloud.
+CLOUD_DEFAULTS = {"heartbeat_ms": 200, "call_timeout_ms": 5000}
 FATAL_NGINX = {"name": "nginx", "http": "http://127.0.0.1:80/healthz", "interval": "100ms", "timeout": "100ms", "rise": 1, "fall": 2, "fatal": True}
 
 

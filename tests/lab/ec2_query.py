@@ -42,6 +42,10 @@ class Query:
         return self.operation in MUTATING and not self.dry_run
 
     @property
+    def describes(self) -> bool:
+        return self.operation.startswith("Describe") and not self.dry_run
+
+    @property
     def may_change(self):
         return not self.dry_run and (self.operation in MUTATING or self.operation.startswith(CHANGES))
 

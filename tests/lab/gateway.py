@@ -2,7 +2,8 @@
 
     gateway.py        runs in the namespace `api`, asked by `helper.Helper`
 
-Calls that change something are passed on one at a time, and the data plane (`fabric.py`) follows before they are answered.
+Calls that change something are passed on one at a time, and the data plane (`fabric.py`) follows before they are answered, unless
+the profile (`cloud_profile.py`) delays it.
 """
 import asyncio
 import json
@@ -16,6 +17,7 @@ from pathlib import Path
 import ec2_query
 import gateway_faults
 import http1
+from cloud_profile import Profile
 from ec2_query import Query
 from fabric import Fabric
 from helper import serve_orders
@@ -66,6 +68,8 @@ class Gateway:
         self.fabric = Fabric()
         self.upstream = Upstream()
         self.faults = gateway_faults.Faults()
+        self.profile = Profile()
+        self.changes_made = self.changes_routed = 0
         self.vpc = Vpc({})
         self.one_at_a_time = asyncio.Lock()
         self.calls = []
@@ -86,6 +90,7 @@ class Gateway:
         peer = writer.get_extra_info("peername")[0]
         node = NODES.get(peer, peer)
         try:
+            await asyncio.sleep(self.profile.connect_latency)
             while request := await http1.read_message(reader):
                 raw = await self.answer(node, request, reader)
                 if raw is None:
@@ -107,6 +112,8 @@ class Gateway:
         call = self.record(arrived, node, query)
         latency, fault = self.faults.met(node, query, call["address"])
         call["fault"] = fault["kind"] if fault else "latency" if latency else None
+        if query.mutates:
+            latency += self.profile.write_latency
         if latency:
             await asyncio.sleep(latency)
         kind = fault["kind"] if fault else None
@@ -119,6 +126,8 @@ class Gateway:
             raw = None
         elif kind == "stale":
             raw = await self.stale(request, query, call, fault["seconds"])
+        elif self.profile.stale_reads and query.describes:
+            raw = await self.stale(request, query, call, self.profile.stale_reads)
         else:
             raw = await self.pass_on(request, query, call)
         if raw is None:
@@ -164,7 +173,7 @@ class Gateway:
             call["code"] = ec2_query.text_of(answer.body, "Code")
         elif query.operation == "AssociateAddress":
             call["association"] = ec2_query.text_of(answer.body, "associationId")
-        elif query.operation.startswith("Describe") and not query.dry_run:
+        elif query.describes:
             self.reads.setdefault(query.key, (request, []))[1].append((call["passed"], answer))
             del self.reads[query.key][1][:-50]
         return answer.raw
@@ -173,18 +182,32 @@ class Gateway:
         followed = self.vpc.follow(query, lambda tag: ec2_query.text_of(answer.body, tag))
         if not followed:
             await self.read_truth()
-        self.show(call["node"], ec2_query.request_id(answer))
+        self.show(call["node"], ec2_query.request_id(answer), self.profile.traffic_lag)
         self.later(0, self.verify())
 
-    def show(self, by, request_id):
-        """Makes the fabric, the record and the metadata follow the VPC."""
-        self.fabric.show(self.vpc.elastic_routes(), self.vpc.secondary_routes() | self.vpc.overlay_routes())
+    def show(self, by, request_id, lag=0):
+        """Makes the record and the metadata follow the VPC now, and the fabric after `lag` seconds."""
+        self.changes_made += 1
+        change = (self.changes_made, self.vpc.elastic_routes(), self.vpc.secondary_routes() | self.vpc.overlay_routes())
+        if lag:
+            self.later(lag, self.route_later(*change))
+        else:
+            self.route_packets(*change)
         at, holder = now(), self.vpc.holders()
         for address in sorted(self.holder.keys() | holder.keys()):
             if self.holder.get(address) != holder.get(address) and self.holders:
-                self.holders.write(at=at, address=address, holder=holder.get(address), by=by, request_id=request_id)
+                self.holders.write(at=at, address=address, holder=holder.get(address), by=by, request_id=request_id, lag=lag)
         self.holder = holder
         self.later(0, self.write_metadata())
+
+    def route_packets(self, number: int, elastic: dict[str, str], routes: dict[str, str]) -> None:
+        """Applies a change to the fabric, unless a later one with a shorter lag has overtaken it."""
+        if number > self.changes_routed:
+            self.changes_routed = number
+            self.fabric.show(elastic, routes)
+
+    async def route_later(self, number: int, elastic: dict[str, str], routes: dict[str, str]) -> None:
+        self.route_packets(number, elastic, routes)
 
     async def write_metadata(self):
         part = self.metadata_file.with_suffix(".part")
@@ -208,14 +231,17 @@ class Gateway:
             if not await self.read_truth():
                 self.troubles.append(f"LocalStack shows {self.vpc.snapshot()}, followed was {before}")
                 self.show("nobody", None)
-            if self.faults.staleness() is not None:
+            if self.reads_are_stale():
                 await self.remember_reads()
 
     # --- stale reads ---------------------------------------------------------------------------
 
+    def reads_are_stale(self) -> bool:
+        return self.profile.stale_reads > 0 or self.faults.staleness() is not None
+
     async def before_a_change(self):
         """What was read so far is of yesterday: kept for stale reads, else forgotten."""
-        if self.faults.staleness() is not None:
+        if self.reads_are_stale():
             await self.remember_reads()
         else:
             for _, answers in self.reads.values():
@@ -276,6 +302,7 @@ class Gateway:
         """Writes the record; what is still to land does not."""
         for task in self.tasks:
             task.cancel()
+        self.profile = Profile()
         if self.holders:
             lines = Lines(self.directory / "cloud.jsonl")
             for call in self.calls:
@@ -355,6 +382,11 @@ class Gateway:
             if rule["kind"] == "stale":
                 async with self.one_at_a_time:
                     await self.remember_reads()
+
+    async def order_profile(self, **delays: float) -> None:
+        self.profile = Profile(**delays)
+        async with self.one_at_a_time:
+            await self.remember_reads()
 
     async def order_calls(self):
         return [{key: value for key, value in call.items() if key != "at_localstack"} for call in self.calls]

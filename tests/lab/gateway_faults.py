@@ -54,7 +54,7 @@ class Faults:
 
 
 def fits(rule, node, query, address):
-    if rule["kind"] == "stale" and (query.dry_run or not query.operation.startswith("Describe")):
+    if rule["kind"] == "stale" and not query.describes:
         return False
     if rule.get("nodes") and node not in rule["nodes"]:
         return False

@@ -105,7 +105,7 @@ def address_converges(recording, group, master, address, verdict):
         sentence += f"; the bound is {seconds:.1f} s ({reason})"
         verdict.find("I3", row["at"], sentence, row)
         return None
-    return rows[-1]["at"]
+    return rows[-1]["at"] + (rows[-1]["lag"] or 0)  # The cloud delivers packets to the new holder only after its lag.
 
 
 def arrived_late(recording, rows, master):

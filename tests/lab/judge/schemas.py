@@ -21,7 +21,7 @@ CLOUD = Schema(
         "vote": TEXT,
     },
 )
-HOLDERS = Schema({"at": NUMBER, "address": TEXT}, {"holder": TEXT, "by": TEXT, "request_id": TEXT})
+HOLDERS = Schema({"at": NUMBER, "address": TEXT}, {"holder": TEXT, "by": TEXT, "request_id": TEXT, "lag": NUMBER})
 FAULTS = Schema({"at": NUMBER, "fault": TEXT}, {"node": TEXT, "on": FLAG, "detail": TABLE})
 PROCESSES = Schema({"at": NUMBER, "node": TEXT, "what": TEXT}, {"pid": WHOLE, "code": WHOLE})
 CONFIGURATIONS = Schema({"at": NUMBER, "node": TEXT, "files": TEXT}, {"loaded": TEXT, "override": TEXT})

@@ -3,7 +3,8 @@ import json
 import subprocess
 import sys
 
-from lab import demand, wait_until
+from cloud_profile import REALISTIC
+from lab import Lab, demand, wait_until
 from records import now
 from scenarios import scenario
 from topology import run
@@ -93,6 +94,25 @@ def late_and_stale(lab, first, second):
         demand(now() - moved >= 1, "a stale read was stale for too short a time")
     moves = [(line["holder"], line["by"]) for line in lab.cloud.moves()]
     demand(moves == [("lb-a", "lb-a"), ("lb-b", "lb-b"), ("lb-a", "operator")], f"recorded: {moves}")
+
+
+@scenario("lab", "the realistic profile delays writes, traffic, reads and connections", judged=False)
+def realistic_profile(lab: Lab) -> None:
+    first, second = lab.balancers
+    for node in lab.balancers:
+        node.nginx.start()
+    lab.cloud.associate(first)
+    lab.users.start()
+    describe(lab, first)
+    lab.cloud.realistic()
+    demand(describe(lab, first)["took"] >= REALISTIC.connect_latency, "a new connection is usable too early")
+    demand(associate(lab, second, within=30)["took"] >= REALISTIC.write_latency, "a write is answered too early")
+    moved = lab.cloud.moves()[-1]["at"]
+    wait_until("a read shows the move", lambda: describe(lab, first)["holder"] == lab.world.nodes[second.name]["interface"])
+    demand(now() - moved >= REALISTIC.stale_reads, "a read shows the move too early")
+    lab.users.served_by(second)
+    followed = min(line["at"] + line["took"] for line in lab.users.requests() if line["server"] == second.name)
+    demand(followed - moved >= REALISTIC.traffic_lag - 0.1, f"traffic followed after only {followed - moved:.2f} s")
 
 
 @scenario("lab", "secondary addresses need the cloud and the kernel", judged=False)

@@ -1,0 +1,23 @@
+"""How long the cloud takes when nothing fails.
+
+The realistic profile is the simulated cloud's, so that the lab, the demo and the benchmarks share its figures. They are assumptions:
+see docs/simulated-cloud.md.
+"""
+import json
+from dataclasses import dataclass
+from pathlib import Path
+
+DEFINITION = Path(__file__).resolve().parents[2] / "crates/sim-cloud/realistic.json"
+
+
+@dataclass(frozen=True)
+class Profile:
+    """Delays in seconds. The default is an instant cloud."""
+
+    write_latency: float = 0  # Until a mutating call takes effect and is answered.
+    traffic_lag: float = 0  # From then until packets follow.
+    stale_reads: float = 0  # From then until reads show the change.
+    connect_latency: float = 0  # Until a new connection to the API can be used.
+
+
+REALISTIC = Profile(**{key: int(text.removesuffix("ms")) / 1000 for key, text in json.loads(DEFINITION.read_text(encoding="ascii")).items()})
