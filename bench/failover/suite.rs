@@ -14,6 +14,7 @@ use serde::Serialize;
 use vipward::demo::lab::{Lab, LabSettings};
 use vipward::demo::trial::{self, Fault, Trial};
 use vipward_host::prevention::{SignalEvaluator, SignalRules, host_sampler};
+use vipward_sim_cloud::Profile;
 
 use super::{against, groups, many};
 
@@ -27,6 +28,10 @@ pub(crate) struct BenchArgs {
     /// Print one JSON document instead of a table.
     #[arg(long)]
     json: bool,
+    /// The speed of the simulated cloud.
+    #[arg(long, value_enum, default_value = "instant")]
+    #[arg(conflicts_with_all = ["busy", "arbiter", "many", "groups", "against", "signals"])]
+    cloud: Profile,
     /// Instead: stay idle for so many minutes beside four busy loops, with and without real-time
     /// priority, and count failovers.
     #[arg(long, value_name = "MINUTES")]
@@ -136,7 +141,7 @@ pub(crate) async fn bench(
     if let Some(other) = args.against {
         return against::bench(program, other, args.runs, args.json).await;
     }
-    let plain = settings(&program);
+    let plain = LabSettings { profile: args.cloud, ..settings(&program) };
     if let Some(files) = args.gate {
         let gate = LabSettings { compared_files: files, ..plain.clone() };
         let kinds =
@@ -170,7 +175,7 @@ pub(crate) async fn bench(
     for fault in [Fault::Crash, Fault::Freeze, Fault::Stop, Fault::Switchover] {
         let mut of_fault = Vec::with_capacity(args.runs);
         for run in 1..=args.runs {
-            of_fault.push(one(&settings(&program), fault).await.with_context(|| {
+            of_fault.push(one(&plain, fault).await.with_context(|| {
                 format!("run {run} of {}: the lab could not be built", fault.as_str())
             })?);
             eprint!("\r{:<11} {run:>4} of {}", fault.as_str(), args.runs);

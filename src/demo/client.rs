@@ -1,5 +1,5 @@
-//! The demo's open-loop client. Every 5 ms it connects to the host that holds the address in the simulated cloud,
-//! regardless of the outcome of earlier requests.
+//! The demo's open-loop client. Every 5 ms it connects to the host to which the simulated cloud sends the
+//! address's traffic, regardless of the outcome of earlier requests.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use vipward_sim_cloud::{
-    AllocationSpec, Fault, Faults, InterfaceSpec, Resources, Rule, Selector, SimulatedCloud,
+    AllocationSpec, Fault, InterfaceSpec, Profile, Resources, Rule, Selector, SimulatedCloud,
     SimulatedCloudOptions,
 };
 use vipward_transport::Keys;
@@ -41,7 +41,9 @@ pub struct LabSettings {
     pub program: PathBuf,
     /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// The latency of each call to the simulated cloud.
+    /// The delays of the simulated cloud.
+    pub profile: Profile,
+    /// The additional latency of each call to the simulated cloud.
     pub latency: Duration,
     /// Whether links, services and the cloud are reached through forwarders. [`Lab::partition`] requires this.
     pub forwarded: bool,
@@ -66,11 +68,13 @@ pub struct LabSettings {
 }
 
 impl LabSettings {
-    /// Returns the default settings: a witness, one group with one Elastic IP, and a heartbeat interval of 100 ms.
+    /// Returns the default settings: a witness, one group with one Elastic IP, a heartbeat interval of 100 ms and an
+    /// instant cloud.
     pub fn new(program: PathBuf) -> Self {
         Self {
             program,
             heartbeat: Duration::from_millis(100),
+            profile: Profile::Instant,
             latency: Duration::ZERO,
             forwarded: false,
             realtime: true,
@@ -99,6 +103,7 @@ pub struct Lab {
     pub hosts: Vec<Host>,
     /// The simulated cloud.
     pub cloud: SimulatedCloud,
+    pub(crate) profile: Profile,
     pub(crate) client: Client,
     pub(crate) forwarders: Vec<Forwarder>,
     plan: AddressPlan,
@@ -154,8 +159,16 @@ impl Lab {
             hosts.push(start_host(settings, plan, directory.path(), host, &endpoint)?);
         }
         let services = (0..2).map(|host| (interface(host), plan.at(host, SERVICE_PORT)));
-        let client = Client::start(ALLOCATION_ID.into(), cloud.watch_holders(), services.collect());
-        Ok(Self { hosts, cloud, client, forwarders, plan, _directory: directory })
+        let client = Client::start(ALLOCATION_ID.into(), cloud.watch_traffic(), services.collect());
+        Ok(Self {
+            hosts,
+            cloud,
+            profile: settings.profile,
+            client,
+            forwarders,
+            plan,
+            _directory: directory,
+        })
     }
 
     /// Returns the address of a host's read-only HTTP API.
@@ -189,8 +202,8 @@ impl Lab {
         serde_json::from_str(&text).ok()
     }
 
-    /// Waits until a master owns the address and every node is ready to take part in a failover. Returns the index of
-    /// the master.
+    /// Waits until a master owns the address and receives its traffic, and every node is ready to take part in a
+    /// failover. Returns the index of the master.
     pub async fn wait_until_ready(&mut self, at_most: Duration) -> anyhow::Result<usize> {
         let wait = async {
             loop {
@@ -226,7 +239,7 @@ impl Lab {
                 master = Some(host);
             }
         }
-        master
+        master.filter(|_| *self.cloud.watch_traffic().borrow() == self.cloud.holders())
     }
 
     /// Isolates a host from its peers, its clients and the cloud, or reconnects it if `cut` is false.
@@ -277,9 +290,10 @@ async fn start_cloud(settings: &LabSettings) -> anyhow::Result<SimulatedCloud> {
     };
     let rules = settings.arbiter.into_iter();
     let rules = rules.flat_map(|latency| ["GetObject", "PutObject"].map(|it| storage(it, latency)));
-    let rules = rules.chain(settings.rules.iter().cloned()).collect();
-    let fault = if settings.latency.is_zero() { Fault::default() } else { slow(settings.latency) };
-    cloud.set_faults(Faults { fault, rules })?;
+    let mut faults = settings.profile.faults()?;
+    faults.rules = rules.chain(settings.rules.iter().cloned()).collect();
+    faults.fault.latency = Some(settings.latency);
+    cloud.set_faults(faults)?;
     Ok(cloud)
 }
 

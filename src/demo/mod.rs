@@ -19,6 +19,7 @@ use std::time::Duration;
 use anyhow::Context;
 use lab::{HOST_NAMES, Lab, LabSettings};
 use trial::{Fault, Trial};
+use vipward_sim_cloud::{Faults, Profile};
 
 /// What `vipward demo` is asked for.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -26,6 +27,9 @@ pub struct DemoArgs {
     /// What happens to the master.
     #[arg(long, value_enum, default_value = "crash")]
     fault: FaultArg,
+    /// The speed of the simulated cloud.
+    #[arg(long, value_enum, default_value = "realistic")]
+    cloud: Profile,
     /// Print one JSON document instead of the timeline.
     #[arg(long)]
     json: bool,
@@ -86,11 +90,15 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
         HOST_NAMES[0], HOST_NAMES[1], HOST_NAMES[2]
     ));
     let program = std::env::current_exe().context("cannot find this program's own file")?;
-    let settings =
-        LabSettings { forwarded: fault == Fault::Partition, ..LabSettings::new(program) };
+    let settings = LabSettings {
+        profile: args.cloud,
+        forwarded: fault == Fault::Partition,
+        ..LabSettings::new(program)
+    };
     tell("  … three daemons and a simulated EC2 start on loopback, heartbeat 100 ms");
+    tell(&describe_delays(&args.cloud.faults()?));
     let mut lab = Lab::start(&settings).await?;
-    let master = lab.wait_until_ready(Duration::from_secs(20)).await?;
+    let master = lab.wait_until_ready(Duration::from_secs(30)).await?;
     let name = HOST_NAMES.get(master).copied().unwrap_or_default();
     tell(&format!(
         "  … {name} is elected, holds the address and serves; the standby is proven able"
@@ -111,6 +119,18 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
     }
     print(&trial, args.json)?;
     Ok(trial.passed())
+}
+
+/// Describes the delays of the simulated cloud, on which the measured durations depend.
+fn describe_delays(faults: &Faults) -> String {
+    if *faults == Faults::default() {
+        return "  … the simulated EC2 has no delays; expect a real one to take seconds".to_owned();
+    }
+    format!(
+        "  … assumed EC2 delays: {:?} per write, up to {:?} until traffic follows (none: --cloud instant)",
+        faults.fault.late_landing.unwrap_or_default(),
+        faults.fault.traffic_lag.unwrap_or_default(),
+    )
 }
 
 fn print(trial: &Trial, json: bool) -> anyhow::Result<()> {

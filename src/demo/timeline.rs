@@ -40,7 +40,8 @@ pub(crate) fn draw(trial: &Trial) -> String {
 /// How many columns lie before the fault, and how much time a column is.
 fn window(trial: &Trial) -> (u32, Duration) {
     let outage = Duration::from_secs_f64(trial.outage_ms.max(0.0) / 1e3);
-    let column = (outage / OUTAGE_COLUMNS).max(MIN_COLUMN_DURATION);
+    let observed = trial.history.last().map_or(outage, |last| last.sent.since(trial.faulted));
+    let column = (outage / OUTAGE_COLUMNS).min(observed / COLUMNS).max(MIN_COLUMN_DURATION);
     let lead =
         u32::try_from(MAX_LEAD_TIME.as_nanos() / column.as_nanos()).unwrap_or(COLUMNS_BEFORE_FAULT);
     (lead.min(COLUMNS_BEFORE_FAULT), column)
@@ -149,13 +150,13 @@ fn stages(text: &mut String, trial: &Trial) -> std::fmt::Result {
     let call = trial.calls.iter().find(|call| call.outcome == "ok");
     let claimed = call.map_or_else(String::new, |call| {
         let id: String = call.request_id.chars().take(8).collect();
-        format!("{}, request {id}…", call.operation)
+        format!("EC2 answers {} {id}…", call.operation)
     });
     let stages = [
         ("detect", trial.detect_ms, detected),
         ("elect", trial.elect_ms, elected),
         ("claim", trial.claim_ms, claimed),
-        ("visible", trial.visible_ms, "serves the client".to_owned()),
+        ("visible", trial.visible_ms, "traffic follows: the client is served".to_owned()),
     ];
     let all: f64 = stages.iter().filter_map(|(_, took, _)| *took).sum();
     let mut at = 0.0;
@@ -188,30 +189,26 @@ fn summary(text: &mut String, trial: &Trial) -> std::fmt::Result {
     let outage = trial.outage_ms;
     writeln!(
         text,
-        "  {STRONG}outage {outage:.1} ms{STRONG:#}: {} of {} requests lost, one sent every 5 ms; \
-         the address moved {}",
-        trial.requests.lost,
-        trial.requests.sent,
-        match trial.moves {
-            1 => "once".to_owned(),
-            moves => format!("{moves} times"),
-        }
+        "  {STRONG}client outage {outage:.1} ms{STRONG:#} (longest gap between responses): {} of {} requests lost",
+        trial.requests.lost, trial.requests.sent,
     )?;
+    if let Some(call) = trial.calls.iter().find(|call| call.outcome == "ok") {
+        let own = ms(call.arrived.since(trial.faulted));
+        let cloud = call.ms + trial.visible_ms.unwrap_or(0.0);
+        writeln!(
+            text,
+            "  vipward: {own:.1} ms from fault to API call; simulated EC2: {cloud:.1} ms from call to traffic"
+        )?;
+    }
     let quiet = trial.calls.iter().all(|call| call.node != trial.old_master);
     if comes_back(trial) && quiet {
         let old = &trial.old_master;
         writeln!(text, "  {old} was back after the takeover, and made no call to the cloud")?;
     }
-    let keepalived = trial.keepalived_ms;
     writeln!(
         text,
-        "  a default keepalived waits 3 × 1 s + skew = {:.1} s before its hook even runs{}",
-        keepalived / 1e3,
-        if outage > 0.0 {
-            format!(": {:.0} times as long", keepalived / outage)
-        } else {
-            String::new()
-        }
+        "  a default keepalived waits 3 × 1 s + skew = {:.1} s before its hook makes the same call",
+        trial.keepalived_ms / 1e3,
     )?;
     let verdict = if trial.passed() {
         format!("  {NEW}✔ the address moved by itself, once, and is served again{NEW:#}")

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde::Serialize;
+use serde_json::Value;
 use vipward_core::Timestamp;
-use vipward_sim_cloud::{CallOutcome, RecordedCall};
+use vipward_sim_cloud::{CallOutcome, Profile, RecordedCall};
 use vipward_sys::clock;
 
 use super::client::{ClientRequest, REQUEST_INTERVAL, first_answer, outage};
@@ -80,6 +81,8 @@ pub struct RequestCounts {
 pub struct Trial {
     /// The name of the fault.
     pub fault: &'static str,
+    /// The profile of the simulated cloud.
+    pub cloud: Profile,
     /// The master before the fault.
     pub old_master: String,
     /// The node that served the client after the fault, if another one did.
@@ -92,7 +95,7 @@ pub struct Trial {
     pub detect_ms: Option<f64>,
     /// The duration of the election.
     pub elect_ms: Option<f64>,
-    /// The time that the new master took to claim the address.
+    /// The time from the end of the election to the cloud's response.
     pub claim_ms: Option<f64>,
     /// The time from the cloud's response to the first request that the new master served.
     pub visible_ms: Option<f64>,
@@ -135,7 +138,9 @@ impl Trial {
 }
 
 /// How long a trial waits for the failover.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time between status requests while a trial waits for the failover report.
+const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the client is observed before the fault, and after the failover.
 const BASELINE_PERIOD: Duration = Duration::from_millis(300);
 const SETTLE_PERIOD: Duration = Duration::from_millis(500);
@@ -144,6 +149,8 @@ const RECOVERY_SETTLE_PERIOD: Duration = Duration::from_millis(1500);
 
 /// Injects `fault` into the host `master` and measures the result.
 pub async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial> {
+    let standby = 1 - master.min(1);
+    let earlier = last_failover(lab, standby).await;
     tokio::time::sleep(BASELINE_PERIOD).await;
     let host = lab.hosts.get(master).context("no such host")?;
     let faulted = clock::now();
@@ -156,7 +163,6 @@ pub async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial
             super::ask(lab, master, &["switchover", "web"]).await?;
         }
     }
-    let standby = 1 - master.min(1);
     let taken = taken_over(lab, master, faulted).await;
     let settle = match fault {
         Fault::Freeze => {
@@ -170,13 +176,32 @@ pub async fn run(lab: &Lab, master: usize, fault: Fault) -> anyhow::Result<Trial
         Fault::Crash | Fault::Stop | Fault::Switchover | Fault::Rejoin => SETTLE_PERIOD,
     };
     tokio::time::sleep(settle).await;
-    let status = lab.status(standby).await;
+    let failover = next_failover(lab, standby, earlier.as_ref()).await;
     let calls = calls_since(lab, faulted);
     let history = lab.client.history();
     if history.is_empty() {
         bail!("the client sent nothing");
     }
-    Ok(summarize(fault, (master, faulted), taken, status.as_ref(), calls, history))
+    Ok(summarize(fault, lab.profile, (master, faulted), taken, failover.as_ref(), calls, history))
+}
+
+async fn last_failover(lab: &Lab, host: usize) -> Option<Value> {
+    lab.status(host).await?.get("last_failover").filter(|failover| !failover.is_null()).cloned()
+}
+
+/// Waits until `host` reports a failover other than `earlier`. It does so once a read has verified the claim.
+async fn next_failover(lab: &Lab, host: usize, earlier: Option<&Value>) -> Option<Value> {
+    let wait = async {
+        loop {
+            if let Some(failover) = last_failover(lab, host).await
+                && earlier.is_none_or(|earlier| earlier["term"] != failover["term"])
+            {
+                return failover;
+            }
+            tokio::time::sleep(STATUS_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(FAILOVER_TIMEOUT, wait).await.ok()
 }
 
 /// Waits until another host serves the client. Which.
@@ -227,14 +252,14 @@ fn call(lab: &Lab, entry: &RecordedCall) -> CloudCall {
 
 fn summarize(
     fault: Fault,
+    cloud: Profile,
     (master, faulted): (usize, Timestamp),
     taken: Option<usize>,
-    status: Option<&serde_json::Value>,
+    failover: Option<&Value>,
     calls: Vec<CloudCall>,
     history: Vec<ClientRequest>,
 ) -> Trial {
     let name = |host: usize| HOST_NAMES.get(host).copied().unwrap_or_default().to_owned();
-    let failover = status.map(|status| &status["last_failover"]);
     let stage = |key: &str| failover.and_then(|failover| failover[key].as_f64());
     let (elect, claim) = (stage("elect_ms"), stage("claim_ms"));
     let landed = |call: &&CloudCall| call.outcome == "ok" && call.landed.is_some();
@@ -257,6 +282,7 @@ fn summarize(
     let moves = moves(&calls);
     Trial {
         fault: fault.as_str(),
+        cloud,
         old_master: name(master),
         new_master: taken.map(name),
         term: failover.and_then(|failover| failover["term"].as_u64()),

@@ -5,8 +5,8 @@ use serde_json::Value;
 use crate::earlier::missing;
 use crate::fixture::vipward;
 
-fn demo(fault: &str) -> Value {
-    let ran = vipward(["demo", "--fault", fault, "--json"]).exits(0);
+fn demo(fault: &str, cloud: &str) -> Value {
+    let ran = vipward(["demo", "--fault", fault, "--cloud", cloud, "--json"]).exits(0);
     assert_eq!(ran.stdout.lines().count(), 1, "one document: {ran:?}");
     let told = ran.json();
     for key in [
@@ -29,6 +29,7 @@ fn demo(fault: &str) -> Value {
         assert!(told.get(key).is_some_and(|value| !value.is_null()), "{key} in {told:#}");
     }
     assert_eq!(told["fault"], fault);
+    assert_eq!(told["cloud"], cloud);
     assert_eq!((&told["served_again"], &told["moves"]), (&true.into(), &1.into()), "{told:#}");
     assert_ne!(told["old_master"], told["new_master"]);
     let crashes = matches!(fault, "crash" | "rejoin");
@@ -45,22 +46,23 @@ fn demo(fault: &str) -> Value {
 
 #[test]
 fn crash() {
-    let _ = demo("crash");
+    let told = demo("crash", "realistic");
+    assert!(told["outage_ms"].as_f64().unwrap() > 1_400.0, "a write takes 1.5 s: {told:#}");
 }
 
 #[test]
 fn freeze() {
-    let _ = demo("freeze");
+    let _ = demo("freeze", "realistic");
 }
 
 #[test]
 fn partition() {
-    let _ = demo("partition");
+    let _ = demo("partition", "instant");
 }
 
 #[test]
 fn rejoin() {
-    let told = demo("rejoin");
+    let told = demo("rejoin", "instant");
     // It has every key that it had in an earlier version.
     let before = serde_json::from_str(include_str!("../compat/b801aa4/demo.json")).unwrap();
     assert_eq!(missing(&before, &told), None);
@@ -78,7 +80,9 @@ fn rejoin() {
 #[test]
 fn for_people_it_draws_a_timeline() {
     let ran = vipward(["demo"]).exits(0);
-    for word in ["detect", "elect", "claim", "keepalived"] {
+    for word in
+        ["detect", "elect", "claim", "keepalived", "assumed", "client outage", "to API call"]
+    {
         assert!(ran.stdout.contains(word), "{word} is not in\n{}", ran.stdout);
     }
 }

@@ -20,4 +20,10 @@ class Profile:
     connect_latency: float = 0  # Until a new connection to the API can be used.
 
 
-REALISTIC = Profile(**{key: int(text.removesuffix("ms")) / 1000 for key, text in json.loads(DEFINITION.read_text(encoding="ascii")).items()})
+def read(path: Path) -> Profile:
+    """Reads a faults document of the simulated cloud whose durations are in milliseconds."""
+    seconds = {key: int(text.removesuffix("ms")) / 1000 for key, text in json.loads(path.read_text(encoding="ascii")).items()}
+    return Profile(write_latency=seconds.pop("late_landing"), **seconds)
+
+
+REALISTIC = read(DEFINITION)

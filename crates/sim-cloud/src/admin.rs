@@ -19,7 +19,7 @@ use super::record::{CallOutcome, RecordedCall};
 use super::resources::Resources;
 use super::routes::Routes;
 use super::server::{CloudState, boot_time};
-use super::state::Association;
+use super::state::{Association, Holders};
 
 /// Where these paths begin; EC2 has only `/`.
 pub(crate) const PREFIX: &str = "/_vipward/";
@@ -32,6 +32,7 @@ pub(crate) fn router(shared: Arc<CloudState>) -> Router {
         )
         .route("/_vipward/resources", get(resources).post(add_resources))
         .route("/_vipward/holders", get(holders))
+        .route("/_vipward/traffic", get(traffic))
         .route("/_vipward/routes", get(routes))
         .route("/_vipward/record", get(record))
         .with_state(shared)
@@ -97,6 +98,15 @@ async fn add_resources(State(shared): State<Arc<CloudState>>, body: Bytes) -> Re
 
 /// By allocation id: the address and who holds it.
 async fn holders(State(shared): State<Arc<CloudState>>) -> Json<Value> {
+    holders_document(&shared.holders())
+}
+
+/// By allocation id: the address and who receives its traffic.
+async fn traffic(State(shared): State<Arc<CloudState>>) -> Json<Value> {
+    holders_document(&shared.traffic())
+}
+
+fn holders_document(holders: &Holders) -> Json<Value> {
     #[derive(Serialize)]
     struct ElasticIpState<'a> {
         public_ip: Ipv4Addr,
@@ -104,7 +114,6 @@ async fn holders(State(shared): State<Arc<CloudState>>) -> Json<Value> {
         since: Option<TimePoint>,
     }
     let clocks = Clocks::now();
-    let holders = shared.holders();
     let shown: serde_json::Map<_, _> = holders
         .iter()
         .map(|(id, holding)| {

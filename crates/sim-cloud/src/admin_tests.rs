@@ -1,5 +1,7 @@
 //! Tests of the admin API over HTTP, as used with curl.
 
+use std::time::Duration;
+
 use axum::body::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{Method, Request, StatusCode};
@@ -7,12 +9,16 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::server::boot_time;
 use super::{AutoCreate, SimulatedCloud, SimulatedCloudOptions};
 
 async fn cloud() -> SimulatedCloud {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let options =
-        SimulatedCloudOptions { auto_create: AutoCreate::ALL, ..SimulatedCloudOptions::default() };
+    let options = SimulatedCloudOptions {
+        auto_create: AutoCreate::ALL,
+        seed: Some(1),
+        ..SimulatedCloudOptions::default()
+    };
     SimulatedCloud::start(listener, options).unwrap()
 }
 
@@ -92,6 +98,40 @@ async fn resources_holders_and_the_record_are_shown() {
     let (status, text) = send(&cloud, Method::POST, "/_vipward/resources", other).await;
     assert_eq!(status, StatusCode::CONFLICT);
     assert!(text.contains("198.51.100.10"), "{text}");
+}
+
+/// Moves the Elastic IP to `interface` under `faults`.
+async fn associate(cloud: &SimulatedCloud, faults: &str, interface: &str) {
+    json(cloud, Method::PUT, "/_vipward/faults", faults).await;
+    let call = "/?Action=AssociateAddress&AllocationId=eipalloc-0web&NetworkInterfaceId=";
+    let (status, xml) = send(cloud, Method::GET, &format!("{call}{interface}"), "").await;
+    assert_eq!(status, StatusCode::OK, "{xml}");
+}
+
+async fn interface_at(cloud: &SimulatedCloud, path: &str) -> Value {
+    json(cloud, Method::GET, path, "").await["eipalloc-0web"]["association"]["interface"].take()
+}
+
+#[tokio::test]
+async fn traffic_follows_the_latest_holder_after_its_lag() {
+    let cloud = cloud().await;
+    associate(&cloud, "{}", "eni-a").await;
+    associate(&cloud, r#"{"traffic_lag":"24h"}"#, "eni-b").await;
+    assert_eq!(interface_at(&cloud, "/_vipward/holders").await, "eni-b");
+    assert_eq!(interface_at(&cloud, "/_vipward/traffic").await, "eni-a");
+    associate(&cloud, r#"{"traffic_lag":"20ms"}"#, "eni-c").await;
+    let mut traffic = cloud.watch_traffic();
+    let followed = traffic.wait_for(|traffic| *traffic == cloud.holders());
+    tokio::time::timeout(Duration::from_secs(30), followed).await.unwrap().unwrap();
+    assert_eq!(interface_at(&cloud, "/_vipward/traffic").await, "eni-c");
+}
+
+#[tokio::test]
+async fn a_new_connection_is_usable_after_the_connect_latency() {
+    let cloud = cloud().await;
+    let began = boot_time();
+    associate(&cloud, r#"{"connect_latency":"120ms"}"#, "eni-a").await;
+    assert!(boot_time().since(began) >= Duration::from_millis(120));
 }
 
 #[tokio::test]

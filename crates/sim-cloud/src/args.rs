@@ -10,7 +10,8 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use vipward_sys::duration;
 
-use super::faults::{Fault, Faults, Throttle};
+use super::faults::{Fault, FaultsError, Throttle};
+use super::profile::Profile;
 use super::resources::{AllocationSpec, AutoCreate, InterfaceSpec, PublicNetwork, Resources};
 use super::routes::RouteTableSpec;
 use super::server::{SimulatedCloud, SimulatedCloudOptions};
@@ -25,6 +26,9 @@ pub struct SimulatedCloudArgs {
     /// The address to listen at, such as 127.0.0.1:4566; port 0 picks a free one.
     #[arg(long, value_name = "ADDR")]
     pub listen: SocketAddr,
+    /// The delays to start with. Other options override them.
+    #[arg(long, value_enum, default_value = "instant")]
+    pub profile: Profile,
     /// How long each call takes, such as 200ms.
     #[arg(long, value_name = "D", value_parser = duration::parse)]
     pub latency: Option<Duration>,
@@ -65,23 +69,24 @@ pub struct SimulatedCloudArgs {
 pub struct ArgumentError(pub(crate) String);
 
 impl SimulatedCloudArgs {
-    fn options(&self) -> SimulatedCloudOptions {
-        let fault = Fault {
+    fn options(&self) -> Result<SimulatedCloudOptions, FaultsError> {
+        let mut faults = self.profile.faults()?;
+        faults.fault.overlay(&Fault {
             latency: self.latency,
             late_landing: self.late_landing,
             error_rate: self.error_rate,
-            throttle: self.throttle,
             stale_reads: self.stale_reads,
             ..Fault::default()
-        };
-        SimulatedCloudOptions {
+        });
+        faults.fault.throttle = self.throttle;
+        Ok(SimulatedCloudOptions {
             resources: Resources {
                 allocations: self.allocation.clone(),
                 interfaces: self.interface.clone(),
                 route_tables: self.route_table.clone(),
                 ..Resources::default()
             },
-            faults: Faults { fault, rules: Vec::new() },
+            faults,
             auto_create: AutoCreate {
                 allocations: !self.strict && self.allocation.is_empty(),
                 interfaces: !self.strict && self.interface.is_empty(),
@@ -89,7 +94,7 @@ impl SimulatedCloudArgs {
             },
             public_network: self.public_network,
             seed: None,
-        }
+        })
     }
 }
 
@@ -104,7 +109,7 @@ pub async fn run(args: SimulatedCloudArgs) -> anyhow::Result<()> {
     let listener = TcpListener::bind(args.listen).await.map_err(|error| {
         anyhow!("cannot listen at {}: {error}; choose another address", args.listen)
     })?;
-    let cloud = SimulatedCloud::start(listener, args.options())?;
+    let cloud = SimulatedCloud::start(listener, args.options()?)?;
     announce(&cloud)?;
     tokio::select! {
         _ = interrupt.recv() => {}
@@ -176,6 +181,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::Faults;
 
     #[derive(Parser)]
     struct Command {
@@ -186,7 +192,7 @@ mod tests {
     fn parse(args: &str) -> Result<SimulatedCloudOptions, String> {
         let words = format!("simulated-cloud --listen 127.0.0.1:0 {args}");
         let command = Command::try_parse_from(words.split_whitespace());
-        command.map(|command| command.args.options()).map_err(|error| error.to_string())
+        command.map(|command| command.args.options().unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -207,6 +213,14 @@ mod tests {
         assert_eq!(options.resources.interfaces[0].private_ips.len(), 2);
         assert_eq!(options.auto_create, AutoCreate { interfaces: false, ..AutoCreate::ALL });
         assert_eq!(parse("--strict").unwrap().auto_create, AutoCreate::default());
+    }
+
+    #[test]
+    fn options_override_the_profile() {
+        let options = parse("--profile realistic --stale-reads 5s").unwrap();
+        let expected = r#"{"late_landing":"1500ms","traffic_lag":"3s","stale_reads":"5s",
+            "connect_latency":"120ms"}"#;
+        assert_eq!(options.faults, Faults::from_json(expected.as_bytes()).unwrap());
     }
 
     #[test]

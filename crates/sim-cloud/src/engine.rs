@@ -39,6 +39,8 @@ pub(crate) struct Plan {
 pub(crate) struct Effect {
     pub(crate) after: Duration,
     pub(crate) call: Call,
+    /// The delay between the effect and the moment that traffic follows it.
+    pub(crate) traffic_lag: Duration,
     /// How old the state is that a describe call shows.
     stale: Duration,
     keep_association: bool,
@@ -95,6 +97,9 @@ impl Engine {
         let effect = effect.map(|call| Effect {
             after: latency + landing,
             call,
+            traffic_lag: fault
+                .traffic_lag
+                .map_or(Duration::ZERO, |max| max.mul_f64(self.fraction())),
             stale: fault.stale_reads.unwrap_or_default(),
             keep_association: fault.keep_association.unwrap_or(false),
         });
@@ -197,10 +202,14 @@ impl Engine {
         Decision { effect: Some(call), answer }
     }
 
-    fn chance_of_error(&mut self, rate: f64) -> Option<Ec2Error> {
+    /// Draws a number from 0 up to 1.
+    fn fraction(&mut self) -> f64 {
         // 53 bits are what a float of this size holds exactly.
-        let drawn = (self.random.draw() >> 11) as f64 / (1_u64 << 53) as f64;
-        (drawn < rate).then(|| match self.random.below(2) {
+        (self.random.draw() >> 11) as f64 / (1_u64 << 53) as f64
+    }
+
+    fn chance_of_error(&mut self, rate: f64) -> Option<Ec2Error> {
+        (self.fraction() < rate).then(|| match self.random.below(2) {
             0 => Ec2Error::internal(),
             _ => Ec2Error::unavailable(),
         })

@@ -65,6 +65,14 @@ fn delay(plan: &Plan) -> Option<Duration> {
 }
 
 #[test]
+fn traffic_lag_is_drawn_from_zero_to_the_maximum() {
+    let mut engine = engine(r#"{"traffic_lag":"3s"}"#);
+    let mut lag = || engine.arrive(at(1), &caller("a"), claim("eni-a")).effect.unwrap().traffic_lag;
+    let seconds: std::collections::BTreeSet<u64> = (0..100).map(|_| lag().as_secs()).collect();
+    assert_eq!(seconds, [0, 1, 2].into());
+}
+
+#[test]
 fn without_faults_a_call_takes_effect_at_once() {
     let mut engine = engine("{}");
     let plan = engine.arrive(at(1), &caller("a"), claim("eni-a"));

@@ -24,6 +24,9 @@ pub struct Faults {
     /// The faults that apply to every call.
     #[serde(flatten)]
     pub fault: Fault,
+    /// The time that a new connection takes to become usable, which stands for the TCP and TLS handshakes.
+    #[serde(with = "duration", skip_serializing_if = "Option::is_none")]
+    pub connect_latency: Option<Duration>,
     /// The faults that apply to selected calls.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
@@ -77,6 +80,9 @@ pub struct Fault {
     /// The additional delay before a mutating call takes effect.
     #[serde(with = "duration", skip_serializing_if = "Option::is_none")]
     pub late_landing: Option<Duration>,
+    /// The maximum delay before traffic follows a change of an Elastic IP. Each delay is drawn uniformly from zero up.
+    #[serde(with = "duration", skip_serializing_if = "Option::is_none")]
+    pub traffic_lag: Option<Duration>,
     /// The response to a call that takes effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answer: Option<Answer>,
@@ -187,8 +193,16 @@ impl Faults {
         if self.rules.len() > MAX_RULES {
             return Err(FaultsError::TooManyRules(self.rules.len()));
         }
+        validate_duration("connect_latency", self.connect_latency)?;
         self.fault.validate()?;
         self.rules.iter().try_for_each(|rule| rule.fault.validate())
+    }
+}
+
+fn validate_duration(key: &'static str, duration: Option<Duration>) -> Result<(), FaultsError> {
+    match duration {
+        Some(given) if given > MAX_DURATION => Err(FaultsError::TooLong { key, given }),
+        Some(_) | None => Ok(()),
     }
 }
 
@@ -197,15 +211,10 @@ impl Fault {
         if let Some(rate) = self.error_rate.filter(|rate| !(0.0..=1.0).contains(rate)) {
             return Err(FaultsError::ErrorRate(rate));
         }
-        for (key, time) in [
-            ("latency", self.latency),
-            ("late_landing", self.late_landing),
-            ("stale_reads", self.stale_reads),
-        ] {
-            if let Some(given) = time.filter(|time| *time > MAX_DURATION) {
-                return Err(FaultsError::TooLong { key, given });
-            }
-        }
+        validate_duration("latency", self.latency)?;
+        validate_duration("late_landing", self.late_landing)?;
+        validate_duration("traffic_lag", self.traffic_lag)?;
+        validate_duration("stale_reads", self.stale_reads)?;
         self.throttle.map_or(Ok(()), Throttle::validate)
     }
 
@@ -213,6 +222,7 @@ impl Fault {
     pub(crate) fn overlay(&mut self, over: &Self) {
         self.latency = over.latency.or(self.latency);
         self.late_landing = over.late_landing.or(self.late_landing);
+        self.traffic_lag = over.traffic_lag.or(self.traffic_lag);
         self.answer = over.answer.or(self.answer);
         self.error_rate = over.error_rate.or(self.error_rate);
         self.stale_reads = over.stale_reads.or(self.stale_reads);
@@ -225,6 +235,7 @@ impl Fault {
     pub(crate) fn concerns_reads(&self) -> bool {
         let only_changes = Self {
             late_landing: self.late_landing,
+            traffic_lag: self.traffic_lag,
             keep_association: self.keep_association,
             ..Self::default()
         };

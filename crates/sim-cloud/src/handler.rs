@@ -18,7 +18,7 @@ use super::reply::Reply;
 use super::server::{CloudState, boot_time};
 
 /// The maximum number of tasks, counting delayed calls and connections.
-const MAX_TASKS: usize = 10_000;
+pub(crate) const MAX_TASKS: usize = 10_000;
 
 /// The maximum size of a request body, in bytes.
 const MAX_BODY_SIZE: usize = 1024 * 1024;

@@ -5,7 +5,7 @@
 //!  EC2 query ──> handler ─── Request ──> Engine::arrive ── Plan ──> handler: wait, land, answer
 //!                                          │  faults, record            │
 //!                                          └── Cloud::apply <── Engine::land
-//!  /_vipward/ ──> admin: faults, resources, holders, record
+//!  /_vipward/ ──> admin: faults, resources, holders, traffic, record
 //!  /BUCKET/KEY ──> s3: the subset of S3 that a storage arbiter needs
 //! ```
 //!
@@ -22,6 +22,7 @@ mod engine;
 mod faults;
 mod handler;
 mod private_ips;
+mod profile;
 mod record;
 mod reply;
 mod resources;
@@ -43,6 +44,7 @@ mod state_tests;
 
 pub use args::{ArgumentError, SimulatedCloudArgs, run};
 pub use faults::{Answer, Fault, Faults, FaultsError, Rule, Selector, Throttle};
+pub use profile::Profile;
 pub use record::{CallOutcome, Caller, RecordedCall};
 pub use resources::{
     AllocationSpec, AutoCreate, InterfaceSpec, PublicNetwork, ResourceError, Resources,

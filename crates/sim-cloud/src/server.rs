@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -80,6 +81,8 @@ impl SimulatedCloud {
         let stop = CancellationToken::new();
         let shared = Arc::new(CloudState {
             holders: watch::Sender::new(Arc::new(cloud.holders())),
+            traffic: watch::Sender::new(Arc::new(cloud.holders())),
+            traffic_revision: AtomicU64::new(0),
             objects: Mutex::default(),
             engine: Mutex::new(Engine::new(cloud, options.faults, seed.rotate_left(32))),
             tasks: TaskTracker::new(),
@@ -111,6 +114,12 @@ impl SimulatedCloud {
     #[must_use]
     pub fn watch_holders(&self) -> watch::Receiver<Arc<Holders>> {
         self.shared.holders.subscribe()
+    }
+
+    /// Subscribes to where the traffic of each Elastic IP arrives. This follows the holders after `traffic_lag`.
+    #[must_use]
+    pub fn watch_traffic(&self) -> watch::Receiver<Arc<Holders>> {
+        self.shared.traffic.subscribe()
     }
 
     /// The current target of each destination in each route table.
@@ -180,6 +189,9 @@ pub(crate) struct CloudState {
     engine: Mutex<Engine>,
     objects: Mutex<Objects>,
     holders: watch::Sender<Arc<Holders>>,
+    /// The holders as traffic sees them, and the revision of the cloud that they are from.
+    traffic: watch::Sender<Arc<Holders>>,
+    traffic_revision: AtomicU64,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
 }
@@ -197,25 +209,52 @@ impl CloudState {
         self.holders.borrow().clone()
     }
 
-    pub(crate) fn add(&self, resources: &Resources) -> Result<(), ResourceError> {
+    pub(crate) fn traffic(&self) -> Arc<Holders> {
+        self.traffic.borrow().clone()
+    }
+
+    pub(crate) fn add(self: &Arc<Self>, resources: &Resources) -> Result<(), ResourceError> {
         let mut engine = self.engine();
         engine.cloud.add(resources)?;
-        self.publish(&engine);
+        self.publish(&engine, Duration::ZERO);
         Ok(())
     }
 
     /// Shows a change; called with the engine locked, so that changes are shown in their order.
-    fn publish(&self, engine: &Engine) {
-        self.holders.send_replace(Arc::new(engine.cloud.holders()));
+    fn publish(self: &Arc<Self>, engine: &Engine, traffic_lag: Duration) {
+        let (revision, holders) = (engine.cloud.revision, Arc::new(engine.cloud.holders()));
+        self.holders.send_replace(Arc::clone(&holders));
+        if traffic_lag.is_zero() || self.tasks.len() > handler::MAX_TASKS {
+            self.redirect_traffic(revision, holders);
+            return;
+        }
+        let shared = Arc::clone(self);
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            tokio::time::sleep(traffic_lag).await;
+            shared.redirect_traffic(revision, holders);
+        }));
     }
 
-    pub(crate) fn land(&self, sequence: Option<u64>, effect: &Effect) -> Result<Reply, Ec2Error> {
+    /// Sends traffic to `holders`, unless a later change with a shorter lag has overtaken this one.
+    fn redirect_traffic(&self, revision: u64, holders: Arc<Holders>) {
+        self.traffic.send_modify(|traffic| {
+            if self.traffic_revision.fetch_max(revision, Ordering::Relaxed) <= revision {
+                *traffic = holders;
+            }
+        });
+    }
+
+    pub(crate) fn land(
+        self: &Arc<Self>,
+        sequence: Option<u64>,
+        effect: &Effect,
+    ) -> Result<Reply, Ec2Error> {
         let mut engine = self.engine();
         let before = engine.cloud.revision;
         // Taken under the lock, so that the order of effects is the order of their times.
         let result = engine.land(boot_time(), sequence, effect);
         if engine.cloud.revision != before {
-            self.publish(&engine);
+            self.publish(&engine, effect.traffic_lag);
         }
         result
     }
@@ -260,12 +299,17 @@ async fn connection(
 ) {
     // Answers are single small segments: one that waits for an acknowledgement is late for nothing.
     let _best_effort = stream.set_nodelay(true);
+    let usable = boot_time() + shared.engine().faults().connect_latency.unwrap_or_default();
     let service = service_fn(move |request: Request<Incoming>| {
         let (admin, shared) = (admin.clone(), Arc::clone(&shared));
         async move {
             if request.uri().path().starts_with(admin::PREFIX) {
                 let answer = admin.oneshot(request.map(Body::new)).await;
                 return answer.map_err(|never| match never {});
+            }
+            let handshake = usable.since(boot_time());
+            if !handshake.is_zero() {
+                tokio::time::sleep(handshake).await;
             }
             if request.uri().path() != "/" {
                 return s3::answer(request, source, shared).await;
