@@ -4,7 +4,7 @@ from contextlib import closing
 from pathlib import Path
 
 import network
-from director import ADDRESS, DIRECTORS, SERVERS, Directors
+from director import ADDRESS, DIRECTORS, SERVERS, Directors, wait_for_sync
 from failover import Users, crash
 from servers import PORTS
 from waiting import demand, wait_until
@@ -57,6 +57,8 @@ def a_server_dies(directory):
         for name in DIRECTORS:
             wait_until(f"{name} has all real servers", lambda n=name: servers_of(n) == len(SERVERS) * len(PORTS))
         with closing(Users(listening=0)) as users:
+            for connections in users.asking.values():  # Without rs3, hashing assigns a few of them to a different server.
+                wait_for_sync("lb-b", connections)
             changes = len(cluster.journal("role-changed"))
             network.cut("rs3")
             died = time.monotonic()

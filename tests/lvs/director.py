@@ -1,5 +1,6 @@
 """LVS: two directors and a witness before three real servers, with one address, and on it a service for each way to forward."""
 import sys
+import time
 from pathlib import Path
 
 import network
@@ -24,7 +25,7 @@ class Directors(Cluster):
     file = Path("/etc/ipvsadm.rules")  # Of both directors: the guest has one disk.
 
     def __init__(self, directory, scheduler=HASHING, settings=SLOPPY, sync=None, **keys):
-        self.scheduler, self.settings = scheduler, settings
+        self.scheduler, self.settings, self.sync = scheduler, settings, sync
         moving = [
             {"kind": "secondary-ip", "ip": ADDRESS, "interface": "eth0"},
             {"kind": "route", "destination": network.CLIENTS, "route_tables": [ROUTE_TABLE]},
@@ -42,6 +43,7 @@ class Directors(Cluster):
         self.run("api", sys.executable, HERE / "servers.py", *SERVERS)
         super().start()
         wait_until("the servers listen", lambda: all(listens(name, port) for name in SERVERS for port in PORTS.values()))
+        wait_until("the sync daemons run", lambda: not self.sync or all(map(is_syncing, DIRECTORS)))
 
     def prepare(self, name):
         """What a director's boot does: forwarding, the kernel's settings, the services, the packet filter."""
@@ -72,7 +74,24 @@ def prepare_server(name):
         f"rule add from {ADDRESS} lookup 9\nroute add {network.CLIENTS} dev eth0 table 9\n")  # fmt: skip
 
 
+def known_ports(name):
+    """The client ports of the connections in a director's table, each with its service port."""
+    with network.inside(name), open("/proc/thread-self/net/ip_vs_conn", encoding="ascii") as file:
+        rows = [line.split() for line in file][1:]
+    return {(int(row[2], 16), int(row[4], 16)) for row in rows}
+
+
 def knows(name, port):
     """Whether a director's kernel has a connection from that port of the client's."""
-    with network.inside(name), open("/proc/thread-self/net/ip_vs_conn", encoding="ascii") as file:
-        return any(line.split()[2] == f"{port:04X}" for line in file)
+    return any(client == port for client, _ in known_ports(name))
+
+
+def wait_for_sync(name, connections):
+    """Waits until a director knows these connections. The kernel sends them in batches, and holds back the last one."""
+    ports = {(each.getsockname()[1], each.getpeername()[1]) for each in connections.open}
+    wait_until(f"{name} knows {len(ports)} connections", lambda: ports <= known_ports(name) or time.sleep(0.2))
+
+
+def is_syncing(name):
+    with network.inside(name):
+        return network.run("ipvsadm", "-L", "--daemon").count("sync daemon") == 2

@@ -2,7 +2,7 @@
 from contextlib import closing
 
 from connections import Connections, Stream, outcomes, shown
-from director import ADDRESS, Directors
+from director import ADDRESS, Directors, wait_for_sync
 from records import now
 from servers import PORTS
 from waiting import demand
@@ -52,6 +52,7 @@ def crash(cluster):
 def a_director_dies(directory):
     """Detection, one call, and what TCP's timer adds is all that clients see."""
     with Directors(directory, sync=True) as cluster, closing(Users()) as users:
+        wait_for_sync("lb-b", users.listening["NAT"])
         account = crash(cluster)
         asking, listening = users.outcomes()
         all_alive(asking, "the client speaks next")
@@ -63,6 +64,7 @@ def a_switchover(directory):
     """There and back."""
     with Directors(directory, sync=True) as cluster, closing(Users()) as users:
         for master, successor in (("lb-a", "lb-b"), ("lb-b", "lb-a")):
+            wait_for_sync(successor, users.listening["NAT"])
             at = now()
             said = cluster[master].command("switchover", "lvs")
             demand(said.returncode == 0, f"{master}: switchover: {said.stderr}")

@@ -1,7 +1,7 @@
 """A director that comes back knows no connection. It is preferred, and would take the address from the one that knows them all."""
 from contextlib import closing
 
-from director import ADDRESS, Directors
+from director import ADDRESS, Directors, wait_for_sync
 from failover import Users, all_alive, crash
 from records import now
 from waiting import demand, hold_for, wait_until
@@ -33,12 +33,15 @@ def without_sync(directory):
 def with_sync(directory):
     """It waits until it was told of them."""
     with Directors(directory, sync=True, preempt=True, preempt_delay="1s") as cluster, closing(Users(asking=50)) as users:
+        wait_for_sync("lb-b", users.listening["NAT"])
         back = comes_back(cluster)
         wait_until("lb-a is ready", lambda: cluster["lb-a"].status()["standing"] == "ready")
         hold_for(3, "lb-b leads while lb-a does not know its connections", lambda: cluster["lb-b"].group("lvs")["role"] == "master")
         followed = cluster["lb-a"].status()["lvs"]["followed"]
         demand(followed["known"] < followed["of"], f"lb-a knows {followed}")
         # lb-a preempts as soon as it knows four fifths of the connections, which can be before the last client has sent.
+        # The remaining fifth must not include those that only the sync can save.
+        wait_for_sync("lb-a", users.listening["NAT"])
         talked = now()
         for connections in users.asking.values():
             connections.talk(PACKETS)
