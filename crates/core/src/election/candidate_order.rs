@@ -60,8 +60,11 @@ enum StartupOwner {
     Unread,
     /// This node.
     Me,
-    /// A peer, heard since then.
-    Peer(Timestamp),
+    /// A peer, heard since then, and whether it knows that it is the owner.
+    Peer {
+        since: Timestamp,
+        knows: bool,
+    },
     /// Somebody who is not heard, or not yet.
     Unheard,
     Nobody,
@@ -141,8 +144,10 @@ impl Group {
                 && self.hints_holder(s, *peer)
                 && self.peer_rank(s, *peer).is_some()
         });
-        match peers.next().and_then(|peer| s.peer(peer)) {
-            Some(peer) => StartupOwner::Peer(peer.boot_since),
+        match peers.next().and_then(|node| Some((node, s.peer(node)?))) {
+            Some((node, peer)) => {
+                StartupOwner::Peer { since: peer.boot_since, knows: self.says_it_holds(s, node) }
+            }
             None if self.ownership.is_held() => StartupOwner::Unheard,
             None => StartupOwner::Nobody,
         }
@@ -231,20 +236,19 @@ impl Group {
             Some(held) => (held.until, CandidateDelay::Skew, s.lease()),
             None => (self.wait.from, self.wait.order, self.wait.interval),
         };
+        let owner_timeout = STARTUP_OWNER_TIMEOUT.max(interval * 2);
         let delay = match order {
             CandidateDelay::Skew => skew(lost),
             CandidateDelay::Start => match self.holder_at_start(s) {
                 StartupOwner::Me => Duration::ZERO,
                 StartupOwner::Nobody => skew(None),
-                // It comes first, however much later its daemon started.
-                StartupOwner::Peer(since) => {
+                // It comes first, however much later its daemon started, and may still wait for its own read.
+                StartupOwner::Peer { since, knows } => {
                     from = from.max(since);
-                    interval + skew(None)
+                    interval + skew(None) + if knows { Duration::ZERO } else { owner_timeout }
                 }
                 // Known in a moment, or heard in a moment: daemons do not start at once.
-                StartupOwner::Unread | StartupOwner::Unheard => {
-                    skew(None) + STARTUP_OWNER_TIMEOUT.max(interval * 2)
-                }
+                StartupOwner::Unread | StartupOwner::Unheard => skew(None) + owner_timeout,
             },
             CandidateDelay::Position { without } => {
                 interval * self.position(s, Some(without), false) / 4

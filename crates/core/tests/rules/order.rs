@@ -266,7 +266,7 @@ fn at_a_start_a_better_node_leaves_the_holder_its_chance_and_then_stands() {
     rig.beat(B, Beat::idle());
     rig.beat(W, Beat::idle());
     rig.run_to(at(2_900));
-    rig.beat(B, Beat::idle());
+    rig.beat(B, Beat { holds: true, ..Beat::idle() });
     let out = rig.run_to(at(3_000) + H);
     assert_eq!(requests(&out), []);
     stand(&mut rig);
@@ -277,6 +277,20 @@ fn at_a_start_a_better_node_leaves_the_holder_its_chance_and_then_stands() {
     rig.beat(W, Beat::idle());
     stand(&mut rig);
     assert!(rig.now <= at(3_000) + H * 2 + SKEW_A + H / 4);
+}
+
+#[test]
+fn at_a_start_a_holder_whose_read_is_slow_still_comes_first() {
+    // Only lb-a has read that the address is at lb-b, which waits up to 2H for its own read.
+    let mut rig = Rig::new(config(A));
+    rig.held = held_by("assoc-b", B);
+    while rig.now < at(3_000) + H * 3 {
+        rig.beat(B, Beat::idle());
+        rig.beat(W, Beat::idle());
+        assert_eq!(requests(&rig.pass(H / 2)), []);
+    }
+    stand(&mut rig);
+    assert!(rig.now <= at(3_000) + H * 4);
 }
 
 #[test]

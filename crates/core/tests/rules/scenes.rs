@@ -99,7 +99,8 @@ pub(crate) fn elected_over(config: Config, held: Option<Association>) -> (Rig, V
     rig.beat(B, Beat::idle());
     rig.beat(W, Beat::idle());
     rig.run_to(at(3_000));
-    rig.beat(B, Beat::idle());
+    let holds = rig.held.as_ref().is_some_and(|held| held.holder == Holder::Node(B));
+    rig.beat(B, Beat { holds, ..Beat::idle() });
     rig.beat(W, Beat::idle());
     let request = stand(&mut rig);
     rig.answering = rig.config.peers().collect();
