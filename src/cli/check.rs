@@ -136,8 +136,7 @@ async fn with_cloud(identified: &NodeIdentity) -> Exit {
         machine::try_checks(config, *me, &mut findings).await;
     }
     check_consistency(identified, &mut findings).await;
-    let member =
-        config.groups.iter().any(|it| it.priorities.get(me.index()).is_some_and(Option::is_some));
+    let member = config.groups.iter().any(|it| it.includes(*me));
     if member {
         try_cloud(identified, &mut findings).await;
     } else {

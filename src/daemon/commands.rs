@@ -11,10 +11,12 @@ use vipward_admin::names::Names;
 use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Switchover};
 
 use super::admin_handler::AdminHandler;
+use super::departure::Departure;
 use super::event_loop::{Command, CoreRequest};
 
 impl AdminHandler {
-    /// Passes a command to the core, and returns a message that describes the outcome.
+    /// Passes a command to the core, and returns a message that describes the outcome. A command that moves VIPs
+    /// returns when their traffic has left the old master.
     pub(super) async fn order(&self, order: OperatorCommand, by: &str) -> Result<String, String> {
         let names = Arc::clone(&self.names.borrow());
         if let OperatorCommand::Drill(request) = &order {
@@ -22,11 +24,22 @@ impl AdminHandler {
         }
         let (command, record) = to_core_command(&order, &names)?;
         self.journals.record(record(by));
+        // A drill measures the move with its own probe, and stops no load balancer.
+        let status = self.status().await.filter(|status| status.drill.is_none());
+        let departure = status.and_then(|status| Departure::of(command, &status));
         let (reply, outcome) = oneshot::channel();
         let stopping = || "the daemon is stopping".to_owned();
         self.core.send(CoreRequest::Operator(command, reply)).await.map_err(|_| stopping())?;
         match outcome.await.map_err(|_| stopping())? {
-            Ok(done) => Ok(describe(done, &order, &names)),
+            Ok(done) => {
+                let message = describe(done, &order, &names);
+                let Some(departure) = departure.filter(|it| done != Done::AlreadyMaster(it.node))
+                else {
+                    return Ok(message);
+                };
+                tokio::time::sleep(departure.delay).await;
+                Ok(format!("{message}. {}", departure.describe(&names)))
+            }
             Err(refusal) => {
                 let group =
                     if let Command::Switchover(it) = command { Some(it.group) } else { None };

@@ -37,6 +37,7 @@ mod admin_handler;
 mod admin_overload;
 mod certificates;
 mod commands;
+mod departure;
 mod draining;
 mod drills;
 mod event_loop;

@@ -6,8 +6,7 @@ use vipward_core::NodeId;
 /// Returns whether the node needs a subsystem that it did not start in order to hold the group's addresses: kernel
 /// address management, or the preflight check, which a node without any group does not run.
 fn needs_restart_to_hold(config: &Config, group: &config::Group, me: NodeId) -> bool {
-    let holds =
-        |group: &config::Group| group.priorities.get(me.index()).is_some_and(Option::is_some);
+    let holds = |group: &config::Group| group.includes(me);
     let elastic = |address: &Address| matches!(address, Address::ElasticIp { private_ip, .. } if private_ip.is_empty());
     let only_elastic = group.addresses.iter().all(elastic);
     let served = holds(group) || only_elastic && config.groups.iter().any(holds);
@@ -39,8 +38,7 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
     if let (Ok((me, before)), Ok((then, after))) = (current.node(name), new.node(name)) {
         refuse("`listen` of this node", before.listen == after.listen);
         for (before, after) in current.groups.iter().zip(&new.groups) {
-            let first = after.priorities.get(then.index()).is_some_and(Option::is_some)
-                && needs_restart_to_hold(current, before, me);
+            let first = after.includes(then) && needs_restart_to_hold(current, before, me);
             refuse(&format!("the first priority of this node in {}", after.name), !first);
         }
     }

@@ -97,3 +97,20 @@ fn a_successor_that_may_not_claim_needs_force_and_a_sick_one_is_never_taken() {
     });
     assert_eq!(led["cause"], "check-failed", "{led}");
 }
+
+#[test]
+fn planned_moves_wait_for_the_traffic_and_report_that_the_load_balancer_can_stop() {
+    let mut cluster =
+        Plan::new().with("propagation_delay = \"0s\"", "propagation_delay = \"1s\"").start();
+    cluster.wait_leads(0);
+    for (old, command) in
+        [(0, &["switchover", "web"][..]), (1, &["maintenance", "on", "--node", "lb-b"])]
+    {
+        let began = vipward_sys::clock::now();
+        let message = cluster.ask(WITNESS, command).exits(0).stdout;
+        assert!(vipward_sys::clock::now().since(began).as_secs() >= 1, "{command:?}");
+        let safe = format!("safe to stop the load balancer on {}", NAMES[old]);
+        assert!(message.contains(&safe), "{message}");
+        assert_eq!(cluster.cloud.holder().as_deref(), Some(["eni-0bbb", "eni-0aaa"][old]));
+    }
+}

@@ -15,7 +15,7 @@ GATE_TIMING = {"probation": "1500ms", "restart_grace": "1s"}
 # The third vote of two balancers without a witness: objects in LocalStack's S3, reached through the gateway.
 ARBITER = {"kind": "s3", "bucket": BUCKET, "lease": "5s"}
 # Settings for a scenario that calls `lab.cloud.realistic()`: the product's defaults for a cloud.
-CLOUD_DEFAULTS = {"heartbeat_ms": 200, "call_timeout_ms": 5000}
+CLOUD_DEFAULTS = {"heartbeat_ms": 200, "call_timeout_ms": 5000, "propagation_delay_ms": 5000}
 FATAL_NGINX = {"name": "nginx", "http": "http://127.0.0.1:80/healthz", "interval": "100ms", "timeout": "100ms", "rise": 1, "fall": 2, "fatal": True}
 
 
@@ -40,6 +40,7 @@ class Settings:
     misses: int = 3
     claim: str = "fast"
     call_timeout_ms: int = 2000
+    propagation_delay_ms: int = 0
     metadata: bool = False  # True: no ids, no region and no credentials are configured; all comes from instance metadata.
     groups: tuple = (Group(),)
     checks: tuple = ()  # For example (FATAL_NGINX,)
@@ -101,6 +102,7 @@ class Settings:
 
     def cloud_keys(self, world):
         keys = {"provider": "aws", "endpoint_url": f"http://{API}:4566", "call_timeout": f"{self.call_timeout_ms}ms", "claim": self.claim}
+        keys["propagation_delay"] = f"{self.propagation_delay_ms}ms"
         return keys | ({} if self.metadata else {"region": world.region}) | self.cloud
 
     def daemon_environment(self, name):

@@ -2,7 +2,8 @@
 
 use vipward_core as core;
 
-use super::typed::{Address, Config, Repair, UnknownNodeError};
+use super::node_lookup::UnknownNodeError;
+use super::typed::{Address, Config, Repair};
 
 impl Config {
     /// The core's configuration for the node named `me`.
@@ -54,6 +55,7 @@ impl Config {
             arbiter: self.arbiter.as_ref().map(|it| core::ArbiterConfig { lease: it.lease }),
             on_stop: self.on_stop,
             call_timeout: self.cloud.call_timeout,
+            propagation_delay: self.cloud.propagation_delay,
             claim: self.cloud.claim,
             throttle: core::Throttle::EC2,
             moves_per_hour: self.limits.moves_per_hour,

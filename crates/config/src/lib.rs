@@ -21,6 +21,7 @@ mod digest;
 mod drill_id;
 mod effective;
 mod host;
+mod node_lookup;
 pub mod prevention;
 mod problem;
 mod raw;
@@ -45,6 +46,7 @@ pub use effective::{EffectiveConfig, RenderError, load_effective};
 pub use host::{
     HostIdentity, file_problems, hostname, missing_addresses, port_problems, resolve_auto,
 };
+pub use node_lookup::UnknownNodeError;
 use problem::Diagnostics;
 pub use problem::{ConfigErrors, ConfigProblem};
 pub use scalars::{Destination, ScalarError, parse_percentage};

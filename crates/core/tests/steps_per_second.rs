@@ -48,6 +48,7 @@ fn config(me: u8) -> Arc<Config> {
         arbiter: None,
         on_stop: OnStop::Handover,
         call_timeout: Duration::from_secs(5),
+        propagation_delay: Duration::ZERO,
         throttle: Throttle::EC2,
         claim: ClaimMode::Fast,
         moves_per_hour: 12,

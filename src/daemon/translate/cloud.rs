@@ -31,7 +31,7 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
             .iter()
             .map(|group| ec2::GroupAddresses {
                 name: group.name.clone(),
-                eligible: group.priorities.get(me.index()).is_some_and(Option::is_some),
+                eligible: group.includes(me),
                 addresses: group
                     .addresses
                     .iter()
@@ -94,7 +94,7 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
     };
     let group = |group: &config::Group| command::Group {
         name: group.name.clone(),
-        eligible: group.priorities.get(me.index()).is_some_and(Option::is_some),
+        eligible: group.includes(me),
         addresses: group.addresses.iter().map(address).collect(),
     };
     command::Settings {

@@ -54,6 +54,8 @@ fn status() -> Status {
             quorum: true,
             held: None,
             on_isolation: OnIsolation::Hold,
+            propagation_delay: Duration::ZERO,
+            seamless: false,
             arbiter: None,
             addresses: vec![AddressStatus {
                 address: AddressId(0),

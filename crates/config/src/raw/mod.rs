@@ -135,6 +135,11 @@ pub(super) struct RawCloud {
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1min"))]
     #[schemars(extend("x-change" = "reload"))]
     pub call_timeout: HumanDuration,
+    /// How long traffic may still reach the old master after the cloud has confirmed a move. The old master keeps
+    /// serving for this long. The default is 5s, or 0s with the simulated provider.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "15s"))]
+    #[schemars(extend("x-change" = "reload"))]
+    pub propagation_delay: Option<HumanDuration>,
     /// How addresses are claimed.
     #[schemars(extend("x-change" = "reload"))]
     pub claim: RawClaim,
@@ -147,6 +152,7 @@ impl Default for RawCloud {
             region: None,
             endpoint_url: None,
             call_timeout: HumanDuration::from_secs(5),
+            propagation_delay: None,
             claim: RawClaim::Fast,
         }
     }

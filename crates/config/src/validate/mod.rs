@@ -10,6 +10,8 @@ mod lvs;
 mod nodes;
 mod prevention;
 
+use std::time::Duration;
+
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 
@@ -129,6 +131,9 @@ fn timing(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Timing> {
     .ok()
 }
 
+/// Above the 3 s that the realistic cloud profile assumes.
+const DEFAULT_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
+
 fn cloud(raw: &RawCloud, diagnostics: &mut Diagnostics) -> Option<Cloud> {
     let endpoint_url = raw.endpoint_url.clone();
     let provider = match (raw.provider, endpoint_url) {
@@ -176,7 +181,12 @@ fn cloud(raw: &RawCloud, diagnostics: &mut Diagnostics) -> Option<Cloud> {
             diagnostics.error("cloud.region", message);
         }
     }
-    Some(Cloud { provider, region, call_timeout: raw.call_timeout.0, claim })
+    let propagation_delay = match (raw.propagation_delay, raw.provider) {
+        (Some(delay), _) => delay.0,
+        (None, RawProvider::Aws) => DEFAULT_PROPAGATION_DELAY,
+        (None, RawProvider::Simulated) => Duration::ZERO,
+    };
+    Some(Cloud { provider, region, call_timeout: raw.call_timeout.0, propagation_delay, claim })
 }
 
 /// Whether requests to that URL leave the machine unencrypted.

@@ -15,6 +15,7 @@ use crate::cluster::shared::{Cx, SentMessage, Shared};
 use crate::election::arbiter::Record;
 use crate::election::candidate_order::{CandidateDelay, ElectionWait};
 use crate::election::damping::Damping;
+use crate::election::departure::Traffic;
 use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
 use crate::election::prevention::Prevention;
@@ -58,6 +59,7 @@ pub(crate) struct Group {
     pub(crate) answers: Vec<Option<(Timestamp, Option<Promised>)>>,
     pub(crate) take_backs: Vec<PendingTakeBack>,
     pub(crate) handover: Option<Handover>,
+    pub(crate) traffic: Traffic,
     /// The daemon stops to come back.
     pub(crate) parting: Option<PendingRestart>,
     /// Who would preempt this master, and since when it could.
@@ -214,6 +216,7 @@ impl Group {
             answers: vec![None; nodes],
             take_backs: Vec::new(),
             handover: None,
+            traffic: Traffic::default(),
             parting: None,
             better: None,
             evacuation: Evacuation::default(),

@@ -4,6 +4,7 @@ pub(crate) mod arbiter;
 pub(crate) mod candidate;
 pub(crate) mod candidate_order;
 pub(crate) mod damping;
+pub(crate) mod departure;
 pub(crate) mod eligibility;
 pub(crate) mod graceful_restart;
 pub(crate) mod group;

@@ -10,6 +10,7 @@ use vipward_faults::fault;
 
 use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::shared::{Cx, Shared};
+use crate::election::departure::Traffic;
 use crate::election::group::{Group, Role};
 use crate::protocol::config::OnIsolation;
 use crate::protocol::event::RoleName;
@@ -110,7 +111,8 @@ impl Group {
 
     /// Orders what the kernel is to have. A Master's kernel has its addresses. A Holding one keeps
     /// what it has, and so does a node that just started: traffic may still come here, until
-    /// another is known to lead or to hold the address (rule: kernel follows the role).
+    /// another is known to lead or to hold the address (rule: kernel follows the role). A former master keeps them
+    /// until its traffic has left.
     fn order_kernel(&mut self, cx: &mut Cx<'_>) {
         let mut kernel = std::mem::take(&mut self.kernel);
         kernel.order(cx, self.id, |cx, id| self.wanted_in_kernel(cx, id));
@@ -131,6 +133,7 @@ impl Group {
         match &self.role {
             Role::None | Role::Holding(_) => None,
             Role::Master(_) => Some(Presence::Present),
+            Role::Backup if self.traffic != Traffic::Elsewhere && !self.releases(cx.s) => None,
             Role::Backup => {
                 let elsewhere = self.ownership.addresses.get(id.index())?.is_elsewhere();
                 (elsewhere || self.another_leads(cx)).then_some(Presence::Absent)
@@ -171,7 +174,7 @@ impl Group {
                 && self.electable_peers(s).next().is_some()
     }
 
-    fn another_leads(&self, cx: &Cx<'_>) -> bool {
+    pub(super) fn another_leads(&self, cx: &Cx<'_>) -> bool {
         self.elected.is_some_and(|elected| elected.node != cx.s.config.me)
     }
 

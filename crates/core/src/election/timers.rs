@@ -36,6 +36,7 @@ const TASKS: &[StepTask] = &[
         |group, _| group.handover.as_ref().map_or(Timestamp::NEVER, Handover::deadline),
         Group::advance_handover,
     ),
+    at(Group::traffic_leaves_at, Group::track_traffic),
     at(|group, s| group.address_deadline(s.now), Group::drive_addresses),
     at(Group::arbiter_deadline, Group::drive_arbiter),
     after_each_step(Group::run_hooks),

@@ -154,9 +154,16 @@ impl Node {
     }
 
     pub(super) fn finish_stop(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let Some(until) = self.s.stopping else { return };
-        let given_up = self.groups.iter().all(|group| {
-            (!matches!(group.role, Role::Master(_)) || group.may_part(&self.s))
+        let Some(mut until) = self.s.stopping else { return };
+        let departing = self.groups.iter().any(|group| group.awaits_departure(&self.s));
+        if departing {
+            // The kernel then still has time to remove the VIPs.
+            until = until.max(now + self.s.lease() * 2).min(self.s.stop_limit);
+            self.s.stopping = Some(until);
+        }
+        let given_up = !departing
+            && self.groups.iter().all(|group| {
+                (!matches!(group.role, Role::Master(_)) || group.may_part(&self.s))
                 && group.candidacy.is_none()
                 // Where no majority is heard, nobody can acknowledge, and nobody can take over.
                 && (group.taken_back(&self.s) || !self.s.hears_majority(now))
@@ -164,7 +171,7 @@ impl Node {
                 && !group.keeps_arbiter(&self.s)
                 && !group.is_vote_awaited(&self.s)
                 && !group.leaves_kernel_later(&self.s)
-        });
+            });
         if (given_up || until <= now) && !self.s.stopped {
             self.s.stopped = true;
             out.push(Output::Stopped);

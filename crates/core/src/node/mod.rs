@@ -37,6 +37,10 @@ use crate::protocol::input::{Input, PersistentState};
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, CheckId, Timestamp};
 
+/// The longest time from a stop request to `Output::Stopped`. It leaves the daemon time to flush its journal within
+/// the `TimeoutStopSec=30s` of the systemd unit.
+pub const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
+
 /// The state machine of one node. The crate documentation describes how to drive it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Node {
@@ -288,7 +292,8 @@ impl Node {
             OnStop::Hold => 3,
         };
         let patience = self.s.config.call_timeout + self.s.lease() * leases;
-        self.s.stopping = Some(now + patience);
+        self.s.stop_limit = now + STOP_TIMEOUT;
+        self.s.stopping = Some(self.s.stop_limit.min(now + patience));
         self.s.beat_now = true;
         let mut cx = Cx { now, s: &mut self.s, out };
         self.groups.iter_mut().for_each(|group| group.stop(&mut cx));

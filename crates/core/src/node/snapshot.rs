@@ -6,7 +6,7 @@ use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
 use crate::node::Node;
-use crate::protocol::config::OnIsolation;
+use crate::protocol::config::{GroupConfig, OnIsolation};
 use crate::protocol::event::AlarmName;
 use crate::protocol::status::{AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Status};
 use crate::protocol::types::{AddressId, Holder, NodeId, Timestamp};
@@ -75,6 +75,7 @@ impl Node {
 fn group_status(group: &Group, s: &Shared, now: Timestamp) -> GroupStatus {
     let lease_left = group.lease_left(s, now);
     let me = s.config.me;
+    let config = s.config.group(group.id);
     GroupStatus {
         group: group.id,
         role: match (&group.role, lease_left.is_zero()) {
@@ -96,6 +97,11 @@ fn group_status(group: &Group, s: &Shared, now: Timestamp) -> GroupStatus {
             true => OnIsolation::Release,
             false => OnIsolation::Hold,
         },
+        propagation_delay: match config.is_some_and(GroupConfig::is_moved_by_cloud) {
+            true => s.config.propagation_delay,
+            false => Duration::ZERO,
+        },
+        seamless: config.is_some_and(|config| config.seamless),
         addresses: addresses(group, s, now),
     }
 }

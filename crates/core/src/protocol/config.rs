@@ -41,6 +41,8 @@ pub struct Config {
     pub on_stop: OnStop,
     /// The timeout of one cloud call.
     pub call_timeout: Duration,
+    /// How long traffic may still reach the old master after the cloud has confirmed a move.
+    pub propagation_delay: Duration,
     /// How addresses are claimed.
     pub claim: ClaimMode,
     /// The cloud's rate limit for an account's mutating calls.
@@ -193,6 +195,11 @@ pub struct GroupConfig {
 }
 
 impl GroupConfig {
+    /// Whether at least one address moves through a provider's API.
+    pub(crate) fn is_moved_by_cloud(&self) -> bool {
+        self.addresses.iter().any(|kind| *kind != AddressKind::Announced)
+    }
+
     /// The IDs of all addresses.
     pub fn address_ids(&self) -> impl Iterator<Item = AddressId> + use<> {
         (0..).map(AddressId).take(self.addresses.len())

@@ -99,6 +99,10 @@ pub struct GroupStatus {
     pub held: Option<(NodeId, Duration)>,
     /// What this node does with the addresses if it loses quorum as master.
     pub on_isolation: OnIsolation,
+    /// How long traffic may still reach the old master after a confirmed move.
+    pub propagation_delay: Duration,
+    /// Whether established connections stay on the old master after a planned move.
+    pub seamless: bool,
     /// The addresses.
     pub addresses: Vec<AddressStatus>,
 }

@@ -38,6 +38,7 @@ pub(crate) fn config(me: NodeId) -> Config {
         arbiter: None,
         on_stop: OnStop::Handover,
         call_timeout: Duration::from_secs(5),
+        propagation_delay: Duration::ZERO,
         claim: ClaimMode::Fast,
         throttle: Throttle::EC2,
         moves_per_hour: 12,

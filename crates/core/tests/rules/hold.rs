@@ -105,7 +105,8 @@ fn without_a_majority_that_keeps_its_place_it_hands_over() {
     assert_eq!(refusals(&out), ["no majority of voters answered in time"]);
     let (to, request) = offer(&out);
     assert_eq!(to, B);
-    assert!(stopped(&answer_offer(&mut rig, B, request.send, Ok(Done::Accepted))));
+    answer_offer(&mut rig, B, request.send, Ok(Done::Accepted));
+    assert!(stopped(&rig.beat(B, Beat::owner(900))));
 }
 
 #[test]

@@ -121,13 +121,14 @@ fn a_majority_lost_and_regained_orders_nothing() {
 }
 
 #[test]
-fn when_another_is_elected_it_goes() {
+fn when_another_has_claimed_it_it_goes() {
     // Given one that serves on, or leads still as far as it knows,
     for mut rig in [serving_on(), served()] {
         // when it hears of another's election in a higher term, from whomever,
         let out = rig.beat(W, elected_elsewhere(900));
-        // then its kernel lets go of it, in that step and once.
-        assert_eq!(rig.role(), RoleName::Backup);
+        // then its kernel keeps the address until the successor has claimed it, and lets go once.
+        assert_eq!((rig.role(), kernel_orders(&out)), (RoleName::Backup, vec![]));
+        let out = rig.beat(B, Beat::owner(900));
         assert_eq!(kernel_orders(&out), [(SIP, Absent)]);
         let mut out = rig.give(is(Absent));
         assert_eq!(changes(&out), [(Absent, "as this node's role wants it")]);
@@ -146,7 +147,7 @@ fn a_master_that_slept_through_its_successors_election_lets_go_of_it() {
     rig.sleep(LEASE * 4);
     let out = rig.give(Input::DeadlineReached);
     assert_eq!(kernel_orders(&out), [], "nobody else is known to lead");
-    let out = rig.beat(B, Beat::master(900));
+    let out = rig.beat(B, Beat::owner(900));
     assert_eq!(kernel_orders(&out), [(SIP, Absent)]);
     assert_eq!(mutating(&out), []);
 }
@@ -154,7 +155,7 @@ fn a_master_that_slept_through_its_successors_election_lets_go_of_it() {
 #[test]
 fn one_that_leads_again_orders_it_again() {
     let mut rig = served();
-    rig.beat(B, elected_elsewhere(900));
+    rig.beat(B, Beat::owner(900));
     rig.give(is(Absent));
     let request = stand(&mut rig);
     let out = rig.vote(W, &request, Vote::Granted);
@@ -279,7 +280,7 @@ fn an_order_that_fails_is_alarmed_until_it_is_carried_out() {
     rig.give(is(Present));
     assert!(!rig.alarms().contains(&alarm));
     // Of an address that must go likewise.
-    rig.beat(B, elected_elsewhere(900));
+    rig.beat(B, Beat::owner(900));
     rig.give(failed("device busy"));
     assert!(rig.alarms().contains(&alarm));
     rig.give(is(Absent));
@@ -295,7 +296,7 @@ fn an_alarm_about_an_order_ends_with_the_order() {
     rig.give(failed("device busy"));
     assert!(rig.alarms().contains(&AlarmName::KernelAddress(WEB, SIP)));
     // when it is not to have it any more, then all is well: the edge has nothing to tell.
-    let out = rig.beat(B, elected_elsewhere(900));
+    let out = rig.beat(B, Beat::owner(900));
     assert_eq!(kernel_orders(&out), [(SIP, Absent)]);
     assert!(!rig.alarms().contains(&AlarmName::KernelAddress(WEB, SIP)));
 }
@@ -354,8 +355,8 @@ fn one_that_stops_waits_until_another_leads_and_lets_go_of_it_first() {
     // Given that every take-back is acknowledged,
     let out = rig.pass(H);
     assert!(!stopped(&out));
-    // when its successor is heard, then its kernel is to let go of it;
-    let out = rig.beat(B, Beat::master(900));
+    // when its successor has claimed the address, then its kernel is to let go of it;
+    let out = rig.beat(B, Beat::owner(900));
     assert_eq!(kernel_orders(&out), [(SIP, Absent)]);
     assert!(!stopped(&out), "the order would end with the process");
     // and when it has, the daemon has stopped.
@@ -364,14 +365,13 @@ fn one_that_stops_waits_until_another_leads_and_lets_go_of_it_first() {
 
 #[test]
 fn one_that_stops_waits_no_longer_than_its_patience() {
-    let patience = config(A).call_timeout + LEASE * 2;
     // Given a successor that is never elected, or a kernel that does not let go,
-    for elected in [false, true] {
+    for (elected, patience) in [(false, STOP_TIMEOUT), (true, config(A).call_timeout + LEASE * 2)] {
         let mut rig = stopping();
         let asked_at = rig.now;
         let mut out = Vec::new();
         if elected {
-            out = rig.beat(B, Beat::master(900));
+            out = rig.beat(B, Beat::owner(900));
             out.extend(rig.give(failed("device busy")));
         }
         while !stopped(&out) {
@@ -396,7 +396,7 @@ fn one_that_stops_waits_also_for_a_successor_of_another_configuration() {
     let out = answer_offer(&mut rig, B, request.send, Ok(Done::Accepted));
     // then its election is awaited like any other's.
     assert!(!stopped(&out));
-    let out = rig.beat(B, Beat { digest: drifted.digest, ..Beat::master(900) });
+    let out = rig.beat(B, Beat { digest: drifted.digest, ..Beat::owner(900) });
     assert_eq!(kernel_orders(&out), [(SIP, Absent)]);
     assert!(stopped(&rig.give(is(Absent))));
 }
@@ -418,14 +418,10 @@ fn one_that_stops_without_a_successor_or_a_majority_keeps_it() {
 
 #[test]
 fn one_whose_kernel_has_nothing_does_not_wait() {
-    // A backup, and a master of an elastic IP only: as before.
     let mut rig = Rig::new(secondary(B));
     rig.beat(A, Beat::master(TERM));
     rig.give(is(Absent));
     assert!(stopped(&rig.give(Input::Stop)));
-    let mut rig = master();
-    let (_, request) = offer(&rig.give(Input::Stop));
-    assert!(stopped(&answer_offer(&mut rig, B, request.send, Ok(Done::Accepted))));
 }
 
 #[test]

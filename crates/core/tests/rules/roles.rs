@@ -252,7 +252,7 @@ fn what_a_holding_master_makes_of_each_input() {
         bad preflight            nothing; holding
         disk failed              nothing; holding
         switchover here          refuses: NoMaster; holding
-        stop                     stops; holding
+        stop                     nothing; holding
     ";
     assert_rows(holding, rows);
 }

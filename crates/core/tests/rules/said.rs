@@ -53,6 +53,11 @@ impl Beat {
         Self { mastered: Some(MasterLease { term: Term(term), lease: LEASE }), ..Self::idle() }
     }
 
+    /// A master that has claimed every address.
+    pub(crate) fn owner(term: u64) -> Self {
+        Self { holds: true, ..Self::master(term) }
+    }
+
     pub(crate) fn lease(mut self, lease: Duration) -> Self {
         self.mastered = self.mastered.map(|mastered| MasterLease { lease, ..mastered });
         self

@@ -27,8 +27,8 @@ fn a_candidate_releases_first_and_stops_when_a_majority_has_answered() {
 
 #[test]
 fn a_master_hands_over_and_stops_only_after_a_majority_acknowledged() {
-    // Given a master that is asked to stop,
-    let mut rig = master();
+    // Given a master without cloud addresses that is asked to stop,
+    let mut rig = master_of(with(config(A), |config| config.groups[0].addresses.clear()));
     let out = rig.give(Input::Stop);
     assert!(!stopped(&out));
     // then it offers the group to the best, resigns in its favour when that accepts,
@@ -78,10 +78,10 @@ fn a_master_whose_successor_refuses_or_is_silent_lets_go_all_the_same() {
     let out = answer_offer(&mut rig, B, request.send, refusal);
     let kind = TakeBackKind::Resign { successor: None, cause: Cause::Resigned };
     assert_eq!(take_backs(&out)[0].1[0].kind, kind);
-    assert!(stopped(&out));
+    assert!(stopped(&rig.beat(B, Beat::owner(900))));
     let mut rig = master();
     rig.give(Input::Stop);
-    assert!(stopped(&rig.pass(H * 3)));
+    assert!(stopped(&rig.pass(LEASE + H)));
 }
 
 #[test]

@@ -166,6 +166,7 @@ impl World {
             + 4 * lease
             + claims
             + nanos(config.call_timeout) / 4
+            + nanos(config.propagation_delay)
             + if config.groups.iter().any(|group| group.seamless) { SEC } else { 0 }
     }
 

@@ -44,6 +44,8 @@ pub(in crate::api) fn status() -> Status {
             quorum: true,
             held: None,
             on_isolation: OnIsolation::Hold,
+            propagation_delay: Duration::ZERO,
+            seamless: false,
             arbiter: Some(ArbiterStatus {
                 vote: Some(ArbiterVote::Held { node: "lb-b".into(), boot: BootId(9) }),
                 counts: Duration::from_millis(3_200),
