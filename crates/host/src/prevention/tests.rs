@@ -133,8 +133,10 @@ fn moves(watch: &mut SignalEvaluator, at: u64, sample: &SignalSample) -> Option<
 }
 
 #[test]
-fn a_year_of_noise_at_two_nodes_moves_nothing() {
-    for week in 0..52 {
+fn weeks_of_noise_at_two_nodes_move_nothing() {
+    // A whole year takes over a minute.
+    let weeks = if std::env::var_os("VIPWARD_CI").is_some() { 52 } else { 4 };
+    for week in 0..weeks {
         for serves in [true, false] {
             let mut machine = Machine::new(week * 2 + u64::from(serves));
             let mut watch = SignalEvaluator::new(SignalRules::default());
