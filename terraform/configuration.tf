@@ -17,8 +17,6 @@ locals {
     region        = local.region
     arbiter       = var.arbiter == null ? null : merge(var.arbiter, { bucket = local.bucket, table = local.table })
     configuration = trimspace(local.with_alarms)
-    # Then its own table has all that is said of timing.
-    timed = can(regex("(?m)^\\s*\\[timing\\]", var.configuration))
   })
   # Addresses that vipward puts into the kernel take two capabilities, which the unit lacks. LVS and seamless moves take
   # one of them.

@@ -18,6 +18,8 @@ const MAX_VOTERS: usize = 9;
 const MAX_GROUPS: usize = 64;
 /// The range of heartbeat intervals that vipward accepts.
 const HEARTBEAT_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(10));
+/// The shortest heartbeat interval that is worthwhile in a cloud, and vipward's default.
+const CLOUD_HEARTBEAT: Duration = Duration::from_millis(200);
 const MISSES_RANGE: (u32, u32) = (2, 10);
 
 /// What keepalived does with the files, as a cluster of vipward.
@@ -100,7 +102,7 @@ pub(crate) fn plan(
     }
     let checks = checks(&units, &nodes, &all, &mut gaps)?;
     let hooks = hooks(&units, &all, &movers, &mut notes);
-    let (heartbeat, misses) = timing(&nodes);
+    let (heartbeat, misses) = timing(&nodes, has_ec2s);
     let lvs = lvs(&nodes, holders);
     let dropped = dropped(&nodes, &mut notes, &mut gaps);
     // The same of several files is told once.
@@ -232,16 +234,28 @@ fn witness(
     Ok(Voter { name: Annotated::new(name("witness", &taken)), witness: true, links })
 }
 
-/// The cluster has one heartbeat: the shortest of all.
-fn timing(nodes: &[Node]) -> (Annotated<Duration>, Option<Annotated<u32>>) {
+/// The cluster has one heartbeat interval: the shortest of all. A cloud gets [`CLOUD_HEARTBEAT`], unless `advert_int` is
+/// explicitly longer.
+fn timing(nodes: &[Node], in_cloud: bool) -> (Annotated<Duration>, Option<Annotated<u32>>) {
     let instances = || nodes.iter().flat_map(|node| &node.instances);
     let Some(first) = instances().min_by_key(|it| it.interval.value) else {
         return (Annotated::new(Duration::from_secs(1)), None);
     };
     let wanted = first.interval.value;
-    let value = wanted.clamp(HEARTBEAT_RANGE.0, HEARTBEAT_RANGE.1);
+    let for_cloud = in_cloud && (first.interval.at.is_none() || wanted < CLOUD_HEARTBEAT);
+    let value = if for_cloud {
+        CLOUD_HEARTBEAT
+    } else {
+        wanted.clamp(HEARTBEAT_RANGE.0, HEARTBEAT_RANGE.1)
+    };
     let mut heartbeat = Annotated::new(value).at(first.interval.at.as_ref());
     heartbeat = match &first.interval.at {
+        None if for_cloud => heartbeat.aside("vipward's default; keepalived's is \"1s\""),
+        Some(at) if for_cloud => {
+            let why =
+                "advert_int is shorter, which saves little in a cloud and risks false failovers";
+            heartbeat.note(Note::info(at, why))
+        }
         None => heartbeat.aside("keepalived's default advert_int; vipward's is \"200ms\""),
         Some(at) if wanted != value => heartbeat.note(Note::info(at, "vipward's longest")),
         Some(_) => heartbeat.aside("advert_int; vipward's default is \"200ms\""),

@@ -78,3 +78,18 @@ fn samples_become_what_is_expected() {
         assert_eq!(made(&sample), made(&sample));
     }
 }
+
+#[test]
+fn a_cloud_gets_200_ms_unless_advert_int_is_longer() {
+    for (advert_int, expected) in
+        [("", "200ms"), ("version 3\nadvert_int 0.05", "200ms"), ("advert_int 2", "2s")]
+    {
+        let mut sources = sources("01-elastic-ip-by-hook");
+        for source in &mut sources {
+            source.text.text = source.text.text.replace("advert_int 1", advert_int);
+        }
+        let made = import(&sources, &Included, &ImportOptions::default()).unwrap();
+        let line = format!("heartbeat_interval = \"{expected}\"");
+        assert!(made.toml.contains(&line), "{advert_int}: {}", made.toml);
+    }
+}
