@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use vipward_admin::api::{Client, HeartbeatStatsDocument, TimingDocument, TuningDocument};
 use vipward_host::prevention::format_duration;
+use vipward_transport::tuning::MIN_OBSERVATION_PERIOD;
 
 use super::operator::report_client_error;
 use super::style::{BAD, FAINT, GOOD, STRONG};
 use super::{Exit, print};
 
 /// A shorter measurement gets a warning, because it may miss nightly load.
-const MIN_OBSERVATION_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+const FULL_OBSERVATION_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 pub(super) async fn tune(socket: &Path, json: bool) -> Exit {
     match Client::new(socket).tuning().await {
@@ -25,20 +26,33 @@ pub(super) async fn tune(socket: &Path, json: bool) -> Exit {
 }
 
 fn page(document: &TuningDocument) -> String {
-    let TuningDocument { advice, now, better, seconds, heard, untold } = document;
+    let TuningDocument { advice, enough_data, now, better, seconds, heard, untold } = document;
     let listened = format_duration(Duration::from_secs(*seconds));
     if heard.is_empty() {
-        return "no other node was heard yet: ask again when `vipward status` shows one\n"
+        return "No heartbeats have been received yet: try again when `vipward status` shows a peer.\n"
             .to_owned();
     }
     let (interval, changes) = (milliseconds(better.heartbeat_interval_ms), advice != "keep");
     let mut text = match advice.as_str() {
-        "faster" => format!("{GOOD}This cluster bears {interval}.{GOOD:#}"),
+        _ if !enough_data => format!(
+            "{STRONG}Not enough data for advice yet.{STRONG:#} All nodes must have exchanged heartbeats for {} at the \
+             current interval.",
+            format_duration(MIN_OBSERVATION_PERIOD)
+        ),
+        "faster" => format!("{GOOD}This cluster tolerates {interval}.{GOOD:#}"),
         "steadier" => format!(
-            "{BAD}This cluster needs {interval}:{BAD:#} heartbeats were later than it now allows."
+            "{BAD}This cluster needs {interval} and {} misses:{BAD:#} the current timing is too tight for the measured \
+             delay and loss.",
+            better.misses
         ),
         _ => format!("{GOOD}{interval} is right for this cluster.{GOOD:#}"),
     };
+    if *enough_data && Duration::from_secs(*seconds) < FULL_OBSERVATION_PERIOD {
+        let _ = write!(
+            text,
+            "\n{BAD}This is based on only {listened}: check again after a day, to include nightly jobs.{BAD:#}"
+        );
+    }
     let columns = |text: &mut String, name: &str, of: &dyn Fn(&TimingDocument) -> String| {
         let _ = write!(text, "\n{name:<28}{:<12}", of(now)); // Writing to a string cannot fail.
         if changes {
@@ -54,24 +68,18 @@ fn page(document: &TuningDocument) -> String {
     );
     columns(&mut text, "heartbeat_interval", &|it| milliseconds(it.heartbeat_interval_ms));
     columns(&mut text, "misses", &|it| it.misses.to_string());
-    columns(&mut text, "a silent host costs at most", &|it| milliseconds(it.silent_death_ms));
-    columns(&mut text, "believed dead wrongly", &|it| times(it.wrong));
+    columns(&mut text, "detection time, at most", &|it| milliseconds(it.silent_death_ms));
+    if *enough_data {
+        columns(&mut text, "false positives", &|it| times(it.wrong));
+    }
     let _ = write!(text, "\n\n{FAINT}{}{FAINT:#}", table_head());
     for one in heard {
         let _ = write!(text, "\n{}", row(one));
     }
     text.push('\n');
     for node in untold {
-        let _ = writeln!(
-            text,
-            "{node} did not tell what it heard: it is down, or of an earlier version"
-        );
-    }
-    if Duration::from_secs(*seconds) < MIN_OBSERVATION_PERIOD {
-        let _ = writeln!(
-            text,
-            "{BAD}That was heard in {listened}: ask again after a day, nights and backups included.{BAD:#}"
-        );
+        let _ =
+            writeln!(text, "{node} reported no statistics: it is down, or runs an earlier version");
     }
     if changes {
         let _ = writeln!(
@@ -87,7 +95,7 @@ fn page(document: &TuningDocument) -> String {
 fn table_head() -> String {
     format!(
         "{:<10} {:<10} {:>10} {:>12} {:>6}  {}",
-        "node", "hears", "for", "heartbeats", "lost", "late by at most"
+        "node", "peer", "observed", "heartbeats", "lost", "longest delay"
     )
 }
 
@@ -96,8 +104,8 @@ fn row(heard: &HeartbeatStatsDocument) -> String {
     let latest = late.last_key_value().map_or(0, |(ms, _)| *ms);
     let away = match gone {
         0 => String::new(),
-        1 => ", and gone for seconds once".to_owned(),
-        more => format!(", and gone for seconds {more} times"),
+        1 => " (1 outage ignored)".to_owned(),
+        more => format!(" ({more} outages ignored)"),
     };
     let listened = format_duration(Duration::from_secs(*seconds));
     format!(
@@ -110,11 +118,11 @@ fn milliseconds(ms: u64) -> String {
     format!("{ms} ms")
 }
 
-/// How often, where less than once in a hundred such times is never.
+/// Formats an expected number of events.
 fn times(count: f64) -> String {
     match count {
-        seldom if seldom < 0.01 => "never".to_owned(),
-        few if few < 10.0 => format!("{few:.1} times"),
-        many => format!("{many:.0} times"),
+        seldom if seldom < 0.01 => "none".to_owned(),
+        few if few < 10.0 => format!("{few:.1}"),
+        many => format!("{many:.0}"),
     }
 }

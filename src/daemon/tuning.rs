@@ -12,16 +12,13 @@ use vipward_admin::api::{
 use vipward_admin::names::Names;
 use vipward_core::{LinkId, NodeId, Priority, Status};
 use vipward_transport::Stats;
-use vipward_transport::tuning::{HeartbeatStats, TimingAdvice, TimingOption, advise};
+use vipward_transport::tuning::{Environment, HeartbeatStats, TimingAdvice, TimingOption, advise};
 
 use super::admin_handler::AdminHandler;
 use super::host_metrics::peers;
 
 /// How long a peer may take to send its statistics.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The minimum observation time before other commands include tuning advice.
-const MIN_OBSERVATION_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// Returns this node's heartbeat statistics, by peer name.
 pub(super) fn heard(stats: &Stats, names: &Names) -> BTreeMap<String, HeartbeatStats> {
@@ -52,14 +49,19 @@ impl AdminHandler {
             let of_node = heard.into_iter().filter(|(_, heard)| heard.heartbeats > 1);
             all.extend(of_node.map(|(peer, heard)| (node, peer, heard)));
         }
-        let counts: Vec<HeartbeatStats> = all.iter().map(|(_, _, heard)| heard.clone()).collect();
-        let TimingAdvice { action: verdict, now, recommended: better } =
+        let mut counts: Vec<HeartbeatStats> =
+            all.iter().map(|(_, _, heard)| heard.clone()).collect();
+        let seconds = counts.iter().map(|heard| heard.seconds).min().unwrap_or(0);
+        // A node without statistics has been observed for no time at all.
+        counts.extend(untold.iter().map(|_| HeartbeatStats::default()));
+        let TimingAdvice { enough_data, action: verdict, now, recommended: better } =
             self.advice(&status, &names, &counts);
         Some(TuningDocument {
             advice: verdict.as_str().to_owned(),
             now: choice(&now),
             better: choice(&better),
-            seconds: counts.iter().map(|heard| heard.seconds).min().unwrap_or(0),
+            enough_data,
+            seconds,
             heard: all
                 .into_iter()
                 .map(|(node, peer, heard)| of_pair(names.node(node), peer, heard))
@@ -73,10 +75,6 @@ impl AdminHandler {
     pub(super) fn interval_is_off(&self, status: &Status) -> Option<String> {
         let names = Arc::clone(&self.names.borrow());
         let counts: Vec<HeartbeatStats> = heard(&self.stats, &names).into_values().collect();
-        let least = counts.iter().map(|heard| heard.seconds).min()?;
-        if Duration::from_secs(least) < MIN_OBSERVATION_PERIOD {
-            return None;
-        }
         self.advice(status, &names, &counts).warning()
     }
 
@@ -94,7 +92,16 @@ impl AdminHandler {
         };
         let round_trip = peers(names).flat_map(links).max();
         let standby = status.slowest_standby.unwrap_or(Priority::LEAST);
-        advise(&status.timing, standby, heard, round_trip)
+        advise(&status.timing, environment(names), standby, heard, round_trip)
+    }
+}
+
+/// A cluster is on a LAN if it has VIPs and all of them are announced.
+fn environment(names: &Names) -> Environment {
+    let mut addresses = names.groups.iter().flat_map(|group| &group.addresses).peekable();
+    match addresses.peek().is_some() && addresses.all(|address| address.kind == "announced") {
+        true => Environment::Lan,
+        false => Environment::Cloud,
     }
 }
 
@@ -103,12 +110,12 @@ fn choice(choice: &TimingOption) -> TimingDocument {
     TimingDocument {
         heartbeat_interval_ms: millis(choice.interval),
         misses: choice.misses,
-        silent_death_ms: millis(choice.max_outage),
+        silent_death_ms: millis(choice.max_detection),
         wrong: choice.false_positives,
     }
 }
 
 fn of_pair(node: &str, peer: String, heard: HeartbeatStats) -> HeartbeatStatsDocument {
-    let HeartbeatStats { seconds, heartbeats, lost, late, gone } = heard;
+    let HeartbeatStats { seconds, heartbeats, lost, late, gone } = heard.without_outages();
     HeartbeatStatsDocument { node: node.to_owned(), peer, seconds, heartbeats, lost, late, gone }
 }

@@ -59,7 +59,7 @@ fn one_line_and_an_exit_code_for_monitoring() {
 }
 
 #[test]
-fn tune_says_by_all_nodes_which_interval_they_bear() {
+fn tune_collects_statistics_from_all_nodes_and_gives_no_early_advice() {
     let cluster = Cluster::settled();
     let told = wait_for("every node has heard the others", || {
         let told = cluster.ask(2, &["tune", "--json"]).exits(0).json();
@@ -67,8 +67,10 @@ fn tune_says_by_all_nodes_which_interval_they_bear() {
     });
     assert_eq!(told["untold"], serde_json::json!([]));
     assert_eq!(told["now"]["misses"], 3);
+    assert_eq!(told["enough_data"], false);
+    assert_eq!((told["advice"].as_str(), &told["better"]), (Some("keep"), &told["now"]));
     let page = cluster.ask(0, &["tune"]).exits(0).stdout;
-    for words in ["a silent host costs at most", "ask again after a day"] {
+    for words in ["Not enough data for advice yet", "detection time, at most"] {
         assert!(page.contains(words), "{words} is not in\n{page}");
     }
 }

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 pub struct TuningDocument {
     /// `keep` the current timing, make it `faster`, or make it `steadier` because it causes false positives.
     pub advice: String,
+    /// Whether all nodes have exchanged heartbeats for long enough. If false, there is no advice yet: `advice` is `keep`.
+    #[serde(default = "assume_enough_data")]
+    pub enough_data: bool,
     /// The current timing.
     pub now: TimingDocument,
     /// The recommended timing; equal to `now` if the advice is `keep`.
@@ -22,6 +25,11 @@ pub struct TuningDocument {
     pub untold: Vec<String>,
 }
 
+/// Earlier daemons always give advice.
+fn assume_enough_data() -> bool {
+    true
+}
+
 /// A heartbeat timing and its effects.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -30,7 +38,7 @@ pub struct TimingDocument {
     pub heartbeat_interval_ms: u64,
     /// `timing.misses`.
     pub misses: u32,
-    /// The longest outage when a host stops responding, in milliseconds, excluding the cloud API call.
+    /// The longest time to detect an unresponsive master, in milliseconds. Moving the addresses takes additional time.
     pub silent_death_ms: u64,
     /// Expected false positives at one node during the observation time, from late and randomly lost heartbeats. A
     /// failover requires a false positive at a majority of nodes.
@@ -53,6 +61,6 @@ pub struct HeartbeatStatsDocument {
     pub lost: u64,
     /// A histogram of heartbeat delays: counts by upper bound in milliseconds.
     pub late: BTreeMap<u32, u64>,
-    /// How many times the peer was unreachable for seconds.
+    /// The number of outages of the peer or the network. They are not in `late`, and do not affect the advice.
     pub gone: u64,
 }

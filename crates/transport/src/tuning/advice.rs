@@ -7,8 +7,8 @@ use vipward_core::{Priority, Timing};
 use super::HeartbeatStats;
 
 /// The intervals that can be recommended: round numbers of milliseconds.
-const CANDIDATE_INTERVALS_MS: [u64; 13] =
-    [20, 30, 50, 70, 100, 150, 200, 300, 500, 700, 1_000, 2_000, 5_000];
+const CANDIDATE_INTERVALS_MS: [u64; 11] =
+    [50, 70, 100, 150, 200, 300, 500, 700, 1_000, 2_000, 5_000];
 
 /// The miss counts that can be recommended: VRRP's three, or more if heartbeats are lost at random.
 const CANDIDATE_MISSES: std::ops::RangeInclusive<u32> = 3..=Timing::MISSES.1;
@@ -26,6 +26,28 @@ const MAX_SPEEDUP: u32 = 4;
 /// Less than one expected false positive in this period counts as none.
 const FALSE_POSITIVE_PERIOD: Duration = Duration::from_secs(365 * 24 * 3_600);
 
+/// How long every pair of nodes must have exchanged heartbeats before there is any advice.
+pub const MIN_OBSERVATION_PERIOD: Duration = Duration::from_secs(3_600);
+
+/// Where a cluster runs, which determines the shortest interval worth recommending.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Environment {
+    /// Only layer 2 VIPs, which move in milliseconds. Failure detection dominates the failover time.
+    Lan,
+    /// Traffic takes seconds to follow a failover. A short interval saves little, costs traffic, and turns a brief
+    /// pause of a virtual machine into a failover.
+    Cloud,
+}
+
+impl Environment {
+    fn shortest_interval(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::Lan => 50,
+            Self::Cloud => 200,
+        })
+    }
+}
+
 /// A heartbeat interval and miss count, with their predicted effects.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TimingOption {
@@ -33,8 +55,8 @@ pub struct TimingOption {
     pub interval: Duration,
     /// The number of missed heartbeats after which the master is considered down.
     pub misses: u32,
-    /// The longest outage after the master's host stops responding, excluding the cloud API call.
-    pub max_outage: Duration,
+    /// The longest time from the last heartbeat of an unresponsive master to the start of an election.
+    pub max_detection: Duration,
     /// How often a node would have wrongly considered a peer down during the observation period, from measured delays
     /// and the probability of random loss.
     pub false_positives: f64,
@@ -66,6 +88,8 @@ impl TuningAction {
 /// A timing recommendation for a cluster.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TimingAdvice {
+    /// Whether the observation period is long enough. If not, the action is [`TuningAction::Keep`].
+    pub enough_data: bool,
     /// The recommended change.
     pub action: TuningAction,
     /// The current timing.
@@ -79,12 +103,12 @@ impl TimingAdvice {
     /// short.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        let Self { action, now, recommended } = self;
+        let Self { action, now, recommended, .. } = self;
         let (now, recommended) = (now.interval, recommended.interval);
         match action {
             TuningAction::Faster if now >= recommended * 3 => Some(format!(
-                "heartbeat_interval is {now:?}, and this cluster bears {recommended:?}: `vipward tune` says \
-                 what that saves"
+                "heartbeat_interval is {now:?}, and this cluster tolerates {recommended:?}: `vipward tune` \
+                 shows how much sooner a failure would be detected"
             )),
             TuningAction::Steadier if recommended >= now * 2 => Some(format!(
                 "heartbeat_interval is {now:?}, and this cluster needs {recommended:?}: heartbeats come too late \
@@ -100,51 +124,59 @@ impl TimingAdvice {
 #[must_use]
 pub fn advise(
     timing: &Timing,
+    environment: Environment,
     standby: Priority,
     heard: &[HeartbeatStats],
     round_trip: Option<Duration>,
 ) -> TimingAdvice {
     let now = timing.heartbeat_interval();
+    let heard: Vec<_> = heard.iter().cloned().map(HeartbeatStats::without_outages).collect();
+    let observed = heard.iter().map(|heard| heard.observed(now)).min().unwrap_or_default();
+    let enough_data = observed >= MIN_OBSERVATION_PERIOD;
     let of = |interval: Duration, misses: u32| {
         let timing =
             Timing::new(interval, misses, timing.reconcile_interval, timing.crash_detection);
-        let max_outage = timing.map_or(interval * misses, |it| it.master_down_interval(standby, 0));
+        let max_detection =
+            timing.map_or(interval * misses, |it| it.master_down_interval(standby, 0));
         let false_positives = heard.iter().map(|heard| false_positives(heard, interval, misses));
         TimingOption {
             interval,
             misses,
-            max_outage,
+            max_detection,
             false_positives: false_positives.fold(0.0, f64::max),
         }
     };
     let max_delay = heard.iter().map(HeartbeatStats::max_delay).max().unwrap_or_default();
     let shortest =
         (now / MAX_SPEEDUP).max(round_trip.unwrap_or_default() * MIN_ROUND_TRIPS_PER_INTERVAL);
-    let bears = |choice: &TimingOption| {
+    let tolerates = |choice: &TimingOption| {
         choice.interval >= shortest
             && choice.interval * (choice.misses - 1) >= max_delay * DELAY_SAFETY_FACTOR
             && heard.iter().all(|heard| {
                 by_chance(heard, choice.interval, choice.misses, FALSE_POSITIVE_PERIOD) < 1.0
             })
     };
-    let steps = || CANDIDATE_INTERVALS_MS.into_iter().map(Duration::from_millis);
+    let steps = CANDIDATE_INTERVALS_MS.into_iter().map(Duration::from_millis);
     // The fastest, and of those with the fewest misses: more of them cost as much as a slower heartbeat.
-    let mut all: Vec<TimingOption> = steps()
+    let mut all: Vec<TimingOption> = steps
+        .filter(|step| *step >= environment.shortest_interval())
         .flat_map(|step| CANDIDATE_MISSES.map(move |misses| (step, misses)))
         .map(|(s, m)| of(s, m))
         .collect();
-    all.sort_by_key(|choice| (choice.max_outage, choice.misses));
-    let recommended = all.into_iter().find(bears);
+    all.sort_by_key(|choice| (choice.max_detection, choice.misses));
+    let recommended = all.into_iter().find(tolerates);
     let recommended =
         recommended.unwrap_or_else(|| of(Timing::HEARTBEAT_INTERVAL.1, *CANDIDATE_MISSES.start()));
     let now = of(now, timing.misses());
-    let action = match bears(&now) {
+    let action = match tolerates(&now) {
+        _ if !enough_data => TuningAction::Keep,
         false => TuningAction::Steadier,
         // What saves less than a fifth is not worth a change.
-        true if recommended.max_outage * 5 <= now.max_outage * 4 => TuningAction::Faster,
+        true if recommended.max_detection * 5 <= now.max_detection * 4 => TuningAction::Faster,
         true => TuningAction::Keep,
     };
     TimingAdvice {
+        enough_data,
         action,
         now,
         recommended: if action == TuningAction::Keep { now } else { recommended },

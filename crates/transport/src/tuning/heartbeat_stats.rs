@@ -12,8 +12,14 @@ const DELAY_BUCKETS_MS: [u32; 22] = [
     3_000,
 ];
 
-/// A longer gap counts as an outage of the peer, which it would be at any interval.
-const MAX_HEARTBEAT_GAP: Duration = Duration::from_secs(3);
+/// A longer delay is an outage of the peer or the network. A failover is the right response to it.
+const MAX_JITTER_MS: u32 = 1_000;
+
+/// A delay between this and [`MAX_JITTER_MS`] is an outage too, unless it recurs.
+const MAX_ISOLATED_JITTER_MS: u32 = 500;
+
+/// The number of such delays that counts as recurring.
+const MIN_RECURRENCES: u64 = 3;
 
 /// Statistics for the heartbeats received from one peer.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -26,11 +32,30 @@ pub struct HeartbeatStats {
     pub lost: u64,
     /// Delay histogram. Each key is a bucket's upper bound in milliseconds; the previous bucket's is its lower bound.
     pub late: BTreeMap<u32, u64>,
-    /// The number of outages: gaps of more than three seconds.
+    /// The number of outages: delays too long for the histogram.
     pub gone: u64,
 }
 
 impl HeartbeatStats {
+    /// Moves outages from the histogram to [`Self::gone`], so that only jitter remains.
+    #[must_use]
+    pub fn without_outages(mut self) -> Self {
+        let doubtful = self.late.range(MAX_ISOLATED_JITTER_MS + 1..=MAX_JITTER_MS);
+        let recurs =
+            doubtful.map(|(_, count)| *count).fold(0, u64::saturating_add) >= MIN_RECURRENCES;
+        let limit = if recurs { MAX_JITTER_MS } else { MAX_ISOLATED_JITTER_MS };
+        let outages = self.late.split_off(&(limit + 1));
+        self.gone = outages.into_values().fold(self.gone, u64::saturating_add);
+        self
+    }
+
+    /// How long heartbeats were arriving at `interval`. Unlike [`Self::seconds`], this excludes the peer's downtime.
+    #[must_use]
+    pub fn observed(&self, interval: Duration) -> Duration {
+        let due = u32::try_from(self.heartbeats.saturating_add(self.lost)).unwrap_or(u32::MAX);
+        interval.saturating_mul(due)
+    }
+
     /// The number of heartbeats in delay buckets above `limit`.
     #[must_use]
     pub fn later_than(&self, limit: Duration) -> u64 {
@@ -90,10 +115,6 @@ impl HeartbeatTracker {
 
     /// One came so long after the one before, whose numbers are so far apart.
     fn count(&mut self, gap: Duration, between: u64) {
-        if gap > MAX_HEARTBEAT_GAP {
-            self.gone += 1;
-            return;
-        }
         // Other messages take numbers as well, so what was lost shows in the time, too.
         let intervals = (gap + self.interval / 2).as_nanos() / self.interval.as_nanos().max(1);
         let missing = u64::try_from(intervals).unwrap_or(u64::MAX).saturating_sub(1).min(between);
@@ -103,9 +124,9 @@ impl HeartbeatTracker {
         self.lost += u64::from(missing == 1);
         let late = gap.saturating_sub(expected);
         let fits = |ms: &u32| late <= Duration::from_millis((*ms).into());
-        let place = DELAY_BUCKETS_MS.iter().position(fits).unwrap_or(DELAY_BUCKETS_MS.len() - 1);
-        if let Some(count) = self.late.get_mut(place) {
-            *count += 1;
+        match DELAY_BUCKETS_MS.iter().position(fits).and_then(|place| self.late.get_mut(place)) {
+            Some(count) => *count += 1,
+            None => self.gone += 1,
         }
     }
 

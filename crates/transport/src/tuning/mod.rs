@@ -8,5 +8,7 @@ mod heartbeat_stats;
 #[cfg(test)]
 mod tests;
 
-pub use advice::{TimingAdvice, TimingOption, TuningAction, advise};
+pub use advice::{
+    Environment, MIN_OBSERVATION_PERIOD, TimingAdvice, TimingOption, TuningAction, advise,
+};
 pub use heartbeat_stats::{HeartbeatStats, HeartbeatTracker};

@@ -67,14 +67,15 @@ fn advised(
 ) -> (TuningAction, Duration, u32) {
     let timing = Timing::new(interval, 3, Duration::from_secs(30), true).unwrap();
     let standby = Priority::try_from(100).unwrap();
-    let advice = advise(&timing, standby, heard, Some(round_trip));
+    let advice = advise(&timing, Environment::Lan, standby, heard, Some(round_trip));
     (advice.action, advice.recommended.interval, advice.recommended.misses)
 }
 
 #[test]
-fn a_quiet_network_bears_a_quarter_at_once_and_no_less_than_20_ms() {
+fn a_quiet_lan_gets_a_quarter_of_the_interval_and_no_less_than_50_ms() {
     assert_eq!(advised(INTERVAL, &[day(10, 0)], ms(1)), (TuningAction::Faster, ms(50), 3));
-    assert_eq!(advised(ms(50), &[day(10, 0)], ms(1)), (TuningAction::Faster, ms(20), 3));
+    assert_eq!(advised(ms(1_000), &[day(10, 0)], ms(1)), (TuningAction::Faster, ms(300), 3));
+    assert_eq!(advised(ms(50), &[day(10, 0)], ms(1)), (TuningAction::Keep, ms(50), 3));
     assert_eq!(advised(ms(20), &[day(10, 0)], ms(1)), (TuningAction::Keep, ms(20), 3));
 }
 
@@ -98,9 +99,66 @@ fn chance_is_met_by_more_misses() {
 fn people_hear_of_it_unasked_where_it_is_several_times_off() {
     let warning = |interval: u64, max_delay: u32| {
         let timing = Timing::new(ms(interval), 3, Duration::from_secs(30), true).unwrap();
-        advise(&timing, Priority::LEAST, &[day(max_delay, 0)], None).warning()
+        advise(&timing, Environment::Lan, Priority::LEAST, &[day(max_delay, 0)], None).warning()
     };
-    assert!(warning(200, 10).is_some_and(|it| it.contains("bears 50ms")), "{:?}", warning(200, 10));
+    assert!(
+        warning(200, 10).is_some_and(|it| it.contains("tolerates 50ms")),
+        "{:?}",
+        warning(200, 10)
+    );
     assert_eq!(warning(50, 15), None);
     assert!(warning(50, 500).is_some_and(|it| it.contains("needs")), "{:?}", warning(50, 500));
+}
+
+#[test]
+fn a_cloud_gets_no_less_than_200_ms() {
+    let advised = |interval: u64, max_delay: u32| {
+        let timing = Timing::new(ms(interval), 3, Duration::from_secs(30), true).unwrap();
+        let heard = [day(max_delay, 0)];
+        let advice = advise(&timing, Environment::Cloud, Priority::LEAST, &heard, None);
+        (advice.action, advice.recommended.interval)
+    };
+    assert_eq!(advised(200, 10), (TuningAction::Keep, ms(200)));
+    assert_eq!(advised(500, 10), (TuningAction::Faster, ms(200)));
+    assert_eq!(advised(50, 200), (TuningAction::Steadier, ms(200)));
+}
+
+#[test]
+fn outages_do_not_change_the_advice_unless_short_ones_recur() {
+    let action = |outage: (u64, u64), times: usize| {
+        let mut gaps = vec![(200, 1); 20_000];
+        gaps.extend(vec![outage; times]);
+        advised(INTERVAL, &[heard(&gaps)], ms(1)).0
+    };
+    // The cable is pulled for 1.5 s, or the peer is stopped for as long.
+    assert_eq!(action((1_600, 8), 1), TuningAction::Faster);
+    assert_eq!(action((1_600, 1), 10), TuningAction::Faster);
+    assert_eq!(action((1_000, 5), 2), TuningAction::Faster);
+    assert_eq!(action((1_000, 5), 3), TuningAction::Steadier);
+    // A brief pause always counts.
+    assert_eq!(action((600, 1), 1), TuningAction::Steadier);
+    assert_eq!(heard(&[(1_600, 8), (60_000, 1)]).without_outages().gone, 2);
+}
+
+#[test]
+fn too_little_data_gives_no_advice() {
+    let timing = Timing::new(INTERVAL, 3, Duration::from_secs(30), true).unwrap();
+    // The peer sent heartbeats for a minute, and was down for the rest of the day.
+    let brief = HeartbeatStats { heartbeats: 300, ..day(400, 0) };
+    for heard in [&[][..], &[heard(&[(200, 1); 5])], &[day(10, 0), brief]] {
+        let advice = advise(&timing, Environment::Lan, Priority::LEAST, heard, None);
+        assert!(!advice.enough_data, "{heard:?}");
+        assert_eq!((advice.action, advice.recommended), (TuningAction::Keep, advice.now));
+    }
+}
+
+#[test]
+fn a_long_interval_is_no_outage() {
+    let mut tracker = HeartbeatTracker::default();
+    for send in 1..=3 {
+        let now = Timestamp::from_millis(send * 5_000);
+        tracker.record_heartbeat(now, ms(5_000), BootId(1), SendNumber(send));
+    }
+    let stats = tracker.snapshot(Timestamp::from_millis(15_000));
+    assert_eq!((stats.gone, stats.max_delay()), (0, ms(1)));
 }
