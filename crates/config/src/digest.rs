@@ -59,7 +59,11 @@ pub(super) fn canonical(raw: &RawConfig) -> Result<Value, serde_json::Error> {
         consistency: Some(RawConsistency::default()),
         hooks: Some(RawHooks::default()),
         lvs: Some(RawLvs::default()),
-        drills: Some(RawDrills::default()),
+        // Earlier versions omit this value as their default, and the digests must agree with theirs.
+        drills: Some(RawDrills {
+            max_outage: Some(super::scalars::HumanDuration::from_secs(5)),
+            ..RawDrills::default()
+        }),
         ..RawConfig::default()
     };
     drop_defaults(&mut value, &serde_json::to_value(default)?);

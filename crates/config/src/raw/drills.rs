@@ -19,10 +19,11 @@ pub(crate) struct RawDrills {
     pub ports: Vec<u16>,
     /// When drills are allowed, in UTC, like "Mon..Thu 09:00-16:00"; at any time when absent.
     pub window: Option<Window>,
-    /// For how long clients may be without service.
+    /// A drill fails if its probe measures a longer client outage. The default is 15 s if a cloud API moves any
+    /// address, and otherwise 5 s.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
-    pub max_outage: HumanDuration,
-    /// A drill ends early when they have been for so long.
+    pub max_outage: Option<HumanDuration>,
+    /// Abort the drill if the client outage that its probe measures exceeds this duration.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
     pub abort_after: HumanDuration,
     /// How long a group must have kept its master before a drill may start.
@@ -41,7 +42,7 @@ impl Default for RawDrills {
             probe: None,
             ports: Vec::new(),
             window: None,
-            max_outage: HumanDuration::from_secs(5),
+            max_outage: None,
             abort_after: HumanDuration::from_secs(30),
             settle_time: HumanDuration::from_secs(3600),
             alertmanager: Vec::new(),

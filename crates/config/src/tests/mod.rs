@@ -2,6 +2,7 @@
 
 mod bad;
 mod digests;
+mod drills;
 mod earlier;
 mod effective_config;
 mod good;

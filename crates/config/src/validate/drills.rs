@@ -1,13 +1,27 @@
 //! Validates `[drills]`: the probe and the kinds of drill.
 
+use std::time::Duration;
+
 use vipward_core::DrillKind;
 
 use super::super::problem::{Diagnostics, did_you_mean};
 use super::super::raw::RawDrills;
-use super::super::typed::Drills;
+use super::super::typed::{Address, Drills, Group};
 
-pub(super) fn drills(raw: Option<&RawDrills>, diagnostics: &mut Diagnostics) -> Option<Drills> {
+/// The default of `max_outage` if no cloud API moves an address.
+const MAX_OUTAGE: Duration = Duration::from_secs(5);
+/// The default otherwise. A health check needs about 3 s to fail, and a cloud up to 10 s to redirect traffic.
+const MAX_CLOUD_OUTAGE: Duration = Duration::from_secs(15);
+
+pub(super) fn drills(
+    raw: Option<&RawDrills>,
+    groups: &[Group],
+    diagnostics: &mut Diagnostics,
+) -> Option<Drills> {
     let raw = raw?;
+    let mut addresses = groups.iter().flat_map(|group| &group.addresses);
+    let in_cloud = addresses.any(|address| !matches!(address, Address::Announced { .. }));
+    let default_outage = if in_cloud { MAX_CLOUD_OUTAGE } else { MAX_OUTAGE };
     let urls = raw.probe.iter().map(|url| ("drills.probe".to_owned(), url));
     let managers = raw.alertmanager.iter().enumerate();
     let managers = managers.map(|(index, url)| (format!("drills.alertmanager[{index}]"), url));
@@ -36,7 +50,7 @@ pub(super) fn drills(raw: Option<&RawDrills>, diagnostics: &mut Diagnostics) -> 
         probe: raw.probe.as_ref()?.parse().ok()?,
         ports: raw.ports.clone(),
         window: raw.window.clone(),
-        max_outage: raw.max_outage.0,
+        max_outage: raw.max_outage.map_or(default_outage, |outage| outage.0),
         abort_after: raw.abort_after.0,
         settle_time: raw.settle_time.0,
         alertmanagers: raw.alertmanager.clone(),

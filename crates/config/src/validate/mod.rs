@@ -38,7 +38,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
     let consistency = consistency_section::consistency(raw, diagnostics);
     let lvs = lvs::lvs(raw, &nodes, &groups, diagnostics);
     let prevention = prevention::prevention(&raw.prevention, diagnostics);
-    let drills = drills::drills(raw.drills.as_ref(), diagnostics);
+    let drills = drills::drills(raw.drills.as_ref(), &groups, diagnostics);
     let cloud = cloud(&raw.cloud, diagnostics);
     let arbiter = arbiter::arbiter(raw, diagnostics);
     let admin = admin(raw, &nodes, diagnostics);
