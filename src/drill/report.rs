@@ -231,7 +231,7 @@ fn write(text: &mut String, report: &Report, hash: &str) -> std::fmt::Result {
             row(
                 "outage",
                 format!(
-                    "{outage}; {lost} of {due} requests lost{late} ({by}, each 50 ms); at most {target} ms were allowed"
+                    "{outage}; {lost} of {due} requests lost{late} (probed by {by} every 50 ms); at most {target} ms were allowed"
                 ),
             )?;
         }

@@ -58,14 +58,18 @@ impl FailoverStages {
         }
     }
 
-    /// How long nobody had the addresses, as far as it is known.
-    fn outage(&self) -> Option<f64> {
-        Some(self.detect_ms.unwrap_or_default() + self.elect_ms? + self.claim_ms?)
+    /// Milliseconds from the old master's last message to the end of the claim.
+    fn until_claimed(&self) -> Option<f64> {
+        Some(self.detect_ms? + self.elect_ms? + self.claim_ms?)
     }
 }
 
 /// The longest time between an operator command and an election that is attributed to it.
 const MAX_COMMAND_DELAY: Duration = Duration::from_secs(150);
+
+/// Ends every story that reports the duration of a claim.
+const NOT_AN_OUTAGE: &str =
+    "Traffic may have followed later. To measure the client outage, run `vipward drill`.";
 
 /// Whether the event records an election or the end of a failover.
 pub(super) fn is_failover_event(event: &str) -> bool {
@@ -112,13 +116,13 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
     }
     let mut moves: Vec<FailoverSummary> = moves.into_values().collect();
     moves.sort_by(|a, b| a.at.cmp(&b.at));
-    // Who never had the addresses ends no outage, and begins none.
+    // Whether each group's previous master had claimed the addresses.
     let mut had: BTreeMap<String, bool> = BTreeMap::new();
     for failover in &mut moves {
         failover.by = ordered_by(failover, &records);
         let has = failover.stages.claim_ms.is_some() || !has_later_records(failover, &records);
-        let served = had.insert(failover.group.clone(), has);
-        failover.story = describe(failover, served.unwrap_or(true), &records);
+        let previous_claimed = had.insert(failover.group.clone(), has);
+        failover.story = describe(failover, previous_claimed.unwrap_or(true), &records);
     }
     moves
 }
@@ -155,10 +159,10 @@ fn ordered_by(
     by.map(str::to_owned)
 }
 
-/// Describes a failover in a few sentences.
+/// Describes a failover in a few sentences. The journals show no client traffic, so it never states a client outage.
 fn describe(
     failover: &FailoverSummary,
-    served: bool,
+    previous_claimed: bool,
     records: &[(&Entry, Map<String, Value>)],
 ) -> Vec<String> {
     let FailoverSummary { group, term, to, stages, .. } = failover;
@@ -211,38 +215,41 @@ fn describe(
     let planned = matches!(failover.cause.as_deref(), Some("switchover" | "resigned" | "startup"));
     // The master was heard until then, and its balancer had failed before.
     let failed = failover.cause.as_deref() == Some("check-failed");
-    let stood = stages
-        .detect_ms
-        .filter(|_| !planned && !failed)
-        .map_or_else(String::new, |ms| format!(" {} after the last sign of {from}", millis(ms)));
+    let stood = stages.detect_ms.filter(|_| !planned && !failed).map_or_else(String::new, |ms| {
+        format!(" {} after the last message from {from}", millis(ms))
+    });
     let votes = match voters.as_slice() {
         [] => String::new(),
         [voter] => format!(" with the vote of {voter}"),
         voters => format!(" with the votes of {}", voters.join(" and ")),
     };
     let took = stages.elect_ms.map_or_else(String::new, |ms| format!(" within {}", millis(ms)));
-    story.push(format!("{to} stood for election{stood}, and won term {term}{votes}{took}."));
+    story.push(format!("{to} started an election{stood}, and won term {term}{votes}{took}."));
     if failover.from.as_deref() == Some(to.as_str()) {
         return story; // Nothing moved.
     }
-    if let Some(claim) = stages.claim_ms {
-        let verified = stages
-            .verify_ms
-            .map_or_else(String::new, |ms| format!("; a read confirmed that {} later", millis(ms)));
-        story.push(format!(
-            "The cloud had given it the addresses {} after that{verified}.",
-            millis(claim)
-        ));
-    }
+    let Some(claim) = stages.claim_ms else { return story };
+    let verified = stages.verify_ms.map_or_else(String::new, |ms| {
+        format!("; verifying the claim took another {}", millis(ms))
+    });
+    story.push(format!(
+        "Its claim was acknowledged {} after the election{verified}.",
+        millis(claim)
+    ));
     if failed {
+        story
+            .push("These times exclude the time that the check took to detect the failure.".into());
+    } else if !previous_claimed {
         story.push(format!(
-            "Clients were without {group} from the failure of its balancer until then."
+            "These times exclude the term of {from}, which never completed its claim."
         ));
-    } else if !served {
-        story.push(format!("Clients were without {group} before that already."));
-    } else if let Some(outage) = stages.outage().filter(|_| !planned) {
-        story.push(format!("Clients were without {group} for at most {}.", millis(outage)));
+    } else if let Some(total) = stages.until_claimed().filter(|_| !planned) {
+        story.push(format!(
+            "From the last message of {from} to the acknowledgement: {}.",
+            millis(total)
+        ));
     }
+    story.push(NOT_AN_OUTAGE.into());
     story
 }
 
@@ -295,28 +302,29 @@ mod tests {
             moves[0].story,
             [
                 "The process of lb-a died: its connections were refused.",
-                "lb-b stood for election 2.0 ms after the last sign of lb-a, and won term 7 with the vote of witness within \
-             1.5 ms.",
-                "The cloud had given it the addresses 65.5 ms after that; a read confirmed that 1.2 s later.",
-                "Clients were without web for at most 69.0 ms.",
+                "lb-b started an election 2.0 ms after the last message from lb-a, and won term 7 with the vote of \
+                 witness within 1.5 ms.",
+                "Its claim was acknowledged 65.5 ms after the election; verifying the claim took another 1.2 s.",
+                "From the last message of lb-a to the acknowledgement: 69.0 ms.",
+                NOT_AN_OUTAGE,
             ]
         );
     }
 
     #[test]
-    fn who_never_had_the_addresses_ended_no_outage_if_its_own_journal_says_so() {
+    fn there_is_no_total_if_the_previous_masters_journal_shows_no_claim() {
         let first = json!({"node": "lb-a", "event": "master-elected", "group": "web", "term": 6, "to": "lb-b"});
         let vote = json!({"node": "lb-b", "event": "vote-granted", "group": "web", "term": 7, "candidate": "lb-a"});
         let untold = json!({"node": "lb-b", "event": "journal-untold"});
         let second = json!({"node": "lb-a", "event": "failover-finished", "group": "web", "term": 7, "from": "lb-b",
-            "to": "lb-a", "cause": "master-crashed", "elect_ms": 1.0, "claim_ms": 2.0});
+            "to": "lb-a", "cause": "master-crashed", "detect_ms": 4.0, "elect_ms": 1.0, "claim_ms": 2.0});
         for (of_b, last) in [
-            (vote, "Clients were without web before that already."),
-            (untold, "Clients were without web for at most 3.0 ms."),
+            (vote, "These times exclude the term of lb-b, which never completed its claim."),
+            (untold, "From the last message of lb-b to the acknowledgement: 7.0 ms."),
         ] {
             let entries = [entry(1, first.clone()), entry(2, of_b), entry(3, second.clone())];
             let moves = summarize_failovers(&entries);
-            assert_eq!(moves[1].story.last().unwrap(), last);
+            assert_eq!(moves[1].story[3..], [last, NOT_AN_OUTAGE]);
         }
     }
 
@@ -341,7 +349,7 @@ mod tests {
         assert_eq!(moves[0].by.as_deref(), Some("alice"));
         assert_eq!(
             moves[0].story,
-            ["alice ordered a switchover.", "lb-b stood for election, and won term 8."]
+            ["alice ordered a switchover.", "lb-b started an election, and won term 8."]
         );
     }
 }

@@ -164,7 +164,7 @@ impl Gauges {
             ),
             drill_outage: seconds(
                 "vipward_drill_outage_seconds",
-                "How long clients were not served at most in the last drill of that fault.",
+                "Upper bound of the longest client outage that the probe measured in the last drill of that fault.",
             ),
             signal_state: gauge("vipward_signal_state", "1 while the signal is raised."),
             check_state: meter
@@ -220,9 +220,12 @@ impl Histograms {
             heartbeat_rtt: histogram("vipward_heartbeat_rtt_seconds", "Round trips of heartbeats."),
             failover_stage: histogram(
                 "vipward_failover_stage_seconds",
-                "How long each stage of a takeover took.",
+                "Duration of each failover stage at the new master. Not a client outage: traffic may follow later than the claim.",
             ),
-            cloud_call: histogram("vipward_cloud_call_seconds", "How long cloud calls took."),
+            cloud_call: histogram(
+                "vipward_cloud_call_seconds",
+                "Time from the start of a cloud call to its response or timeout. Traffic may follow later.",
+            ),
             loop_stall: histogram(
                 "vipward_loop_stall_seconds",
                 "How much later than due the core's loop came.",

@@ -139,9 +139,9 @@ impl Node {
                 };
                 let plural = if calls == 1 { "" } else { "s" };
                 let took = s.call_took.map_or_else(String::new, |took| {
-                    format!(", which took {} lately", millis(took))
+                    format!(" (the last call, usually a read, took {})", millis(took))
                 });
-                format!("; then {calls} cloud call{plural}{took}")
+                format!("; then {calls} cloud call{plural}{took}; traffic may follow later")
             }
         };
         (
