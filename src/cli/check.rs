@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use vipward_admin::api::{CheckReport, Client, FindingSeverity, StatusDocument};
+use vipward_admin::api::{CheckFinding, CheckReport, Client, FindingSeverity, StatusDocument};
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config};
@@ -164,6 +164,14 @@ impl Findings {
         }
     }
 
+    fn cloud(&mut self, CheckFinding { severity, message }: &CheckFinding) {
+        match severity {
+            FindingSeverity::Ok => self.good(format_args!("cloud: {message}")),
+            FindingSeverity::Warning => err(format_args!("warning: cloud: {message}")),
+            FindingSeverity::Error => self.problem(&format!("cloud: {message}")),
+        }
+    }
+
     fn exit(&self) -> Exit {
         if self.problems == 0 { Exit::Done } else { Exit::Failed }
     }
@@ -244,12 +252,7 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
     };
     cloud.wait_ready(CLOUD_READY_TIMEOUT).await;
     let problems = cloud.full_preflight().await;
-    if problems.is_empty() {
-        findings.good("cloud: every call that a takeover needs is permitted");
-    }
-    for problem in problems {
-        findings.problem(&format!("cloud: {problem}"));
-    }
+    cloud.preflight_findings(problems).iter().for_each(|finding| findings.cloud(finding));
     for found in cloud.discover().await {
         findings.good(format_args!("cloud: {found}"));
     }
@@ -297,13 +300,7 @@ fn check_with_daemon(
     for alarm in status.alarms.iter().filter(|alarm| alarm.name.starts_with("config-")) {
         err(format_args!("warning: {}: {}", alarm.name, alarm.message));
     }
-    for finding in &report.findings {
-        match finding.severity {
-            FindingSeverity::Ok => findings.good(format_args!("cloud: {}", finding.message)),
-            FindingSeverity::Warning => err(format_args!("warning: cloud: {}", finding.message)),
-            FindingSeverity::Error => findings.problem(&format!("cloud: {}", finding.message)),
-        }
-    }
+    report.findings.iter().for_each(|finding| findings.cloud(finding));
     findings.exit()
 }
 

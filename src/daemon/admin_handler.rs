@@ -97,6 +97,7 @@ impl AdminHandler {
         let names = Arc::clone(&self.names.borrow());
         let preflight_at = *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner);
         let known = self.consistency.snapshot();
+        let notes = self.cloud.provider().preflight_notes();
         Some(StatusDocument::new(
             &status,
             &StatusContext {
@@ -106,6 +107,8 @@ impl AdminHandler {
                 check_reason: &|check| self.reasons.get(check),
                 check_runs: &|check| self.reasons.is_runnable(check),
                 preflight_checked_ago: preflight_at.map(|at| clock::now().since(at)),
+                preflight_unproven: &notes.unproven,
+                preflight_warnings: &notes.warnings,
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
                 lvs: self.lvs.borrow().as_deref().map(lvs_status::document),
@@ -180,14 +183,7 @@ impl AdminHandler {
         if !problems.is_empty() {
             self.cloud.request_preflight(); // The daemon must not go on believing in the last one.
         }
-        let mut findings: Vec<CheckFinding> = problems
-            .into_iter()
-            .map(|message| CheckFinding { severity: FindingSeverity::Error, message })
-            .collect();
-        if findings.is_empty() {
-            let message = "every call that a takeover needs is permitted".to_owned();
-            findings.push(CheckFinding { severity: FindingSeverity::Ok, message });
-        }
+        let mut findings = self.cloud.provider().preflight_findings(problems);
         let found = self.cloud.provider().discover().await.into_iter();
         findings
             .extend(found.map(|message| CheckFinding { severity: FindingSeverity::Ok, message }));

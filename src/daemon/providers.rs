@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use tokio::sync::watch;
+use vipward_admin::api::{CheckFinding, FindingSeverity};
 use vipward_aws::ec2::{self, CloudStartError, Ec2, Mac};
 use vipward_cloud::command::{self, CommandProvider};
 use vipward_cloud::fence::Fence;
-use vipward_cloud::{AddressProvider, CallExecutor, ProviderResponse};
+use vipward_cloud::{AddressProvider, CallExecutor, PreflightNotes, ProviderResponse};
 use vipward_core::{
     AddressId, AddressKind, AssociationId, CallOutcome, Condition, GroupId, Observation,
 };
@@ -70,6 +71,25 @@ impl ProviderSet {
     /// one-off checks.
     pub(crate) async fn full_preflight(&self) -> Vec<String> {
         join_messages(self.ec2.as_ref().map(Ec2::full_preflight), self.programs.preflight()).await
+    }
+
+    /// Returns the findings of the last preflight that do not prevent a failover.
+    pub(crate) fn preflight_notes(&self) -> PreflightNotes {
+        let mut notes = self.ec2.as_ref().map(Ec2::preflight_notes).unwrap_or_default();
+        notes.extend(self.programs.preflight_notes());
+        notes
+    }
+
+    /// Converts the problems of the preflight that has just run, and its notes, to findings of `vipward check --cloud`.
+    pub(crate) fn preflight_findings(&self, problems: Vec<String>) -> Vec<CheckFinding> {
+        let PreflightNotes { unproven, warnings } = self.preflight_notes();
+        let passed = (problems.is_empty() && unproven.is_empty())
+            .then(|| (FindingSeverity::Ok, "every call that a takeover needs is permitted".into()));
+        let problems = problems.into_iter().map(|problem| (FindingSeverity::Error, problem));
+        let unproven = unproven.into_iter().map(|reason| format!("permission unproven: {reason}"));
+        let warnings = unproven.chain(warnings).map(|warning| (FindingSeverity::Warning, warning));
+        let all = passed.into_iter().chain(problems).chain(warnings);
+        all.map(|(severity, message)| CheckFinding { severity, message }).collect()
     }
 
     /// Returns one line for each resource that the providers discover.

@@ -137,7 +137,9 @@ fn check_cloud_tries_what_a_takeover_needs() {
     let cloud = plan.start_cloud();
     // Peers that are silent are warnings: the others may not be up yet.
     let ran = plan.check(0, &["--cloud"]).exits(0);
-    assert!(ran.stdout.contains("every call that a takeover needs is permitted"), "{ran:?}");
+    // The address has no association yet, so one of the two calls cannot be tested.
+    assert!(ran.stderr.contains("permission unproven: DisassociateAddress"), "{ran:?}");
+    assert!(!ran.stdout.contains("is permitted"), "{ran:?}");
     // What it found can be copied into the file.
     for found in [
         "instance_id = \"i-0aaa\", network_interface_id = \"eni-0aaa\", region = \"eu-west-1\"",

@@ -113,6 +113,28 @@ fn a_program_that_cannot_move_the_address_is_told_before_it_is_needed() {
     assert!(cluster.node(0).is_alive());
 }
 
+#[test]
+fn an_unproven_permission_is_reported_and_does_not_block_a_switchover() {
+    let plan = plan();
+    let program = PROGRAM.replace("prove) ", "prove) echo unproven there is no dry run; ");
+    std::fs::write(plan.path("program"), program).unwrap();
+    let mut cluster = plan.start();
+    cluster.wait_leads(0);
+    cluster.wait_status(1, "the note", |status| {
+        status["preflight"]["unproven"] == json!(["4711: there is no dry run"])
+    });
+    let page = cluster.ask(1, &["status"]).stdout;
+    assert!(page.contains("unproven") && !page.contains("permitted"), "{page}");
+    let checked = cluster.plan.check(1, &["--cloud"]).exits(0);
+    assert!(
+        checked.stderr.contains("permission unproven: 4711: there is no dry run"),
+        "{checked:#?}"
+    );
+    assert!(!checked.stdout.contains("is permitted"), "{checked:#?}");
+    cluster.ask(0, &["switchover", "web"]).exits(0);
+    cluster.wait_leads(1);
+}
+
 /// Hetzner's API, as far as the program uses it: the floating IP 4711, and actions that take a while.
 struct Hetzner {
     at: SocketAddr,
@@ -166,8 +188,12 @@ fn answer(
             json!([{ "id": 42, "type": "server" }, { "id": 4711, "type": "floating_ip" }]);
         json!({ "action": { "id": 13, "status": status, "resources": resources, "error": null } })
     };
-    if asked.header("authorization") != "Bearer good-token" {
-        return (401, error("unauthorized"));
+    match (asked.header("authorization"), asked.method.as_str()) {
+        ("Bearer good-token", "PUT") => assert_eq!(asked.body, "{}"),
+        ("Bearer good-token", _) | ("Bearer read-only" | "Bearer no-empty-updates", "GET") => {}
+        ("Bearer read-only", _) => return (403, error("token_readonly")),
+        ("Bearer no-empty-updates", _) => return (400, error("invalid_input")),
+        _ => return (401, error("unauthorized")),
     }
     match asked.path.as_str() {
         "/floating_ips/4711" => {
@@ -219,6 +245,13 @@ fn the_program_for_hetzner_keeps_the_contract() {
         assert_eq!(cloud.run(verb, "4712"), (10, String::new()));
     }
     assert_eq!(cloud.run("release", "4711"), (10, String::new()));
+    // Reading alone proves nothing.
+    std::fs::write(cloud.credentials.path().join("hcloud"), "read-only").unwrap();
+    assert_eq!(cloud.run("observe", "4711"), said("free\n"));
+    assert_eq!(cloud.run("prove", "4711"), (11, String::new()));
+    std::fs::write(cloud.credentials.path().join("hcloud"), "no-empty-updates").unwrap();
+    let (status, output) = cloud.run("prove", "4711");
+    assert!(status == 0 && output.starts_with("unproven "), "{status} {output}");
     // A bad token, and none.
     std::fs::write(cloud.credentials.path().join("hcloud"), "bad-token").unwrap();
     assert_eq!(cloud.run("claim", "4711"), (11, String::new()));

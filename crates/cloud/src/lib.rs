@@ -17,6 +17,7 @@ mod call;
 pub mod command;
 pub mod fence;
 mod pending;
+mod preflight_notes;
 mod provider;
 mod run;
 #[cfg(test)]
@@ -24,6 +25,7 @@ mod tests;
 
 pub use call::{CallExecutor, CallObserver, CallResult};
 pub use pending::{PendingCalls, QueuedCall};
+pub use preflight_notes::PreflightNotes;
 pub use provider::{AddressProvider, ProviderResponse};
 pub use run::{run, run_preflight};
 

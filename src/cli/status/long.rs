@@ -72,6 +72,12 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     for problem in &status.preflight.problems {
         writeln!(text, "\n{BAD}preflight{BAD:#} {problem}")?;
     }
+    for reason in &status.preflight.unproven {
+        writeln!(text, "\npreflight: permission unproven: {reason}")?;
+    }
+    for warning in &status.preflight.warnings {
+        writeln!(text, "\n{BAD}preflight warning{BAD:#}: {warning}")?;
+    }
     status.last_failover.as_ref().map_or(Ok(()), |failover| write_failover(text, failover))
 }
 

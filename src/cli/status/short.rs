@@ -188,7 +188,7 @@ fn write_nodes(
 ) -> fmt::Result {
     let me = &status.node;
     let mut rows = vec![own_row(status, groups, me)];
-    rows.extend(status.peers.iter().map(|peer| peer_row(peer, groups)));
+    rows.extend(status.peers.iter().map(|peer| peer_row(status, peer, groups)));
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     let width = |of: &dyn Fn(&Row) -> usize, head: &str| {
         rows.iter().map(of).max().unwrap_or_default().max(head.chars().count())
@@ -213,6 +213,9 @@ fn write_nodes(
         }
         writeln!(page, "{}", line.trim_end())?;
     }
+    for warning in &status.preflight.warnings {
+        writeln!(page, "\n{BAD}preflight warning{BAD:#}: {warning}")?;
+    }
     Ok(())
 }
 
@@ -228,11 +231,7 @@ fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
         ([one], _) => bad(&format!("{one} failing")),
         (more, _) => bad(&format!("{} failing", more.len())),
     };
-    let calls = match status.preflight.ok {
-        _ if !member => none(),
-        false => bad("REFUSED"),
-        true => good("permitted"),
-    };
+    let calls = cloud_calls(status, member.then_some(status.preflight.ok));
     let consistent = status.reference.as_ref().and_then(|reference| reference.consistent);
     let (role, takes_over) = standing(groups, me, member, Some(&status.standing));
     let holding = groups.iter().any(|group| group.role == "holding");
@@ -242,12 +241,23 @@ fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
     Row { name: me.to_owned(), cells }
 }
 
+/// The cell for a node's preflight result. Peers report only whether theirs passes, but they use the same providers,
+/// so a permission that this node cannot prove is shown as unproven for them too.
+fn cloud_calls(status: &StatusDocument, passes: Option<bool>) -> (String, Style) {
+    match passes {
+        None => none(),
+        Some(false) => bad("REFUSED"),
+        Some(true) if status.preflight.unproven.is_empty() => good("permitted"),
+        Some(true) => ("unproven".into(), Style::new()),
+    }
+}
+
 /// The cell for a failure of the form `NAME (REASON)`.
 fn failing_check(failure: &str) -> (String, Style) {
     bad(&format!("{} failing", failure.split(" (").next().unwrap_or(failure)))
 }
 
-fn peer_row(peer: &PeerDocument, groups: &[GroupDocument]) -> Row {
+fn peer_row(status: &StatusDocument, peer: &PeerDocument, groups: &[GroupDocument]) -> Row {
     let name = peer.name.as_str();
     let member = peer.role != "witness";
     let heard = peer.standing.is_some();
@@ -257,11 +267,7 @@ fn peer_row(peer: &PeerDocument, groups: &[GroupDocument]) -> Row {
         None if has_checks => good("pass"),
         None => none(),
     };
-    let calls = match peer.preflight_ok.filter(|_| member) {
-        None => none(),
-        Some(true) => good("permitted"),
-        Some(false) => bad("REFUSED"),
-    };
+    let calls = cloud_calls(status, peer.preflight_ok.filter(|_| member));
     let links = &peer.links;
     let up = links.iter().filter(|link| link.up).count();
     let trip = links.iter().filter_map(|link| link.rtt_us).min().filter(|_| up > 0);
@@ -332,13 +338,15 @@ fn write_move(page: &mut String, failover: &FailoverDocument) -> fmt::Result {
     let from = from.map_or_else(String::new, |from| format!("{from} to "));
     let cause = failover.cause.as_deref().map_or_else(String::new, |cause| format!(", {cause}"));
     let stages = [failover.detect_ms, failover.elect_ms, failover.claim_ms];
-    // Until it handed over, the old master served.
-    let planned = ["switchover", "resigned", "preempt", "preventive"];
-    let served = failover.cause.as_deref().is_some_and(|cause| planned.contains(&cause));
+    // With these causes the old master kept responding, so `detect_ms` is only the age of its last message.
+    let responding = ["switchover", "resigned", "preempt", "preventive", "check-failed"];
+    let responded = failover.cause.as_deref().is_some_and(|cause| responding.contains(&cause));
     let took = match stages {
-        [_, Some(elect), Some(claim)] if served => format!("; moved after {:.0} ms", elect + claim),
-        [detect, Some(elect), Some(claim)] => {
-            format!("; moved after {:.0} ms", detect.unwrap_or_default() + elect + claim)
+        [Some(detect), Some(elect), Some(claim)] if !responded => {
+            format!("; detection, election and claim took {:.0} ms", detect + elect + claim)
+        }
+        [_, Some(elect), Some(claim)] => {
+            format!("; election and claim took {:.0} ms", elect + claim)
         }
         [_, _, _] => String::new(),
     };
@@ -416,7 +424,9 @@ mod tests {
             last move 00:00:00 UTC, ";
         assert!(page.starts_with(expected), "{page}");
         assert!(
-            page.ends_with(" ago: lb-b to lb-a, master-crashed; moved after 69 ms\n"),
+            page.ends_with(
+                " ago: lb-b to lb-a, master-crashed; detection, election and claim took 69 ms\n"
+            ),
             "{page}"
         );
     }

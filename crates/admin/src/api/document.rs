@@ -316,6 +316,12 @@ pub struct PreflightDocument {
     pub checked_ms_ago: Option<u64>,
     /// The preflight's problems, one sentence each, with the fix.
     pub problems: Vec<String>,
+    /// Write permissions that the preflight could not prove, one sentence each. They do not affect `ok`.
+    #[serde(default)]
+    pub unproven: Vec<String>,
+    /// Harmful side effects of a claim, and checks that could not run, one sentence each. They do not affect `ok`.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// An active alarm.
@@ -382,6 +388,10 @@ pub struct StatusContext<'a> {
     pub check_runs: &'a dyn Fn(CheckId) -> bool,
     /// The time since the last preflight; `None` before the first.
     pub preflight_checked_ago: Option<Duration>,
+    /// The write permissions that the last preflight could not prove.
+    pub preflight_unproven: &'a [String],
+    /// The warnings of the last preflight.
+    pub preflight_warnings: &'a [String],
     /// Whether the cloud is simulated.
     pub is_simulated: bool,
     /// Notes from the last configuration scan that are not problems.
@@ -440,6 +450,8 @@ impl StatusDocument {
                 ok: status.preflight_problems.is_empty(),
                 checked_ms_ago: around.preflight_checked_ago.map(millis),
                 problems: status.preflight_problems.iter().map(ToString::to_string).collect(),
+                unproven: around.preflight_unproven.to_vec(),
+                warnings: around.preflight_warnings.to_vec(),
             },
             alarms: alarms
                 .into_iter()

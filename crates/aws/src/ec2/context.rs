@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use aws_config::SdkConfig;
 use aws_sdk_ec2::Client;
 use tokio::sync::watch;
+use vipward_cloud::PreflightNotes;
 use vipward_core::CallOutcome;
 
 use super::cluster::Cluster;
@@ -42,6 +43,8 @@ pub(super) struct Context {
     pub(super) clock: SigningClock,
     pub(super) metadata: Option<Metadata>,
     batches: Mutex<BatchScheduler>,
+    /// The notes of the last preflight that ran to its end.
+    pub(super) preflight_notes: watch::Sender<PreflightNotes>,
 }
 
 impl Context {
@@ -57,6 +60,7 @@ impl Context {
             clock: SigningClock::default(),
             metadata,
             batches: Mutex::default(),
+            preflight_notes: watch::Sender::default(),
             settings,
         }
     }

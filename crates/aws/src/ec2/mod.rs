@@ -105,6 +105,12 @@ impl Ec2 {
         preflight::full_preflight(&self.context).await
     }
 
+    /// The findings of the last preflight that do not prevent a failover.
+    #[must_use]
+    pub fn preflight_notes(&self) -> vipward_cloud::PreflightNotes {
+        self.context.preflight_notes.borrow().clone()
+    }
+
     /// Describes this machine's IDs and the holders of the addresses, one finding per line. Any `key = "value"` in them
     /// can be copied into the configuration. Unreadable items are omitted; the preflight reports why.
     pub async fn discover(&self) -> Vec<String> {

@@ -32,6 +32,7 @@ use vipward_core::{
 };
 
 use super::provider::{AddressProvider, ProviderResponse};
+use crate::PreflightNotes;
 use crate::fence::Fence;
 
 /// The error message for a call on an address that has no program.
@@ -46,13 +47,19 @@ type AddressLocks = BTreeMap<(GroupId, AddressId), Arc<AddressLock>>;
 pub struct CommandProvider {
     settings: Arc<watch::Sender<Arc<Settings>>>,
     locks: Arc<Mutex<AddressLocks>>,
+    /// The `unproven` lines of the last successful `prove` of each address.
+    unproven: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
 }
 
 impl CommandProvider {
     /// Creates a provider for the programs in `settings`, without running any.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        Self { settings: Arc::new(watch::Sender::new(Arc::new(settings))), locks: Arc::default() }
+        Self {
+            settings: Arc::new(watch::Sender::new(Arc::new(settings))),
+            locks: Arc::default(),
+            unproven: Arc::default(),
+        }
     }
 
     /// Applies reloaded settings.
@@ -68,6 +75,30 @@ impl CommandProvider {
     #[must_use]
     pub fn manages(&self, group: GroupId, address: AddressId) -> bool {
         self.settings().address(group, address).is_some()
+    }
+
+    /// The permissions that the programs reported as unproven in the last preflight.
+    #[must_use]
+    pub fn preflight_notes(&self) -> PreflightNotes {
+        let unproven = self.unproven.lock().unwrap_or_else(PoisonError::into_inner);
+        let unproven = unproven.values().flatten().cloned().collect();
+        PreflightNotes { unproven, ..PreflightNotes::default() }
+    }
+
+    /// Stores the `unproven` lines that `prove` printed for an address, and returns the other lines.
+    fn take_unproven(&self, id: &str, lines: Vec<String>) -> Vec<String> {
+        let (mut unproven, mut problems) = (Vec::new(), Vec::new());
+        for line in lines {
+            match line.strip_prefix("unproven ") {
+                Some(reason) => unproven.push(format!("{id}: {}", reason.trim())),
+                None => problems.push(line),
+            }
+        }
+        self.unproven
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(id.to_owned(), unproven);
+        problems
     }
 
     fn address_lock(&self, group: GroupId, address: AddressId) -> Arc<AddressLock> {
@@ -151,7 +182,7 @@ impl CommandProvider {
             let how = run::describe_outcome(outcome);
             vec![format!("{}: `{program} {verb}` {how}", of.id)]
         };
-        match result {
+        match result.map(|lines| self.take_unproven(&of.id, lines)) {
             Err(outcome) => failed("prove", &outcome),
             Ok(lines) if !lines.is_empty() => {
                 lines.into_iter().map(|line| format!("{}: {line}", of.id)).collect()

@@ -1,5 +1,8 @@
-//! Preflight checks of this node's interface, mainly whether its only route to the EC2 API depends on an address that
-//! moves.
+//! Preflight checks of this node's interface, mainly whether a claim would take away one of its public addresses.
+//!
+//! A private address has at most one public address, so a claim disassociates any Elastic IP that is already there.
+//! That is a problem if the node reaches the EC2 API through it. Otherwise failover works and it is only a warning,
+//! because a failing preflight blocks switchovers.
 //!
 //! EC2 releases an interface's auto-assigned public address when an Elastic IP is associated. When the Elastic IP moves
 //! away, EC2 assigns a new one minutes later or never. In a subnet that uses an internet gateway, the node then cannot
@@ -17,51 +20,65 @@ use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::interceptors::BeforeDeserializationInterceptorContextRef;
 use aws_sdk_ec2::config::{ConfigBag, Intercept, RuntimeComponents};
 use aws_sdk_ec2::error::BoxError;
-use aws_sdk_ec2::types::NetworkInterface;
+use aws_sdk_ec2::types::{NetworkInterface, NetworkInterfacePrivateIpAddress};
 use aws_smithy_runtime_api::client::connection::CaptureSmithyConnection;
 use ipnet::Ipv4Net;
 use tokio::time::timeout;
+use vipward_core::{AddressKind, CallOutcome};
 
 use super::messages::sentence;
 use crate::ec2::cluster::{AddressIds, Cluster};
 use crate::ec2::context::Context;
 use crate::ec2::identity::LocalIdentity;
-use crate::ec2::route;
+use crate::ec2::{outcome, route};
 
-/// What this node's interface shows, where this node may read it. Without the permission, or
-/// without an answer, nothing: other tries tell those problems.
-pub(super) async fn hints(
+/// The result of [`check_interface`].
+#[derive(Debug, Default)]
+pub(super) struct InterfaceFindings {
+    pub(super) problems: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Reads this node's interface and checks it. If EC2 does not respond, other checks report that.
+pub(super) async fn check_interface(
     context: &Context,
     client: &Client,
     own: &LocalIdentity,
     interface: &str,
-) -> Vec<String> {
+) -> InterfaceFindings {
     let (cluster, recorder) = (context.cluster(), EndpointRecorder::default());
+    let mut found = InterfaceFindings::default();
     let read = client.describe_network_interfaces().network_interface_ids(interface).customize();
     let read = read.interceptor(recorder.clone()).send();
-    let Ok(Ok(read)) = timeout(context.settings.call_timeout, read).await else {
-        return Vec::new();
+    let read = match timeout(context.settings.call_timeout, read).await {
+        Ok(Ok(read)) => read,
+        Ok(Err(error)) => {
+            let denied = matches!(outcome::of_error(&error), CallOutcome::Denied { .. });
+            if denied && cluster.has(AddressKind::ElasticIp) {
+                found.warnings.push(format!(
+                    "Cannot check whether a claim would displace a public address of {interface}: allow \
+                     ec2:DescribeNetworkInterfaces to the node's role."
+                ));
+            }
+            return found;
+        }
+        Err(_) => return found,
     };
-    let [shown] = read.network_interfaces() else { return Vec::new() };
-    let mut hints = Vec::new();
-    hints.extend(attached_elsewhere(own, interface, shown));
-    hints.extend(bound_to_nothing(&cluster, interface, shown));
-    hints.extend(route::drops_packets(&cluster, interface, shown));
+    let [shown] = read.network_interfaces() else { return found };
+    found.problems.extend(attached_elsewhere(own, interface, shown));
+    found.problems.extend(bound_to_nothing(&cluster, interface, shown));
+    found.problems.extend(route::drops_packets(&cluster, interface, shown));
+    let mut source = None;
     if let Some(endpoints @ Endpoints { to, .. }) = recorder.0.get() {
         // Whoever asks for that has a public address there, and mostly none in the VPC.
         let inside = match &context.metadata {
             Some(metadata) if is_public(*to) => metadata.vpc_ranges(interface).await,
             Some(_) | None => Ok(Vec::new()),
         };
-        hints.extend(moving_way_out(
-            &cluster,
-            interface,
-            shown,
-            endpoints,
-            &inside.unwrap_or_default(),
-        ));
+        source = endpoints.internet_source(&inside.unwrap_or_default());
     }
-    hints
+    check_public_addresses(&cluster, interface, shown, source, &mut found);
+    found
 }
 
 /// The interface is attached to another instance than this node is.
@@ -104,34 +121,69 @@ fn bound_to_nothing(
     })
 }
 
-/// Requests leave by an address that a move of an elastic IP takes away.
-fn moving_way_out(
+/// Reports the public addresses that this node loses by claiming or handing over an Elastic IP. `source` is the private
+/// address from which it reaches the EC2 API over the internet, if it does.
+fn check_public_addresses(
     cluster: &Cluster,
     interface: &str,
     shown: &NetworkInterface,
-    endpoints: &Endpoints,
-    inside: &[Ipv4Net],
-) -> Option<String> {
-    let is_inside =
-        |ip: IpAddr| matches!(ip, IpAddr::V4(ip) if inside.iter().any(|it| it.contains(&ip)));
-    if !is_public(endpoints.to) || is_inside(endpoints.to) {
-        return None;
+    source: Option<IpAddr>,
+    found: &mut InterfaceFindings,
+) {
+    let source = source.map(|source| source.to_string());
+    for address in shown.private_ip_addresses() {
+        let (Some(private), Some(association)) =
+            (address.private_ip_address(), address.association())
+        else {
+            continue;
+        };
+        let public = association.public_ip().unwrap_or("its public address");
+        let reaches_api = source.as_deref() == Some(private);
+        let allocation = association.allocation_id().filter(|id| !id.is_empty());
+        let is_vip = allocation.is_some_and(|id| is_vip(cluster, id));
+        let automatic = association.ip_owner_id() == Some("amazon");
+        if is_vip || automatic {
+            if reaches_api && address.primary() == Some(true) && cluster.has(AddressKind::ElasticIp)
+            {
+                found.problems.push(sentence(&format!(
+                    "after handing an elastic IP over this node cannot reach the EC2 API any more, or only minutes \
+                     later, when EC2 gives it an automatic address again: its requests leave by {public} of \
+                     {interface}; add a VPC endpoint for ec2, or a second elastic IP on another address of the node \
+                     and send them from there"
+                )));
+            }
+        } else if let (Some(own), Some(vip)) = (allocation, vip_claimed_at(cluster, address)) {
+            let (list, consequence) = match reaches_api {
+                true => (&mut found.problems, ", through which it reaches the EC2 API"),
+                false => (&mut found.warnings, ""),
+            };
+            list.push(format!(
+                "Claiming {vip} would disassociate this node's own Elastic IP {public} ({own}){consequence}, \
+                 because both would use {private}: assign a secondary private address to {interface}, and set it \
+                 as the private_ip of {vip}."
+            ));
+        }
     }
-    let source = endpoints.from.to_string();
-    let addresses = shown.private_ip_addresses();
-    let from = addresses.iter().find(|a| a.private_ip_address() == Some(&*source))?;
-    // Elastic IPs are associated with the primary private address.
-    let association = from.association().filter(|_| from.primary() == Some(true))?;
-    let public = association.public_ip().unwrap_or("its public address");
-    let mut moving = cluster.eligible_addresses().filter_map(AddressIds::allocation);
-    let moves = moving.any(|id| association.allocation_id() == Some(id));
-    let automatic = association.ip_owner_id() == Some("amazon");
-    (moves || automatic).then(|| {
-        sentence(&format!(
-            "after handing an elastic IP over this node cannot reach the EC2 API any more, or only minutes later, \
-             when EC2 gives it an automatic address again: its requests leave by {public} of {interface}; add a VPC \
-             endpoint for ec2, or a second elastic IP on another address of the node and send them from there"
-        ))
+}
+
+/// Whether the Elastic IP belongs to any group of the cluster. Its master restores it if it is displaced.
+fn is_vip(cluster: &Cluster, allocation: &str) -> bool {
+    let mut addresses = cluster.groups.iter().flat_map(|group| &group.addresses);
+    addresses.any(|address| address.allocation() == Some(allocation))
+}
+
+/// The allocation ID of the Elastic IP that this node would associate with a private address.
+fn vip_claimed_at<'a>(
+    cluster: &'a Cluster,
+    target: &NetworkInterfacePrivateIpAddress,
+) -> Option<&'a str> {
+    cluster.eligible_addresses().find_map(|address| {
+        let AddressIds::ElasticIp { allocation_id, private_ip } = address else { return None };
+        let claimed = match private_ip {
+            Some(ip) => target.private_ip_address() == Some(ip),
+            None => target.primary() == Some(true),
+        };
+        claimed.then_some(allocation_id.as_str())
     })
 }
 
@@ -149,6 +201,15 @@ fn is_public(ip: IpAddr) -> bool {
 struct Endpoints {
     from: IpAddr,
     to: IpAddr,
+}
+
+impl Endpoints {
+    /// The local address, if the connection leaves the VPC, whose ranges are `inside`, by a public IPv4 address.
+    fn internet_source(&self, inside: &[Ipv4Net]) -> Option<IpAddr> {
+        let is_inside =
+            matches!(self.to, IpAddr::V4(ip) if inside.iter().any(|range| range.contains(&ip)));
+        (is_public(self.to) && !is_inside).then_some(self.from)
+    }
 }
 
 /// An interceptor that records the addresses of the connection that carried a call, unless it used a proxy.
@@ -179,65 +240,95 @@ impl Intercept for EndpointRecorder {
 
 #[cfg(test)]
 mod tests {
-    use aws_sdk_ec2::types::{NetworkInterfaceAssociation, NetworkInterfacePrivateIpAddress};
+    use aws_sdk_ec2::types::NetworkInterfaceAssociation;
 
     use super::*;
     use crate::ec2::cluster::GroupAddresses;
 
-    const PUBLIC: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(203, 0, 113, 7));
+    const PRIMARY: &str = "10.0.1.10";
+    const SECONDARY: &str = "10.0.1.20";
+    const AUTOMATIC: &str = "automatic";
 
-    /// An interface whose address 10.0.1.10 has this public one.
-    fn shown(primary: bool, association: Option<NetworkInterfaceAssociation>) -> NetworkInterface {
-        let address = NetworkInterfacePrivateIpAddress::builder()
-            .private_ip_address("10.0.1.10")
-            .primary(primary)
-            .set_association(association);
-        NetworkInterface::builder().private_ip_addresses(address.build()).build()
+    fn elastic_ip(allocation: &str, private_ip: Option<&str>) -> AddressIds {
+        let private_ip = private_ip.map(str::to_owned);
+        AddressIds::ElasticIp { allocation_id: allocation.to_owned(), private_ip }
     }
 
-    fn hint(shown: &NetworkInterface, to: IpAddr, source: &str, inside: &[&str]) -> Option<String> {
-        let addresses = vec![AddressIds::ElasticIp {
-            allocation_id: "eipalloc-1".to_owned(),
-            private_ip: None,
-        }];
-        let group = GroupAddresses { eligible: true, addresses, ..GroupAddresses::default() };
-        let cluster = Cluster { groups: vec![group], ..Cluster::default() };
-        let inside: Vec<Ipv4Net> = inside.iter().map(|range| range.parse().unwrap()).collect();
-        moving_way_out(
-            &cluster,
-            "eni-a",
-            shown,
-            &Endpoints { from: source.parse().unwrap(), to },
-            &inside,
-        )
+    /// Checks a node that may claim `vip`, has the public address `held` at `at`, and calls the API from `source`.
+    fn check(vip: AddressIds, (held, at): (&str, &str), source: Option<&str>) -> InterfaceFindings {
+        let group = |eligible, address| GroupAddresses {
+            eligible,
+            addresses: vec![address],
+            ..GroupAddresses::default()
+        };
+        let groups = vec![group(true, vip), group(false, elastic_ip("eipalloc-other", None))];
+        let association = NetworkInterfaceAssociation::builder().public_ip("198.51.100.10");
+        let association = match held {
+            AUTOMATIC => association.ip_owner_id("amazon"),
+            allocation => association.ip_owner_id("123456789012").allocation_id(allocation),
+        };
+        let addresses = [PRIMARY, SECONDARY].map(|ip| {
+            NetworkInterfacePrivateIpAddress::builder()
+                .private_ip_address(ip)
+                .primary(ip == PRIMARY)
+                .set_association((ip == at).then(|| association.clone().build()))
+                .build()
+        });
+        let shown = NetworkInterface::builder().set_private_ip_addresses(Some(addresses.into()));
+        let (cluster, mut found) =
+            (Cluster { groups, ..Cluster::default() }, InterfaceFindings::default());
+        let source = source.map(|source| source.parse().unwrap());
+        check_public_addresses(&cluster, "eni-a", &shown.build(), source, &mut found);
+        found
     }
 
     #[test]
-    fn a_way_out_that_a_move_takes_away_is_seen() {
-        let association = |allocation: Option<&str>, owner: &str| {
-            let association = NetworkInterfaceAssociation::builder().public_ip("198.51.100.10");
-            let association = association.ip_owner_id(owner);
-            association.set_allocation_id(allocation.map(str::to_owned)).build()
-        };
-        let moving = association(Some("eipalloc-1"), "123456789012");
-        let automatic = association(None, "amazon");
-        let fixed = association(Some("eipalloc-9"), "123456789012");
-        let inside = IpAddr::from([10, 0, 1, 99]);
-        for (seen, shown, endpoint, source) in [
-            (true, shown(true, Some(moving.clone())), PUBLIC, "10.0.1.10"),
-            (true, shown(true, Some(automatic)), PUBLIC, "10.0.1.10"),
-            (false, shown(true, Some(fixed)), PUBLIC, "10.0.1.10"),
-            (false, shown(true, None), PUBLIC, "10.0.1.10"),
-            (false, shown(false, Some(moving.clone())), PUBLIC, "10.0.1.10"),
-            (false, shown(true, Some(moving.clone())), PUBLIC, "10.0.9.10"),
-            (false, shown(true, Some(moving)), inside, "10.0.1.10"),
+    fn losing_a_public_address_is_a_problem_only_if_api_calls_use_it() {
+        for (bound_to, held, source, problems, warnings) in [
+            // The node's own Elastic IP.
+            (None, ("eipalloc-own", PRIMARY), Some(PRIMARY), 1, 0),
+            (None, ("eipalloc-own", PRIMARY), None, 0, 1),
+            (None, ("eipalloc-own", PRIMARY), Some(SECONDARY), 0, 1),
+            (None, ("eipalloc-own", SECONDARY), Some(SECONDARY), 0, 0),
+            (Some(PRIMARY), ("eipalloc-own", PRIMARY), Some(PRIMARY), 1, 0),
+            (Some(SECONDARY), ("eipalloc-own", PRIMARY), Some(PRIMARY), 0, 0),
+            (Some(SECONDARY), ("eipalloc-own", SECONDARY), Some(PRIMARY), 0, 1),
+            // The cluster's VIPs are never the node's own.
+            (None, ("eipalloc-vip", PRIMARY), None, 0, 0),
+            (None, ("eipalloc-other", PRIMARY), None, 0, 0),
+            (Some(SECONDARY), ("eipalloc-vip", SECONDARY), Some(PRIMARY), 0, 0),
+            (None, ("eipalloc-vip", PRIMARY), Some(PRIMARY), 1, 0),
+            (None, ("eipalloc-vip", PRIMARY), Some("10.0.9.10"), 0, 0),
+            // An auto-assigned public address.
+            (None, (AUTOMATIC, PRIMARY), Some(PRIMARY), 1, 0),
+            (None, (AUTOMATIC, PRIMARY), None, 0, 0),
         ] {
-            assert_eq!(hint(&shown, endpoint, source, &[]).is_some(), seen, "{shown:?} {endpoint}");
+            let found = check(elastic_ip("eipalloc-vip", bound_to), held, source);
+            let counts = (found.problems.len(), found.warnings.len());
+            assert_eq!(counts, (problems, warnings), "{bound_to:?} {held:?} {source:?}: {found:?}");
         }
-        // An endpoint in a VPC with public ranges, and one that is reached by IPv6, stay.
-        let automatic = shown(true, Some(association(None, "amazon")));
-        assert!(hint(&automatic, PUBLIC, "10.0.1.10", &["203.0.113.0/24"]).is_none());
-        assert!(hint(&automatic, PUBLIC, "10.0.1.10", &["198.51.100.0/24"]).is_some());
-        assert!(hint(&automatic, "2600:1f18::1".parse().unwrap(), "10.0.1.10", &[]).is_none());
+    }
+
+    #[test]
+    fn without_elastic_ips_no_public_address_is_lost() {
+        for held in [AUTOMATIC, "eipalloc-own"] {
+            let vip = AddressIds::SecondaryIp { ip: [10, 0, 1, 50].into() };
+            let found = check(vip, (held, PRIMARY), Some(PRIMARY));
+            assert!(found.problems.is_empty() && found.warnings.is_empty(), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_public_ipv4_endpoint_outside_the_vpc_needs_a_public_address() {
+        for (to, vpc, needed) in [
+            ("203.0.113.7", "198.51.100.0/24", true),
+            ("203.0.113.7", "203.0.113.0/24", false),
+            ("10.0.1.99", "198.51.100.0/24", false),
+            ("2600:1f18::1", "198.51.100.0/24", false),
+        ] {
+            let endpoints = Endpoints { from: PRIMARY.parse().unwrap(), to: to.parse().unwrap() };
+            let source = endpoints.internet_source(&[vpc.parse().unwrap()]);
+            assert_eq!(source.is_some(), needed, "{to} {vpc}");
+        }
     }
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use aws_sdk_ec2::Client;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use vipward_cloud::PreflightNotes;
 use vipward_core::{
     AddressId, AddressKind, Association, CallOutcome, GroupId, Holder, Observation,
 };
@@ -33,6 +34,9 @@ use super::{caller_identity, route, secondary};
 const MIN_CREDENTIAL_LIFETIME: Duration = Duration::from_secs(5 * 60);
 /// The operation that reads a node's own interface and the holder of a secondary address.
 const DESCRIBE_INTERFACES: &str = "DescribeNetworkInterfaces";
+/// A probe that is refused for its parameters shows the permission only if EC2 checks permissions first.
+const SECONDARY_UNPROVEN: &str = "AssignPrivateIpAddresses and UnassignPrivateIpAddresses have no DryRun, so a \
+     missing permission may go undetected: test it with `vipward switchover`.";
 /// The pause between the batches of a full preflight, which lets EC2's rate limit recover.
 const BATCH_DELAY: Duration = Duration::from_secs(2);
 
@@ -45,7 +49,7 @@ pub(super) async fn full_preflight(context: &Context) -> Vec<String> {
         Provider::Simulated => None,
     };
     loop {
-        let mut problems = preflight(context).await;
+        let mut problems = run(context, Purpose::OneOff).await;
         problems.splice(0..0, missing.as_deref().map(sentence));
         let still = context.batches().left();
         // Where nothing can be tried, the next time would be no better.
@@ -61,6 +65,17 @@ pub(super) async fn full_preflight(context: &Context) -> Vec<String> {
 /// address. Of many addresses a few are tried each time, in turn. Takes at most a few times
 /// `call_timeout`, and changes nothing.
 pub(super) async fn preflight(context: &Context) -> Vec<String> {
+    run(context, Purpose::Periodic).await
+}
+
+/// Whether a later preflight will check what this one cannot check yet.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Purpose {
+    Periodic,
+    OneOff,
+}
+
+async fn run(context: &Context, purpose: Purpose) -> Vec<String> {
     let cluster = context.cluster();
     let mine = |(_, group): &(GroupId, &GroupAddresses)| {
         group.eligible && group.addresses.iter().any(|address| address.kind().is_some())
@@ -105,7 +120,9 @@ pub(super) async fn preflight(context: &Context) -> Vec<String> {
         own
     };
     let tried = Checker { client: pool.client.clone(), within, cluster: &cluster, own: &own };
+    let mut notes = PreflightNotes::default();
     if secondary {
+        notes.unproven.push(SECONDARY_UNPROVEN.to_owned());
         let misplaced = misplaced(context, &interface).await;
         problems.extend(misplaced.iter().map(|problem| sentence(problem)));
         problems.extend(tried.try_secondary(&interface).await);
@@ -136,10 +153,19 @@ pub(super) async fn preflight(context: &Context) -> Vec<String> {
         !missing.iter().any(|(missing, _)| Some(*missing) == route)
     };
     seen.retain(there);
+    if purpose == Purpose::OneOff {
+        notes.unproven.extend(tried.unassociated(&seen));
+    }
     tried.try_calls(seen, &interface, context).await;
+    if let left @ 1.. = context.batches().left() {
+        notes.unproven.push(format!("The preflight has yet to check {left} of the addresses."));
+    }
     problems.extend(missing.into_iter().map(|(_, problem)| problem));
     problems.extend(context.batches().problems().cloned());
-    problems.extend(api_route::hints(context, &tried.client, &own, &interface).await);
+    let found = api_route::check_interface(context, &tried.client, &own, &interface).await;
+    problems.extend(found.problems);
+    notes.warnings = found.warnings;
+    context.preflight_notes.send_replace(notes);
     problems.dedup();
     problems
 }
@@ -246,6 +272,17 @@ impl Checker<'_> {
             ))
         });
         held.map(|problem| sentence(&problem)).collect()
+    }
+
+    /// Names an Elastic IP that has no association, without which `DisassociateAddress` cannot be dry-run.
+    fn unassociated(&self, seen: &[(GroupId, Observation)]) -> Option<String> {
+        let mut free = seen.iter().filter(|(_, seen)| seen.association.is_none());
+        let allocation = free
+            .find_map(|(group, seen)| self.cluster.address(*group, seen.address)?.allocation())?;
+        Some(format!(
+            "DisassociateAddress cannot be tested while {allocation} is not associated; the daemon tests it after \
+             the first claim."
+        ))
     }
 
     /// An address as people know it: by itself, where it is one.

@@ -152,3 +152,14 @@ async fn a_denied_call_is_followed_by_a_preflight_at_once() {
     assert!(matches!(&second, Some(Input::Preflight { problems }) if !problems.is_empty()));
     running.abort();
 }
+
+#[tokio::test]
+async fn a_check_that_cannot_run_is_reported_and_is_no_problem() {
+    // The address has no association, and the stub denies DescribeNetworkInterfaces.
+    let stub = Stub::new(|form| healthy(form, "")).await;
+    let cloud = cloud(&stub).await;
+    assert_eq!(cloud.provider().full_preflight().await, Vec::<String>::new());
+    let notes = cloud.provider().preflight_notes();
+    assert!(notes.unproven.concat().contains("DisassociateAddress"), "{notes:?}");
+    assert!(notes.warnings.concat().contains("ec2:DescribeNetworkInterfaces"), "{notes:?}");
+}

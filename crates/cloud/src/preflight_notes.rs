@@ -1,0 +1,18 @@
+//! Preflight findings that the operator should know, but that do not affect elections or switchovers.
+
+/// What a provider's last preflight found besides its problems. Each entry is one sentence.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct PreflightNotes {
+    /// Write permissions that a failover needs and that the preflight could neither prove nor disprove.
+    pub unproven: Vec<String>,
+    /// Harmful side effects of a claim, and checks that could not run.
+    pub warnings: Vec<String>,
+}
+
+impl PreflightNotes {
+    /// Adds the notes of a different provider.
+    pub fn extend(&mut self, other: Self) {
+        self.unproven.extend(other.unproven);
+        self.warnings.extend(other.warnings);
+    }
+}
