@@ -2,15 +2,12 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Notify, mpsc, watch};
 use vipward_admin::api::DrainingDocument;
-use vipward_core::DrainRequest;
-use vipward_core::{GroupId, Input, OwnershipName, RoleName};
-use vipward_host::seamless::{
-    DrainContext, DrainCoordinator, DrainEndpoint, DrainPeerError, DrainStatus, GroupRole, Settings,
-};
+use vipward_core::drain::{Endpoint, Failure, Role};
+use vipward_core::{DrainRequest, GroupId, NodeId, OwnershipName, RoleName};
+use vipward_host::seamless::{self, DrainContext, DrainStatus};
 use vipward_transport::{Fetcher, IncomingQuery, PeerQuery, QueryRefusal};
 
 use super::admin_handler::AdminHandler;
@@ -23,75 +20,62 @@ pub(super) struct DaemonDrainContext {
     pub(super) handler: Arc<AdminHandler>,
     pub(super) fetcher: Fetcher,
     /// Notified when a role or an address's ownership changes.
-    pub(super) turned: Arc<Notify>,
-    /// Whether the daemon is stopping.
-    pub(super) stops: Arc<AtomicBool>,
+    pub(super) state_changed: Arc<Notify>,
 }
 
 impl DrainContext for DaemonDrainContext {
-    async fn role(&self, group: GroupId) -> Option<GroupRole> {
+    async fn role(&self, group: GroupId) -> Option<Role> {
         let status = self.handler.status().await?;
         let group = status.groups.into_iter().find(|it| it.group == group)?;
         let owned = group.addresses.iter().all(|it| it.ownership == OwnershipName::Owned);
-        let leads = group.role == RoleName::Master;
-        Some(GroupRole { term: group.term, is_master: leads, has_addresses: leads && owned })
+        Some(match (group.role == RoleName::Master, owned) {
+            (false, _) => Role::Standby,
+            (true, false) => Role::Claiming,
+            (true, true) => Role::Owner,
+        })
     }
 
     async fn request(
         &self,
-        settings: &Settings,
-        order: DrainRequest,
-        from: DrainEndpoint,
-    ) -> Result<Vec<u8>, DrainPeerError> {
-        let mut session = self.fetcher.session(settings.peer);
-        let response = session.drain(order, from.tunnel, from.service).await;
-        response.map_err(|error| DrainPeerError {
-            daemon_down: error.problem.is_connection_refused(),
-            message: error.to_string(),
+        peer: NodeId,
+        request: DrainRequest,
+        from: Endpoint,
+    ) -> Result<Vec<u8>, Failure> {
+        let response = self.fetcher.session(peer).drain(request, from.tunnel, from.service).await;
+        response.map_err(|error| match error.problem.is_connection_refused() {
+            true => Failure::DaemonDown(error.to_string()),
+            false => Failure::Unreachable(error.to_string()),
         })
     }
 
     async fn changed(&self) {
-        self.turned.notified().await;
-    }
-
-    fn is_stopping(&self) -> bool {
-        self.stops.load(Ordering::Relaxed)
+        self.state_changed.notified().await;
     }
 }
 
-/// Handles the core's requests to prepare a switchover, and the peer's queries, each in its own task.
+/// Passes on the core's requests to prepare a switchover, and the peer's queries.
 pub(super) async fn run(
-    coordinator: Arc<DrainCoordinator<DaemonDrainContext>>,
-    mut orders: mpsc::Receiver<GroupId>,
-    mut questions: mpsc::Receiver<IncomingQuery>,
-    inputs: mpsc::Sender<Input>,
+    draining: seamless::Handle,
+    mut switchovers: mpsc::Receiver<GroupId>,
+    mut queries: mpsc::Receiver<IncomingQuery>,
 ) {
     loop {
-        let coordinator = Arc::clone(&coordinator);
         tokio::select! {
-            Some(group) = orders.recv() => {
-                let inputs = inputs.clone();
-                tokio::spawn(async move {
-                    coordinator.prepare().await;
-                    let _ = inputs.send(Input::Prepared { group }).await; // Nobody listens at the end.
-                });
-            }
-            Some(question) = questions.recv() => {
-                tokio::spawn(async move { answer(&coordinator, question).await });
-            }
+            Some(_) = switchovers.recv() => draining.prepare(),
+            Some(query) = queries.recv() => drop(tokio::spawn(answer(draining.clone(), query))),
             else => pending().await,
         }
     }
 }
 
-async fn answer(coordinator: &DrainCoordinator<DaemonDrainContext>, question: IncomingQuery) {
-    let PeerQuery::Drain { order, tunnel, service } = question.query else {
-        return question.refuse(QueryRefusal::Gone);
+async fn answer(draining: seamless::Handle, query: IncomingQuery) {
+    let PeerQuery::Drain { order, tunnel, service } = query.query else {
+        return query.refuse(QueryRefusal::Gone);
     };
-    let answer =
-        coordinator.handle_request(question.from, order, DrainEndpoint { tunnel, service }).await;
-    question.chunk(u64::try_from(answer.len()).unwrap_or(u64::MAX), &answer);
+    match draining.handle_request(query.from, order, Endpoint { tunnel, service }).await {
+        Some(body) => query.chunk(u64::try_from(body.len()).unwrap_or(u64::MAX), &body),
+        None => query.refuse(QueryRefusal::Busy),
+    }
 }
 
 /// Builds the draining section of the status, if connections are being drained.

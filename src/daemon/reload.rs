@@ -2,7 +2,6 @@
 //! systemd and its watchdog.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -129,9 +128,9 @@ async fn from_disk<T: Send + 'static>(
 
 impl Reloader<'_> {
     async fn stop(&self) {
-        self.daemon.stopping.store(true, Ordering::Relaxed);
         tracing::info!("asked to stop");
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
+        self.subsystems.seamless.announce_stop().await;
         // The event loop may have stopped already, so send errors are ignored.
         if self.daemon.identified.config.on_stop == OnStop::Hold
             && vipward_sys::systemd::is_shutting_down().await

@@ -3,7 +3,6 @@
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -145,8 +144,6 @@ pub(super) struct Daemon {
     pub(super) arbiter: Option<Arbiter>,
     pub(super) stats: Arc<Stats>,
     pub(super) certificates: Arc<Certificates>,
-    /// Whether the daemon was told to stop.
-    pub(super) stopping: Arc<AtomicBool>,
 }
 
 impl Daemon {
@@ -212,7 +209,6 @@ impl Daemon {
             arbiter,
             stats,
             certificates: Arc::new(certificates),
-            stopping: Arc::default(),
         };
         let (senders, outputs) = queues::open();
         let core = daemon.start_core(keys, loaded.durable, core_inputs, senders).await?;

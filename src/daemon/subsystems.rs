@@ -41,7 +41,7 @@ pub(super) struct Subsystems {
     /// Whether EC2's scheduled events are acted on.
     notices: watch::Sender<bool>,
     prevention: prevention::Handle,
-    seamless: seamless::Handle<draining::DaemonDrainContext>,
+    pub(super) seamless: seamless::Handle,
 }
 
 impl Subsystems {
@@ -53,7 +53,7 @@ impl Subsystems {
         notifier: InotifyHandle,
     ) -> Result<Self, RunError> {
         let Daemon { context, names, journal, stats, telemetry, .. } = daemon;
-        let (config, inputs) = (&daemon.identified.config, &context.inputs);
+        let config = &daemon.identified.config;
         let (metrics, traces) = (telemetry.metrics(), telemetry.traces());
         let CoreLinks { asks, fetcher, requests } = core;
 
@@ -113,18 +113,11 @@ impl Subsystems {
         let drain_context = draining::DaemonDrainContext {
             handler: Arc::clone(&handler),
             fetcher,
-            turned: outputs.state_changed,
-            stops: Arc::clone(&daemon.stopping),
+            state_changed: outputs.state_changed,
         };
         let seamless = seamless::spawn(context, config, drain_context, drain_updates);
         let (drain_queries, drain_queries_rx) = mpsc::channel(draining::QUERY_CAPACITY);
-        let coordinator = Arc::clone(&seamless.coordinator);
-        context.spawn(draining::run(
-            coordinator,
-            outputs.seamless,
-            drain_queries_rx,
-            inputs.clone(),
-        ));
+        context.spawn(draining::run(seamless.clone(), outputs.seamless, drain_queries_rx));
         let sources = peer_queries::QuerySources {
             seamless: drain_queries,
             journals: Arc::clone(&handler.journals),
@@ -151,7 +144,7 @@ impl Subsystems {
 
     /// Stops everything after the core has stopped. Hooks come last, because no peer waits for them.
     pub(super) async fn shutdown(self, context: &Context, timeout: Duration) {
-        self.seamless.coordinator.shutdown().await;
+        self.seamless.shutdown().await;
         context.shutdown(timeout).await;
         self.hooks.finish().await;
     }

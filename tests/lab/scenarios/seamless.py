@@ -6,8 +6,8 @@ import sys
 import time
 from pathlib import Path
 
-from configuration import Group
-from lab import demand, wait_until
+from configuration import CLOUD_DEFAULTS, Group
+from lab import Lab, demand, wait_until
 from records import now
 from scenarios import scenario
 
@@ -164,3 +164,35 @@ def new_holder_dies(lab):
     # and its callers noticed nothing.
     callers.end_unharmed()
     return account
+
+
+@scenario("seamless", "traffic follows 3 s after the API, and the routing rules were deleted: all clients are served", **SETTINGS, **CLOUD_DEFAULTS)
+def slow_cloud(lab: Lab) -> str:
+    # Given a cloud that takes seconds, and a network manager that has deleted the routing rules,
+    master, standby = start(lab)
+    lab.cloud.realistic()
+    for node in lab.balancers:
+        subprocess.run(["ip", "-n", node.name, "rule", "del", "priority", "100"], check=True)
+    callers, since = Callers(lab, 50), now()
+    # when the address moves,
+    switch_over(lab, master, standby)
+    lab.expect(moves={"web": [1, 1]}, master={"web": standby.name})
+    # then new connections do not wait for the cloud, and old ones survive.
+    outage = lab.users.outage_ms(since)
+    demand(outage < 2000, f"no new connection was served for {outage:.0f} ms")
+    return f"{callers.end_unharmed()}, new ones {outage:.0f} ms"
+
+
+@scenario("seamless", "a closed tunnel raises an alarm, which clears when it is opened", **SETTINGS)
+def closed_tunnel(lab: Lab) -> None:
+    # Given a firewall that drops the tunnel's packets,
+    for node in lab.balancers:
+        node.filter.add("tunnel", into=("udp dport 7601 drop",))
+    # when the cluster starts, then both load balancers raise the alarm,
+    lab.start()
+    wait_until("both raise the alarm", lambda: all("seamless" in node.alarms() for node in lab.balancers))
+    # until the port is opened.
+    for node in lab.balancers:
+        node.filter.remove("tunnel")
+    wait_until("both clear the alarm", lambda: not any("seamless" in node.alarms() for node in lab.balancers))
+    lab.expect(moves={"web": [0, 0]})

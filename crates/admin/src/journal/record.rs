@@ -393,6 +393,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::AdminCrowded
         | AlarmName::Lvs
         | AlarmName::LvsServers
+        | AlarmName::Seamless
         | AlarmName::InstanceEvent(_)
         | AlarmName::Declining(_)
         | AlarmName::Capacity

@@ -7,7 +7,8 @@ pub enum DrainRequest {
     Meet,
     /// The Elastic IP is about to move to the receiver.
     Prepare,
-    /// Like `Prepare`, but the sender's daemon is stopping. Its kernel keeps forwarding for a while.
+    /// Like `Prepare`, but the sender's daemon is stopping. Its kernel keeps forwarding for a while. A standby that
+    /// stops during a drain also sends this.
     Leave,
     /// The sender owns the Elastic IP.
     There,

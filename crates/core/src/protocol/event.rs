@@ -412,6 +412,8 @@ pub enum AlarmName {
     Capacity,
     /// The servers in LVS differ from those in its configuration file.
     LvsServers,
+    /// Connection draining is configured but unusable, so a planned move would break connections.
+    Seamless,
 }
 
 /// The urgency of an alarm. Sorts most urgent first.
@@ -449,13 +451,14 @@ impl ProblemSource {
             Self::File => AlarmName::ReloadRefused,
             Self::ReadOnlyPort => AlarmName::AdminCrowded,
             Self::Servers => AlarmName::LvsServers,
+            Self::Draining => AlarmName::Seamless,
         }
     }
 }
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 34] = {
+    pub const ALL: [Self; 35] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -483,6 +486,7 @@ impl AlarmName {
             Self::ImplausibleNode(node),
             Self::Certificate,
             Self::Lvs,
+            Self::Seamless,
             Self::InstanceEvent(Severity::Ticket),
             Self::Declining(Severity::Ticket),
             Self::Capacity,
@@ -524,6 +528,7 @@ impl AlarmName {
             | Self::ImplausibleNode(_)
             | Self::Certificate
             | Self::Lvs
+            | Self::Seamless
             | Self::Capacity => Severity::Ticket,
             Self::InstanceEvent(severity) | Self::Declining(severity) => severity,
             Self::ConfigPulled
@@ -568,6 +573,7 @@ impl AlarmName {
             | Self::LinkAddress
             | Self::AdminCrowded
             | Self::Lvs
+            | Self::Seamless
             | Self::LvsServers
             | Self::InstanceEvent(_)
             | Self::Declining(_)
@@ -610,6 +616,7 @@ impl AlarmName {
             Self::LinkAddress => "link-address",
             Self::AdminCrowded => "admin-crowded",
             Self::Lvs => "lvs",
+            Self::Seamless => "seamless",
             Self::InstanceEvent(_) => "instance-event",
             Self::Declining(_) => "declining",
             Self::Capacity => "capacity",

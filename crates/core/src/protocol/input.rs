@@ -288,6 +288,8 @@ pub enum ProblemSource {
     ReadOnlyPort,
     /// The servers in LVS, compared with those in its configuration file.
     Servers,
+    /// The tunnel and the rules of connection draining.
+    Draining,
 }
 
 /// The state of an LVS director, the load balancer in the kernel.

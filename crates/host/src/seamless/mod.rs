@@ -8,24 +8,39 @@
 //!
 //! `rules.rs` generates the nftables rules, which are the same on both nodes, and `datapath.rs` installs them. The
 //! rules are enabled by a switch: a set element that expires, so forwarding stops automatically if a daemon dies.
-//! `coordinator.rs` turns the switch on before a switchover, and off when the old master's connections have closed.
+//! The decisions are made by [`vipward_core::drain`], which `adapter.rs` runs.
 //!
 //! The nodes coordinate over the cluster links. Draining is not on the failover path, and delays a switchover by at
 //! most one second.
 
+mod adapter;
 mod connections;
-mod coordinator;
 mod datapath;
 mod handle;
 mod rules;
+mod wire;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-pub use coordinator::{DrainContext, DrainCoordinator, DrainPeerError, GroupRole};
 pub use handle::{Handle, spawn};
-use serde::{Deserialize, Serialize};
-use vipward_core::{GroupId, NodeId};
+use vipward_core::drain::{Endpoint, Failure, Role};
+use vipward_core::{DrainRequest, GroupId, NodeId};
+
+/// The services that the daemon provides to connection draining.
+pub trait DrainContext: Send + Sync + 'static {
+    /// Returns this node's role in `group`; `None` if the core does not respond.
+    fn role(&self, group: GroupId) -> impl Future<Output = Option<Role>> + Send;
+    /// Sends a request to the peer, and returns the encoded response.
+    fn request(
+        &self,
+        peer: NodeId,
+        request: DrainRequest,
+        from: Endpoint,
+    ) -> impl Future<Output = Result<Vec<u8>, Failure>> + Send;
+    /// Completes when a role or the known state of an address has changed since it last completed.
+    fn changed(&self) -> impl Future<Output = ()> + Send;
+}
 
 /// The draining configuration of one group.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -38,6 +53,8 @@ pub struct Settings {
     pub peer_name: String,
     /// The group's ports and drain time.
     pub section: vipward_config::ConnectionDraining,
+    /// How long traffic may take to follow a move that the cloud's API has confirmed.
+    pub propagation_delay: Duration,
     /// The secondary private address that the Elastic IP is associated with on this node; `None` for the primary
     /// address.
     pub bound_to: Option<Ipv4Addr>,
@@ -61,27 +78,4 @@ pub struct DrainProgress {
     pub connections: u32,
     /// The time left until the drain ends.
     pub remaining: Duration,
-}
-
-/// A node's addresses for draining. Exchanged between nodes.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct DrainEndpoint {
-    /// The address of the node's end of the tunnel.
-    pub tunnel: Ipv4Addr,
-    /// The private address that the Elastic IP is associated with on the node.
-    pub service: Ipv4Addr,
-}
-
-/// The peer's response to a [`vipward_core::DrainRequest`]. The field names are part of the wire format.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-struct DrainResponse {
-    at: DrainEndpoint,
-    /// How many connections it has.
-    connections: u32,
-    /// How many packets have come to it by the tunnel.
-    heard: u64,
-    /// Whether its daemon is ending: its kernel goes on for a while.
-    stops: bool,
-    /// Why it could do nothing.
-    problem: Option<String>,
 }

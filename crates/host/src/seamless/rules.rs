@@ -2,7 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use super::DrainEndpoint;
+use vipward_core::drain::{Endpoint, ReplyPath, SWITCH_TIMEOUT};
+
 use super::datapath::Uplink;
 
 /// The tunnel's VXLAN network identifier, its UDP port, and the ID of the routing table that leads into it.
@@ -22,13 +23,8 @@ pub(super) const PRIVATE_NETWORKS: [(Ipv4Addr, u8); 5] = [
     (Ipv4Addr::new(169, 254, 0, 0), 16),
 ];
 
-/// How long the switch stays on without renewal.
-const SWITCH_TIMEOUT: &str = "10s";
-/// How long the switch stays on after the daemon shuts down.
-const SHUTDOWN_SWITCH_TIMEOUT: &str = "25s";
-
 /// All rules. May be sent any number of times: what the sets contain stays.
-pub(super) fn all(uplink: &Uplink, peer: DrainEndpoint, ports: &[u16]) -> String {
+pub(super) fn all(uplink: &Uplink, peer: Endpoint, ports: &[u16]) -> String {
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
     let local: Vec<String> =
         PRIVATE_NETWORKS.iter().map(|(net, length)| format!("{net}/{length}")).collect();
@@ -50,45 +46,38 @@ pub(super) fn all(uplink: &Uplink, peer: DrainEndpoint, ports: &[u16]) -> String
         .fold(include_str!("rules.nft").to_owned(), |text, (name, value)| text.replace(name, value))
 }
 
-/// A change to the sets that control the draining rules.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum RuleChange {
-    /// The address is the other's, and about to come.
-    Expect,
-    /// The address is here, and about to leave.
-    Leave,
-    /// The address is here.
-    Here,
-    /// The address is the other's.
-    There,
-    /// All goes on for a while.
-    Renew,
-    /// The daemon ends: all goes on for a while longer.
-    Last,
-    /// Nothing is done any more.
-    Off,
+/// The two sets that turn the rules on while either has an element.
+pub(super) const SWITCHES: [&str; 2] = ["live", "alive"];
+/// The set that has an element while client packets arrive directly.
+pub(super) const DIRECT_TRAFFIC: &str = "direct";
+
+fn flush(set: &str) -> String {
+    format!("flush set {TABLE} {set}\n")
 }
 
-/// The commands for it, all or none. Kernels before 6.17 may miss, for an instant, an element that is replaced, and
-/// packets of that instant would break their connections. So none is: of the two switches one is renewed in its `turn`.
-pub(super) fn change(change: RuleChange, here: Ipv4Addr, turn: bool) -> String {
-    let name = if turn { "live" } else { "alive" };
-    let switch = |time: &str| {
-        format!("flush set {TABLE} {name}\nadd element {TABLE} {name} {{ tcp timeout {time} }}\n")
+/// Turns the rules on, or renews them. Kernels before 6.17 may briefly miss an element that is being replaced, which
+/// would break connections, so each call renews only the switch whose `turn` it is.
+pub(super) fn enable(path: ReplyPath, here: Ipv4Addr, turn: bool) -> String {
+    let add = |set: &str| format!("add element {TABLE} {set} {{ {here} }}\n");
+    let sets = match path {
+        ReplyPath::Direct => flush("gone") + &flush("moving"),
+        ReplyPath::Tunnel => add("gone") + &flush("moving"),
+        // The rules of the previous release also need `gone` for this, after a downgrade.
+        ReplyPath::Both => add("gone") + &add("moving"),
     };
-    let set = |name: &str| format!("add element {TABLE} {name} {{ {here} }}\n");
-    let empty = |name: &str| format!("flush set {TABLE} {name}\n");
-    match change {
-        RuleChange::Expect => {
-            set("gone") + &set("moving") + &empty("begun") + &switch(SWITCH_TIMEOUT)
-        }
-        RuleChange::Leave => empty("gone") + &set("moving") + &switch(SWITCH_TIMEOUT),
-        RuleChange::Here => empty("gone") + &empty("moving") + &switch(SWITCH_TIMEOUT),
-        RuleChange::There => set("gone") + &empty("moving") + &switch(SWITCH_TIMEOUT),
-        RuleChange::Renew => switch(SWITCH_TIMEOUT),
-        RuleChange::Last => switch(SHUTDOWN_SWITCH_TIMEOUT),
-        RuleChange::Off => empty("live") + &empty("alive"),
-    }
+    let [first, second] = SWITCHES;
+    let (switch, seconds) = (if turn { first } else { second }, SWITCH_TIMEOUT.as_secs());
+    sets + &flush(switch) + &format!("add element {TABLE} {switch} {{ tcp timeout {seconds}s }}\n")
+}
+
+/// Turns the rules off.
+pub(super) fn disable() -> String {
+    SWITCHES.map(flush).concat()
+}
+
+/// Discards what the rules recorded while the address was last on this node.
+pub(super) fn forget_traffic() -> String {
+    flush("begun") + &flush(DIRECT_TRAFFIC)
 }
 
 #[cfg(test)]
@@ -97,7 +86,7 @@ mod tests {
 
     #[test]
     fn every_field_of_the_rules_is_filled_in() {
-        let at = |last| DrainEndpoint {
+        let at = |last| Endpoint {
             tunnel: Ipv4Addr::new(10, 0, 1, last),
             service: Ipv4Addr::new(10, 0, 1, last),
         };
@@ -111,22 +100,11 @@ mod tests {
 
     #[test]
     fn one_switch_stays_on_while_the_other_is_renewed() {
-        let emptied = |wanted, turn| {
-            let text = change(wanted, Ipv4Addr::new(10, 0, 1, 10), turn);
-            ["live", "alive"].map(|name| text.contains(&format!("flush set {TABLE} {name}\n")))
-        };
-        for wanted in [
-            RuleChange::Expect,
-            RuleChange::Leave,
-            RuleChange::Here,
-            RuleChange::There,
-            RuleChange::Renew,
-        ] {
-            assert_eq!(
-                [emptied(wanted, true), emptied(wanted, false)],
-                [[true, false], [false, true]]
-            );
+        let flushed = |text: String| SWITCHES.map(|switch| text.contains(&flush(switch)));
+        for path in [ReplyPath::Direct, ReplyPath::Tunnel, ReplyPath::Both] {
+            let turns = [true, false].map(|turn| enable(path, Ipv4Addr::new(10, 0, 1, 10), turn));
+            assert_eq!(turns.map(flushed), [[true, false], [false, true]]);
         }
-        assert_eq!(emptied(RuleChange::Off, true), [true, true]);
+        assert_eq!(flushed(disable()), [true, true]);
     }
 }

@@ -8,7 +8,7 @@ use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
 };
-use netlink_packet_route::rule::RuleAction;
+use netlink_packet_route::rule::{RuleAction, RuleAttribute};
 use rtnetlink::{RouteMessageBuilder, RuleAddRequest};
 use rustix::io::Errno;
 
@@ -90,7 +90,10 @@ impl Netlink {
         self.execute(request.replace().execute()).await
     }
 
-    /// Sends marked packets through the tunnel `link` to its remote end, `peer`.
+    /// Sends marked packets through the tunnel `link` to its remote end, `peer`. What exists already is kept.
+    ///
+    /// The rule and the routes have the protocol `kernel`, because systemd-networkd deletes all others that it did not
+    /// create when it reloads.
     pub async fn add_marked_table(
         &self,
         table: MarkedTable,
@@ -99,10 +102,12 @@ impl Netlink {
     ) -> io::Result<()> {
         let default = route().gateway(peer).output_interface(link).onlink();
         for route in [exception(peer), default] {
-            let request = self.handle.route().add(route.table_id(table.id).build());
-            self.execute(request.replace().execute()).await?;
+            let route = route.table_id(table.id).protocol(RouteProtocol::Kernel).build();
+            self.execute(self.handle.route().add(route).replace().execute()).await?;
         }
-        ignoring(&[Errno::EXIST], self.execute(self.rule(table).execute()).await)
+        let mut rule = self.rule(table);
+        rule.message_mut().attributes.push(RuleAttribute::Protocol(RouteProtocol::Kernel));
+        ignoring(&[Errno::EXIST], self.execute(rule.execute()).await)
     }
 
     /// Undoes [`Self::add_marked_table`], except for the default route, which goes with its link. A missing rule or
@@ -180,7 +185,11 @@ mod tests {
 
             let (table, rules) =
                 (MarkedTable { id: 7601, mark: 0x7601, priority: 100 }, ip("rule"));
-            netlink.add_marked_table(table, link, peer).await.unwrap();
+            for _ in 0..2 {
+                netlink.add_marked_table(table, link, peer).await.unwrap();
+            }
+            assert_eq!(ip("-d rule").matches("lookup 7601 proto kernel").count(), 1);
+            assert_eq!(ip("route show table 7601").matches("proto kernel").count(), 2);
             assert!(ip("route get 192.0.2.1 mark 0x7601").contains("via 10.0.1.11 dev tunnel0"));
             assert!(ip("route get 10.0.1.11 mark 0x7601").contains("dev eth0"));
             assert!(ip("route get 192.0.2.1").contains("dev eth0"));
