@@ -215,6 +215,7 @@ impl EventLoop {
                     self.feedback.push(not_made(&call));
                 }
             }
+            Output::Extend { call, not_after } => self.pending_calls.extend(call, not_after),
             Output::Revoke { call } => {
                 if self.pending_calls.revoke(call) {
                     self.feedback.push(ended(call, CallOutcome::NotStarted));

@@ -169,7 +169,8 @@ fn log_outcome(outcome: &CallOutcome, request_id: Option<&str>) {
         CallOutcome::Ok(_) | CallOutcome::NotStarted => tracing::debug!("cloud call ended"),
         CallOutcome::Refused { code } => tracing::info!(%code, "the cloud refused a call"),
         CallOutcome::Denied { code } => tracing::warn!(%code, "the cloud denied a call"),
-        CallOutcome::Throttled => tracing::warn!("the cloud throttled a call"),
+        CallOutcome::Throttled { .. } => tracing::warn!("the cloud throttled a call"),
+        CallOutcome::Busy => tracing::debug!("a different operation on the address is in progress"),
         CallOutcome::Timeout => tracing::warn!("a cloud call got no answer in time"),
         CallOutcome::Error { what } => tracing::warn!(error = %what, "a cloud call failed"),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use vipward_core::{CallId, CloudCall};
+use vipward_core::{CallId, CloudCall, Timestamp};
 
 use crate::fence::SendState;
 
@@ -28,7 +28,7 @@ impl QueuedCall {
     }
 }
 
-/// The issuer's record of unfinished calls, used to revoke them. No method blocks.
+/// The issuer's record of unfinished calls, used to extend and revoke them. No method blocks.
 #[derive(Debug, Default)]
 pub struct PendingCalls(HashMap<CallId, SendState>);
 
@@ -38,6 +38,13 @@ impl PendingCalls {
         let queued = QueuedCall::from(call);
         self.0.insert(queued.call.id, queued.send_state.clone());
         queued
+    }
+
+    /// Postpones the deadline of a call that has not been sent yet.
+    pub fn extend(&self, call: CallId, not_after: Timestamp) {
+        if let Some(state) = self.0.get(&call) {
+            state.extend(not_after);
+        }
     }
 
     /// Revokes a call. If this returns true, the call never reaches the cloud and counts as finished. False means that

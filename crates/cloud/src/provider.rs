@@ -13,8 +13,9 @@ use crate::fence::Fence;
 /// Reads the ownership of virtual IPs and moves them, always to this node.
 ///
 /// Each call sends at most one mutating request, never retries, and makes no failover decisions. If the cloud accepts a
-/// request asynchronously, the call returns when the cloud reports completion, because callers do not poll. The caller
-/// enforces its timeout by dropping the future; the outcome is then unknown, never refused.
+/// request asynchronously, the call returns when the cloud reports completion, because callers do not poll. From then
+/// on, a failed poll is an unknown outcome, never a refusal. The same applies when the caller enforces its timeout by
+/// dropping the future.
 pub trait AddressProvider: Clone + Send + Sync + 'static {
     /// Waits up to `at_most` until everything that calls need is resolved and the first connections are open. Returns
     /// false on timeout.

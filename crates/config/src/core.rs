@@ -1,5 +1,7 @@
 //! Converts the configuration to the subset that `vipward_core` uses.
 
+use std::time::Duration;
+
 use vipward_core as core;
 
 use super::node_lookup::UnknownNodeError;
@@ -21,6 +23,8 @@ impl Config {
             links: count(me.links_to(node).count()),
             gone: node.gone,
         });
+        let addresses = self.groups.iter().flat_map(|group| &group.addresses);
+        let queues: Vec<&str> = addresses.filter_map(Address::queue).collect();
         let groups = self.groups.iter().map(|group| core::GroupConfig {
             name: group.name.clone(),
             priorities: group.priorities.clone(),
@@ -28,7 +32,7 @@ impl Config {
             preempt_delay: group.preempt_delay,
             on_isolation: group.on_isolation,
             seamless: group.seamless.is_some(),
-            addresses: group.addresses.iter().map(Address::kind).collect(),
+            addresses: group.addresses.iter().map(|address| address.kind(&queues)).collect(),
         });
         let checks = self.checks_of(id).map(|check| core::CheckConfig {
             name: check.name.clone(),
@@ -57,16 +61,30 @@ impl Config {
             call_timeout: self.cloud.call_timeout,
             propagation_delay: self.cloud.propagation_delay,
             claim: self.cloud.claim,
-            throttle: core::Throttle::EC2,
+            move_timeout: self.cloud.move_timeout,
+            throttle: self.cloud.throttle,
             moves_per_hour: self.limits.moves_per_hour,
             repairs: self.limits.repairs,
             drills: self.drills.as_ref().map(|drills| drills.settle_time),
         })
     }
+
+    /// How long claiming the addresses of the slowest group may take if no call fails.
+    #[must_use]
+    pub fn longest_claim(&self) -> Duration {
+        // The result is the same for every node.
+        let core = self.nodes.iter().find_map(|node| self.core(&node.name).ok());
+        core.map_or(self.cloud.call_timeout, |core| core.longest_claim())
+    }
 }
 
 impl Address {
-    fn kind(&self) -> core::AddressKind {
+    fn queue(&self) -> Option<&str> {
+        if let Self::Command { queue, .. } = self { queue.as_deref() } else { None }
+    }
+
+    /// A queue is numbered by its first position in `queues`.
+    fn kind(&self, queues: &[&str]) -> core::AddressKind {
         match self {
             Self::ElasticIp { .. } => core::AddressKind::ElasticIp,
             Self::SecondaryIp { .. } => core::AddressKind::SecondaryIp,
@@ -74,8 +92,15 @@ impl Address {
                 core::AddressKind::Route { in_kernel: on_loopback.is_some() }
             }
             Self::Announced { .. } => core::AddressKind::Announced,
-            Self::Command { fencing, marked, .. } => {
-                core::AddressKind::Command { fencing: *fencing, marked: *marked }
+            Self::Command { fencing, marked, reassigns, .. } => {
+                let queue = queues.iter().position(|name| Some(*name) == self.queue());
+                let queue = queue.and_then(|index| u16::try_from(index).ok());
+                core::AddressKind::Command {
+                    fencing: *fencing,
+                    marked: *marked,
+                    reassigns: *reassigns,
+                    queue,
+                }
             }
         }
     }

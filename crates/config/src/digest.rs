@@ -88,7 +88,11 @@ pub(super) fn drop_null(value: &mut Value) {
 
 /// Takes out of an address what is so unless the file says otherwise.
 fn drop_usual(address: &mut Value) {
-    let usual = [("fence", Value::from("none")), ("marked", Value::from(false))];
+    let usual = [
+        ("fence", Value::from("none")),
+        ("marked", Value::from(false)),
+        ("reassigns", Value::from(true)),
+    ];
     let Some(table) = address.as_object_mut() else { return };
     table.retain(|key, value| !usual.iter().any(|(name, usual)| name == key && usual == value));
 }

@@ -189,6 +189,10 @@ pub enum Address {
         fencing: Fencing,
         /// Whether each assignment has its own assignment ID.
         marked: bool,
+        /// Whether a claim can take the address from its current owner.
+        reassigns: bool,
+        /// The name of the queue in which its changes wait for those of other addresses.
+        queue: Option<String>,
     },
 }
 
@@ -203,6 +207,10 @@ pub struct Cloud {
     pub call_timeout: Duration,
     /// How long traffic may still reach the old master after the cloud has confirmed a move.
     pub propagation_delay: Duration,
+    /// The timeout of a program's claim or release.
+    pub move_timeout: Duration,
+    /// The rate limit of each node.
+    pub throttle: vipward_core::Throttle,
     /// How addresses are claimed.
     pub claim: ClaimMode,
 }

@@ -49,6 +49,7 @@ fn config(me: u8) -> Arc<Config> {
         on_stop: OnStop::Handover,
         call_timeout: Duration::from_secs(5),
         propagation_delay: Duration::ZERO,
+        move_timeout: Duration::from_secs(5),
         throttle: Throttle::EC2,
         claim: ClaimMode::Fast,
         moves_per_hour: 12,
@@ -104,6 +105,7 @@ fn steps_per_second() {
                     | Output::Compare { .. }
                     | Output::Pull { .. }
                     | Output::Revoke { .. }
+                    | Output::Extend { .. }
                     | Output::Call(_)
                     | Output::Arbiter(_)
                     | Output::Persist(_)

@@ -81,12 +81,15 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
         cloud_id: node.cloud_id.clone().filter(|_| !node.gone),
     };
     let address = |address: &Address| match address {
-        Address::Command { id, program, fencing, marked } => Some(command::Address {
-            id: id.clone(),
-            program: program.clone(),
-            fencing: *fencing,
-            marked: *marked,
-        }),
+        Address::Command { id, program, fencing, marked, reassigns, .. } => {
+            Some(command::Address {
+                id: id.clone(),
+                program: program.clone(),
+                fencing: *fencing,
+                marked: *marked,
+                reassigns: *reassigns,
+            })
+        }
         Address::ElasticIp { .. }
         | Address::SecondaryIp { .. }
         | Address::Route { .. }
@@ -102,6 +105,7 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
         nodes: config.nodes.iter().map(node).collect(),
         groups: config.groups.iter().map(group).collect(),
         call_timeout: config.cloud.call_timeout,
+        move_timeout: config.cloud.move_timeout,
     }
 }
 

@@ -12,7 +12,7 @@ use vipward_admin::journal;
 use vipward_admin::names::{AddressNames, GroupNames, Names, NodeNames};
 use vipward_admin::telemetry;
 use vipward_config::{self as config, Address, Config};
-use vipward_core::{BootId, NodeId, Throttle};
+use vipward_core::{BootId, NodeId};
 use vipward_host::state;
 use vipward_transport as transport;
 
@@ -78,14 +78,11 @@ pub(crate) fn timeouts(config: &Config) -> transport::Timeouts {
     let interval = config.timing.heartbeat_interval();
     // One slow answer is not to be cut off sooner than the lease that it may still renew.
     let heartbeat = config.timing.lease().max(Duration::from_millis(100));
-    let largest = config.groups.iter().map(|group| group.addresses.len()).max().unwrap_or(0);
     transport::Timeouts {
         interval,
         heartbeat,
         vote: heartbeat.max(interval * 3),
-        operator: config.cloud.call_timeout * 2
-            + config.timing.lease() * 6
-            + Throttle::EC2.time_for(largest * 2),
+        operator: config.cloud.call_timeout + config.longest_claim() + config.timing.lease() * 6,
     }
 }
 

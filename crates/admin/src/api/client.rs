@@ -25,6 +25,10 @@ use crate::journal::FailoverSummary;
 
 /// How long the daemon may take to respond to a simple request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the daemon may take to run its checks and its preflight.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often a client that waits for a command verifies that the daemon still responds.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(120);
 /// A stream that is idle for this long is dead, because the daemon sends keep-alives more often.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size limit of a response, and of one line of a stream.
@@ -126,8 +130,20 @@ impl Client {
             OperatorCommand::Drill(order) => ("/v1/drill", serde_json::to_vec(order)),
         };
         let body = body.map_err(|error| self.unexpected(&error))?;
-        let bytes =
-            self.request(Method::POST, path, body, COMMAND_TIMEOUT + RESPONSE_TIMEOUT).await?;
+        let request = self.request(Method::POST, path, body, COMMAND_TIMEOUT + RESPONSE_TIMEOUT);
+        // A move on a slow cloud takes minutes, but a daemon that hangs must not be awaited for that long.
+        let hung = async {
+            loop {
+                tokio::time::sleep(LIVENESS_INTERVAL).await;
+                if let Err(error) = self.status().await {
+                    return error;
+                }
+            }
+        };
+        let bytes = tokio::select! {
+            bytes = request => bytes?,
+            error = hung => return Err(error),
+        };
         let outcome: MessageBody =
             serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))?;
         Ok(outcome.message)
@@ -208,7 +224,7 @@ impl Client {
     ///
     /// [`ClientError`].
     pub async fn check(&self) -> Result<CheckReport, ClientError> {
-        let bytes = self.request(Method::GET, "/v1/check", Vec::new(), COMMAND_TIMEOUT).await?;
+        let bytes = self.request(Method::GET, "/v1/check", Vec::new(), CHECK_TIMEOUT).await?;
         serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 

@@ -16,7 +16,8 @@ use crate::journal::{FailoverSummary, SinceError};
 /// The event loop replies in microseconds; after this long it is considered hung.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The sum of all timeouts of a switchover, plus a margin.
-pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const COMMAND_TIMEOUT: Duration =
+    vipward_core::Config::MAX_CLAIM_TIME.saturating_add(Duration::from_secs(120));
 /// An outer limit: fetching the manifest and the differing contents has its own timeouts.
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(100);
 /// An outer limit: the journals are read in parallel, each with its own timeout.

@@ -67,7 +67,7 @@ where
 /// What an error answer means, by its status and code.
 fn of_code(status: u16, code: &str) -> CallOutcome {
     if is_throttled(code) {
-        return CallOutcome::Throttled;
+        return CallOutcome::THROTTLED;
     }
     match status {
         400..=499 if is_denied(code) => CallOutcome::Denied { code: code.into() },
@@ -101,9 +101,9 @@ mod tests {
             (403, "UnauthorizedOperation", denied("UnauthorizedOperation")),
             (401, "AuthFailure", denied("AuthFailure")),
             (400, "RequestExpired", denied("RequestExpired")),
-            (503, "RequestLimitExceeded", CallOutcome::Throttled),
-            (400, "Throttling", CallOutcome::Throttled),
-            (400, "ThrottlingException", CallOutcome::Throttled),
+            (503, "RequestLimitExceeded", CallOutcome::THROTTLED),
+            (400, "Throttling", CallOutcome::THROTTLED),
+            (400, "ThrottlingException", CallOutcome::THROTTLED),
         ] {
             assert_eq!(of_code(status, code), expected, "{status} {code}");
         }

@@ -21,6 +21,8 @@ use super::settings::{Address, Settings};
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time between two `observe` runs while waiting for the new holder to appear.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(200);
+/// Time between two `observe` runs while an operation is in progress.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long leftover processes get to exit before they are reported.
 const EXIT_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// How often to check whether leftover processes have exited.
@@ -189,7 +191,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
             Fencing::OneCall => &[("claim with an old mark", Subcommand::Claim(&unchanged))],
         };
         for (what, verb) in calls {
-            let ended = self.run(*verb, self.settings.call_timeout, &[]).await;
+            let ended = self.run(*verb, self.settings.move_timeout, &[]).await;
             let refused = matches!(ended, Err(CallOutcome::Refused { .. }));
             let same = self.look().await.is_ok_and(|now| now.as_ref() == before);
             let how = match ended {
@@ -253,7 +255,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
     /// A claim that is ended halfway.
     async fn killed(&mut self, took: Duration) {
         // However it ends: what counts is what can be read afterwards.
-        let _ = self.run(Subcommand::Claim(&Condition::Always), took / 2, &[]).await;
+        let _ = self.run(Subcommand::Claim(&self.condition()), took / 2, &[]).await;
         let here = self.shown_here().await.is_some();
         self.judge(here, "killed in the middle of a claim, the next observe is right");
     }
@@ -303,9 +305,21 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         }
     }
 
+    /// The weakest condition with which the daemon runs `claim`.
+    fn condition(&self) -> Condition {
+        if self.address.reassigns { Condition::Always } else { Condition::Free }
+    }
+
     async fn claim(&mut self) -> Result<(), CallOutcome> {
-        let verb = Subcommand::Claim(&Condition::Always);
-        let lines = self.run(verb, self.settings.call_timeout, &[]).await?;
+        let within = self.settings.move_timeout;
+        if !self.address.reassigns
+            && let Some(held) = self.look().await?
+            && self.settings.holder(&held.by) != Holder::Node(self.settings.me)
+        {
+            let lines = self.run(Subcommand::Release(&held.mark), within, &[]).await?;
+            self.odd.extend(lines);
+        }
+        let lines = self.run(Subcommand::Claim(&self.condition()), within, &[]).await?;
         match output::mark(&lines, self.address.marked) {
             Ok(_) => Ok(()),
             Err(_) if lines.is_empty() => Err(output::error("printed no mark")),
@@ -317,8 +331,15 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
     }
 
     async fn look(&mut self) -> Result<Option<Assignment>, CallOutcome> {
-        let lines = self.run(Subcommand::Observe, self.settings.call_timeout, &[]).await?;
-        output::held(&lines, self.address.marked)
+        let began = Instant::now();
+        loop {
+            let lines = self.run(Subcommand::Observe, self.settings.call_timeout, &[]).await;
+            let held = lines.and_then(|lines| output::held(&lines, self.address.marked));
+            if held != Err(CallOutcome::Busy) || began.elapsed() >= self.settings.move_timeout {
+                return held;
+            }
+            sleep(BUSY_POLL_INTERVAL).await;
+        }
     }
 
     async fn is_here(&mut self) -> bool {

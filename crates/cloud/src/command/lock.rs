@@ -1,5 +1,7 @@
 //! A per-address lock that runs one program at a time, and lets changes preempt reads.
 
+use std::sync::atomic::AtomicBool;
+
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 /// Serializes the program runs for one address.
@@ -8,6 +10,8 @@ pub(super) struct AddressLock {
     running: Mutex<()>,
     /// Changes that wait or run.
     changes: watch::Sender<usize>,
+    /// Whether the last conclusive preflight of the address passed.
+    pub(super) proven: AtomicBool,
 }
 
 /// Holds the lock while a change runs.

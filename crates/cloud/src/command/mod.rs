@@ -16,6 +16,7 @@ mod settings;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -177,6 +178,15 @@ impl CommandProvider {
         };
         let address_lock = self.address_lock(group, address);
         let (result, _) = address_lock.read(|| call.run()).await;
+        // A failed preflight is repeated every 5 s, which would keep an exhausted rate limit exhausted.
+        let was_proven = address_lock.proven.swap(false, Ordering::Relaxed);
+        let pass = || {
+            address_lock.proven.store(true, Ordering::Relaxed);
+            Vec::new()
+        };
+        if was_proven && matches!(result, Err(CallOutcome::Throttled { .. } | CallOutcome::Busy)) {
+            return pass();
+        }
         let program = of.program.first().map_or("", String::as_str);
         let failed = |verb: &str, outcome: &CallOutcome| {
             let how = run::describe_outcome(outcome);
@@ -188,8 +198,8 @@ impl CommandProvider {
                 lines.into_iter().map(|line| format!("{}: {line}", of.id)).collect()
             }
             Ok(_) => match self.look(settings, group, address).await.result {
+                Ok(_) | Err(CallOutcome::Throttled { .. } | CallOutcome::Busy) => pass(),
                 Err(outcome) => failed("observe", &outcome),
-                Ok(_) => Vec::new(),
             },
         }
     }

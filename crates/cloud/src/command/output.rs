@@ -1,6 +1,7 @@
 //! Parses the output of an external program. Unrecognized output makes the outcome unknown.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use vipward_core::CallOutcome;
 
@@ -48,12 +49,19 @@ pub(super) fn last_line(text: &str) -> Option<String> {
     text.lines().map(str::trim).rfind(|line| !line.is_empty()).map(|line| short(&plain(line)))
 }
 
-/// `free`, or `held CLOUD_ID [MARK]`.
+/// The waiting time in a line `retry-after SECONDS`, if there is a valid one.
+pub(super) fn retry_after(lines: &[String]) -> Option<Duration> {
+    let seconds = lines.iter().find_map(|line| line.strip_prefix("retry-after "))?;
+    Duration::try_from_secs_f64(seconds.trim().parse().ok()?).ok()
+}
+
+/// `free`, `changing`, or `held CLOUD_ID [MARK]`.
 pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>, CallOutcome> {
     let [line] = lines else { return Err(odd("observe", lines)) };
     let words: Vec<&str> = line.split_whitespace().collect();
     match words.as_slice() {
         ["free"] => Ok(None),
+        ["changing"] => Err(CallOutcome::Busy),
         ["held", by, mark] => {
             Ok(Some(Assignment { by: (*by).to_owned(), mark: (*mark).to_owned() }))
         }

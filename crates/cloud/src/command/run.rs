@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use vipward_core::{AddressId, CallOutcome, Condition, GroupId, Term};
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
-use super::output::{error, last_line, lines};
+use super::output::{error, last_line, lines, retry_after};
 use super::settings::{Address, Settings};
 
 /// Limit on a program's output. Printing more to stdout is an error.
@@ -66,7 +66,10 @@ impl<'a> Invocation<'a> {
             node: settings.own_name(),
             cloud_id: settings.own_id(),
             term: None,
-            within: settings.call_timeout,
+            within: match verb {
+                Subcommand::Claim(_) | Subcommand::Release(_) => settings.move_timeout,
+                Subcommand::Observe | Subcommand::Prove => settings.call_timeout,
+            },
         })
     }
 
@@ -131,7 +134,7 @@ impl<'a> Invocation<'a> {
         let (lines, request_id) = lines(&stdout.text());
         let ended = match end {
             ProcessOutcome::Exited(_) if too_much => Err(error("printed too much")),
-            ProcessOutcome::Exited(status) => of_status(status, &errors.text()),
+            ProcessOutcome::Exited(status) => of_status(status, &lines, &errors.text()),
             ProcessOutcome::Terminated(_) => Err(CallOutcome::Timeout),
             ProcessOutcome::OutputLimitExceeded => Err(error("printed too much")),
             ProcessOutcome::NotStarted(cause) => Err(error(format!("cannot be run: {cause}"))),
@@ -141,7 +144,7 @@ impl<'a> Invocation<'a> {
 }
 
 /// What is known after a program that ended by itself.
-fn of_status(status: ExitStatus, errors: &str) -> Result<(), CallOutcome> {
+fn of_status(status: ExitStatus, lines: &[String], errors: &str) -> Result<(), CallOutcome> {
     let detail = || {
         let last = last_line(errors).map_or_else(String::new, |last| format!(": {last}"));
         format!("{status}{last}")
@@ -150,7 +153,8 @@ fn of_status(status: ExitStatus, errors: &str) -> Result<(), CallOutcome> {
         Some(0) => Ok(()),
         Some(10) => Err(CallOutcome::Refused { code: detail().into() }),
         Some(11) => Err(CallOutcome::Denied { code: detail().into() }),
-        Some(12) => Err(CallOutcome::Throttled),
+        Some(12) => Err(CallOutcome::Throttled { retry_after: retry_after(lines) }),
+        Some(13) => Err(CallOutcome::Busy),
         Some(_) | None => Err(error(format!("ended with {}", detail()))),
     }
 }
@@ -164,8 +168,9 @@ pub(super) fn describe_outcome(outcome: &CallOutcome) -> String {
         CallOutcome::Denied { code } => {
             format!("says that a permission is missing ({code}); give its token that permission")
         }
-        CallOutcome::Throttled => "says that there were too many calls".to_owned(),
-        CallOutcome::Timeout => "did not end within cloud.call_timeout, and was killed".to_owned(),
+        CallOutcome::Throttled { .. } => "says that there were too many calls".to_owned(),
+        CallOutcome::Busy => "reports that a different operation is in progress".to_owned(),
+        CallOutcome::Timeout => "exceeded cloud.call_timeout (cloud.move_timeout for a claim or release), and was killed".to_owned(),
         CallOutcome::Error { what } => what.to_string(),
     }
 }

@@ -13,8 +13,10 @@ pub struct Settings {
     pub nodes: Vec<NodeIds>,
     /// All groups, indexed by [`GroupId`].
     pub groups: Vec<Group>,
-    /// The timeout for one run of a program.
+    /// The timeout for `observe` and `prove`.
     pub call_timeout: Duration,
+    /// The timeout for `claim` and `release`.
+    pub move_timeout: Duration,
 }
 
 /// The identifiers of a node.
@@ -48,6 +50,8 @@ pub struct Address {
     pub fencing: Fencing,
     /// Whether the program reports a unique ID for each assignment.
     pub marked: bool,
+    /// Whether a claim can take the address from its current owner.
+    pub reassigns: bool,
 }
 
 impl Settings {

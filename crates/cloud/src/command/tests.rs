@@ -14,19 +14,27 @@ use super::*;
 
 const GROUP: GroupId = GroupId(0);
 const ADDRESS: AddressId = AddressId(0);
-const KIND: AddressKind = AddressKind::Command { fencing: Fencing::None, marked: false };
+const KIND: AddressKind =
+    AddressKind::Command { fencing: Fencing::None, marked: false, reassigns: true, queue: None };
 const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The address 4711 and its program, a line of shell, at `lb-a` with the id 42.
 fn settings(script: &str, within: Duration) -> Settings {
     let program = ["/bin/sh", "-c", script, "program"].map(str::to_owned).to_vec();
-    let address = Address { id: "4711".into(), program, fencing: Fencing::None, marked: false };
+    let address = Address {
+        id: "4711".into(),
+        program,
+        fencing: Fencing::None,
+        marked: false,
+        reassigns: true,
+    };
     let node = |name: &str, id: &str| NodeIds { name: name.into(), cloud_id: Some(id.into()) };
     Settings {
         me: NodeId(0),
         nodes: vec![node("lb-a", "42"), node("lb-b", "43")],
         groups: vec![Group { name: "web".into(), eligible: true, addresses: vec![Some(address)] }],
         call_timeout: within,
+        move_timeout: within,
     }
 }
 
@@ -63,12 +71,16 @@ async fn a_program_is_told_what_it_needs_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn only_three_statuses_say_that_nothing_was_changed() {
+async fn only_four_statuses_say_that_nothing_was_changed() {
     for (script, name, told) in [
         ("exit 10", "refused", "exit status: 10"),
         ("echo no such address >&2; exit 10", "refused", "exit status: 10: no such address"),
         ("echo bad token >&2; exit 11", "denied", "bad token"),
         ("exit 12", "throttled", ""),
+        ("echo retry-after 2.5; exit 12", "throttled", "Some(2.5s)"),
+        ("echo retry-after -1; exit 12", "throttled", "None"),
+        ("echo retry-after 1e99; exit 12", "throttled", "None"),
+        ("exit 13", "busy", ""),
         ("exit 1", "error", "exit status: 1"),
         ("no-such-program-of-vipward", "error", "exit status: 127"),
         ("kill -9 $$", "error", "signal: 9"),
@@ -103,6 +115,7 @@ async fn a_read_is_free_or_names_the_holder() {
         let ended = observe(script).await.result.unwrap_err();
         assert!(ended.is_unknown(), "{script}: {ended:?}");
     }
+    assert_eq!(observe("echo changing").await.result.unwrap_err(), CallOutcome::Busy);
     let named = observe("echo request r-1; echo free").await;
     assert_eq!((named.request_id.as_deref(), named.result.unwrap().len()), (Some("r-1"), 1));
 }
@@ -306,4 +319,29 @@ async fn a_trial_finds_what_a_program_does_wrong() {
     );
     let serving = try_move(&settings(GOOD, LONG_TIMEOUT), "4711", &mut |_| {}).await;
     assert!(serving.unwrap_err().to_string().contains("cut off"));
+}
+
+#[tokio::test]
+async fn a_change_has_the_move_timeout_and_a_read_the_call_timeout() {
+    let script = "[ $1 = observe ] && printf 'held 42 '; echo $VIPWARD_TIMEOUT_MS";
+    let slow = Settings { move_timeout: LONG_TIMEOUT * 4, ..settings(script, LONG_TIMEOUT) };
+    let programs = CommandProvider::new(slow);
+    assert_eq!(&*claim(&programs, Condition::Free).await.result.unwrap().0, "120000");
+    let seen = programs.observe(GROUP, KIND, &[ADDRESS]).await.result.unwrap();
+    assert_eq!(&*seen[0].association.as_ref().unwrap().id.0, "30000");
+}
+
+#[tokio::test]
+async fn throttling_fails_a_preflight_only_until_one_has_passed() {
+    let programs = programs("exit 12");
+    for (script, problems) in [
+        ("exit 12", 1),
+        ("[ $1 = prove ] || echo changing", 0),
+        ("exit 12", 0),
+        ("exit 11", 1),
+        ("exit 12", 1),
+    ] {
+        programs.reload(settings(script, LONG_TIMEOUT));
+        assert_eq!(programs.preflight().await.len(), problems, "{script}");
+    }
 }

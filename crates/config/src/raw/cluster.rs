@@ -278,7 +278,18 @@ pub(crate) enum RawAddress {
         /// Whether it prints a mark with each hold, which the next hold does not have.
         #[serde(default)]
         marked: bool,
+        /// Whether a claim can take the address from its current owner. If false, every move is a `release` followed by
+        /// a `claim`, which requires `fence = "two-calls"`.
+        #[serde(default = "enabled")]
+        reassigns: bool,
+        /// Addresses with the same queue name are changed one at a time, such as the routes of one table.
+        #[schemars(extend("x-kind" = Kind::Word))]
+        queue: Option<String>,
     },
+}
+
+fn enabled() -> bool {
+    true
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]

@@ -131,7 +131,7 @@ pub(super) struct RawCloud {
     #[schemars(extend("x-kind" = Kind::Url))]
     #[schemars(extend("x-change" = "restart"))]
     pub endpoint_url: Option<String>,
-    /// How long one call may take.
+    /// The timeout of one API call, and of a program's `observe` and `prove`.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1min"))]
     #[schemars(extend("x-change" = "reload"))]
     pub call_timeout: HumanDuration,
@@ -140,6 +140,20 @@ pub(super) struct RawCloud {
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "15s"))]
     #[schemars(extend("x-change" = "reload"))]
     pub propagation_delay: Option<HumanDuration>,
+    /// The timeout of a program's `claim` or `release`, and how long an address may be busy. The default is 2min if an
+    /// address has `reassigns = false`, and otherwise `call_timeout`.
+    #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10min"))]
+    #[schemars(extend("x-change" = "reload"))]
+    pub move_timeout: Option<HumanDuration>,
+    /// The number of calls per minute that each node may make, including reads. When absent, only mutating calls are
+    /// limited, to EC2's rate of 300.
+    #[schemars(range(min = 6, max = 60_000))]
+    #[schemars(extend("x-change" = "reload"))]
+    pub calls_per_minute: Option<u32>,
+    /// The number of calls that each node may make at once before the rate limit applies.
+    #[schemars(range(min = 10, max = 10_000))]
+    #[schemars(extend("x-change" = "reload"))]
+    pub call_burst: u32,
     /// How addresses are claimed.
     #[schemars(extend("x-change" = "reload"))]
     pub claim: RawClaim,
@@ -153,6 +167,9 @@ impl Default for RawCloud {
             endpoint_url: None,
             call_timeout: HumanDuration::from_secs(5),
             propagation_delay: None,
+            move_timeout: None,
+            calls_per_minute: None,
+            call_burst: vipward_core::Throttle::EC2.burst,
             claim: RawClaim::Fast,
         }
     }

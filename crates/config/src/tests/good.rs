@@ -279,12 +279,14 @@ fn an_address_that_a_program_moves() {
         program: vec!["/etc/vipward/hetzner".to_owned()],
         fencing,
         marked,
+        reassigns: true,
+        queue: None,
     };
     assert_eq!(usual.groups[0].addresses, [command(Fencing::None, false)]);
     assert_eq!(usual.node("lb-a").unwrap().1.cloud_id.as_deref(), Some("42"));
     assert!(usual.warnings.is_empty(), "{:?}", usual.warnings);
     // A written default is no other configuration, and neither is another spelling of the program.
-    let written = good(&file(", fence = \"none\", marked = false"));
+    let written = good(&file(", fence = \"none\", marked = false, reassigns = true"));
     assert_eq!(usual.digest, written.digest);
     let line = file("").replace("[\"/etc/vipward/hetzner\"]", "\"/etc/vipward/hetzner\"");
     assert_eq!(usual.digest, good(&line).digest);
@@ -293,8 +295,20 @@ fn an_address_that_a_program_moves() {
         assert_eq!(config.groups[0].addresses, [command(fencing, true)]);
         assert_ne!(config.digest, usual.digest);
         let kinds = &config.core("lb-a").expect("a node").groups[0].addresses;
-        assert_eq!(*kinds, [AddressKind::Command { fencing, marked: true }]);
+        assert_eq!(
+            *kinds,
+            [AddressKind::Command { fencing, marked: true, reassigns: true, queue: None }]
+        );
     }
+    // Only a two-step address changes the timeouts, and with them the default limits of drills.
+    assert_eq!(usual.cloud.move_timeout, usual.cloud.call_timeout);
+    let slow = file(", fence = \"two-calls\", reassigns = false, queue = \"nic0\"");
+    let slow =
+        good(&format!("{slow}\n[drills]\nprobe = \"http://192.0.2.1/\"\nabort_after = \"1min\""));
+    assert_eq!(slow.core("lb-a").expect("a node").groups[0].addresses[0].queue(), Some(0));
+    assert_eq!(slow.longest_claim(), Duration::from_secs(240));
+    let drills = slow.drills.expect("drills");
+    assert_eq!((drills.max_outage.as_secs(), drills.abort_after.as_secs()), (255, 60));
 }
 
 #[test]

@@ -47,6 +47,9 @@ provider = "aws"
 region   = "eu-west-1"
 endpoint_url = "http://127.0.0.1:4566"
 call_timeout = "5s"
+move_timeout = "2min"
+calls_per_minute = 30
+call_burst = 50
 claim = "fast"
 [limits]
 moves_per_hour = 12

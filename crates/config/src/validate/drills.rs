@@ -6,7 +6,7 @@ use vipward_core::DrillKind;
 
 use super::super::problem::{Diagnostics, did_you_mean};
 use super::super::raw::RawDrills;
-use super::super::typed::{Address, Drills, Group};
+use super::super::typed::{Address, Config, Drills, Group};
 
 /// The default of `max_outage` if no cloud API moves an address.
 const MAX_OUTAGE: Duration = Duration::from_secs(5);
@@ -56,4 +56,19 @@ pub(super) fn drills(
         alertmanagers: raw.alertmanager.clone(),
         alerts,
     })
+}
+
+/// Where programs may take longer than an API call, adds the time of a move to the limits that have their defaults.
+pub(super) fn allow_for_slow_moves(raw: Option<&RawDrills>, config: &mut Config) {
+    if config.cloud.move_timeout <= config.cloud.call_timeout {
+        return;
+    }
+    let claim = config.longest_claim();
+    let (Some(raw), Some(drills)) = (raw, &mut config.drills) else { return };
+    if raw.max_outage.is_none() {
+        drills.max_outage += claim;
+    }
+    if drills.abort_after == RawDrills::default().abort_after.0 {
+        drills.abort_after += claim;
+    }
 }

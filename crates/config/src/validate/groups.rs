@@ -524,7 +524,13 @@ fn address(
                 (_, _) => Vec::new(),
             }
         }
-        RawAddress::Command { id, program, fence, marked } => {
+        RawAddress::Command { id, program, fence, marked, reassigns, queue } => {
+            if !reassigns && *fence != RawFence::TwoCalls {
+                diagnostics.error(
+                    &format!("{path}.reassigns"),
+                    "is false, so the program must support `release`; add fence = \"two-calls\"",
+                );
+            }
             let path = format!("{path}.program");
             if let Some(remark) = program.as_ref().and_then(shell::remark) {
                 diagnostics.warn(&path, remark);
@@ -536,8 +542,14 @@ fn address(
                 RawFence::TwoCalls => Fencing::TwoCalls,
                 RawFence::OneCall => Fencing::OneCall,
             };
-            let address =
-                |(id, program)| Address::Command { id, program, fencing, marked: *marked };
+            let address = |(id, program)| Address::Command {
+                id,
+                program,
+                fencing,
+                marked: *marked,
+                reassigns: *reassigns,
+                queue: queue.clone(),
+            };
             id.clone().zip(program).into_iter().map(address).collect()
         }
     }

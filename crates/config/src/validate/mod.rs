@@ -23,8 +23,8 @@ use super::digest::shared;
 use super::problem::Diagnostics;
 use super::raw::{RawClaim, RawCloud, RawConfig, RawLevel, RawLog, RawOnStop, RawProvider};
 use super::typed::{
-    Admin, Cloud, Config, Level, Limits, LogFormat, Node, NodeChoice, Provider, State, Telemetry,
-    Tls,
+    Address, Admin, Cloud, Config, Group, Level, Limits, LogFormat, Node, NodeChoice, Provider,
+    State, Telemetry, Tls,
 };
 
 /// Runs all validation. Returns a configuration only if `diagnostics` contains no error.
@@ -39,7 +39,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
     let lvs = lvs::lvs(raw, &nodes, &groups, diagnostics);
     let prevention = prevention::prevention(&raw.prevention, diagnostics);
     let drills = drills::drills(raw.drills.as_ref(), &groups, diagnostics);
-    let cloud = cloud(&raw.cloud, diagnostics);
+    let cloud = cloud(&raw.cloud, &groups, diagnostics);
     let arbiter = arbiter::arbiter(raw, diagnostics);
     let admin = admin(raw, &nodes, diagnostics);
     let tls = tls(raw, &nodes, diagnostics);
@@ -50,7 +50,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         .map_err(|error| diagnostics.error("", format!("has no canonical form: {error}")))
         .ok();
     let (digest, canonical) = shared?;
-    Some(Config {
+    let mut config = Config {
         cluster: raw.cluster.clone()?,
         node,
         timing: timing?,
@@ -83,7 +83,9 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         canonical,
         warnings: diagnostics.warnings.clone(),
         locations: diagnostics.locations.clone(),
-    })
+    };
+    drills::allow_for_slow_moves(raw.drills.as_ref(), &mut config);
+    Some(config)
 }
 
 /// Reports every value that an earlier entry has already.
@@ -134,7 +136,10 @@ fn timing(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Timing> {
 /// Above the 3 s that the realistic cloud profile assumes.
 const DEFAULT_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 
-fn cloud(raw: &RawCloud, diagnostics: &mut Diagnostics) -> Option<Cloud> {
+/// The default of `cloud.move_timeout` for clouds that move an address in two steps.
+const TWO_STEP_MOVE_TIMEOUT: Duration = Duration::from_secs(120);
+
+fn cloud(raw: &RawCloud, groups: &[Group], diagnostics: &mut Diagnostics) -> Option<Cloud> {
     let endpoint_url = raw.endpoint_url.clone();
     let provider = match (raw.provider, endpoint_url) {
         (RawProvider::Aws, endpoint_url) => {
@@ -186,7 +191,24 @@ fn cloud(raw: &RawCloud, diagnostics: &mut Diagnostics) -> Option<Cloud> {
         (None, RawProvider::Aws) => DEFAULT_PROPAGATION_DELAY,
         (None, RawProvider::Simulated) => Duration::ZERO,
     };
-    Some(Cloud { provider, region, call_timeout: raw.call_timeout.0, propagation_delay, claim })
+    let mut addresses = groups.iter().flat_map(|group| &group.addresses);
+    let two_steps = addresses.any(|it| matches!(it, Address::Command { reassigns: false, .. }));
+    let default = if two_steps { TWO_STEP_MOVE_TIMEOUT } else { raw.call_timeout.0 };
+    let move_timeout = raw.move_timeout.map_or(default, |timeout| timeout.0);
+    let throttle = vipward_core::Throttle {
+        burst: raw.call_burst,
+        per_minute: raw.calls_per_minute.unwrap_or(vipward_core::Throttle::EC2.per_minute),
+        counts_reads: raw.calls_per_minute.is_some(),
+    };
+    Some(Cloud {
+        provider,
+        region,
+        call_timeout: raw.call_timeout.0,
+        propagation_delay,
+        move_timeout,
+        throttle,
+        claim,
+    })
 }
 
 /// Whether requests to that URL leave the machine unencrypted.

@@ -4,12 +4,14 @@
 //! timeout is not a result.
 
 pub(crate) mod claim;
+mod reader;
 mod reconcile;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use self::reader::Reader;
 use self::reconcile::VERIFY_READ_DELAYS;
 use super::authority::Authority;
 use vipward_faults::fault;
@@ -18,7 +20,7 @@ use crate::cluster::shared::Cx;
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::config::GroupConfig;
 use crate::protocol::event::{Event, EventKind, OwnershipName};
-use crate::protocol::input::Association;
+use crate::protocol::input::{Association, CallOutcome};
 use crate::protocol::output::Operation;
 use crate::protocol::status::Failover;
 use crate::protocol::types::{
@@ -29,9 +31,11 @@ use crate::protocol::types::{
 const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(2);
 /// Upper bound of the retry delay, which uses full jitter.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// A fenced claim needs a read and two calls, all within two seconds of the cloud's recovery.
-const MAX_READ_RETRY_DELAY: Duration = Duration::from_millis(1_400);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The longest wait that a throttled call can impose. Quotas are usually counted per minute.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The first and the longest interval at which a busy address is polled.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 /// Maximum number of associations from before a claim that can be distinguished from moves.
 const MAX_REMEMBERED_ASSOCIATIONS: usize = 8;
 
@@ -41,26 +45,14 @@ pub(crate) struct Ownership {
     pub(crate) addresses: Vec<Address>,
     /// The most important one first: by kind, then as in the file.
     order: Vec<AddressId>,
-    /// When the next reads are due: one for each kind of address.
+    /// When all addresses are to be read next.
     read_at: Timestamp,
-    /// The reads under way.
-    reading: Vec<PendingRead>,
-    /// Whether one of those that were begun together has failed.
-    read_failed: bool,
-    /// How often in a row that was so.
-    read_failures: u32,
+    /// One for each read call that the group needs.
+    readers: Vec<Reader>,
     /// Since when a claim is watched for calls that land late.
     guarded_since: Option<Timestamp>,
     /// The account of the takeover under way.
     pub(crate) takeover: Option<Failover>,
-}
-
-/// A read in flight.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-struct PendingRead {
-    call: CallId,
-    kind: AddressKind,
-    began: Timestamp,
 }
 
 /// One address.
@@ -90,6 +82,8 @@ pub(crate) struct Address {
     /// Not before: the pause after a failure.
     retry_at: Timestamp,
     failures: u32,
+    /// Since when the cloud has answered every mutating call with `Busy`.
+    busy_since: Option<Timestamp>,
     /// Whether the last call was denied. Retrying with the same credentials does not help.
     denied: bool,
     /// The holder that the cloud reported last. Unlike `observed`, it survives calls with an unknown outcome.
@@ -188,6 +182,7 @@ impl Ownership {
             uncertain: false,
             retry_at: now,
             failures: 0,
+            busy_since: None,
             denied: false,
             last_holder: None,
             prepaid: false,
@@ -205,9 +200,7 @@ impl Ownership {
             addresses: config.address_ids().zip(&config.addresses).map(address).collect(),
             order,
             read_at: now,
-            reading: Vec::new(),
-            read_failed: false,
-            read_failures: 0,
+            readers: Reader::all_of(config),
             guarded_since: None,
             takeover: None,
         }
@@ -221,7 +214,7 @@ impl Ownership {
     /// Whether a read has ended, well or not, or there is nothing to read.
     pub(crate) fn was_read(&self) -> bool {
         let observed = |address: &Address| address.observed.is_some();
-        self.read_failures > 0 || self.addresses.iter().all(observed)
+        self.readers.iter().any(Reader::is_retrying) || self.addresses.iter().all(observed)
     }
 
     /// What the last reads show; `ours` tells whether a holder is of the new cluster.
@@ -310,8 +303,7 @@ impl Ownership {
     pub(crate) fn mastership_won(&mut self, now: Timestamp, kept: bool) {
         // What is claimed is read when the claim has ended.
         let claims = !(kept && self.holds_all());
-        self.read_failures = self.read_failures.min(1); // Earlier failures do not count against this term.
-
+        self.readers.iter_mut().for_each(Reader::start_term);
         self.read_at = if claims { now + VERIFY_READ_DELAYS[0] } else { now };
         self.guarded_since = Some(now);
         for address in &mut self.addresses {
@@ -319,6 +311,7 @@ impl Ownership {
             address.inherited = false;
             address.uncertain = false;
             address.failures = 0;
+            address.busy_since = None;
             address.denied = false;
             address.prepaid = false;
             address.retry_at = now;
@@ -487,8 +480,8 @@ impl Ownership {
         if self.addresses.is_empty() {
             return Timestamp::NEVER;
         }
-        let idle = self.reading.is_empty();
-        let read = if idle { self.read_at } else { Timestamp::NEVER };
+        let reads = self.readers.iter().map(|reader| reader.due_at(&self.addresses));
+        let read = reads.fold(self.read_at, Timestamp::min);
         let retries = self.addresses.iter().filter(|_| leads).map(|address| {
             let waits = matches!(address.plan, Plan::Claim { .. })
                 && address.calling.is_none()
@@ -496,6 +489,19 @@ impl Ownership {
             if waits { address.retry_at } else { Timestamp::NEVER }
         });
         retries.min().unwrap_or(Timestamp::NEVER).min(read)
+    }
+}
+
+/// The delay before the next poll of an address that has been busy for that long.
+fn poll_delay(busy_for: Duration) -> Duration {
+    busy_for.clamp(POLL_INTERVAL.0, POLL_INTERVAL.1)
+}
+
+impl CallOutcome {
+    /// How long the cloud asked the caller to wait.
+    fn retry_after(&self) -> Duration {
+        let Self::Throttled { retry_after: Some(wait) } = self else { return Duration::ZERO };
+        MAX_RETRY_AFTER.min(*wait)
     }
 }
 

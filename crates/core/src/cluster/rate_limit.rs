@@ -1,6 +1,6 @@
-//! Rate limiting and prioritization of mutating cloud calls (rule: call budget).
+//! Rate limiting and prioritization of cloud calls (rule: call budget).
 //!
-//! EC2 throttles an account with a token bucket. A node counts its own calls in a bucket of the same size, and a
+//! A cloud throttles an account with a token bucket. A node counts its own calls in a bucket of the same size, and a
 //! large failover leaves a reserve in it. Otherwise the calls of the next failover, on this node or a different
 //! one, would be throttled when they are needed most.
 
@@ -27,6 +27,8 @@ pub(crate) enum CallPriority {
     Later,
     /// One whose calls keep failing: leaves half of the bucket, so that it harms no other.
     Failing,
+    /// A read that no claim waits for: leaves enough for a failing claim of two calls.
+    Routine,
 }
 
 impl CallPriority {
@@ -45,6 +47,7 @@ impl CallPriority {
             Self::First => 0,
             Self::Later => throttle.reserve(),
             Self::Failing => throttle.burst / 2,
+            Self::Routine => throttle.burst / 2 + 2,
         }
     }
 }
@@ -74,9 +77,9 @@ impl CallBudget {
 impl Throttle {
     /// How long the rate limit delays the last of this many calls; zero if there are few.
     #[must_use]
-    pub fn time_for(self, calls: usize) -> Duration {
+    pub fn time_for(self, calls: u32) -> Duration {
         let at_once = self.burst - self.reserve();
-        self.interval() * u32::try_from(calls).unwrap_or(u32::MAX).saturating_sub(at_once)
+        self.interval() * calls.saturating_sub(at_once)
     }
 
     /// What a large takeover leaves for the next failover: a fifth of the burst.
@@ -86,7 +89,7 @@ impl Throttle {
 
     /// How long one token takes to come back.
     #[fault(BudgetNeverRefilled = Duration::from_secs(86_400))]
-    fn interval(self) -> Duration {
-        Duration::from_secs(1) / self.per_second.max(1)
+    pub(crate) fn interval(self) -> Duration {
+        Duration::from_secs(60) / self.per_minute.max(1)
     }
 }

@@ -33,7 +33,7 @@ impl Group {
             return;
         }
         if self.traffic == Traffic::Here && self.another_leads(cx) {
-            let claim = cx.s.config.claim_takes(self.ownership.addresses.len());
+            let claim = cx.s.config.claim_takes(self.id);
             self.traffic = Traffic::Leaving { claimed_at: None, claim_deadline: cx.now + claim };
         }
         let claimed = self.is_claimed_by_successor(cx.s);

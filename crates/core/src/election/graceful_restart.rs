@@ -243,7 +243,7 @@ impl Group {
         self.on_resignation(cx, held.node, Some(me), cause);
         let kind = TakeBackKind::Resign { successor: Some(me), cause };
         self.take_back(cx, TakeBack { group: self.id, term: held.term, kind });
-        self.handover = Some(Handover::to_this_node(cx, answer_to));
+        self.handover = Some(Handover::to_this_node(cx, self.id, answer_to));
     }
 
     /// When the master that leaves looks at its answers again, if none comes.

@@ -93,7 +93,7 @@ impl Group {
 
     pub(crate) fn revoke_calls(&mut self, cx: &mut Cx<'_>) {
         let authority = self.authority(cx.s);
-        self.ownership.revoke_calls(cx, &authority);
+        self.ownership.fence_calls(cx, &authority);
     }
 
     /// A cloud call ended. Whether it was one of this group.

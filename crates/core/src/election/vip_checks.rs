@@ -45,7 +45,7 @@ impl Group {
             }
             None => return,
         };
-        let until = cx.now + (s.config.call_timeout + s.lease()) * HOLD_DOWN_FACTOR;
+        let until = cx.now + (s.config.longest_step(self.id) + s.lease()) * HOLD_DOWN_FACTOR;
         self.hold_down = Some(HoldDown {
             reason: format!("{reason} and is retried if no other node can serve").into(),
             until,

@@ -309,5 +309,5 @@ impl Node {
 
 /// How long a command passed on to the master may take.
 pub(super) fn operator_patience(config: &Config) -> Duration {
-    config.call_timeout * 2 + config.timing.lease() * 5
+    config.call_timeout + config.longest_claim() + config.timing.lease() * 5
 }

@@ -8,7 +8,7 @@ use crate::addresses::ownership::claim::FAILURES_BEFORE_HANDOVER;
 use crate::election::candidate_order::DAMPED_TIMEOUT_FACTOR;
 use crate::election::group::Group;
 use crate::election::vip_checks::VIP_INTERFACE;
-use crate::protocol::config::{CheckEffect, ClaimMode};
+use crate::protocol::config::CheckEffect;
 use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
 use crate::protocol::verdict::{
     Candidate, Explanation, Failure, FailureCase, Prediction, StandbyReadiness,
@@ -129,14 +129,10 @@ impl Node {
             true => format!("if its process dies, at once; if it is silent, after {silent}"),
             false => format!("after {silent}"),
         };
-        let calls = match (group.ownership.cloud_addresses(), s.config.claim) {
-            (0, _) if group.permitted.is_used() => "; then it announces the VIPs".into(),
-            (0, _) => "; no address has to move".into(),
-            (addresses, claim) => {
-                let calls = match claim {
-                    ClaimMode::Fast => addresses,
-                    ClaimMode::Fenced => addresses * 2,
-                };
+        let calls = match s.config.calls(group.id) {
+            0 if group.permitted.is_used() => "; then it announces the VIPs".into(),
+            0 => "; no address has to move".into(),
+            calls => {
                 let plural = if calls == 1 { "" } else { "s" };
                 let took = s.call_took.map_or_else(String::new, |took| {
                     format!(" (the last call, usually a read, took {})", millis(took))

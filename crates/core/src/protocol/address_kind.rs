@@ -21,6 +21,10 @@ pub enum AddressKind {
         fencing: Fencing,
         /// Whether the program gives each assignment its own ID.
         marked: bool,
+        /// Whether one call can take the address from its current owner.
+        reassigns: bool,
+        /// Addresses with the same queue, in any group, are changed one at a time.
+        queue: Option<u16>,
     },
     /// A layer 2 VIP, which the owner configures in its kernel and announces to its neighbours. No cloud is
     /// involved, and none could report the owner.
@@ -104,7 +108,7 @@ impl AddressKind {
     /// programs serve clients everywhere, secondary addresses serve the subnet, and routes serve other networks.
     pub const ALL: [Self; 4] = [
         Self::ElasticIp,
-        Self::Command { fencing: Fencing::None, marked: false },
+        Self::Command { fencing: Fencing::None, marked: false, reassigns: true, queue: None },
         Self::SecondaryIp,
         Self::Route { in_kernel: false },
     ];
@@ -143,12 +147,6 @@ impl AddressKind {
         std::mem::discriminant(&self) == std::mem::discriminant(&other)
     }
 
-    /// Whether each address is read by a call of its own: what one program cannot tell says
-    /// nothing of the others.
-    pub(crate) fn is_read_alone(self) -> bool {
-        matches!(self, Self::Command { .. })
-    }
-
     /// Whether each change of owner has its own ID, so that a stale read can be distinguished from a move.
     #[must_use]
     pub fn changes_have_ids(self) -> bool {
@@ -169,6 +167,25 @@ impl AddressKind {
                 self.facts().fencing
             }
         }
+    }
+
+    /// Whether one call can take the address from its current owner. Otherwise every move is a release followed by
+    /// a claim.
+    #[must_use]
+    pub fn reassigns(self) -> bool {
+        !matches!(self, Self::Command { reassigns: false, .. })
+    }
+
+    /// The queue in which changes of this address wait for each other (rule: change queue).
+    #[must_use]
+    pub fn queue(self) -> Option<u16> {
+        if let Self::Command { queue, .. } = self { queue } else { None }
+    }
+
+    /// Whether an operator's program moves the address.
+    #[must_use]
+    pub fn is_command(self) -> bool {
+        matches!(self, Self::Command { .. })
     }
 
     /// Whether the kernel of a node that does not lead lets go of the address as soon as reads

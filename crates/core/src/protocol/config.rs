@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::address_kind::AddressKind;
+use crate::protocol::address_kind::{AddressKind, Fencing};
 use crate::protocol::arbiter::ArbiterConfig;
 use crate::protocol::timing::Timing;
 use crate::protocol::types::{AddressId, CheckId, Digest, GroupId, NameRank, NodeId, Priority};
@@ -43,9 +43,11 @@ pub struct Config {
     pub call_timeout: Duration,
     /// How long traffic may still reach the old master after the cloud has confirmed a move.
     pub propagation_delay: Duration,
+    /// The timeout of one claim or release by a program, and how long a cloud may report that it is busy.
+    pub move_timeout: Duration,
     /// How addresses are claimed.
     pub claim: ClaimMode,
-    /// The cloud's rate limit for an account's mutating calls.
+    /// The cloud's rate limit.
     pub throttle: Throttle,
     /// The number of elections per group and hour beyond which only a dead master causes a failover.
     pub moves_per_hour: u32,
@@ -56,6 +58,9 @@ pub struct Config {
 }
 
 impl Config {
+    /// The upper bound of [`Self::claim_takes`], on which the timeouts of operator commands rely.
+    pub const MAX_CLAIM_TIME: Duration = Duration::from_secs(25 * 60);
+
     /// All current members.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         (0..).map(NodeId).zip(&self.nodes).filter(|(_, node)| !node.gone).map(|(id, _)| id)
@@ -119,15 +124,53 @@ impl Config {
         (0..).map(GroupId).take(self.groups.len())
     }
 
-    /// How long claiming this many addresses may take if no call fails: one call timeout, plus the delay that the
-    /// rate limit adds to a large failover.
+    /// The timeout of one claim or release.
     #[must_use]
-    pub fn claim_takes(&self, addresses: usize) -> Duration {
-        let calls = match self.claim {
-            ClaimMode::Fast => addresses,
-            ClaimMode::Fenced => addresses * 2,
+    pub fn step_timeout(&self, kind: AddressKind) -> Duration {
+        if kind.is_command() { self.move_timeout } else { self.call_timeout }
+    }
+
+    /// The longest timeout of any call for the group's addresses.
+    #[must_use]
+    pub fn longest_step(&self, group: GroupId) -> Duration {
+        self.kinds(group).map(|kind| self.step_timeout(kind)).fold(self.call_timeout, Duration::max)
+    }
+
+    /// The number of mutating calls that move an address if none fails.
+    #[must_use]
+    pub fn steps(&self, kind: AddressKind) -> u32 {
+        let fenced = self.claim == ClaimMode::Fenced && kind.fencing() == Fencing::TwoCalls;
+        u32::from(kind != AddressKind::Announced) + u32::from(fenced || !kind.reassigns())
+    }
+
+    /// The number of mutating calls that move the group if none fails.
+    #[must_use]
+    pub fn calls(&self, group: GroupId) -> u32 {
+        self.kinds(group).map(|kind| self.steps(kind)).sum()
+    }
+
+    /// How long claiming the group's addresses may take if no call fails: the timeouts of all steps that run one
+    /// after another, plus the delay that the rate limit adds.
+    #[must_use]
+    pub fn claim_takes(&self, group: GroupId) -> Duration {
+        let alone = |kind| self.step_timeout(kind) * self.steps(kind);
+        let queued = |kind: AddressKind| {
+            let Some(queue) = kind.queue() else { return alone(kind) };
+            let all = self.groups.iter().flat_map(|group| group.addresses.iter().copied());
+            all.filter(|other| other.queue() == Some(queue)).map(alone).sum()
         };
-        self.call_timeout + self.throttle.time_for(calls)
+        let steps = self.kinds(group).map(queued).fold(self.call_timeout, Duration::max);
+        (steps + self.throttle.time_for(self.calls(group))).min(Self::MAX_CLAIM_TIME)
+    }
+
+    /// The longest [`Self::claim_takes`] of any group.
+    #[must_use]
+    pub fn longest_claim(&self) -> Duration {
+        self.group_ids().map(|group| self.claim_takes(group)).fold(self.call_timeout, Duration::max)
+    }
+
+    fn kinds(&self, group: GroupId) -> impl Iterator<Item = AddressKind> + '_ {
+        self.group(group).into_iter().flat_map(|group| group.addresses.iter().copied())
     }
 
     /// The configuration of a group, if it exists.
@@ -229,8 +272,10 @@ pub enum OnIsolation {
 pub struct Throttle {
     /// The bucket size: the number of calls allowed in a burst.
     pub burst: u32,
-    /// The sustained rate, in calls per second; at least one.
-    pub per_second: u32,
+    /// The sustained rate, in calls per minute; at least one.
+    pub per_minute: u32,
+    /// Whether reads take tokens from the same bucket as mutating calls.
+    pub counts_reads: bool,
 }
 
 impl Throttle {
@@ -238,7 +283,7 @@ impl Throttle {
     /// all of them. Counting all calls together respects both.
     ///
     /// Source: <https://docs.aws.amazon.com/ec2/latest/devguide/ec2-api-throttling.html>, "Mutating actions".
-    pub const EC2: Self = Self { burst: 50, per_second: 5 };
+    pub const EC2: Self = Self { burst: 50, per_minute: 300, counts_reads: false };
 }
 
 /// One health check of this node.

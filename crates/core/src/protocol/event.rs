@@ -83,7 +83,7 @@ pub enum EventKind {
         operation: &'static str,
         /// The address that the call changes; `None` for a read.
         address: Option<AddressId>,
-        /// `ok`, `refused`, `denied`, `throttled`, `timeout` or `error`.
+        /// `ok`, `refused`, `denied`, `throttled`, `busy`, `timeout` or `error`.
         outcome: &'static str,
         /// The error's code or text.
         detail: Option<Arc<str>>,

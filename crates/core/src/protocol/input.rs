@@ -447,7 +447,13 @@ pub enum CallOutcome {
         code: Arc<str>,
     },
     /// The cloud throttled the call. It had no effect.
-    Throttled,
+    Throttled {
+        /// How long the cloud asked the caller to wait, if it did.
+        retry_after: Option<Duration>,
+    },
+    /// A different operation on the address is in progress. A mutating call had no effect, and a read cannot name
+    /// the owner yet (rule: busy address).
+    Busy,
     /// The call timed out. It may still take effect, even minutes later.
     Timeout,
     /// The connection broke or the server failed. The call may have taken effect.
@@ -458,6 +464,9 @@ pub enum CallOutcome {
 }
 
 impl CallOutcome {
+    /// A throttled call for which the cloud named no waiting time.
+    pub const THROTTLED: Self = Self::Throttled { retry_after: None };
+
     /// The name used in the event log and in metrics.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
@@ -465,7 +474,8 @@ impl CallOutcome {
             Self::Ok(_) => "ok",
             Self::NotStarted | Self::Refused { .. } => "refused",
             Self::Denied { .. } => "denied",
-            Self::Throttled => "throttled",
+            Self::Throttled { .. } => "throttled",
+            Self::Busy => "busy",
             Self::Timeout => "timeout",
             Self::Error { .. } => "error",
         }
@@ -480,7 +490,8 @@ impl CallOutcome {
             | Self::NotStarted
             | Self::Refused { .. }
             | Self::Denied { .. }
-            | Self::Throttled => false,
+            | Self::Throttled { .. }
+            | Self::Busy => false,
         }
     }
 }

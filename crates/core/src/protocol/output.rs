@@ -50,6 +50,14 @@ pub enum Output {
     },
     /// Make a cloud call. The result comes back as `Input::CallFinished`.
     Call(CloudCall),
+    /// Postpone the deadline of a cloud call, because the lease that authorizes it was renewed. Has no effect on a
+    /// call that was sent, revoked or refused.
+    Extend {
+        /// The call.
+        call: CallId,
+        /// The new value of its `not_after`.
+        not_after: Timestamp,
+    },
     /// Cancel a cloud call if it has not been sent, because it is no longer authorized. It finishes like a call
     /// whose deadline has passed.
     Revoke {

@@ -148,7 +148,7 @@ fn what_keeps_failing_harms_no_other() {
     let fails = |address: usize| (100..110).contains(&address);
     let outcome = |call: &CloudCall| {
         let address = call.operation.mutates().expect("it changes one").index();
-        if fails(address) { CallOutcome::Throttled } else { done(call) }
+        if fails(address) { CallOutcome::THROTTLED } else { done(call) }
     };
     let made = carry_out(&mut rig, out, Duration::from_secs(40), outcome);
     // then all others are taken, a little later than without them,

@@ -39,6 +39,7 @@ pub(crate) fn config(me: NodeId) -> Config {
         on_stop: OnStop::Handover,
         call_timeout: Duration::from_secs(5),
         propagation_delay: Duration::ZERO,
+        move_timeout: Duration::from_secs(5),
         claim: ClaimMode::Fast,
         throttle: Throttle::EC2,
         moves_per_hour: 12,

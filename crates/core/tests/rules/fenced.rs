@@ -157,7 +157,7 @@ fn reads_that_fail_are_spaced_too() {
     while rig.now.since(from) < H * 10 {
         for read in reads(&out.clone()) {
             began.push(rig.now);
-            out = rig.finish(&read, CallOutcome::Throttled);
+            out = rig.finish(&read, CallOutcome::THROTTLED);
             assert_eq!(reads(&out), [], "not again in the same step");
         }
         let next = rig.node.next_deadline();

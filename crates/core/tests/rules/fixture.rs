@@ -219,6 +219,7 @@ impl Rig {
             | Output::Compare { .. }
             | Output::Pull { .. }
             | Output::Revoke { .. }
+            | Output::Extend { .. }
             | Output::OperatorDone { .. }
             | Output::Kernel { .. }
             | Output::Hook(_)

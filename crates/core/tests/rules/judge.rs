@@ -280,7 +280,7 @@ impl Judge {
         let held = if holder > 2 { None } else { held_by(&format!("a{kind}"), NodeId(holder)) };
         let outcome = match (kind, &call.operation) {
             (0, _) => CallOutcome::Timeout,
-            (1, _) => CallOutcome::Throttled,
+            (1, _) => CallOutcome::THROTTLED,
             (2, _) => CallOutcome::Refused { code: "no".into() },
             (3, _) => CallOutcome::NotStarted,
             (_, Operation::Observe { .. }) => {
@@ -407,6 +407,7 @@ impl Judge {
             | Output::Compare { .. }
             | Output::Pull { .. }
             | Output::Revoke { .. }
+            | Output::Extend { .. }
             | Output::Arbiter(_)
             | Output::Event(_) => {}
             Output::Kernel { address, wanted, .. } => {

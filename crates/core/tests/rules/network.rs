@@ -266,7 +266,10 @@ impl Net {
                 self.storage.requests.push((self.now, id, call.operation.clone()));
                 self.schedule(AWAY, Event::Stored { of: id, life, call });
             }
-            Output::Kernel { .. } | Output::Hook(_) | Output::Revoke { .. } => {}
+            Output::Kernel { .. }
+            | Output::Hook(_)
+            | Output::Revoke { .. }
+            | Output::Extend { .. } => {}
             Output::OperatorDone { result, .. } => self.told.push(result),
             Output::Event(event) => self.journal.push((self.now, id, event)),
             Output::Stopped => {

@@ -117,7 +117,7 @@ fn a_retry_waits_for_a_majoritys_answer_to_a_heartbeat_sent_after_its_decision()
     let (mut rig, out) = elected();
     let first = mutation(&out);
     rig.answering.clear();
-    let mut out = rig.finish(&first, CallOutcome::Throttled);
+    let mut out = rig.finish(&first, CallOutcome::THROTTLED);
     // when its pause is over, then a heartbeat goes out at once, and no call:
     let mut decided = None;
     for _ in 0..100 {
@@ -144,7 +144,7 @@ fn an_answer_to_an_older_heartbeat_does_not_permit_a_retry() {
     let (mut rig, out) = elected();
     let older = beats(&out, W).pop().unwrap();
     rig.answering.clear();
-    let mut all = rig.finish(&mutation(&out), CallOutcome::Throttled);
+    let mut all = rig.finish(&mutation(&out), CallOutcome::THROTTLED);
     while rig.now < at(7_000) {
         all.extend(rig.pass(millis(50)));
     }
@@ -177,7 +177,7 @@ fn a_machine_that_slept_with_its_clock_stopped_acts_only_after_fresh_answers() {
 #[test]
 fn refusals_and_throttles_are_known_and_the_retry_is_unconditional_again() {
     for outcome in [
-        CallOutcome::Throttled,
+        CallOutcome::THROTTLED,
         CallOutcome::NotStarted,
         CallOutcome::Denied { code: "UnauthorizedOperation".into() },
         code("InvalidParameterValue"),
@@ -238,7 +238,7 @@ fn retries_are_at_most_two_seconds_apart_and_alarmed_after_a_few() {
     let mut call = mutation(&out);
     for failure in 1..=8 {
         let failed_at = rig.now;
-        rig.finish(&call, CallOutcome::Throttled);
+        rig.finish(&call, CallOutcome::THROTTLED);
         assert_eq!(
             rig.alarms().contains(&AlarmName::ClaimFailing(WEB, EIP)),
             failure >= 3,

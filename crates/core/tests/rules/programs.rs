@@ -11,7 +11,7 @@ use crate::scenes::*;
 const FIRST: AddressId = AddressId(0);
 
 fn command(fencing: Fencing, marked: bool) -> AddressKind {
-    AddressKind::Command { fencing, marked }
+    AddressKind::Command { fencing, marked, reassigns: true, queue: None }
 }
 
 fn of(kinds: &[AddressKind], claim: ClaimMode) -> Config {

@@ -16,6 +16,7 @@ pub(crate) fn votes(out: &[Output]) -> Vec<Vote> {
         | Output::Compare { .. }
         | Output::Pull { .. }
         | Output::Revoke { .. }
+        | Output::Extend { .. }
         | Output::Call(_)
         | Output::Arbiter(_)
         | Output::Persist(_)

@@ -364,7 +364,7 @@ fn a_failed_read_of_one_kind_does_not_spoil_the_other() {
             let (bad, good) =
                 if elastic_fails { (elastic, secondary) } else { (secondary, elastic) };
             let shown = rig.read_of(&good);
-            let mut ends = vec![(good, shown), (bad.clone(), CallOutcome::Throttled)];
+            let mut ends = vec![(good, shown), (bad.clone(), CallOutcome::THROTTLED)];
             if failed_first {
                 ends.reverse();
             }
@@ -378,11 +378,12 @@ fn a_failed_read_of_one_kind_does_not_spoil_the_other() {
             let (is, is_not) = (OwnershipName::NotOwned, OwnershipName::Unknown);
             let expected = if elastic_fails { [is_not, is] } else { [is, is_not] };
             assert_eq!(known, expected);
-            // and both are read again soon, not in the same step.
+            // and only the failed one is repeated soon, not in the same step.
             assert_eq!(reads(&out), []);
             let failed_at = rig.now;
             let again = until_reads(&mut rig, out);
-            assert_eq!(again.len(), 2);
+            let repeated: Vec<_> = again.iter().map(|call| &call.operation).collect();
+            assert_eq!(repeated, [&bad.operation]);
             assert!(rig.now.since(failed_at) >= millis(100));
             assert!(rig.now.since(failed_at) <= Duration::from_secs(2));
         }
@@ -392,7 +393,7 @@ fn a_failed_read_of_one_kind_does_not_spoil_the_other() {
 #[test]
 fn the_failed_read_is_journaled_by_its_own_name() {
     let (mut rig, _, secondary) = reading_both(A);
-    let out = rig.finish(&secondary, CallOutcome::Throttled);
+    let out = rig.finish(&secondary, CallOutcome::THROTTLED);
     let named = events(&out).into_iter().find_map(|event| {
         let EventKind::CallFinished { operation, .. } = event.kind else { return None };
         Some(operation)
@@ -417,7 +418,7 @@ fn reads_of_one_kind_that_fail_are_spaced_though_the_other_kind_is_read() {
         while rig.now.since(from) < H * 10 {
             let mut both = reads(&out);
             out.clear();
-            if !both.is_empty() {
+            if both.iter().any(|read| read.operation.as_str() == "DescribeNetworkInterfaces") {
                 began.push(rig.now);
                 if failed_first {
                     both.reverse();
@@ -426,7 +427,7 @@ fn reads_of_one_kind_that_fail_are_spaced_though_the_other_kind_is_read() {
             }
             for read in both {
                 let secondary = read.operation.as_str() == "DescribeNetworkInterfaces";
-                let shown = if secondary { CallOutcome::Throttled } else { rig.read_of(&read) };
+                let shown = if secondary { CallOutcome::THROTTLED } else { rig.read_of(&read) };
                 out.extend(rig.finish(&read, shown));
             }
             if reads(&out).is_empty() {

@@ -142,7 +142,7 @@ fn a_restarted_standby_whose_check_has_only_failed_is_not_chosen() {
 
 #[test]
 fn failing_claims_cause_a_failover_although_the_preflight_passes_and_the_standby_differs() {
-    for outcome in [denied(), CallOutcome::Timeout, CallOutcome::Throttled] {
+    for outcome in [denied(), CallOutcome::Timeout, CallOutcome::THROTTLED] {
         let mut net = running([A, B, W].map(three_balancers));
         net.reload(W, NEW);
         net.run(H * 5);

@@ -77,7 +77,7 @@ pub(crate) struct Freeze {
 pub(crate) struct Process {
     pub(crate) node: Node,
     /// Cloud calls that were ordered and have not left yet.
-    pub(crate) unsent: Vec<CallId>,
+    pub(crate) unsent: Vec<(CallId, Option<vipward_core::Timestamp>)>,
     /// A write under way, and the one after it.
     pub(crate) writing: Option<PersistentState>,
     pub(crate) write_next: Option<PersistentState>,

@@ -17,6 +17,8 @@ pub(crate) fn about(plan: &Plan) -> String {
     word(plan.storage.is_some(), "arbiter");
     word(plan.crowd, "voters change");
     word(plan.gate.is_some(), "gate");
+    word(plan.mix.cloud.profile.write > 0, "realistic cloud");
+    word(plan.mix.cloud.profile.step > 0, "two-step moves");
     word(plan.mix.lose_disk > 0, "disks lost");
     match &plan.lasting[..] {
         [] => {}

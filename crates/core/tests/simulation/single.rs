@@ -161,7 +161,8 @@ impl World {
             self.queue.push(back, Event::Boot { node });
         }
         let config = &self.plan.configs[0];
-        let claims = 4 * self.plan.mix.cloud.latency.1 + 4 * self.plan.heartbeat;
+        let cloud = &self.plan.mix.cloud;
+        let claims = 4 * cloud.latency.1 + 2 * cloud.profile.call() + 4 * self.plan.heartbeat;
         back.max(self.now + 3 * lease + claims)
             + 4 * lease
             + claims
@@ -267,7 +268,7 @@ impl World {
         self.judge_counts(&watch);
     }
 
-    fn has_successor(&self, watch: &Watch, group: usize) -> bool {
+    pub(crate) fn has_successor(&self, watch: &Watch, group: usize) -> bool {
         let priorities = &self.plan.configs[0].groups[group].priorities;
         let others = priorities.iter().enumerate().filter(|(n, p)| *n != watch.node && p.is_some());
         others.count() > 0 && !self.plan.quorum_is_all()
@@ -433,7 +434,8 @@ impl World {
                 continue;
             }
             let made = self.observer.calls_in(call.group, call.term, call.address);
-            if made > most {
+            let reassigns = self.plan.kind(call.group, call.address).reassigns();
+            if made > if reassigns { most } else { 2 } {
                 self.observer.violate("I7", || {
                     let (group, address, term) = (call.group, call.address, call.term);
                     let who = self.plan.name(call.node);

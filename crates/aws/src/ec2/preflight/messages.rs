@@ -49,7 +49,7 @@ pub(in crate::ec2) fn problem(
                  check its role or keys, and its clock"
             )
         }
-        CallOutcome::Throttled => {
+        CallOutcome::Throttled { .. } | CallOutcome::Busy => {
             format!(
                 "EC2 throttles this account's calls ({operation}): \
                  find out what else calls the API so often"

@@ -231,8 +231,8 @@ async fn error_codes_become_outcomes_and_nothing_is_repeated() {
         (403, "UnauthorizedOperation", denied("UnauthorizedOperation")),
         (401, "AuthFailure", denied("AuthFailure")),
         (400, "RequestExpired", denied("RequestExpired")),
-        (503, "RequestLimitExceeded", CallOutcome::Throttled),
-        (400, "Throttling", CallOutcome::Throttled),
+        (503, "RequestLimitExceeded", CallOutcome::THROTTLED),
+        (400, "Throttling", CallOutcome::THROTTLED),
     ] {
         let (ended, stub) = associate_against(error(status, code)).await;
         assert_eq!(ended.outcome, expected);

@@ -102,7 +102,7 @@ async fn a_replacement_is_not_sent_after_its_time_nor_repeated() {
     let late: Clock = Arc::new(|| Timestamp::from_millis(1_001));
     assert_eq!(cloud.execute(replace(0), &late).await.outcome, CallOutcome::NotStarted);
     assert!(stub.requests(REPLACE).is_empty());
-    assert_eq!(cloud.execute(replace(0), &clock()).await.outcome, CallOutcome::Throttled);
+    assert_eq!(cloud.execute(replace(0), &clock()).await.outcome, CallOutcome::THROTTLED);
     assert_eq!(stub.requests(REPLACE).len(), 1);
 }
 

@@ -165,7 +165,7 @@ async fn neither_is_sent_after_its_time_nor_repeated() {
     assert!(stub.requests(ASSIGN).is_empty() && stub.requests(UNASSIGN).is_empty());
     // In time it is, once.
     for (call, action) in [(assign(true), ASSIGN), (unassign("eni-b"), UNASSIGN)] {
-        assert_eq!(cloud.execute(call, &clock()).await.outcome, CallOutcome::Throttled);
+        assert_eq!(cloud.execute(call, &clock()).await.outcome, CallOutcome::THROTTLED);
         assert_eq!(stub.requests(action).len(), 1);
     }
 }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::reader::{Demand, Reader};
+use super::reconcile::VERIFY_READ_DELAYS;
 use super::{
     Address, CallAuthorization, MAX_RETRY_DELAY, MIN_RETRY_DELAY, Ownership, OwnershipState,
-    PendingCall, Plan,
+    PendingCall, Plan, poll_delay,
 };
 use vipward_faults::fault;
 
@@ -24,7 +26,7 @@ const FAILURES_BEFORE_ALARM: u32 = 3;
 /// Number of consecutive failures after which a master resigns, if a standby can take over.
 pub(crate) const FAILURES_BEFORE_HANDOVER: u32 = 5;
 
-/// After the cloud has refused this often to remove an association, the address is claimed without removing it. A
+/// After EC2 has refused this often to remove an association, the address is claimed without removing it. A
 /// single refusal may be a race.
 const MAX_RELEASE_REFUSALS: u32 = 2;
 
@@ -32,15 +34,17 @@ impl Ownership {
     /// Whether this master's claims fail so persistently that another node should try. If it has some of the VIPs,
     /// its preflight must fail too: a VIP that no node can claim must not keep the others moving.
     pub(crate) fn claims_fail(&self, preflight_ok: bool) -> bool {
-        let fails = |address: &Address| {
+        let fails = |(id, address): (AddressId, &Address)| {
             // A fenced claim starts with a read.
-            let reads = if address.observed.is_none() { self.read_failures } else { 0 };
+            let reader = self.readers.iter().find(|reader| reader.addresses.contains(&id));
+            let reads = reader.filter(|_| address.observed.is_none()).map_or(0, |it| it.failures);
             let pending = matches!(address.plan, Plan::Claim { .. });
             pending
                 && (address.denied
                     || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER)
         };
-        let mut addresses = self.addresses.iter().filter(|address| !address.is_announced());
+        let all = (0..=u8::MAX).map(AddressId).zip(&self.addresses);
+        let mut addresses = all.filter(|(_, address)| !address.is_announced());
         addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
     }
 
@@ -96,17 +100,26 @@ impl Ownership {
             return;
         }
         let uncertain = address.uncertain;
-        let fenced = cx.s.config.claim == ClaimMode::Fenced || uncertain;
+        let fenced =
+            cx.s.config.claim == ClaimMode::Fenced || uncertain || !address.kind.reassigns();
         let Some(operation) = address.next_operation(id, fenced, cx.s.config.me) else {
             // Not without a fresh look, and then decided anew; after a read that failed, its pause.
             address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
             let looked = address.looked_at.is_some_and(|at| at >= address.changed_at);
-            let idle = self.reading.is_empty() && self.read_failures == 0;
-            if idle && !looked {
-                self.read_at = cx.now;
+            if let Some(reader) = Reader::of(&mut self.readers, id)
+                && reader.pending.is_none()
+                && (!looked || reader.is_retrying())
+            {
+                reader.request(Demand::Urgent);
             }
             return;
         };
+        let queue = address.kind.queue();
+        if queue.is_some_and(|queue| cx.s.busy_queues.contains(&queue)) {
+            // The call is decided and confirmed when its turn comes. rule: change queue
+            address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
+            return;
+        }
         let throttle = cx.s.config.throttle;
         let tokens = address.price(&operation);
         let turn =
@@ -138,6 +151,7 @@ impl Ownership {
         address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
         let not_after = lease_until - interval;
         cx.s.budget.take(cx.now, throttle, tokens);
+        cx.s.busy_queues.extend(queue);
         address.prepaid = operation.begins_fenced_claim();
         let call = cx.s.new_call();
         let ordered = operation.clone();
@@ -153,7 +167,7 @@ impl Ownership {
         let mut event = Event::group(of.group, term, kind);
         event.cause = Some(cause);
         cx.event(event);
-        let timeout = cx.s.config.call_timeout;
+        let timeout = cx.s.config.step_timeout(address.kind);
         let fence = Some(not_after);
         cx.out.push(Output::Call(CloudCall {
             id: call,
@@ -165,10 +179,11 @@ impl Ownership {
         }));
     }
 
-    /// Calls that were ordered under a lease that is over, or has become shorter, must not leave any
-    /// more: the successor may have claimed the address (rule: fence of now).
+    /// Keeps the deadlines of unfinished calls in step with the lease (rule: fence of now). A renewal extends them,
+    /// so that a call can wait for a new connection. A lease that has ended or become shorter revokes them, because
+    /// the successor may have claimed the address.
     #[fault(CallsOutliveLease: over = false)]
-    pub(crate) fn revoke_calls(&mut self, cx: &mut Cx<'_>, of: &Authority) {
+    pub(crate) fn fence_calls(&mut self, cx: &mut Cx<'_>, of: &Authority) {
         let term = of.lead.map(|lead| lead.term);
         let until = of.lead.map_or(Timestamp::default(), |lead| lead.lease_until);
         for address in &mut self.addresses {
@@ -177,6 +192,11 @@ impl Ownership {
             if over && !calling.revoked {
                 calling.revoked = true;
                 cx.out.push(Output::Revoke { call: calling.call });
+            }
+            let not_after = until - cx.s.interval();
+            if !calling.revoked && not_after > calling.not_after {
+                calling.not_after = not_after;
+                cx.out.push(Output::Extend { call: calling.call, not_after });
             }
         }
     }
@@ -194,11 +214,7 @@ impl Ownership {
         if matches!(outcome, CallOutcome::Ok(_)) {
             cx.s.call_took = Some(took);
         }
-        let reading = self.reading.iter().position(|reading| reading.call == call);
-        if let Some(index) = reading {
-            let reading = self.reading.remove(index);
-            self.on_read(cx, of, reading, outcome);
-            self.journal_read(cx, of, reading, outcome, request_id, took);
+        if self.on_read(cx, of, call, outcome, request_id, took) {
             return true;
         }
         let found = self.addresses.iter_mut().enumerate().find_map(|(index, address)| {
@@ -233,6 +249,10 @@ impl Ownership {
         let Some(address) = self.addresses.get_mut(id.index()) else { return };
         let before = address.known.name();
         address.changed_at = now;
+        cx.s.busy_queues.retain(|queue| Some(*queue) != address.kind.queue());
+        if !matches!(outcome, CallOutcome::Busy | CallOutcome::NotStarted) {
+            address.busy_since = None;
+        }
         address.denied = matches!(outcome, CallOutcome::Denied { .. });
         address.prepaid &= matches!(outcome, CallOutcome::Ok(CallReply::Disassociated));
         match outcome {
@@ -251,7 +271,10 @@ impl Ownership {
                 cx.clear(AlarmName::ClaimFailing(of.group, id));
                 if of.lead.is_some() {
                     self.guarded_since = Some(now);
-                    self.read_at = now;
+                    self.read_at = now + VERIFY_READ_DELAYS[0];
+                    if let Some(reader) = Reader::of(&mut self.readers, id) {
+                        reader.request(Demand::Urgent);
+                    }
                 }
                 self.changed(cx, of, id, before, "claimed");
                 self.account_claim(cx);
@@ -283,7 +306,11 @@ impl Ownership {
                 let again = address.failures >= 2;
                 address.failed(cx, again);
             }
-            CallOutcome::Denied { .. } | CallOutcome::Throttled => address.failed(cx, true),
+            CallOutcome::Busy => address.wait_while_busy(cx),
+            CallOutcome::Denied { .. } | CallOutcome::Throttled { .. } => {
+                address.failed(cx, true);
+                address.retry_at = address.retry_at.max(now + outcome.retry_after());
+            }
         }
         // Of this mastership or an older one: either way the address is to be claimed.
         if of.lead.is_some_and(|lead| lead.term != calling.term)
@@ -340,9 +367,24 @@ impl Address {
         }
     }
 
-    /// Whether the cloud has refused again and again to end that association.
+    /// Whether EC2 has repeatedly refused to end that association. A program's fence is never dropped.
     fn is_kept(&self, held: &AssociationId) -> bool {
-        self.kept.as_ref().is_some_and(|(id, times)| id == held && *times >= MAX_RELEASE_REFUSALS)
+        let kept = self.kept.as_ref().filter(|_| !self.kind.is_command());
+        kept.is_some_and(|(id, times)| id == held && *times >= MAX_RELEASE_REFUSALS)
+    }
+
+    /// Polls until a different operation on the address has ended. That counts as a failure only after
+    /// `move_timeout` (rule: busy address).
+    fn wait_while_busy(&mut self, cx: &mut Cx<'_>) {
+        // The other operation may change the owner, so the next call is fenced by a new read.
+        self.known = OwnershipState::Unknown;
+        self.uncertain = true;
+        self.observed = None;
+        let busy_for = cx.now.since(*self.busy_since.get_or_insert(cx.now));
+        if busy_for >= cx.s.config.move_timeout {
+            self.failures = self.failures.saturating_add(1);
+        }
+        self.retry_at = cx.now + poll_delay(busy_for);
     }
 
     /// What a call costs of the budget. A fenced claim is paid for before it begins, so that no
@@ -390,7 +432,8 @@ impl CallOutcome {
     /// The error's code or text, where there is one.
     pub(crate) fn detail(&self) -> Option<Arc<str>> {
         match self {
-            Self::Ok(_) | Self::Timeout | Self::Throttled => None,
+            Self::Ok(_) | Self::Timeout | Self::Throttled { .. } => None,
+            Self::Busy => Some("a different operation on the address is in progress".into()),
             Self::NotStarted => Some("not sent: the lease had too little left".into()),
             Self::Refused { code } | Self::Denied { code } => Some(Arc::clone(code)),
             Self::Error { what } => Some(Arc::clone(what)),

@@ -5,19 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{
-    Address, CONFIRMATION_INTERVAL, CallAuthorization, MAX_READ_RETRY_DELAY, MIN_RETRY_DELAY,
-    Ownership, OwnershipState, PendingRead, Plan,
-};
+use super::reader::{Demand, Reader};
+use super::{Address, CONFIRMATION_INTERVAL, CallAuthorization, Ownership, OwnershipState, Plan};
 use vipward_faults::fault;
 
 use crate::addresses::authority::Authority;
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
+use crate::protocol::config::Config;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::{Association, CallOutcome, CallReply, Observation};
-use crate::protocol::output::{CloudCall, Operation, Output};
-use crate::protocol::types::{AddressId, AssociationId, Holder, NodeId, Timestamp};
+use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Timestamp};
 
 /// The times of the reads after a claim. Further reads follow every [`VERIFY_INTERVAL`] for [`VERIFY_PERIOD`], the
 /// lifetime of a signed request.
@@ -38,108 +36,89 @@ const TAKEN_ALARM_THRESHOLD: usize = 2;
 
 impl Ownership {
     #[fault(NoGuardWatch if self.guarded_since.is_some() = Timestamp::NEVER)]
-    fn next_read(&self, now: Timestamp, reconcile: Duration) -> Timestamp {
+    fn next_read(&self, now: Timestamp, config: &Config) -> Timestamp {
+        let reconcile = config.timing.reconcile_interval;
         let Some(since) = self.guarded_since else { return now + reconcile };
         let elapsed = now.since(since);
-        if let Some(next) = VERIFY_READ_DELAYS.iter().find(|offset| **offset > elapsed) {
-            return since + *next;
+        let next = match VERIFY_READ_DELAYS.iter().find(|offset| **offset > elapsed) {
+            Some(offset) => since + *offset,
+            None if elapsed < VERIFY_PERIOD => now + VERIFY_INTERVAL.min(reconcile),
+            None => now + reconcile,
+        };
+        // The previous master's release may still be in progress, which not every cloud shows.
+        let releases = self.addresses.iter().any(|address| !address.kind.reassigns());
+        if releases && elapsed < config.move_timeout {
+            return next.min(now + CONFIRMATION_INTERVAL);
         }
-        if elapsed < VERIFY_PERIOD { now + VERIFY_INTERVAL.min(reconcile) } else { now + reconcile }
+        next
     }
 
-    /// Reads the addresses, if that is due.
+    /// Issues the reads that are due.
     pub(crate) fn read_if_due(&mut self, cx: &mut Cx<'_>, of: &Authority) {
-        if !self.reading.is_empty() || cx.now < self.read_at {
-            return;
+        if self.read_at <= cx.now {
+            // What a read shows, or a hint, may bring the next one forward.
+            self.read_at = self.next_read(cx.now, &cx.s.config);
+            self.readers.iter_mut().for_each(|reader| reader.request(Demand::Routine));
         }
-        // What a read shows, a hint or a failure may bring the next one forward.
-        let reconcile = cx.s.config.timing.reconcile_interval;
-        self.read_at = self.next_read(cx.now, reconcile);
-        for kind in AddressKind::ALL {
-            let of_kind =
-                |(id, address): (AddressId, &Address)| address.kind.is_read_as(kind).then_some(id);
-            let ids = (0..).map(AddressId);
-            let addresses: Vec<_> = ids.zip(&self.addresses).filter_map(of_kind).collect();
-            let together = if kind.is_read_alone() { 1 } else { addresses.len().max(1) };
-            for addresses in addresses.chunks(together) {
-                let call = cx.s.new_call();
-                self.reading.push(PendingRead { call, kind, began: cx.now });
-                cx.out.push(Output::Call(CloudCall {
-                    id: call,
-                    group: of.group,
-                    term: of.elected,
-                    operation: Operation::Observe { kind, addresses: addresses.to_vec() },
-                    not_after: None,
-                    timeout: cx.s.config.call_timeout,
-                }));
+        for reader in &mut self.readers {
+            if reader.due_at(&self.addresses) <= cx.now {
+                reader.start(cx, of);
             }
         }
     }
 
-    /// A read that failed is worth a line; one that went well is not. While they go on failing, ever fewer are: an
-    /// outage of the API must not push what was before out of the journal.
-    pub(super) fn journal_read(
-        &self,
-        cx: &mut Cx<'_>,
-        of: &Authority,
-        reading: PendingRead,
-        outcome: &CallOutcome,
-        request_id: Option<&Arc<str>>,
-        took: Duration,
-    ) {
-        if matches!(outcome, CallOutcome::Ok(_)) || self.read_failures.count_ones() > 1 {
-            return;
-        }
-        let kind = EventKind::CallFinished {
-            call: reading.call,
-            operation: reading.kind.read_by(),
-            address: None,
-            outcome: outcome.as_str(),
-            detail: outcome.detail(),
-            request_id: request_id.cloned(),
-            took,
-        };
-        cx.event(Event::group(of.group, of.elected, kind));
-    }
-
+    /// Records the result of a call if it is one of this group's reads, and returns whether it is.
     pub(super) fn on_read(
         &mut self,
         cx: &mut Cx<'_>,
         of: &Authority,
-        reading: PendingRead,
+        call: CallId,
         outcome: &CallOutcome,
-    ) {
-        let described = match outcome {
-            CallOutcome::Ok(CallReply::Described(observations)) => Some(observations),
-            CallOutcome::Ok(_)
-            | CallOutcome::Refused { .. }
-            | CallOutcome::Denied { .. }
-            | CallOutcome::Throttled
-            | CallOutcome::NotStarted
-            | CallOutcome::Timeout
-            | CallOutcome::Error { .. } => None,
-        };
-        self.read_failed |= described.is_none();
-        if self.reading.is_empty() {
-            self.reads_ended(cx);
+        request_id: Option<&Arc<str>>,
+        took: Duration,
+    ) -> bool {
+        let found = self.readers.iter_mut().find_map(|reader| {
+            let (_, began) = reader.pending.filter(|(pending, _)| *pending == call)?;
+            Some((reader, began))
+        });
+        let Some((reader, began)) = found else { return false };
+        reader.finish(cx, of, outcome);
+        // Ever fewer failures are logged, so that an outage of the API does not displace earlier events.
+        if reader.failures.is_power_of_two() {
+            let kind = EventKind::CallFinished {
+                call,
+                operation: reader.kind.read_by(),
+                address: None,
+                outcome: outcome.as_str(),
+                detail: outcome.detail(),
+                request_id: request_id.cloned(),
+                took,
+            };
+            cx.event(Event::group(of.group, of.elected, kind));
         }
-        let Some(observations) = described else { return };
-        for observation in observations {
-            self.observe(cx, of, reading.began, observation);
+        if *outcome == CallOutcome::Busy {
+            for id in reader.addresses.clone() {
+                self.observe_change(cx, of, began, id);
+            }
+        } else if let CallOutcome::Ok(CallReply::Described(observations)) = outcome {
+            for observation in observations {
+                self.observe(cx, of, began, observation);
+            }
+            self.account_verification(cx);
         }
-        self.account_verification(cx);
+        true
     }
 
-    /// One read of each kind has ended: after a failure of either there is a pause.
-    fn reads_ended(&mut self, cx: &mut Cx<'_>) {
-        if !std::mem::take(&mut self.read_failed) {
-            self.read_failures = 0;
+    /// A read showed an operation in progress, so the owner is unknown until that ends (rule: busy address).
+    fn observe_change(&mut self, cx: &mut Cx<'_>, of: &Authority, began: Timestamp, id: AddressId) {
+        let Some(address) = self.addresses.get_mut(id.index()) else { return };
+        if address.calling.is_some() || began < address.changed_at {
             return;
         }
-        self.read_failures = self.read_failures.saturating_add(1);
-        let pause = MIN_RETRY_DELAY * (1 << self.read_failures.min(5));
-        let pause = cx.s.random.up_to(pause.min(MAX_READ_RETRY_DELAY));
-        self.read_at = cx.now + MIN_RETRY_DELAY + pause;
+        let before = address.known.name();
+        address.known = OwnershipState::Unknown;
+        address.observed = None;
+        self.changed(cx, of, id, before, "the cloud shows an operation in progress");
     }
 
     /// One address as a read showed it.
@@ -151,8 +130,11 @@ impl Ownership {
         address.ip = seen.ip.or(address.ip);
         if address.calling.is_some() || began < address.changed_at {
             // Begun before a change of ours: it tells nothing. Look again when that has ended.
-            if master && address.calling.is_none() {
-                self.read_at = cx.now;
+            if master
+                && address.calling.is_none()
+                && let Some(reader) = Reader::of(&mut self.readers, id)
+            {
+                reader.request(Demand::Urgent);
             }
             return;
         }
@@ -173,6 +155,7 @@ impl Ownership {
                 address.uncertain = false;
                 address.claimed |= master;
                 address.failures = 0;
+                address.busy_since = None;
                 address.denied = false;
                 cx.clear(AlarmName::ClaimFailing(of.group, id));
                 cx.clear(AlarmName::AddressFight(of.group, id));

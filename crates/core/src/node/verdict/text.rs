@@ -346,6 +346,16 @@ impl Node {
                 None => advice.because(format!("the preflight of {name} fails")),
             }
         }
+        let kinds = self.s.config.group(group.id).map_or(&[][..], |group| &group.addresses);
+        if kinds.iter().any(|kind| kind.is_command()) {
+            advice.try_this(format!(
+                "on {name}: `sudo vipward events` shows why the program fails; check its credentials, \
+                 the cloud's limits and cloud.move_timeout"
+            ));
+            if kinds.iter().all(|kind| kind.is_command()) {
+                return;
+            }
+        }
         advice.try_this(match master == self.s.config.me {
             true => "allow to its role what is refused (config/iam-policy.json has all that it needs)".into(),
             false => format!(

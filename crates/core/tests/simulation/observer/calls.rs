@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use vipward_core::{
     AddressKind, AssociationId, CallId, CallOutcome, CallReply, ClaimMode, CloudCall, Condition,
-    Fencing, Holder, Operation, OwnershipName, Presence,
+    Fencing, Holder, Operation, OwnershipName, Presence, Timestamp,
 };
 
 use crate::clock::{Moment, Nanos, SEC};
@@ -94,6 +94,11 @@ impl Observer {
         }
         let operation = call.operation.clone();
         self.lives[node].calls.push(Ordered { id: call.id, group, term, operation });
+        let counted =
+            call.operation.mutates().is_some() || self.lives[node].config.throttle.counts_reads;
+        if counted && let Err(what) = self.judge_throttle(node, at) {
+            self.violate("I7", || format!("{}: {what}", letter(node)));
+        }
         let Some(address) = call.operation.mutates() else { return };
         let address = address.index();
         if !self.started.contains(&call.id.0) {
@@ -102,9 +107,6 @@ impl Observer {
         if let Err(what) = self.judge_order(node, at, call, address) {
             let operation = call.operation.as_str();
             self.violate("I2", || format!("{} orders {operation}: {what}", letter(node)));
-        }
-        if let Err(what) = self.judge_throttle(node, at) {
-            self.violate("I7", || format!("{}: {what}", letter(node)));
         }
         if let Err(what) = self.judge_budget(node, at, (group, term), address) {
             self.violate("I7", || format!("{}: {what}", letter(node)));
@@ -120,6 +122,19 @@ impl Observer {
         account.gone = false;
         let (id, unsent, at) = (call.id, false, at.real);
         self.takeovers.push(Takeover { id, unsent, at, node, group, term, address });
+    }
+
+    /// I2: an extended deadline also leaves one interval of the lease under which the call was ordered.
+    pub(super) fn call_extended(&mut self, node: usize, call: CallId, not_after: Timestamp) {
+        let life = &self.lives[node];
+        let last = life.calls.iter().find(|ordered| ordered.id == call).and_then(|ordered| {
+            let mastery = life.masteries[ordered.group].as_ref()?;
+            let ends = mastery.ends(life.lists).saturating_sub(life.heartbeat());
+            (mastery.term == ordered.term).then_some(ends)
+        });
+        if last.is_none_or(|last| not_after.as_nanos() > last) {
+            self.violate("I2", || format!("{} extends {call:?} beyond its lease", letter(node)));
+        }
     }
 
     /// I2 again, when a call leaves: whoever orders one may resign, or be deposed, before it does.
@@ -184,11 +199,26 @@ impl Observer {
         let over = match &call.operation {
             // There is no other way: reads find a call that landed late.
             Operation::Claim { kind, .. } if kind.fencing() == Fencing::None => false,
-            // Nor where the cloud ends no association.
-            Operation::Claim { .. } if account.kept.as_ref().is_some_and(|it| it.1 >= 2) => false,
+            // Nor where EC2 ends no association.
+            Operation::Claim { kind, .. }
+                if !kind.is_command() && account.kept.as_ref().is_some_and(|it| it.1 >= 2) =>
+            {
+                false
+            }
             Operation::Claim { only, .. } => *only == Condition::Always,
             Operation::Release { .. } | Operation::Observe { .. } => false,
         };
+        let queued = |other: &Ordered| {
+            let kinds = &life.config.groups[other.group].addresses;
+            let queue = other.operation.mutates().and_then(|it| kinds[it.index()].queue());
+            other.id != call.id && queue.is_some() && queue == kind.queue()
+        };
+        if life.calls.iter().any(queued) {
+            return Err("while a call of the same queue is under way".into());
+        }
+        if over && !kind.reassigns() {
+            return Err("unconditional, though the cloud cannot reassign".into());
+        }
         if over && life.config.claim == ClaimMode::Fenced {
             return Err("unconditional, though claims are fenced".into());
         }
@@ -213,13 +243,13 @@ impl Observer {
     /// back since. The second call of a fenced claim was counted with the first.
     fn judge_throttle(&mut self, node: usize, at: Moment) -> Result<(), String> {
         let life = &mut self.lives[node];
-        let (burst, rate) = (life.config.throttle.burst, life.config.throttle.per_second);
+        let (burst, rate) = (life.config.throttle.burst, life.config.throttle.per_minute);
         let (last, left) = life.tokens.unwrap_or((at.local, f64::from(burst)));
-        let back = (at.local - last) as f64 / SEC as f64 * f64::from(rate);
+        let back = (at.local - last) as f64 / SEC as f64 * f64::from(rate) / 60.0;
         let left = (left + back).min(f64::from(burst)) - 1.0;
         life.tokens = Some((at.local, left));
         if left < -((GROUPS * ADDRESSES) as f64) {
-            return Err(format!("more than {burst} calls at once, or {rate} a second"));
+            return Err(format!("more than {burst} calls at once, or {rate} a minute"));
         }
         Ok(())
     }

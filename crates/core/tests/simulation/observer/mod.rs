@@ -290,6 +290,7 @@ impl Observer {
                 Request::Operator(_) => {}
             },
             Output::Call(call) => self.call_ordered(node, at, call),
+            Output::Extend { call, not_after } => self.call_extended(node, *call, *not_after),
             Output::Arbiter(call) => self.arbiter_asked(node, at, call),
             Output::Event(event) => self.journaled(node, at, hosts, event),
             Output::Kernel { group, address, wanted } => {

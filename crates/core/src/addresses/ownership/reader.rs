@@ -1,0 +1,175 @@
+//! Schedules the read calls of a group: retries, polling and the rate limit (rule: read backoff).
+
+use std::time::Duration;
+
+use super::{Address, MIN_RETRY_DELAY, Plan, poll_delay};
+use crate::addresses::authority::Authority;
+use crate::cluster::rate_limit::CallPriority;
+use crate::cluster::shared::Cx;
+use crate::protocol::address_kind::AddressKind;
+use crate::protocol::config::GroupConfig;
+use crate::protocol::input::{CallOutcome, CallReply};
+use crate::protocol::output::{CloudCall, Operation, Output};
+use crate::protocol::types::{AddressId, CallId, Term, Timestamp};
+
+/// A fenced claim needs a read and two calls, all within two seconds of the cloud's recovery.
+const MAX_URGENT_RETRY_DELAY: Duration = Duration::from_millis(1_400);
+/// The number of consecutive failures that are retried promptly even if no claim waits.
+const PROMPT_RETRIES: u32 = 3;
+
+/// One recurring read call: for all EC2 addresses of one kind, or for one address of a program.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(super) struct Reader {
+    pub(super) kind: AddressKind,
+    pub(super) addresses: Vec<AddressId>,
+    /// The call in flight, and when it began.
+    pub(super) pending: Option<(CallId, Timestamp)>,
+    /// The number of consecutive failures.
+    pub(super) failures: u32,
+    demand: Option<Demand>,
+    /// The minimum pause after a failure, which applies to every read.
+    not_before: Timestamp,
+    /// When a failed read is repeated if nothing demands it sooner.
+    retry_at: Timestamp,
+    /// Until then the rate limit allows only urgent reads.
+    paced_until: Timestamp,
+    /// Since when every read has reported an operation in progress.
+    changing_since: Option<Timestamp>,
+}
+
+/// Why a read is due.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(super) enum Demand {
+    /// The reconciliation loop is due.
+    Routine,
+    /// A claim or its verification waits for the result.
+    Urgent,
+}
+
+impl Reader {
+    /// The readers of a group, the most important first.
+    pub(super) fn all_of(config: &GroupConfig) -> Vec<Self> {
+        let mut readers = Vec::new();
+        for kind in AddressKind::ALL {
+            let all = config.address_ids().zip(&config.addresses);
+            let ids: Vec<_> = all.filter(|(_, it)| it.is_read_as(kind)).map(|(id, _)| id).collect();
+            // The failure of one program says nothing about the other addresses.
+            let together = if kind.is_command() { 1 } else { ids.len().max(1) };
+            readers.extend(ids.chunks(together).map(|addresses| Self {
+                kind,
+                addresses: addresses.to_vec(),
+                pending: None,
+                failures: 0,
+                demand: None,
+                not_before: Timestamp::default(),
+                retry_at: Timestamp::NEVER,
+                paced_until: Timestamp::default(),
+                changing_since: None,
+            }));
+        }
+        readers
+    }
+
+    /// The reader of an address. An announced address has none.
+    pub(super) fn of(readers: &mut [Self], id: AddressId) -> Option<&mut Self> {
+        readers.iter_mut().find(|reader| reader.addresses.contains(&id))
+    }
+
+    /// Asks for a read that begins after now.
+    pub(super) fn request(&mut self, demand: Demand) {
+        self.demand = self.demand.max(Some(demand));
+    }
+
+    /// Whether the last read ended without naming the owner.
+    pub(super) fn is_retrying(&self) -> bool {
+        self.retry_at != Timestamp::NEVER
+    }
+
+    /// Earlier failures do not count against a new term.
+    pub(super) fn start_term(&mut self) {
+        self.failures = self.failures.min(1);
+        self.changing_since = None;
+    }
+
+    /// When the next read may begin.
+    pub(super) fn due_at(&self, addresses: &[Address]) -> Timestamp {
+        // A program runs once at a time per address, so the read would only wait for the move and time out.
+        let moving = |id: &AddressId| {
+            addresses.get(id.index()).is_some_and(|address| {
+                address.calling.is_some() || address.prepaid && address.plan != Plan::Settled
+            })
+        };
+        let blocked = self.kind.is_command() && self.addresses.iter().any(moving);
+        match self.demand {
+            _ if self.pending.is_some() => Timestamp::NEVER,
+            Some(Demand::Urgent) => self.not_before,
+            _ if blocked => Timestamp::NEVER,
+            Some(Demand::Routine) => self.not_before.max(self.paced_until),
+            None => self.retry_at.max(self.paced_until),
+        }
+    }
+
+    /// Issues the read, or postpones it until the rate limit allows it.
+    pub(super) fn start(&mut self, cx: &mut Cx<'_>, of: &Authority) {
+        if cx.s.config.throttle.counts_reads && !self.take_token(cx) {
+            return;
+        }
+        let call = cx.s.new_call();
+        self.pending = Some((call, cx.now));
+        self.demand = None;
+        cx.out.push(Output::Call(CloudCall {
+            id: call,
+            group: of.group,
+            term: of.elected,
+            operation: Operation::Observe { kind: self.kind, addresses: self.addresses.clone() },
+            not_after: None,
+            timeout: cx.s.config.call_timeout,
+        }));
+    }
+
+    /// rule: call budget
+    fn take_token(&mut self, cx: &mut Cx<'_>) -> bool {
+        let throttle = cx.s.config.throttle;
+        let urgent = self.demand == Some(Demand::Urgent);
+        let first = urgent && self.failures < PROMPT_RETRIES && self.changing_since.is_none();
+        let priority = if first { CallPriority::First } else { CallPriority::Routine };
+        let ready_at = cx.s.budget.ready_at(throttle, priority, 1);
+        if cx.now < ready_at {
+            *if urgent { &mut self.not_before } else { &mut self.paced_until } = ready_at;
+            return false;
+        }
+        cx.s.budget.take(cx.now, throttle, 1);
+        if cx.now < cx.s.budget.ready_at(throttle, CallPriority::Routine, 1) {
+            // Tokens are scarce, so every other address gets a turn before this one is read again.
+            let all: usize = cx.s.config.groups.iter().map(|group| group.addresses.len()).sum();
+            self.paced_until = cx.now + throttle.interval() * u32::try_from(all).unwrap_or(1);
+        }
+        true
+    }
+
+    /// Records the outcome of the read in flight, and schedules a retry if it did not name the owner.
+    pub(super) fn finish(&mut self, cx: &mut Cx<'_>, of: &Authority, outcome: &CallOutcome) {
+        self.pending = None;
+        if matches!(outcome, CallOutcome::Ok(CallReply::Described(_))) {
+            (self.failures, self.changing_since, self.retry_at) = (0, None, Timestamp::NEVER);
+            return;
+        }
+        if *outcome == CallOutcome::Busy {
+            let busy_for = cx.now.since(*self.changing_since.get_or_insert(cx.now));
+            if busy_for < cx.s.config.move_timeout {
+                self.not_before = cx.now + poll_delay(busy_for);
+                self.retry_at = self.not_before;
+                return;
+            }
+        }
+        self.failures = self.failures.saturating_add(1);
+        let most = (MIN_RETRY_DELAY * (1 << self.failures.min(5))).min(MAX_URGENT_RETRY_DELAY);
+        let pause = MIN_RETRY_DELAY + cx.s.random.up_to(most);
+        self.not_before = cx.now + pause.max(outcome.retry_after());
+        // Before the first election, the bootstrap waits for this read. Later, the backoff needs no limit of its
+        // own, because the reconciliation loop demands a read every `reconcile_interval`.
+        let lasting = self.failures.saturating_sub(PROMPT_RETRIES).min(12);
+        let backoff = if of.elected == Term::default() { 0 } else { (1 << lasting) - 1 };
+        self.retry_at = self.not_before + Duration::from_secs(backoff);
+    }
+}

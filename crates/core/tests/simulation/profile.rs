@@ -1,0 +1,121 @@
+//! Clouds that are slow even when nothing fails. The figures are assumptions, not measurements.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vipward_core::{AddressKind, ClaimMode, Fencing, GroupId, STOP_TIMEOUT, Throttle};
+
+use crate::clock::{MS, Nanos, SEC};
+use crate::cloud::Owner;
+use crate::dice::Dice;
+use crate::observer::nanos;
+use crate::plan::{MasterFault, Plan, Scenario};
+use crate::world::World;
+
+/// The delays of a healthy cloud. The default is a cloud without any.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Profile {
+    /// From the arrival of a mutating call until it takes effect and is answered.
+    pub(crate) write: Nanos,
+    /// The same for an address that moves in two steps, which is busy meanwhile.
+    pub(crate) step: Nanos,
+    /// The longest time until traffic follows a change.
+    pub(crate) lag_most: Nanos,
+    /// The time to open a connection, which every second call needs.
+    pub(crate) connect: Nanos,
+    /// Whether reads show that an operation is in progress, instead of the previous owner.
+    pub(crate) shows_changes: bool,
+}
+
+impl Profile {
+    /// The time that the profile adds to one mutating call.
+    pub(crate) fn call(self) -> Nanos {
+        self.connect + self.write.max(self.step)
+    }
+}
+
+impl Plan {
+    /// Gives a share of the seeds the realistic profile, and some of those a provider that moves in two steps.
+    pub(crate) fn draw_profile(&mut self, dice: &mut Dice) {
+        // Seconds of shorter heartbeats would cost too many steps.
+        if self.heartbeat < 50 * MS || !dice.percent(30) {
+            return;
+        }
+        let swarm = self.scenario == Scenario::Swarm;
+        let two_steps = dice.percent(35);
+        let step = if two_steps { dice.pick(&[2, 5, 20]) * SEC } else { 0 };
+        let (queued, metered) = (swarm && dice.percent(40), swarm && dice.percent(30));
+        for config in &mut self.configs {
+            let config = Arc::make_mut(config);
+            // The shipped default, plus the network's share.
+            config.call_timeout = config.call_timeout.max(Duration::from_secs(5));
+            config.move_timeout = config.call_timeout + Duration::from_nanos(step);
+            config.propagation_delay = Duration::from_secs(5);
+            if metered {
+                config.throttle = Throttle { burst: 10, per_minute: 60, counts_reads: true };
+            }
+            for kind in config.groups.iter_mut().flat_map(|group| &mut group.addresses) {
+                if two_steps && (*kind == AddressKind::ElasticIp || kind.is_command()) {
+                    *kind = AddressKind::Command {
+                        fencing: Fencing::TwoCalls,
+                        marked: kind.changes_have_ids(),
+                        reassigns: false,
+                        queue: queued.then_some(0),
+                    };
+                }
+            }
+        }
+        let cloud = &mut self.mix.cloud;
+        cloud.profile = Profile {
+            write: 1_500 * MS,
+            step,
+            lag_most: 3 * SEC,
+            connect: 120 * MS,
+            shows_changes: dice.percent(50),
+        };
+        // Calm seeds count calls exactly, and a stale read costs a fenced claim another one.
+        if swarm || self.configs[0].claim == ClaimMode::Fast && !two_steps {
+            cloud.stale = cloud.stale.max(20);
+            cloud.stale_most =
+                cloud.stale_most.max(SEC.min((2 * SEC).saturating_sub(cloud.latency.1)));
+        } else {
+            cloud.stale = 0;
+        }
+    }
+
+    /// The longest timeout of any call, times the number of addresses that may wait in its queue.
+    pub(crate) fn call_bound(&self) -> Nanos {
+        let config = &self.configs[0];
+        let kinds = config.groups.iter().flat_map(|group| &group.addresses);
+        let queued = kinds.filter(|kind| kind.queue().is_some()).count().max(1) as u64;
+        let step = |group: GroupId| nanos(config.longest_step(group));
+        config.group_ids().map(step).max().unwrap_or(0) * queued
+    }
+}
+
+impl World {
+    /// The master of a healthy cluster exits only when its traffic has left, or when its stop timeout forces it to.
+    pub(crate) fn judge_exit(&mut self, node: usize) {
+        let stops = matches!(
+            self.plan.scenario,
+            Scenario::Master(MasterFault::Stop | MasterFault::ShutsDown)
+        );
+        let Some(watch) = self.stage.watch.as_ref().filter(|it| stops && it.node == node) else {
+            return;
+        };
+        // The node's clock may be fast.
+        if self.now - watch.at >= nanos(STOP_TIMEOUT) * 95 / 100 {
+            return;
+        }
+        let receives = |group: &usize| {
+            let mut addresses = self.cloud.addresses[*group].iter();
+            self.has_successor(watch, *group)
+                && addresses.any(|it| it.receiver(self.now) == Some(Owner::Node(node)))
+        };
+        if let Some(group) = (0..self.plan.groups()).find(receives) {
+            let what =
+                || format!("the daemon exits while it still receives the traffic of group {group}");
+            self.observer.violate("I6", what);
+        }
+    }
+}
