@@ -8,6 +8,7 @@ import json
 import statistics
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from topology import run
@@ -47,6 +48,8 @@ def measure(lab, address, start, runs):
             straight.append(ask())
             switch_over(old)
             wait_until("its connection is passed on", lambda: new.status()["draining"])
+            ask()
+            time.sleep(3)  # Until the new master has seen client packets, every reply is sent twice.
             before = packets(new)
             passed.append(ask())
             counted.append((packets(new) - before) / ROUND_TRIPS)

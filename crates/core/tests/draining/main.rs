@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use kernel::Outcome;
 use operations::Stop;
+use vipward_core::DrainRequest;
 use vipward_core::drain::ReplyPath;
 use world::{Faults, World, seconds};
 
@@ -117,6 +118,37 @@ fn replies_take_both_paths_until_client_packets_arrive_at_the_new_master() {
     world.run(seconds(6));
     assert_eq!(paths(&world), [Some(ReplyPath::Both); 2], "the API's answer is not enough");
     assert_eq!(paths(&draining_world()), [Some(ReplyPath::Tunnel), Some(ReplyPath::Direct)]);
+}
+
+#[test]
+fn late_requests_of_an_earlier_drain_do_not_end_the_next_one() {
+    let mut world = draining_world();
+    world.prepare();
+    for request in [DrainRequest::There, DrainRequest::Off] {
+        world.deliver_late(0, request);
+        assert!(world.is_forwarding(0), "after {request:?}");
+    }
+    world.change_master();
+    world.deliver_late(1, DrainRequest::Off);
+    assert_eq!(paths(&world), [Some(ReplyPath::Both); 2]);
+}
+
+#[test]
+fn a_drain_without_connections_lasts_for_the_propagation_delay() {
+    let mut world = draining_world();
+    world.connections.clear();
+    world.run(seconds(2));
+    assert!(world.is_forwarding(1), "the traffic of an earlier move may still visit the peer");
+    world.run(world::PROPAGATION_DELAY);
+    assert_eq!(paths(&world), [None; 2]);
+}
+
+#[test]
+fn a_drain_survives_the_upgrade_of_the_old_master() {
+    let mut world = draining_world();
+    world.restart(0, Stop::Upgrade);
+    world.run(seconds(30));
+    assert_eq!(paths(&world), [Some(ReplyPath::Tunnel), Some(ReplyPath::Direct)]);
 }
 
 #[test]

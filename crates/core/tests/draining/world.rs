@@ -327,6 +327,14 @@ impl World {
         self.schedule(self.now + delay, Event::Request { to: 1 - node, id: exchange, request });
     }
 
+    /// Delivers a request whose sender has stopped waiting for the response.
+    pub(crate) fn deliver_late(&mut self, to: usize, request: DrainRequest) {
+        self.serial += 1;
+        let exchange = Exchange { boot: 0, id: 0, deadline: self.now, response_lost: true };
+        self.exchanges.insert(self.serial, exchange);
+        self.handle(Event::Request { to, id: self.serial, request });
+    }
+
     fn respond(&mut self, node: usize, exchange: u64, result: Result<Response, Failure>) {
         let exchange = self.exchanges.remove(&exchange);
         self.check(exchange.is_some(), "a request was answered twice");
@@ -368,7 +376,7 @@ impl World {
         }
         match self.network.exchange(now, home) {
             Outcome::Served => self.forwarded += u32::from(home != entry),
-            outcome => {
+            outcome @ (Outcome::Reset | Outcome::Lost) => {
                 let excused = !protected || self.faults == Faults::Any;
                 self.check(excused, &format!("a connection to node {home} was {outcome:?}"));
                 if outcome == Outcome::Reset {
