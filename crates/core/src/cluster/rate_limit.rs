@@ -27,7 +27,8 @@ pub(crate) enum CallPriority {
     Later,
     /// One whose calls keep failing: leaves half of the bucket, so that it harms no other.
     Failing,
-    /// A read that no claim waits for: leaves enough for a failing claim of two calls.
+    /// A read that no claim waits for, or that keeps failing: it precedes failing claims, and is paced so that they
+    /// get half of the rate.
     Routine,
 }
 
@@ -47,7 +48,7 @@ impl CallPriority {
             Self::First => 0,
             Self::Later => throttle.reserve(),
             Self::Failing => throttle.burst / 2,
-            Self::Routine => throttle.burst / 2 + 2,
+            Self::Routine => (throttle.burst / 2).saturating_sub(1),
         }
     }
 }

@@ -58,11 +58,12 @@ fn master_with(count: usize, throttle: Throttle) -> Rig {
     let (mut rig, out) =
         elected_of(with(slow(&vec![ONE_STEP; count]), |it| it.throttle = throttle));
     rig.held = held_by("eni-a", A);
-    for call in mutating(&out) {
-        rig.finish(&call, associated("eni-a"));
-    }
-    rig.pass(H * 310);
     rig.reads = false;
+    let claims: Vec<_> = mutating(&out).into_iter().map(Output::Call).collect();
+    answer_calls(&mut rig, &claims, H * 310, |rig, call| match call.operation.mutates() {
+        Some(_) => associated("eni-a"),
+        None => rig.read_of(call),
+    });
     rig
 }
 
@@ -185,11 +186,25 @@ fn counted_reads_share_a_scarce_budget_and_leave_tokens_for_a_claim() {
     let mut rig = master_with(5, Throttle { burst: 10, per_minute: 6, counts_reads: true });
     let made = answer_calls(&mut rig, &[], H * 600, Rig::read_of);
     assert!(made.len() <= 63, "{} reads", made.len());
-    assert!((0..5).all(|address| reads_of(&made, address).len() >= 8), "{made:?}");
+    assert!((0..5).all(|address| reads_of(&made, address).len() >= 5), "{made:?}");
     rig.reads = true;
     rig.held_else.insert(AddressId(4), None);
-    let (_, out) = until_call(&mut rig, H * 120);
+    let (_, out) = until_call(&mut rig, H * 240);
     assert_eq!(mutation(&out).operation.mutates(), Some(AddressId(4)));
+}
+
+#[test]
+fn failing_claims_and_routine_reads_do_not_starve_each_other() {
+    let mut rig = master_with(5, Throttle { burst: 10, per_minute: 6, counts_reads: true });
+    rig.held_else.insert(AddressId(0), None);
+    let answer = |rig: &Rig, call: &CloudCall| match call.operation.mutates() {
+        Some(_) => CallOutcome::Refused { code: "exit status: 10".into() },
+        None => rig.read_of(call),
+    };
+    answer_calls(&mut rig, &[], H * 600, answer);
+    let made = answer_calls(&mut rig, &[], H * 600, answer);
+    assert!((0..5).all(|address| reads_of(&made, address).len() >= 4), "{made:?}");
+    assert!(made.iter().filter(|(_, it)| it.mutates().is_some()).count() >= 20, "{made:?}");
 }
 
 #[test]

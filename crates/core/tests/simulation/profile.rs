@@ -110,6 +110,7 @@ impl World {
         let receives = |group: &usize| {
             let mut addresses = self.cloud.addresses[*group].iter();
             self.has_successor(watch, *group)
+                && !self.plan.is_announced(*group)
                 && addresses.any(|it| it.receiver(self.now) == Some(Owner::Node(node)))
         };
         if let Some(group) = (0..self.plan.groups()).find(receives) {

@@ -334,7 +334,13 @@ impl World {
     /// Once somebody leads for a while, the master's kernel has the addresses and no other; also
     /// where the old master's daemon has stopped.
     fn judge_kernels(&mut self, fault: MasterFault, group: usize) {
-        let long = 2 * self.plan.lease + 2 * self.plan.heartbeat;
+        let mut long = 2 * self.plan.lease + 2 * self.plan.heartbeat;
+        if !self.plan.is_announced(group) {
+            // The former master keeps the addresses until the claim has ended and its traffic has left.
+            let cloud = &self.plan.mix.cloud;
+            let propagation = nanos(self.plan.configs[0].propagation_delay) * 1_000 / 955;
+            long += 4 * cloud.latency.1 + 2 * cloud.profile.call() + propagation;
+        }
         let last = self.observer.elections[group].last();
         let Some(last) = last.filter(|last| last.at + long < self.now) else { return };
         if let Some(why) = self.kernels_unsettled(group, last.node) {

@@ -132,17 +132,19 @@ impl Reader {
         let throttle = cx.s.config.throttle;
         let urgent = self.demand == Some(Demand::Urgent);
         let first = urgent && self.failures < PROMPT_RETRIES && self.changing_since.is_none();
-        let priority = if first { CallPriority::First } else { CallPriority::Routine };
-        let ready_at = cx.s.budget.ready_at(throttle, priority, 1);
+        let ready_at = match first {
+            true => cx.s.budget.ready_at(throttle, CallPriority::First, 1),
+            false => cx.s.budget.ready_at(throttle, CallPriority::Routine, 1).max(self.paced_until),
+        };
         if cx.now < ready_at {
             *if urgent { &mut self.not_before } else { &mut self.paced_until } = ready_at;
             return false;
         }
         cx.s.budget.take(cx.now, throttle, 1);
-        if cx.now < cx.s.budget.ready_at(throttle, CallPriority::Routine, 1) {
-            // Tokens are scarce, so every other address gets a turn before this one is read again.
+        if cx.now < cx.s.budget.ready_at(throttle, CallPriority::Failing, 2) {
+            // Tokens are scarce, so the reads of all addresses share half of the rate equally.
             let all: usize = cx.s.config.groups.iter().map(|group| group.addresses.len()).sum();
-            self.paced_until = cx.now + throttle.interval() * u32::try_from(all).unwrap_or(1);
+            self.paced_until = cx.now + throttle.interval() * 2 * u32::try_from(all).unwrap_or(1);
         }
         true
     }
