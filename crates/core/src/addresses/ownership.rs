@@ -94,6 +94,8 @@ pub(crate) struct Address {
     pub(crate) changed_at: Timestamp,
     /// Associations known from before our claims; `None` for "nobody held it".
     before: VecDeque<Option<AssociationId>>,
+    /// The association that a read showed while a call of ours was in flight. It may be older or newer than the call.
+    seen_during_call: Option<AssociationId>,
     /// When a claim of ours was last acknowledged.
     acknowledged_at: Option<Timestamp>,
     /// First seen then: a state that a second read must confirm.
@@ -188,6 +190,7 @@ impl Ownership {
             prepaid: false,
             changed_at: Timestamp::default(),
             before: VecDeque::new(),
+            seen_during_call: None,
             acknowledged_at: None,
             suspected_at: None,
             elsewhere: None,

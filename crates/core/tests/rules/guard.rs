@@ -106,6 +106,33 @@ fn a_read_that_shows_the_association_from_before_our_claim_is_stale_not_a_move()
     assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
 }
 
+/// A master that first sees the association `assoc-unseen` while its claim is in flight, and again after the claim.
+fn saw_another_association_during_and_after_its_claim() -> (Rig, Vec<Output>) {
+    let (mut rig, out) = elected();
+    let call = mutation(&out);
+    shows(&mut rig, held_by("assoc-unseen", B));
+    let out = rig.finish(&call, associated("assoc-mine"));
+    rig.answering = vec![B, W];
+    (rig, out)
+}
+
+#[test]
+fn an_association_first_seen_during_the_claim_may_be_stale() {
+    let (mut rig, mut out) = saw_another_association_during_and_after_its_claim();
+    assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
+    out.extend(rig.pass(millis(1_500)));
+    rig.held = held_by("assoc-mine", A);
+    out.extend(rig.pass(H * 60));
+    assert_eq!(mutating(&out), []);
+}
+
+#[test]
+fn an_association_first_seen_during_the_claim_is_repaired_when_two_reads_agree() {
+    let (mut rig, _) = saw_another_association_during_and_after_its_claim();
+    let (call, _) = until_call(&mut rig, Duration::from_secs(3));
+    assert_eq!(call.operation, associate(EIP, Condition::Always));
+}
+
 #[test]
 fn reads_are_not_stale_for_ever() {
     // Given a claim acknowledged longer ago than any read is stale,

@@ -128,6 +128,9 @@ impl Ownership {
         let master = of.lead.is_some();
         let Some(address) = self.addresses.get_mut(id.index()) else { return };
         address.ip = seen.ip.or(address.ip);
+        if address.calling.is_some() {
+            address.seen_during_call = seen.association.as_ref().map(|it| it.id.clone());
+        }
         if address.calling.is_some() || began < address.changed_at {
             // Begun before a change of ours: it tells nothing. Look again when that has ended.
             if master
@@ -315,7 +318,8 @@ impl Address {
         let fresh = self.acknowledged_at.is_some_and(|at| now.since(at) < STALE_READ_PERIOD);
         let ids = self.kind.changes_have_ids();
         // Where no id would tell a move from a stale read, two reads must agree.
-        let doubtful = !ids;
+        let doubtful =
+            !ids || seen.is_some_and(|it| self.seen_during_call.as_ref() == Some(&it.id));
         match seen {
             Some(_) if ids && known && fresh => ReadConclusion::Stale,
             Some(_) if doubtful && !self.is_agreed(now) => ReadConclusion::LookAgain,
