@@ -171,6 +171,9 @@ pub(crate) async fn bench(
         return many::bench(&program, args.runs).await;
     }
     let (rss_mib, cpu_percent) = idle(&plain).await?;
+    // On an instant cloud, a switchover has no traffic lag to wait for.
+    let propagation_delay = (args.cloud == Profile::Instant).then_some(Duration::ZERO);
+    let plain = LabSettings { propagation_delay, ..plain };
     let mut trials = Vec::new();
     for fault in [Fault::Crash, Fault::Freeze, Fault::Stop, Fault::Switchover] {
         let mut of_fault = Vec::with_capacity(args.runs);

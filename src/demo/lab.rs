@@ -45,6 +45,8 @@ pub struct LabSettings {
     pub profile: Profile,
     /// The additional latency of each call to the simulated cloud.
     pub latency: Duration,
+    /// The value of `cloud.propagation_delay`, if it is to be set.
+    pub propagation_delay: Option<Duration>,
     /// Whether links, services and the cloud are reached through forwarders. [`Lab::partition`] requires this.
     pub forwarded: bool,
     /// Whether the daemons request real-time priority.
@@ -76,6 +78,7 @@ impl LabSettings {
             heartbeat: Duration::from_millis(100),
             profile: Profile::Instant,
             latency: Duration::ZERO,
+            propagation_delay: None,
             forwarded: false,
             realtime: true,
             compared_files: 0,
@@ -382,6 +385,9 @@ fn config_text(
         let at = certificates.display();
         format!("tls = {{ cert = \"{at}/{name}.pem\", key = \"{at}/{name}.key\", ca = \"{at}/ca.pem\" }}")
     });
+    let propagation_delay = settings.propagation_delay.map_or_else(String::new, |delay| {
+        format!("propagation_delay = \"{}ms\"\n", delay.as_millis())
+    });
     let collector = settings.collector.as_ref();
     let collector =
         collector.map_or_else(String::new, |url| format!("otlp_endpoint = \"{url}\"\n"));
@@ -415,7 +421,7 @@ network_interface_id = "{eni_b}"
 [cloud]
 provider = "aws"
 region = "eu-west-1"
-
+{propagation_delay}
 [limits]
 moves_per_hour = 1000
 
