@@ -115,7 +115,10 @@ class Gateway:
         if query.mutates:
             latency += self.profile.write_latency
         if latency:
+            recording = self.holders
             await asyncio.sleep(latency)
+            if self.holders is not recording:  # Its scenario has ended, and it must not land in the next one.
+                return None
         kind = fault["kind"] if fault else None
         if kind in ("5xx", "throttled", "denied"):
             raw, call["status"], call["code"], call["request_id"] = gateway_faults.refusal(fault)
