@@ -90,8 +90,10 @@ class Container(Host):  # type: ignore[misc]
         for cgroup in self.cgroups:
             cgroup.mkdir(exist_ok=True)
         enter = "".join(f"echo $$ >'{cgroup}/cgroup.procs'; " for cgroup in self.cgroups)
-        command = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", f"--machine={self.machine}", "--resolv-conf=off", "--console=pipe"]
-        command += [f"--network-namespace-path=/run/netns/{self.name}", "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", "-D", str(self.root), "-b"]
+        # With --network-namespace-path instead of nsenter, the container's /sys would show the interfaces of the outer namespace.
+        command = ["nsenter", f"--net=/run/netns/{self.name}"]
+        command += ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", f"--machine={self.machine}", "--resolv-conf=off", "--console=pipe"]
+        command += ["--capability=CAP_NET_ADMIN,CAP_IPC_LOCK", "-D", str(self.root), "-b"]
         with (self.directory / "log").open("ab") as console:
             self.nspawn = subprocess.Popen(
                 ["sh", "-ec", f'{enter}exec "$@"', "sh", *command], stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True
