@@ -336,16 +336,20 @@ impl World {
     fn judge_kernels(&mut self, fault: MasterFault, group: usize) {
         let mut long = 2 * self.plan.lease + 2 * self.plan.heartbeat;
         if !self.plan.is_announced(group) {
-            // The former master keeps the addresses until the claim has ended and its traffic has left.
-            let cloud = &self.plan.mix.cloud;
-            let propagation = nanos(self.plan.configs[0].propagation_delay) * 1_000 / 955;
-            long += 4 * cloud.latency.1 + 2 * cloud.profile.call() + propagation;
+            long += self.departure_bound();
         }
         let last = self.observer.elections[group].last();
         let Some(last) = last.filter(|last| last.at + long < self.now) else { return };
         if let Some(why) = self.kernels_unsettled(group, last.node) {
             self.observer.violate("I6", || format!("{why}, after {fault:?}"));
         }
+    }
+
+    /// From a successor's election until the former master stops waiting for its traffic to leave.
+    fn departure_bound(&self) -> Nanos {
+        let cloud = &self.plan.mix.cloud;
+        let propagation = nanos(self.plan.configs[0].propagation_delay) * 1_000 / 955;
+        4 * cloud.latency.1 + 2 * cloud.profile.call() + propagation
     }
 
     /// Why the successor leads, in the journal's words; `None` where more than one is right.
@@ -395,7 +399,10 @@ impl World {
                 MasterFault::Restart | MasterFault::StaysAway => {
                     // It leads on while it hands the connections of another group over.
                     let prepared = if config.groups.iter().any(|it| it.seamless) { SEC } else { 0 };
-                    self.plan.grace() * 1_000 / 955 + silent + 2 * heartbeat + prepared
+                    // It also leads on until the traffic of a group that it handed over has left.
+                    let departing =
+                        if config.groups.len() > 1 { self.departure_bound() } else { 0 };
+                    self.plan.grace() * 1_000 / 955 + silent + 2 * heartbeat + prepared + departing
                 }
                 MasterFault::FatalCheck => heartbeat + 12 * hop,
                 MasterFault::Stop | MasterFault::ShutsDown | MasterFault::Switchover => {
