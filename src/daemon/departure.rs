@@ -13,7 +13,7 @@ pub(super) struct Departure {
     pub(super) node: NodeId,
     /// How long traffic may still reach the node after the command has succeeded.
     pub(super) delay: Duration,
-    /// Whether established connections stay on the node.
+    /// Whether established connections may stay on the node, from this move or an earlier one.
     drains: bool,
     /// A group that stays on the node.
     remaining: Option<GroupId>,
@@ -40,7 +40,7 @@ impl Departure {
         Some(Self {
             node,
             delay: moved.iter().map(|group| group.propagation_delay).max()?,
-            drains: moved.iter().any(|group| group.seamless),
+            drains: status.groups.iter().any(|group| group.seamless),
             remaining: kept.first().map(|group| group.group),
         })
     }
@@ -53,7 +53,7 @@ impl Departure {
                 names.group(group)
             ),
             None if self.drains => format!(
-                "Keep the load balancer on {node} running until `vipward status` on the new master shows no \
+                "Keep the load balancer on {node} running until `vipward status` on the master shows no \
                  connections left on {node}"
             ),
             None => format!("It is now safe to stop the load balancer on {node}"),

@@ -11,7 +11,9 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use vipward_admin::journal::Record;
 use vipward_config as config;
+use vipward_core::Timestamp;
 use vipward_core::{Input, OnStop, ProblemSource};
+use vipward_sys::clock;
 use vipward_transport as transport;
 
 use super::admin_handler::AdminHandler;
@@ -34,6 +36,7 @@ struct Reloader<'a> {
     running: Option<Vec<u8>>,
     /// What was refused since, if anything.
     refused: Option<RejectionCause>,
+    stop_requested: Option<Timestamp>,
 }
 
 /// The cause of a rejected reload.
@@ -56,14 +59,15 @@ pub(crate) fn listen(kind: SignalKind) -> Option<Signal> {
     }
 }
 
-/// Handles signals until the event loop has stopped.
+/// Handles signals until the event loop has stopped, and returns when the stop began.
 pub(super) async fn handle_signals(
     daemon: &mut Daemon,
     subsystems: &mut Subsystems,
     mut hangup: Option<Signal>,
     mut ended: oneshot::Receiver<()>,
-) {
-    let mut reloader = Reloader { daemon, subsystems, running: None, refused: None };
+) -> Timestamp {
+    let mut reloader =
+        Reloader { daemon, subsystems, running: None, refused: None, stop_requested: None };
     let mut term = listen(SignalKind::terminate());
     let mut interrupt = listen(SignalKind::interrupt());
     notify_systemd(&[sd_notify::NotifyState::Ready]);
@@ -74,7 +78,7 @@ pub(super) async fn handle_signals(
         AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&reloader.subsystems.handler))));
     loop {
         tokio::select! {
-            _ = &mut ended => return,
+            _ = &mut ended => return reloader.stop_requested.unwrap_or_else(clock::now),
             () = arrived(&mut term) => reloader.stop().await,
             () = arrived(&mut interrupt) => reloader.stop().await,
             () = arrived(&mut hangup) => reloader.reload().await,
@@ -127,7 +131,8 @@ async fn from_disk<T: Send + 'static>(
 }
 
 impl Reloader<'_> {
-    async fn stop(&self) {
+    async fn stop(&mut self) {
+        self.stop_requested.get_or_insert_with(clock::now);
         tracing::info!("asked to stop");
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
         self.subsystems.seamless.announce_stop().await;

@@ -38,6 +38,8 @@ const INPUT_CAPACITY: usize = 4096;
 const THREAD_KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(25);
 /// How long each stage of the shutdown waits for pending writes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Counted from the stop request. It leaves time for the final flush within the unit's `TimeoutStopSec=30s`.
+const SUBSYSTEMS_STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The options of `vipward run`.
 #[derive(Clone, Debug)]
@@ -215,8 +217,13 @@ impl Daemon {
         let mut subsystems =
             Subsystems::spawn(&daemon, core.links, outputs, store, notifier).await?;
         tracing::info!(node = %daemon.identified.name, %boot, version = crate::VERSION, "running");
-        reload::handle_signals(&mut daemon, &mut subsystems, hangup, core.end).await;
-        subsystems.shutdown(&daemon.context, SHUTDOWN_TIMEOUT).await;
+        let requested =
+            reload::handle_signals(&mut daemon, &mut subsystems, hangup, core.end).await;
+        let left = (requested + SUBSYSTEMS_STOP_TIMEOUT).left(clock::now());
+        let stopped = subsystems.shutdown(&daemon.context, SHUTDOWN_TIMEOUT);
+        if tokio::time::timeout(left, stopped).await.is_err() {
+            tracing::warn!("the shutdown timed out; hooks that are still running are abandoned");
+        }
         daemon.flush().await;
         Ok(())
     }

@@ -28,6 +28,8 @@ use super::{conditions, connections, plan, records, verdict};
 
 /// How long the node may take to recover, and to get its groups back.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Keeps a drill within the 30 minutes that voters accept.
+const MAX_CLAIM_ALLOWANCE: Duration = Duration::from_secs(300);
 /// How long to wait for another node's journal record to become readable here.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -280,10 +282,15 @@ impl Driver<'_> {
             observer: self.observer.as_deref(),
             lasts: self.options.timing.before
                 + self.lasts
-                + RECOVERY_TIMEOUT * 2
+                + self.recovery_timeout() * 2
                 + self.options.timing.after
                 + RECORD_TIMEOUT * 6,
         }
+    }
+
+    /// How long one recovery may take, including the cloud's time to move the VIPs.
+    fn recovery_timeout(&self) -> Duration {
+        RECOVERY_TIMEOUT + self.config.longest_claim().min(MAX_CLAIM_ALLOWANCE)
     }
 
     fn report(&self, before: History, groups: Vec<String>, now: Timestamp) -> Report {
@@ -455,7 +462,7 @@ impl Driver<'_> {
 
     /// How long the node takes to be well again.
     async fn recover(&self, ended: Instant) -> Option<u64> {
-        while ended.elapsed() < RECOVERY_TIMEOUT {
+        while ended.elapsed() < self.recovery_timeout() {
             if self.client.status().await.is_ok_and(|status| is_well(&status)) {
                 return Some(millis(ended.elapsed()));
             }
@@ -476,7 +483,7 @@ impl Driver<'_> {
             });
             let begun = Instant::now();
             let mut outcome = self.client.order(&order).await;
-            while outcome.is_err() && begun.elapsed() < RECOVERY_TIMEOUT {
+            while outcome.is_err() && begun.elapsed() < self.recovery_timeout() {
                 sleep(JOURNAL_POLL_INTERVAL).await;
                 outcome = self.client.order(&order).await;
             }

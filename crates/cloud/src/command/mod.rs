@@ -184,11 +184,15 @@ impl CommandProvider {
             address_lock.proven.store(true, Ordering::Relaxed);
             Vec::new()
         };
-        if was_proven && matches!(result, Err(CallOutcome::Throttled { .. } | CallOutcome::Busy)) {
+        if was_proven && matches!(result, Err(CallOutcome::Throttled { .. })) {
             return pass();
         }
         let program = of.program.first().map_or("", String::as_str);
         let failed = |verb: &str, outcome: &CallOutcome| {
+            // Only once in a row, because 13 is also `EACCES`.
+            if was_proven && *outcome == CallOutcome::Busy {
+                return Vec::new();
+            }
             let how = run::describe_outcome(outcome);
             vec![format!("{}: `{program} {verb}` {how}", of.id)]
         };
@@ -198,7 +202,7 @@ impl CommandProvider {
                 lines.into_iter().map(|line| format!("{}: {line}", of.id)).collect()
             }
             Ok(_) => match self.look(settings, group, address).await.result {
-                Ok(_) | Err(CallOutcome::Throttled { .. } | CallOutcome::Busy) => pass(),
+                Ok(_) | Err(CallOutcome::Throttled { .. }) => pass(),
                 Err(outcome) => failed("observe", &outcome),
             },
         }

@@ -338,6 +338,9 @@ async fn throttling_fails_a_preflight_only_until_one_has_passed() {
         ("exit 12", 1),
         ("[ $1 = prove ] || echo changing", 0),
         ("exit 12", 0),
+        ("exit 13", 0),
+        ("exit 13", 1),
+        ("[ $1 = prove ] || echo changing", 0),
         ("exit 11", 1),
         ("exit 12", 1),
     ] {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Change, Drainer, Failure, Output, Phase, Response};
+use super::{Change, Drainer, Failure, Output, Phase, Response, Role};
 use crate::protocol::drain::DrainRequest;
 use crate::protocol::types::Timestamp;
 
@@ -104,8 +104,8 @@ impl Drainer {
     }
 
     pub(super) fn advance_stop(&mut self, now: Timestamp) {
-        let is_forwarded_to =
-            self.drain.is_some_and(|drain| !matches!(drain.phase, Phase::Here { .. }));
+        let is_forwarded_to = self.role != Role::Owner
+            && self.drain.is_some_and(|drain| !matches!(drain.phase, Phase::Here { .. }));
         match self.stop {
             Stop::Exiting { until, .. } if !is_forwarded_to || until <= now => self.finish(),
             Stop::Exiting { until, next_count } if next_count <= now => {

@@ -151,6 +151,7 @@ impl Group {
         let Some(parting) = &self.parting else { return };
         let late = cx.now.since(parting.since) >= cx.s.lease();
         let told = parting.told;
+        let call_is_slow = cx.now.since(parting.since) > cx.s.config.call_timeout;
         if !matches!(self.role, Role::Master(_)) {
             self.parting = None;
             return;
@@ -169,6 +170,11 @@ impl Group {
             return;
         } else if self.ownership.is_claiming() && !self.ownership.is_calling() {
             "its addresses are not all claimed"
+        } else if call_is_slow && self.ownership.is_calling() {
+            // The daemon exits before the call ends, and the standby must be free to complete the move.
+            self.parting = None;
+            self.hold_refused(cx, "a VIP is still being moved");
+            return self.resign(cx, None, Cause::Resigned);
         } else if !late || self.ownership.is_calling() {
             return;
         } else {

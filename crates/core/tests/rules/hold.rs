@@ -475,3 +475,25 @@ fn a_place_that_is_kept_overrides_no_promise_to_another() {
     // then lb-b's promise stands.
     assert!(!votes(&out).contains(&Vote::Granted), "{:?}", votes(&out));
 }
+
+#[test]
+fn a_master_whose_move_outlasts_the_stop_resigns() {
+    let config = with(holds(A), |config| {
+        config.groups[0].addresses = vec![AddressKind::Command {
+            fencing: Fencing::None,
+            marked: false,
+            reassigns: true,
+            queue: None,
+        }];
+        config.move_timeout = millis(120_000);
+    });
+    let (mut rig, out) = elected_of(config);
+    assert_eq!(mutating(&out).len(), 1);
+    let mut out = rig.give(Input::Stop);
+    while !stopped(&out) {
+        out.extend(rig.pass(H / 2));
+        beat_all(&mut rig);
+    }
+    assert_eq!(refusals(&out), ["a VIP is still being moved"]);
+    assert_eq!(rig.role(), RoleName::Holding);
+}
