@@ -189,20 +189,18 @@ impl CommandProvider {
         }
         let program = of.program.first().map_or("", String::as_str);
         let failed = |verb: &str, outcome: &CallOutcome| {
-            // Only once in a row, because 13 is also `EACCES`.
-            if was_proven && *outcome == CallOutcome::Busy {
-                return Vec::new();
-            }
             let how = run::describe_outcome(outcome);
             vec![format!("{}: `{program} {verb}` {how}", of.id)]
         };
         match result.map(|lines| self.take_unproven(&of.id, lines)) {
+            // Only once in a row, because 13 is also `EACCES`.
+            Err(CallOutcome::Busy) if was_proven => Vec::new(),
             Err(outcome) => failed("prove", &outcome),
             Ok(lines) if !lines.is_empty() => {
                 lines.into_iter().map(|line| format!("{}: {line}", of.id)).collect()
             }
             Ok(_) => match self.look(settings, group, address).await.result {
-                Ok(_) | Err(CallOutcome::Throttled { .. }) => pass(),
+                Ok(_) | Err(CallOutcome::Throttled { .. } | CallOutcome::Busy) => pass(),
                 Err(outcome) => failed("observe", &outcome),
             },
         }
