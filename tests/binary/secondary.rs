@@ -35,7 +35,10 @@ fn kernel_failed(cluster: &Cluster, node: usize) {
     let raised = cluster.wait_journal(node, "the alarm", |entry| {
         entry["event"] == "alarm-raised" && entry["name"] == "kernel-address"
     });
-    assert!(raised["message"].as_str().unwrap().contains("no-such-link"), "{raised}");
+    let message = raised["message"].as_str().unwrap();
+    let lacks_capability =
+        !rustix::process::geteuid().is_root() && message.contains("CAP_NET_ADMIN");
+    assert!(message.contains("no-such-link") || lacks_capability, "{raised}");
 }
 
 #[test]

@@ -131,6 +131,9 @@ fn a_directory_on_another_mount() {
 
 #[test]
 fn files_of_another_owner() {
+    if !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("only root can change a file's owner");
+    }
     for (case, owner) in [("not permitted", 65534), ("not writable", 0)] {
         let world = example();
         for directory in

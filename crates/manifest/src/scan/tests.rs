@@ -101,6 +101,9 @@ fn what_is_compared_of_a_file() {
 
 #[test]
 fn owners_are_compared_by_name() {
+    if !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("only root can change a file's owner");
+    }
     let tree = Tree::new(&[("a", "one")]);
     let facts = tree.entry("a").file.unwrap();
     assert_eq!((&*facts.owner, &*facts.group), ("root", "root"), "tests run as root");
