@@ -3,6 +3,8 @@
 //! Traffic follows a move only some time after the cloud's API has confirmed it. Until then the former master keeps
 //! the VIPs in its kernel, and its daemon does not exit, because systemd stops the load balancer next.
 
+use vipward_faults::fault;
+
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::protocol::types::Timestamp;
@@ -62,6 +64,7 @@ impl Group {
     }
 
     /// Whether a stopping daemon waits for the traffic to leave. Without a possible successor, it never would.
+    #[fault(StopLeavesKernel = false)]
     pub(crate) fn awaits_departure(&self, s: &Shared) -> bool {
         match self.traffic {
             Traffic::Elsewhere => false,
