@@ -204,7 +204,7 @@ impl Drainer {
     }
 
     fn on_changed(&mut self, change: Change, waiter: Option<Waiter>, result: Result<(), String>) {
-        // The switch expires by itself, so a failure to turn it off is not a problem.
+        // The switch expires automatically, so a failure to turn it off is not a problem.
         if self.settings.is_some() && !matches!(change, Change::Disable | Change::Remove) {
             self.health.kernel_error = result.clone().err();
         }
