@@ -50,6 +50,9 @@ enum Command {
     /// Stand in for the EC2 API, with faults that can be changed while it runs.
     SimulatedCloud(SimulatedCloudArgs),
     /// Run the daemon.
+    ///
+    /// Environment: `VIPWARD_REALTIME=off` disables real-time priority and memory locking. `VIPWARD_DRILL_SETTLES`
+    /// overrides `drills.settle_time` on this node.
     Run {
         /// The configuration file; the same on every node.
         #[arg(long, value_name = "FILE")]
@@ -57,11 +60,11 @@ enum Command {
         /// This node's name, instead of `node` of the file.
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
-        /// Listen here instead of on this node's links, behind a forwarder; one for each link.
-        #[arg(long, value_name = "ADDR", hide = true)]
+        /// Listen on this address instead of the node's link address, behind a port forwarder. Repeat for each link.
+        #[arg(long, value_name = "ADDR")]
         listen_link: Vec<SocketAddr>,
-        /// Speak to other nodes as this version, to rehearse an upgrade.
-        #[arg(long, value_name = "MAJOR.MINOR", hide = true, value_parser = protocol)]
+        /// Advertise this protocol version to the other nodes, to rehearse an upgrade on a test cluster.
+        #[arg(long, value_name = "MAJOR.MINOR", value_parser = protocol)]
         protocol: Option<ProtocolVersion>,
     },
     /// Validate a configuration file, and with `--cloud` everything that it needs.
@@ -149,10 +152,11 @@ enum Command {
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Make a fault on purpose, on this machine, and report what clients noticed.
+    /// Test failover: inject a fault on this node, measure the client outage, and save a report.
     ///
-    /// It is refused at the least doubt, all voters have to agree, and the kernel ends it whatever dies. `--dry-run`
-    /// says whether it would begin.
+    /// A drill starts only if all safety checks pass on all nodes; `--dry-run` runs only those checks. If the outage
+    /// exceeds `drills.abort_after`, the drill ends the fault and moves the VIPs back. Its firewall rules expire even if
+    /// the drill process crashes.
     Drill {
         #[command(subcommand)]
         what: drill::DrillCommand,
