@@ -34,6 +34,8 @@ use crate::Hash;
 const MAX_PID_FILE_SIZE: u64 = 64;
 /// The number of bytes read from a file in `/proc`.
 const MAX_PROC_FILE_SIZE: u64 = 1 << 20;
+/// A pid file that is named after one of these programs must name a process of a load balancer.
+const KNOWN_BALANCERS: [&str; 2] = ["nginx", "haproxy"];
 
 /// The state of the load balancer that a pid file names.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -87,6 +89,13 @@ pub(crate) fn running(pid_file: &Path) -> BalancerState {
     };
     let number = pid.as_raw_nonzero();
     match look(pid) {
+        ProcessLookup::Alive(process) if !process.fits(pid_file) => {
+            BalancerState::Nothing(format!(
+                "pid file {shown} names process {number} ({}), which is not the load balancer. The file is stale, or was \
+             written in a container: run the container in the host's PID namespace, or remove `applied`",
+                process.name.escape_debug()
+            ))
+        }
         ProcessLookup::Alive(process) => {
             let started = process.loaded().unwrap_or(process.started);
             BalancerState::Since(Load { balancer: pid, started })
@@ -168,6 +177,19 @@ impl Process {
         let parent = fields.next()?.parse().ok()?;
         let started = fields.nth(17)?.parse().ok()?;
         (!ended).then(|| Self { pid, parent, name: name.to_owned(), started })
+    }
+
+    /// Whether this process can be the load balancer that wrote `pid_file`. A stale file, or one from another PID
+    /// namespace, names an unrelated process.
+    fn fits(&self, pid_file: &Path) -> bool {
+        let file = pid_file.file_name().unwrap_or_default().to_string_lossy();
+        let title = about(self.pid, "cmdline").unwrap_or_default();
+        let is_known = |name: &str| KNOWN_BALANCERS.iter().any(|known| name.contains(known));
+        if is_known(&self.name) || title.contains(": master process") || file.contains(&self.name) {
+            return true;
+        }
+        // The low numbers that a container writes belong to init and to kernel threads, which have no command line.
+        !is_known(&file) && !self.pid.is_init() && !title.is_empty()
     }
 
     /// When a process began that has loaded the files for this one.

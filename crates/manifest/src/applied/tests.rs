@@ -80,6 +80,24 @@ fn pid_files_of_every_kind() {
 }
 
 #[test]
+fn a_pid_file_that_names_an_unrelated_process_is_not_trusted() {
+    let directory = tempfile::tempdir().unwrap();
+    let trusted = |file: &str, pid: u32| {
+        let path = directory.path().join(file);
+        fs::write(&path, format!("{pid}\n")).unwrap();
+        matches!(running(&path), BalancerState::Since(_))
+    };
+    assert!(!trusted("balancer.pid", 1), "written in a container");
+    for file in ["nginx.pid", "haproxy.pid"] {
+        assert!(!trusted(file, std::process::id()), "{file} is stale");
+    }
+    assert!(trusted("balancer.pid", std::process::id()), "any other program");
+    if about(Pid::from_raw(2).unwrap(), "comm").is_ok_and(|name| name == "kthreadd\n") {
+        assert!(!trusted("balancer.pid", 2), "a kernel thread");
+    }
+}
+
+#[test]
 fn a_load_is_over_just_after_its_process_started() {
     let before = clock_now();
     let mut child = Command::new("sleep").arg("60").spawn().unwrap();
