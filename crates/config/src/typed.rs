@@ -282,6 +282,9 @@ pub struct Check {
     pub rise: u32,
     /// The number of consecutive failures after which the check is unhealthy.
     pub fall: u32,
+    /// If set, exits are detected by events, and the check is unhealthy once its process or unit has been gone for
+    /// this long.
+    pub grace: Option<Duration>,
     /// The effect of the check being unhealthy.
     pub effect: CheckEffect,
     /// The groups that the check applies to; empty means all.

@@ -232,6 +232,10 @@ pub(super) struct RawCheck {
     /// Passes while this systemd unit is active, as `systemctl is-active` sees it.
     #[schemars(length(min = 1))]
     pub unit: Option<String>,
+    /// Enables immediate detection of the exit of `process` or `unit`: the check fails when it has been gone for this
+    /// long, regardless of `interval` and `fall`. A shorter restart causes no failover. Recommended: 500ms.
+    #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
+    pub grace: Option<HumanDuration>,
     /// Passes while this network interface is up and has a carrier.
     #[schemars(length(min = 1))]
     pub interface: Option<String>,
@@ -266,6 +270,7 @@ impl Default for RawCheck {
             command: None,
             process: None,
             unit: None,
+            grace: None,
             interface: None,
             interval: HumanDuration::from_secs(1),
             timeout: None,

@@ -137,6 +137,17 @@ fn a_node_can_be_chosen_over_the_file() {
 }
 
 #[test]
+fn only_process_and_unit_checks_have_a_grace_period() {
+    let http = "http = \"http://127.0.0.1:80/healthz\"\n";
+    let grace = |keys: &str| good(&config_with(http, keys)).checks[0].grace;
+    assert_eq!(grace("process = \"nginx\"\n"), None);
+    assert_eq!(grace("process = \"nginx\"\ngrace = \"0s\"\n"), Some(Duration::ZERO));
+    assert_eq!(grace("unit = \"nginx\"\ngrace = \"1s\"\n"), Some(Duration::from_secs(1)));
+    let errors = bad(&config_with(http, &format!("{http}grace = \"1s\"\n")));
+    assert!(matches!(&errors[..], [error] if error.contains("checks[0].grace")), "{errors:?}");
+}
+
+#[test]
 fn checks_of_every_kind() {
     let http = "http = \"http://127.0.0.1:80/healthz\"\n";
     let kind = |line: &str| good(&config_with(http, line)).checks[0].kind.clone();

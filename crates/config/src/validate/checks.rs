@@ -36,6 +36,13 @@ fn read(
     // All are tried before the first missing one ends the check, so that each is reported.
     let kind = kind(path, raw, diagnostics);
     let timeout = timeout(path, raw, diagnostics);
+    if raw.grace.is_some() && kind.is_some() && raw.process.is_none() && raw.unit.is_none() {
+        diagnostics.error(
+            &format!("{path}.grace"),
+            "applies only to `process` and `unit` checks; move it to a second check, such as \
+             process = \"nginx\"",
+        );
+    }
     let effect = effect(path, raw, diagnostics);
     let groups = groups(path, raw, config, diagnostics);
     if effect.is_some_and(|effect| matches!(effect, CheckEffect::Weight(_))) {
@@ -48,6 +55,7 @@ fn read(
         timeout: timeout.0,
         rise: raw.rise,
         fall: raw.fall,
+        grace: raw.grace.map(|grace| grace.0),
         effect: effect?,
         groups: groups?,
     })

@@ -3,6 +3,7 @@
 //! The core interprets the results (`rise`, `fall`, `weight`, `fatal`).
 
 mod command;
+mod exit;
 mod interface;
 mod process;
 mod reasons;
@@ -179,20 +180,28 @@ async fn repeat(
     let mut runner = Runner::new(check.kind);
     let mut last = None;
     let mut reported = None;
+    // Whether an exit has been reported, and the service has not been seen since.
+    let mut gone = false;
     let mut ticks =
         interval_at(Instant::now() + wait, check.interval.max(Duration::from_millis(1)));
     // A run that took long is not made up for.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        let grace = check.grace.filter(|_| !gone);
+        let mut scheduled = true;
         tokio::select! {
             _ = ticks.tick() => {}
             Ok(()) = run_now.changed() => ticks.reset(),
+            () = runner.exit_event(), if grace.is_some() => scheduled = false,
         }
-        let verdict = match timeout(check.timeout, runner.attempt()).await {
-            Ok(verdict) => verdict,
-            Err(_) => Err(CheckError::Timeout(check.timeout)),
-        };
+        let verdict = runner.attempt_with_grace(check.timeout, grace.unwrap_or_default()).await;
         let passed = verdict.is_ok();
+        let exited = grace.is_some() && exit::is_exit(&verdict);
+        gone = exited || gone && !passed;
+        // Other results of extra runs must not speed up `rise` or `fall`.
+        if !scheduled && !exited {
+            continue;
+        }
         reasons.set(id, verdict.as_ref().err());
         let reason = reasons.get(id);
         if reported != reason {
@@ -209,8 +218,11 @@ async fn repeat(
                 Err(error) => tracing::warn!(check = check.name, %error, "the check fails"),
             }
         }
-        if inputs.send(Input::CheckResult { check: id, passed }).await.is_err() {
-            return;
+        // An exit is conclusive, so it counts as `fall` failed runs.
+        for _ in 0..if exited { check.fall } else { 1 } {
+            if inputs.send(Input::CheckResult { check: id, passed }).await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -1,27 +1,39 @@
-//! The process check: searches `/proc` for a process by name.
+//! The process check: searches `/proc` for a process by name, and waits for its exit.
 
-use std::fs;
+use std::collections::BTreeSet;
+use std::future::pending;
 use std::path::Path;
+use std::{fs, io};
 
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
 use super::CheckError;
 
 /// The kernel truncates a process name to this length.
 const MAX_COMM_BYTES: usize = 15;
+/// How often a search lists `/proc` on a host that never stops creating processes.
+const MAX_LISTINGS: usize = 4;
 
-/// A search for one name, on a thread of its own: a sick process can hold up whoever reads its
-/// command line, and then no second thread is started.
+/// A search for one name. It runs on its own thread, because reading the command line of a hung process can block.
+/// No second thread is started meanwhile.
 pub(super) struct ProcessCheck {
     name: String,
-    searching: Option<oneshot::Receiver<bool>>,
+    searching: Option<oneshot::Receiver<io::Result<Option<Pid>>>>,
+    /// The process that the last successful search found.
+    found: Option<Pid>,
+    /// The last process that was waited for. Waiting for it again would end immediately.
+    awaited: Option<Pid>,
 }
 
 impl ProcessCheck {
     pub(super) fn new(name: String) -> Self {
-        Self { name, searching: None }
+        Self { name, searching: None, found: None, awaited: None }
     }
 
     pub(super) async fn run(&mut self) -> Result<(), CheckError> {
@@ -35,38 +47,88 @@ impl ProcessCheck {
         let (found, searching) = oneshot::channel();
         let name = self.name.clone();
         std::thread::Builder::new().name("process-check".to_owned()).spawn(move || {
-            let _ = found.send(runs(Path::new("/proc"), &name));
+            let _ = found.send(find(Path::new("/proc"), &name));
         })?;
         let answer = self.searching.insert(searching).await;
         self.searching = None;
-        match answer {
-            Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(CheckError::NoProcess),
+        self.found = answer.map_err(io::Error::other)??;
+        self.found.map(drop).ok_or(CheckError::NoProcess)
+    }
+
+    /// Completes when the process that the last run found has exited. Watching one process is enough: the check
+    /// passes for as long as it lives, and the next run finds another, if there is one. Cancel-safe.
+    pub(super) async fn exited(&mut self) {
+        let Some(pid) = self.found.filter(|pid| Some(*pid) != self.awaited) else {
+            return pending().await;
+        };
+        let result = wait_for_exit(pid).await;
+        self.awaited = Some(pid);
+        if let Err(error) = result {
+            tracing::warn!(
+                process = self.name,
+                %error,
+                "cannot watch the process (pidfd requires Linux 5.3); its exit is detected at the next interval"
+            );
         }
     }
 }
 
-/// Names are compared first, as reading them cannot hang; command lines only if none fits.
-fn runs(proc: &Path, name: &str) -> bool {
-    let Ok(entries) = fs::read_dir(proc) else { return false };
-    let alive: Vec<_> = entries
-        .flatten()
-        .filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit))
-        .filter_map(|entry| {
-            let Stat { comm, state, .. } = Stat::from_file(entry.path().join("stat")).ok()?;
-            // A zombie serves nobody.
-            (!matches!(state, 'Z' | 'X')).then(|| (entry.path(), comm))
-        })
-        .collect();
-    if name.len() <= MAX_COMM_BYTES && alive.iter().any(|(_, comm)| comm == name) {
-        return true;
+#[allow(deprecated, reason = "the replacement is unsafe; an `OwnedFd` meets its conditions")]
+async fn wait_for_exit(pid: Pid) -> io::Result<()> {
+    match pidfd_open(pid, PidfdFlags::empty()) {
+        Ok(pidfd) => AsyncFd::with_interest(pidfd, Interest::READABLE)?.readable().await.map(drop),
+        Err(Errno::SRCH) => Ok(()),
+        Err(error) => Err(error.into()),
     }
-    alive.iter().any(|(path, _)| argv0_is(path, name))
 }
 
-/// Whether the program's name as it was called is `name`, its folder aside.
-fn argv0_is(process: &Path, name: &str) -> bool {
-    let Ok(line) = fs::read(process.join("cmdline")) else { return false };
+/// Finds a live process called `name`. Names are compared before command lines, because reading them cannot block.
+///
+/// A daemon that forks and exits during the search is missing from the first listing, so `/proc` is listed again until
+/// it shows nothing new.
+fn find(proc: &Path, name: &str) -> io::Result<Option<Pid>> {
+    let mut seen = BTreeSet::new();
+    for _ in 0..MAX_LISTINGS {
+        let (known, mut others) = (seen.len(), Vec::new());
+        for entry in fs::read_dir(proc)? {
+            let entry = entry?;
+            let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
+            let Some(pid) = number.filter(|it| seen.insert(*it)).and_then(Pid::from_raw) else {
+                continue;
+            };
+            let stat = read(&entry.path().join("stat"))?;
+            // The name need not be UTF-8.
+            match Stat::from_read(String::from_utf8_lossy(&stat).as_bytes()) {
+                Ok(Stat { state: 'Z' | 'X', .. }) | Err(_) => {}
+                Ok(stat) if name.len() <= MAX_COMM_BYTES && stat.comm == name => {
+                    return Ok(Some(pid));
+                }
+                Ok(_) => others.push((pid, entry.path())),
+            }
+        }
+        for (pid, path) in others {
+            if argv0_is(&read(&path.join("cmdline"))?, name) {
+                return Ok(Some(pid));
+            }
+        }
+        if seen.len() == known {
+            break;
+        }
+    }
+    Ok(None)
+}
+
+/// Reads a file of a process; empty if the process is gone or hidden. A lack of resources is an error, so that it is
+/// not mistaken for an exit.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    fs::read(path).or_else(|error| match Errno::from_io_error(&error) {
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM) => Err(error),
+        _ => Ok(Vec::new()),
+    })
+}
+
+/// Whether the first word of a command line, without its directory, is `name`.
+fn argv0_is(line: &[u8], name: &str) -> bool {
     let argv0 = line.split(|byte| *byte == 0).next().unwrap_or_default();
     argv0.rsplit(|byte| *byte == b'/').next() == Some(name.as_bytes())
 }
@@ -97,13 +159,18 @@ mod tests {
             ("a-name-longer-than", false),
             ("odd) (x", true),
         ] {
-            assert_eq!(runs(proc.path(), name), expected, "{name}");
+            assert_eq!(find(proc.path(), name).unwrap().is_some(), expected, "{name}");
         }
     }
 
     #[test]
     fn this_process_runs() {
         let comm = fs::read_to_string("/proc/self/comm").unwrap();
-        assert!(runs(Path::new("/proc"), comm.trim_end()));
+        assert!(find(Path::new("/proc"), comm.trim_end()).unwrap().is_some());
+    }
+
+    #[test]
+    fn an_unreadable_process_list_is_not_an_exit() {
+        assert!(find(Path::new("/nonexistent"), "nginx").is_err());
     }
 }

@@ -14,6 +14,7 @@ fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
         timeout,
         rise: 1,
         fall: 1,
+        grace: None,
         effect,
         groups: Vec::new(),
     }

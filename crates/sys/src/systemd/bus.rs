@@ -1,15 +1,21 @@
-//! Reads systemd's string properties over the D-Bus system bus.
+//! Reads systemd's string properties, and receives notice of their changes, over the D-Bus system bus.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use tokio::net::UnixStream;
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
 use zbus::connection::Builder;
-use zbus::{Connection, DBusError as _, OwnedVariant};
+use zbus::{Connection, DBusError as _, MessageStream, OwnedVariant};
 
 /// The default socket of the system bus (D-Bus specification, "System message bus").
 const SYSTEM_BUS: &str = "/run/dbus/system_bus_socket";
 const SYSTEMD: &str = "org.freedesktop.systemd1";
+pub(super) const MANAGER_OBJECT: &str = "/org/freedesktop/systemd1";
+pub(super) const MANAGER_INTERFACE: &str = "org.freedesktop.systemd1.Manager";
 
 /// The socket of the system bus: the default, or the one in `DBUS_SYSTEM_BUS_ADDRESS`.
 #[must_use]
@@ -58,14 +64,47 @@ impl From<zbus::Error> for BusError {
 
 /// A connection to the system bus.
 #[derive(Debug)]
-pub(super) struct Bus(Connection);
+pub(super) struct Bus {
+    connection: Connection,
+    /// The task that receives signals, after [`Bus::subscribe`].
+    signals: Option<AbortOnDropHandle<()>>,
+}
 
 impl Bus {
     pub(super) async fn connect(path: &Path) -> Result<Self, BusError> {
         let stream = UnixStream::connect(path).await.and_then(UnixStream::into_std);
         let stream =
             stream.map_err(|source| BusError::Unreachable { path: path.to_owned(), source })?;
-        Ok(Self(Builder::unix_stream(stream).build().await?))
+        Ok(Self { connection: Builder::unix_stream(stream).build().await?, signals: None })
+    }
+
+    /// Notifies `changed` whenever a property of `object` changes, and when the connection ends. Does nothing if this
+    /// connection has subscribed before.
+    pub(super) async fn subscribe(
+        &mut self,
+        object: &str,
+        changed: &Arc<Notify>,
+    ) -> Result<(), BusError> {
+        if self.signals.is_some() {
+            return Ok(());
+        }
+        let rule = format!("type='signal',member='PropertiesChanged',path='{object}'");
+        let mut signals =
+            MessageStream::for_match_rule(rule.as_str(), &self.connection, None).await?;
+        let changed = Arc::clone(changed);
+        // Unread signals would block the replies behind them.
+        self.signals = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            while let Some(Ok(_)) = signals.next().await {
+                changed.notify_one();
+            }
+            changed.notify_one();
+        })));
+        // systemd sends signals only while a client has subscribed.
+        let manager = Some(MANAGER_INTERFACE);
+        self.connection
+            .call_method(Some(SYSTEMD), MANAGER_OBJECT, manager, "Subscribe", &())
+            .await?;
+        Ok(())
     }
 
     /// Reads a string property of one of systemd's objects.
@@ -76,8 +115,10 @@ impl Bus {
         name: &str,
     ) -> Result<String, BusError> {
         let (properties, arguments) = (Some("org.freedesktop.DBus.Properties"), (interface, name));
-        let reply =
-            self.0.call_method(Some(SYSTEMD), object, properties, "Get", &arguments).await?;
+        let reply = self
+            .connection
+            .call_method(Some(SYSTEMD), object, properties, "Get", &arguments)
+            .await?;
         Ok(String::try_from(reply.body().deserialize::<OwnedVariant>()?)?)
     }
 }

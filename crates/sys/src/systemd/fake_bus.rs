@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::broadcast;
 use tokio::task::{JoinHandle, JoinSet};
 use zbus::{Message, Variant};
 
@@ -24,18 +25,29 @@ pub(super) fn serve(
     path: &Path,
     systemd: impl Fn(&str, &str) -> Reply + Send + Sync + 'static,
 ) -> JoinHandle<()> {
+    serve_with_signals(path, broadcast::Sender::new(1), systemd)
+}
+
+/// Like [`serve`]. For each object path sent to `signals`, clients that have subscribed receive `PropertiesChanged`.
+pub(super) fn serve_with_signals(
+    path: &Path,
+    signals: broadcast::Sender<String>,
+    systemd: impl Fn(&str, &str) -> Reply + Send + Sync + 'static,
+) -> JoinHandle<()> {
     let (listener, systemd) = (UnixListener::bind(path).unwrap(), Arc::new(systemd));
     tokio::spawn(async move {
         let mut connections = JoinSet::new();
         while let Ok((stream, _)) = listener.accept().await {
-            let systemd = Arc::clone(&systemd);
-            connections.spawn(async move { answer(BufReader::new(stream), &*systemd).await });
+            let (systemd, signals) = (Arc::clone(&systemd), signals.subscribe());
+            connections
+                .spawn(async move { answer(BufReader::new(stream), signals, &*systemd).await });
         }
     })
 }
 
 async fn answer(
     mut stream: BufReader<UnixStream>,
+    mut signals: broadcast::Receiver<String>,
     systemd: &impl Fn(&str, &str) -> Reply,
 ) -> std::io::Result<()> {
     loop {
@@ -47,7 +59,17 @@ async fn answer(
             _ => break,
         }
     }
+    let mut subscribed = false;
     loop {
+        tokio::select! {
+            biased;
+            Ok(object) = signals.recv(), if subscribed => {
+                let signal = Message::signal(object, "org.freedesktop.DBus.Properties", "PropertiesChanged");
+                stream.write_all(signal.build(&()).unwrap().data()).await?;
+                continue;
+            }
+            ready = stream.fill_buf() => ready?,
+        };
         let mut bytes = vec![0; 16];
         stream.read_exact(&mut bytes).await?;
         let number = |at: usize| u32::from_ne_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
@@ -58,6 +80,9 @@ async fn answer(
         let header = call.header();
         let reply = if header.member().unwrap() == "Hello" {
             Message::method_return(&header).build(&":1.5")
+        } else if header.member().unwrap() != "Get" {
+            subscribed |= header.member().unwrap() == "Subscribe";
+            Message::method_return(&header).build(&())
         } else {
             let (_, property): (String, String) = call.body().deserialize().unwrap();
             match systemd(header.path().unwrap(), &property) {

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::bus::{Bus, BusError, system_bus};
+use super::bus::{Bus, BusError, MANAGER_INTERFACE, MANAGER_OBJECT, system_bus};
 
 /// The property behind `systemctl is-system-running`. It is "stopping" as soon as `shutdown.target` is queued.
 const STATE_PROPERTY: &str = "SystemState";
-const MANAGER_INTERFACE: &str = "org.freedesktop.systemd1.Manager";
 const STOPPING: &str = "stopping";
 /// This directory exists if and only if systemd is the init system (`sd_booted`(3)).
 const RUNTIME_DIRECTORY: &str = "/run/systemd/system";
@@ -33,10 +32,7 @@ async fn query_shutdown(bus: &Path, booted: bool) -> bool {
         return false;
     }
     let state = async {
-        Bus::connect(bus)
-            .await?
-            .property("/org/freedesktop/systemd1", MANAGER_INTERFACE, STATE_PROPERTY)
-            .await
+        Bus::connect(bus).await?.property(MANAGER_OBJECT, MANAGER_INTERFACE, STATE_PROPERTY).await
     };
     match timeout(QUERY_TIMEOUT, state).await {
         Ok(Ok(state)) => state == STOPPING,

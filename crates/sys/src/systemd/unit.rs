@@ -1,6 +1,9 @@
 //! Checks over D-Bus whether a systemd unit is active.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::sync::Notify;
 
 use super::bus::{Bus, BusError};
 
@@ -27,12 +30,23 @@ pub struct UnitCheck {
     system_bus: PathBuf,
     object: String,
     bus: Option<Bus>,
+    /// Set by the first call of [`UnitCheck::changed`]. From then on, every connection subscribes to signals.
+    changed: Option<Arc<Notify>>,
 }
 
 impl UnitCheck {
     /// A check of the unit `name`, such as `nginx.service`, over the bus whose socket is `system_bus`.
     pub fn new(system_bus: &Path, name: &str) -> Self {
-        Self { system_bus: system_bus.to_owned(), object: object(name), bus: None }
+        Self { system_bus: system_bus.to_owned(), object: object(name), bus: None, changed: None }
+    }
+
+    /// Completes when the unit may have changed since the last run. The first call completes immediately, and the run
+    /// after it subscribes to systemd's signals. Cancel-safe.
+    pub async fn changed(&mut self) {
+        match &self.changed {
+            Some(changed) => changed.notified().await,
+            None => self.changed = Some(Arc::default()),
+        }
     }
 
     /// Succeeds if `systemctl is-active` would.
@@ -51,10 +65,16 @@ impl UnitCheck {
     /// only after a reply, so a run that times out discards it.
     async fn property(&mut self, name: &str) -> Result<String, BusError> {
         loop {
-            let (bus, is_new) = match self.bus.take() {
+            let (mut bus, is_new) = match self.bus.take() {
                 Some(bus) => (bus, false),
                 None => (Bus::connect(&self.system_bus).await?, true),
             };
+            if let Some(changed) = &self.changed
+                && let Err(error @ BusError::Refused { .. }) =
+                    bus.subscribe(&self.object, changed).await
+            {
+                tracing::warn!(%error, "cannot subscribe to systemd's signals; the unit is only polled");
+            }
             let reply = bus.property(&self.object, UNIT, name).await;
             if matches!(reply, Ok(_) | Err(BusError::Refused { .. })) {
                 self.bus = Some(bus);
@@ -79,11 +99,12 @@ fn object(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Mutex;
     use std::time::Duration;
 
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::UnixListener;
+    use tokio::sync::broadcast;
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
 
@@ -108,29 +129,33 @@ mod tests {
         path: PathBuf,
         state: Arc<Mutex<Option<(&'static str, &'static str)>>>,
         serving: Option<JoinHandle<()>>,
+        signals: broadcast::Sender<String>,
     }
 
     impl Stand {
         fn new(directory: &Path) -> Self {
             let state = Arc::new(Mutex::new(Some(("active", "loaded"))));
-            let mut stand = Self { path: directory.join("bus"), state, serving: None };
+            let signals = broadcast::Sender::new(256);
+            let mut stand = Self { path: directory.join("bus"), state, serving: None, signals };
             stand.start();
             stand
         }
 
         fn start(&mut self) {
             let state = Arc::clone(&self.state);
-            self.serving = Some(fake_bus::serve(&self.path, move |object, property| {
-                assert!(object.ends_with("/unit/nginx_2eservice"), "{object}");
-                match *state.lock().unwrap() {
-                    None => Reply::Silence,
-                    Some(("refused", why)) => {
-                        Reply::Error("org.freedesktop.DBus.Error.Failed", why)
+            let signals = self.signals.clone();
+            self.serving =
+                Some(fake_bus::serve_with_signals(&self.path, signals, move |object, property| {
+                    assert!(object.ends_with("/unit/nginx_2eservice"), "{object}");
+                    match *state.lock().unwrap() {
+                        None => Reply::Silence,
+                        Some(("refused", why)) => {
+                            Reply::Error("org.freedesktop.DBus.Error.Failed", why)
+                        }
+                        Some((active, _)) if property == "ActiveState" => Reply::Text(active),
+                        Some((_, loaded)) => Reply::Text(loaded),
                     }
-                    Some((active, _)) if property == "ActiveState" => Reply::Text(active),
-                    Some((_, loaded)) => Reply::Text(loaded),
-                }
-            }));
+                }));
         }
 
         /// Ends it, and every connection.
@@ -187,6 +212,32 @@ mod tests {
         assert!(why.contains("cannot be reached") && why.contains("bus"), "{why}");
         stand.start();
         assert!(check.run().await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn signals_are_received_again_after_the_bus_restarts() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut stand = Stand::new(dir.path());
+        let mut check = UnitCheck::new(&stand.path, "nginx.service");
+        let changed = async |check: &mut UnitCheck, millis| {
+            timeout(Duration::from_millis(millis), check.changed()).await.is_ok()
+        };
+        for _ in 0..2 {
+            assert!(changed(&mut check, 30_000).await, "a new connection is required");
+            stand.is("active", "loaded");
+            check.run().await.unwrap();
+            assert!(!changed(&mut check, 100).await);
+            stand.is("failed", "loaded");
+            // More than the client queues.
+            for _ in 0..200 {
+                stand.signals.send(object("nginx.service")).unwrap();
+            }
+            assert!(changed(&mut check, 30_000).await);
+            assert!(matches!(check.run().await, Err(UnitError::Inactive { .. })));
+            while changed(&mut check, 300).await {}
+            stand.stop().await;
+            stand.start();
+        }
     }
 
     #[tokio::test]
