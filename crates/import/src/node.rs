@@ -32,8 +32,10 @@ pub(crate) struct Process {
     pub(crate) name: String,
     pub(crate) process: Vec<String>,
     pub(crate) quorum: u32,
-    /// `delay`, with its line.
-    pub(crate) delay: Option<Located<Duration>>,
+    /// How long the process must be gone before it counts as down: `terminate_delay` or `delay`.
+    pub(crate) terminate_delay: Option<Located<Duration>>,
+    /// How long it must be back before it counts as up: `fork_delay` or `delay`.
+    pub(crate) fork_delay: Option<Located<Duration>>,
     weight: i32,
     reverse: bool,
     pub(crate) at: ConfLocation,
@@ -303,7 +305,8 @@ impl Node {
             name,
             process: Vec::new(),
             quorum: 1,
-            delay: None,
+            terminate_delay: None,
+            fork_delay: None,
             weight: 0,
             reverse: false,
             at: entry.at.clone(),
@@ -321,9 +324,20 @@ impl Node {
                     let weight = if (-253..=253).contains(&weight) { weight } else { 0 };
                     (process.weight, process.reverse) = (weight, reverse);
                 }
-                "delay" => {
-                    let value = self.interval(entry)?;
-                    process.delay = Some(Located { value, at: Some(entry.at.clone()) });
+                keyword @ ("delay" | "terminate_delay" | "fork_delay") => {
+                    let seconds = entry.value()?.parse().ok();
+                    let Some(value) = seconds.and_then(|it| Duration::try_from_secs_f64(it).ok())
+                    else {
+                        self.drop(entry);
+                        continue;
+                    };
+                    let delay = Some(Located { value, at: Some(entry.at.clone()) });
+                    if keyword != "fork_delay" {
+                        process.terminate_delay.clone_from(&delay);
+                    }
+                    if keyword != "terminate_delay" {
+                        process.fork_delay = delay;
+                    }
                 }
                 _ => self.drop(entry),
             }

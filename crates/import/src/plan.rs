@@ -122,6 +122,7 @@ pub(crate) struct Check {
     pub(crate) kind: Annotated<CheckKind>,
     pub(crate) interval: Annotated<Duration>,
     pub(crate) timeout: Option<Annotated<Duration>>,
+    pub(crate) grace: Option<Annotated<Duration>>,
     pub(crate) rise: u32,
     pub(crate) fall: u32,
     pub(crate) effect: Annotated<Effect>,

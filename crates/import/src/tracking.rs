@@ -174,7 +174,17 @@ fn plain(
     interval: Annotated<Duration>,
 ) -> Check {
     let effect = Annotated::new(Effect::Fatal);
-    Check { name, kind, interval, timeout: None, rise: 1, fall: 1, effect, groups: Vec::new() }
+    Check {
+        name,
+        kind,
+        interval,
+        timeout: None,
+        grace: None,
+        rise: 1,
+        fall: 1,
+        effect,
+        groups: Vec::new(),
+    }
 }
 
 /// A process or interface that must not be there.
@@ -246,13 +256,21 @@ fn of_process(name: Annotated<String>, process: &Process, track: &Track, gaps: &
     if process.process.len() > 1 {
         kind = kind.note(Note::info(&process.at, "its arguments are not compared, only its name"));
     }
-    let interval = match &process.delay {
+    let second = Duration::from_secs(1);
+    let interval = match process.fork_delay.as_ref().filter(|delay| delay.value >= second) {
         Some(delay) => {
             Annotated::new(delay.value.min(MAX_INTERVAL)).at(delay.at.as_ref()).aside("delay")
         }
-        None => Annotated::new(Duration::from_secs(1)),
+        None => Annotated::new(second),
     };
-    plain(name, kind, interval)
+    let grace = match &process.terminate_delay {
+        Some(delay) => Annotated::new(delay.value.min(MAX_INTERVAL)).at(delay.at.as_ref()),
+        None => {
+            Annotated::new(Duration::ZERO).aside("as in keepalived, an exit counts immediately")
+        }
+    };
+    // A reversed check is a command, which can only be polled.
+    Check { grace: Some(grace).filter(|_| !track.reverse), ..plain(name, kind, interval) }
 }
 
 /// What a failure does, and whether it ever did.

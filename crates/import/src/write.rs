@@ -238,6 +238,9 @@ impl TomlWriter {
         let named = Annotated { from: Vec::new(), ..check.name.clone() };
         self.row(&key("name"), &quote(&named.value), &named);
         self.row(&key(name), &value, &check.kind);
+        if let Some(grace) = &check.grace {
+            self.row(&key("grace"), &quote(&span(grace.value)), grace);
+        }
         self.row(&key("interval"), &quote(&span(check.interval.value)), &check.interval);
         if let Some(timeout) = &check.timeout {
             self.row(&key("timeout"), &quote(&span(timeout.value)), timeout);

@@ -54,6 +54,25 @@ fn a_check_that_one_node_has_is_warned_of() {
 }
 
 #[test]
+fn a_tracked_process_keeps_its_terminate_delay_as_the_grace_period() {
+    for (keys, expected) in [
+        ("", Some("0s")),
+        ("delay 0", Some("0s")),
+        ("delay 2", Some("2s")),
+        ("fork_delay 2", Some("0s")),
+        ("terminate_delay 0.25", Some("250ms")),
+        ("delay 2\n weight 0 reverse", None),
+    ] {
+        let process = format!("vrrp_track_process lb {{\n process nginx\n {keys}\n}}\n");
+        let tracks = format!("{VIP} track_process {{\n  lb\n }}\n");
+        let file = |own, priority| process.clone() + &instance("VI", 5, own, priority, &tracks);
+        let toml = made(&file(10, 150), &file(11, 100)).toml;
+        let grace = toml.lines().find(|line| line.starts_with("grace "));
+        assert_eq!(grace.and_then(|line| line.split('"').nth(1)), expected, "{keys}");
+    }
+}
+
+#[test]
 fn instances_belong_together_by_their_number() {
     let vip = |host: u8| format!(" virtual_ipaddress {{\n  10.0.1.{host}\n }}\n");
     let a = instance("VI_1", 5, 10, 100, &vip(50)) + &instance("VI_2", 6, 10, 90, &vip(60));
