@@ -19,7 +19,7 @@ pub(super) const QUERY_CAPACITY: usize = 8;
 pub(super) struct DaemonDrainContext {
     pub(super) handler: Arc<AdminHandler>,
     pub(super) fetcher: Fetcher,
-    /// Notified when a role or an address's ownership changes.
+    /// Notified when a role, the master, a check or an address's ownership changes.
     pub(super) state_changed: Arc<Notify>,
 }
 
@@ -29,6 +29,7 @@ impl DrainContext for DaemonDrainContext {
         let group = status.groups.into_iter().find(|it| it.group == group)?;
         let owned = group.addresses.iter().all(|it| it.ownership == OwnershipName::Owned);
         Some(match (group.role == RoleName::Master, owned) {
+            (false, _) if group.bypassed => Role::Bypassed,
             (false, _) => Role::Standby,
             (true, false) => Role::Claiming,
             (true, true) => Role::Owner,

@@ -257,8 +257,14 @@ impl EventLoop {
                 }
             }
             Output::Event(event) => {
-                use EventKind::{OwnershipChanged, RoleChanged};
-                if matches!(event.kind, RoleChanged { .. } | OwnershipChanged { .. }) {
+                use EventKind::{CheckChanged, MasterElected, OwnershipChanged, RoleChanged};
+                if matches!(
+                    event.kind,
+                    RoleChanged { .. }
+                        | MasterElected { .. }
+                        | CheckChanged { .. }
+                        | OwnershipChanged { .. }
+                ) {
                     self.outputs.queues.state_changed.notify_one();
                 }
                 #[allow(clippy::disallowed_methods)] // Shown in the journal, never compared.

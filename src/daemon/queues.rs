@@ -25,7 +25,7 @@ pub(super) struct OutputSenders {
     pub(super) calls: mpsc::Sender<vipward_cloud::QueuedCall>,
     pub(super) arbiter: mpsc::Sender<ArbiterCall>,
     pub(super) seamless: mpsc::Sender<GroupId>,
-    /// Notified when a role or an address's ownership changes.
+    /// Notified when a role, the master, a check or an address's ownership changes.
     pub(super) state_changed: Arc<Notify>,
     pub(super) kernel: watch::Sender<kernel::DesiredAddresses>,
     pub(super) run_checks: watch::Sender<()>,

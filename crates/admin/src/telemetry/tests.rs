@@ -56,6 +56,7 @@ fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
+            bypassed: false,
             arbiter: None,
             addresses: vec![AddressStatus {
                 address: AddressId(0),

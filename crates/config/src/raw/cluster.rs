@@ -174,15 +174,15 @@ pub(crate) struct RawGroup {
     /// What a master without a majority does.
     #[schemars(extend("x-change" = "reload"))]
     pub on_isolation: RawOnIsolation,
-    /// Whether connections live on when the group moves as planned: the new master passes on to the old one what
-    /// is its. For one elastic IP and two balancers.
+    /// Keeps established connections alive during a planned move, and forwards new ones to the successor when the
+    /// master's load balancer fails. Requires one Elastic IP and two load balancers.
     #[schemars(extend("x-change" = "reload"))]
     pub seamless: bool,
-    /// How long connections of before a planned move may go on.
+    /// How long established connections are drained after a move with `seamless`.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub drain: HumanDuration,
-    /// The TCP ports of the service whose connections live on.
+    /// The TCP ports whose connections `seamless` forwards.
     #[schemars(length(min = 1, max = 16))]
     #[schemars(extend("x-change" = "reload"))]
     pub ports: Vec<u16>,

@@ -29,6 +29,8 @@ pub enum Role {
     /// This node is not master.
     #[default]
     Standby,
+    /// The peer has been elected master, and a fatal check fails on this node.
+    Bypassed,
     /// This node is master, and the cloud's API has not confirmed that it has the address.
     Claiming,
     /// This node is master, and the cloud's API reports the address here. Traffic may follow later.
@@ -46,6 +48,15 @@ pub enum ReplyPath {
     Both,
 }
 
+/// What the kernel does with a new connection that arrives directly from a client.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum NewConnections {
+    /// Delivers it to this node's load balancer.
+    Accept,
+    /// Sends it through the tunnel to the peer.
+    Forward,
+}
+
 /// A change to the kernel. Those that turn forwarding on do so for [`super::SWITCH_TIMEOUT`], and restore missing
 /// routes and rules.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -53,9 +64,11 @@ pub enum Change {
     /// Sets up or repairs the tunnel to the peer and the rules, without turning forwarding on or off.
     Install(Endpoint),
     /// Turns forwarding on with [`ReplyPath::Both`], and discards what is left of earlier connections to this node.
-    Expect(Endpoint),
+    Expect(Endpoint, NewConnections),
     /// Turns forwarding on, or renews it.
-    Enable(Endpoint, ReplyPath),
+    Enable(Endpoint, ReplyPath, NewConnections),
+    /// Makes the kernel accept new connections, without turning forwarding on or off.
+    EndBridge,
     /// Turns forwarding off.
     Disable,
     /// Removes the tunnel and the rules.
@@ -82,6 +95,8 @@ pub struct Response {
     pub tunnel_packets: u64,
     /// Whether the peer's daemon is stopping.
     pub stopping: bool,
+    /// Whether the peer forwards new connections to this node.
+    pub bridging: bool,
 }
 
 /// Why a request failed.
@@ -174,6 +189,8 @@ pub enum Output {
         id: u64,
         /// Whether this daemon is stopping.
         stopping: bool,
+        /// Whether this node forwards new connections to the peer.
+        bridging: bool,
         /// The reason, if the request is rejected.
         result: Result<(), String>,
     },
@@ -202,4 +219,6 @@ pub struct Status {
     pub alarm: Option<String>,
     /// On the master, during a drain: the connections that remain on the peer, and the time left for them.
     pub progress: Option<(u32, Duration)>,
+    /// Whether this node forwards new connections to the peer.
+    pub bridging: bool,
 }

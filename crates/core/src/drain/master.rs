@@ -11,10 +11,10 @@ use crate::protocol::types::Timestamp;
 /// How often forwarding is renewed on both nodes.
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the peer may take to prepare. A switchover waits for one second.
-const PREPARE_TIMEOUT: Duration = Duration::from_millis(900);
+pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_millis(900);
 /// If no client packet arrives for this long after the propagation delay, there is no traffic to wait for.
 const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(5);
-/// A drain ends if the cloud has not confirmed the move within this time.
+/// A drain ends if the cloud has not confirmed the move within this time, unless the peer is bridging.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The minimum length of a drain, because connections that are still being established are counted late.
 const MIN_DRAIN_TIME: Duration = Duration::from_secs(2);
@@ -50,6 +50,9 @@ impl Drainer {
             return;
         }
         match request {
+            DrainRequest::Prepare if self.bridge_request == Some(id) => {
+                self.on_bridge_response(result);
+            }
             DrainRequest::Prepare | DrainRequest::Leave => self.on_prepared(now, result),
             DrainRequest::Renew | DrainRequest::There => self.on_renewed(now, result),
             DrainRequest::Meet | DrainRequest::Off => {
@@ -121,6 +124,11 @@ impl Drainer {
                 (drain.renewed, drain.peer_suspect) = (now, false);
                 drain.peer_stopping = response.stopping;
                 drain.connections = Some(response.connections);
+                if let Phase::Moving { since, .. } = &mut drain.phase
+                    && response.bridging
+                {
+                    *since = now;
+                }
                 // After two moves in quick succession, traffic may still visit the peer.
                 let minimum = MIN_DRAIN_TIME.max(settings.propagation_delay);
                 finished |= response.connections == 0 && elapsed >= minimum;

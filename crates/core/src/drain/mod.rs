@@ -1,13 +1,15 @@
-//! Connection draining: a state machine that keeps established connections alive during a planned move.
+//! Connection draining: a state machine that keeps established connections alive during a planned move, and
+//! bridges the cloud's delay after a load balancer has failed.
 //!
 //! It runs beside [`crate::Node`] on both load balancers of a seamless group, and has the same contract: the caller
 //! passes the time and an [`Input`] to [`Drainer::step`], carries out the [`Output`]s, and calls again at
 //! [`Drainer::next_deadline`].
 //!
-//! While forwarding is on, a node's kernel accepts every new connection, and sends packets for which it has no socket
-//! to the peer. The state machine decides when forwarding is on, and which path replies take. The master drives a
+//! While forwarding is on, a node's kernel sends packets for which it has no socket to the peer. The state machine
+//! decides when forwarding is on, which node accepts new connections, and which path replies take. The master drives a
 //! drain and the standby follows its requests. `docs/protocol.md` describes the rules.
 
+mod bridge;
 mod health;
 mod io;
 mod master;
@@ -16,6 +18,7 @@ mod stop;
 
 use std::time::Duration;
 
+use bridge::Unbridged;
 use health::Health;
 pub use io::*;
 use stop::Stop;
@@ -77,6 +80,9 @@ pub struct Drainer {
     role: Role,
     peer: Option<Endpoint>,
     drain: Option<Drain>,
+    unbridged: Option<Unbridged>,
+    /// The ID of the last request that was sent to start a bridge.
+    bridge_request: Option<u64>,
     health: Health,
     stop: Stop,
     /// The request whose response is awaited, which has the ID `last_id`.
@@ -94,7 +100,11 @@ impl Drainer {
         match input {
             Input::Tick => {}
             Input::Configure(settings) => self.configure(settings),
-            Input::Resume if self.settings.is_some() => self.begin(now, now),
+            Input::Resume if self.settings.is_some() => {
+                self.begin(now, now);
+                // The load balancer may have recovered. Otherwise a renewal restores the bridge.
+                self.change(Change::EndBridge, None);
+            }
             Input::Resume => {}
             Input::Role(role) => self.on_role(now, role),
             Input::Prepare => self.prepare(now),
@@ -108,6 +118,9 @@ impl Drainer {
         }
         if self.expiry() <= now {
             self.disable();
+        }
+        if self.next_bridge_request() <= now {
+            self.request_bridge(now);
         }
         if self.next_request() <= now {
             match self.drain {
@@ -123,7 +136,8 @@ impl Drainer {
     /// When [`Input::Tick`] is due.
     #[must_use]
     pub fn next_deadline(&self) -> Timestamp {
-        self.expiry().min(self.next_request()).min(self.stop.deadline())
+        let request = self.next_request().min(self.next_bridge_request());
+        self.expiry().min(request).min(self.stop.deadline())
     }
 
     /// The current state, for operators.
@@ -134,11 +148,12 @@ impl Drainer {
             problem: self.health.problem(),
             alarm: self.health.alarm(now),
             progress: self.progress(now),
+            bridging: self.is_bridging(),
         }
     }
 
     fn is_master(&self) -> bool {
-        self.role != Role::Standby
+        matches!(self.role, Role::Claiming | Role::Owner)
     }
 
     /// When a standby's drain ends unless the master renews it.
@@ -185,9 +200,13 @@ impl Drainer {
     }
 
     fn on_role(&mut self, now: Timestamp, role: Role) {
-        let (before, was_master) = (self.role, self.is_master());
+        let (before, was_master, was_bridging) = (self.role, self.is_master(), self.is_bridging());
         self.role = role;
         let changed_sides = was_master != self.is_master();
+        if changed_sides {
+            self.unbridged = was_master.then(|| Unbridged::new(now));
+        }
+        let mut kernel_outdated = was_bridging != self.is_bridging();
         let Some(drain) = self.drain.as_mut().filter(|_| before != role) else { return };
         let owned_since = (role == Role::Owner).then_some(now);
         self.send_now = true;
@@ -197,15 +216,20 @@ impl Drainer {
                 drain.phase = Phase::Moving { since: now, owned_since };
                 // A move that was not prepared is most likely a failover.
                 (drain.peer_suspect, drain.connections) = (drain.protected_until <= now, None);
-                self.enable(None);
+                kernel_outdated = true;
             }
             Phase::Here { .. } | Phase::There => {}
+        }
+        if kernel_outdated {
+            self.enable(None);
         }
     }
 
     fn on_changed(&mut self, change: Change, waiter: Option<Waiter>, result: Result<(), String>) {
-        // The switch expires automatically, so a failure to turn it off is not a problem.
-        if self.settings.is_some() && !matches!(change, Change::Disable | Change::Remove) {
+        // The switch expires automatically, so a failure to turn something off is not a problem.
+        if self.settings.is_some()
+            && !matches!(change, Change::EndBridge | Change::Disable | Change::Remove)
+        {
             self.health.kernel_error = result.clone().err();
         }
         match waiter {
@@ -229,7 +253,8 @@ impl Drainer {
     /// Renews forwarding for the current phase. After a restart, that has to wait until the peer's address is known.
     fn enable(&mut self, waiter: Option<Waiter>) {
         if let Some((peer, drain)) = self.peer.zip(self.drain) {
-            self.change(Change::Enable(peer, drain.phase.reply_path()), waiter);
+            let change = Change::Enable(peer, drain.phase.reply_path(), self.new_connections());
+            self.change(change, waiter);
         }
     }
 

@@ -39,7 +39,7 @@ impl Drainer {
                 }
                 // The response to a renewal that crossed this request is out of date.
                 self.awaited.take_if(|it| matches!(it, DrainRequest::Renew | DrainRequest::There));
-                self.change(Change::Expect(from), waiter);
+                self.change(Change::Expect(from, self.new_connections()), waiter);
             }
             (DrainRequest::Renew | DrainRequest::There, None) => {
                 if self.drain.is_none() {
@@ -48,7 +48,7 @@ impl Drainer {
                 if let Some(drain) = self.drain.as_mut().filter(|_| !is_master) {
                     drain.renewed = now;
                     if request == DrainRequest::There {
-                        drain.phase = Phase::There;
+                        (drain.phase, self.unbridged) = (Phase::There, None);
                     }
                 }
                 self.enable(waiter);
@@ -62,7 +62,7 @@ impl Drainer {
     }
 
     pub(super) fn respond(&mut self, id: u64, result: Result<(), String>) {
-        let stopping = self.stop.is_requested();
-        self.outputs.push(Output::Respond { id, stopping, result });
+        let (stopping, bridging) = (self.stop.is_requested(), self.is_bridging());
+        self.outputs.push(Output::Respond { id, stopping, bridging, result });
     }
 }

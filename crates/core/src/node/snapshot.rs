@@ -102,6 +102,8 @@ fn group_status(group: &Group, s: &Shared, now: Timestamp) -> GroupStatus {
             false => Duration::ZERO,
         },
         seamless: config.is_some_and(|config| config.seamless),
+        bypassed: s.fatal_reasons(group.id).is_some()
+            && group.elected.is_some_and(|it| it.node != me && s.is_live(now, it.node)),
         addresses: addresses(group, s, now),
     }
 }

@@ -5,7 +5,7 @@
 pub enum DrainRequest {
     /// Asks for the receiver's addresses, in order to set up the tunnel.
     Meet,
-    /// The Elastic IP is about to move to the receiver.
+    /// The Elastic IP is about to move to the receiver, by a switchover or because the sender's load balancer has failed.
     Prepare,
     /// Like `Prepare`, but the sender's daemon is stopping. Its kernel keeps forwarding for a while. A standby that
     /// stops during a drain also sends this.

@@ -103,6 +103,8 @@ pub struct GroupStatus {
     pub propagation_delay: Duration,
     /// Whether established connections stay on the old master after a planned move.
     pub seamless: bool,
+    /// Whether a fatal check fails on this node, and a reachable peer has won the latest election.
+    pub bypassed: bool,
     /// The addresses.
     pub addresses: Vec<AddressStatus>,
 }

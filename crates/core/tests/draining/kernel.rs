@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vipward_core::Timestamp;
-use vipward_core::drain::{Change, ReplyPath, SWITCH_TIMEOUT};
+use vipward_core::drain::{Change, NewConnections, ReplyPath, SWITCH_TIMEOUT};
 
 /// How long the rules remember the path of a client packet.
 const MEMORY: Duration = Duration::from_secs(2);
@@ -12,9 +12,12 @@ const MEMORY: Duration = Duration::from_secs(2);
 pub(crate) struct Kernel {
     pub(crate) powered_off: bool,
     pub(crate) lacks_nft: bool,
+    /// The rules of the previous release do not reply through the tunnel because a packet came that way.
+    pub(crate) previous_release: bool,
     pub(crate) has_tunnel: bool,
     pub(crate) tunnel_packets: u64,
     switch: Option<(Timestamp, ReplyPath)>,
+    bridging: bool,
     direct_until: Timestamp,
     relayed_until: Timestamp,
 }
@@ -26,11 +29,16 @@ impl Kernel {
         }
         match change {
             Change::Install(_) => {}
-            Change::Expect(_) => {
+            Change::Expect(_, new) => {
+                self.bridging = new == NewConnections::Forward;
                 self.switch = Some((now + SWITCH_TIMEOUT, ReplyPath::Both));
                 self.direct_until = now;
             }
-            Change::Enable(_, path) => self.switch = Some((now + SWITCH_TIMEOUT, path)),
+            Change::Enable(_, path, new) => {
+                self.bridging = new == NewConnections::Forward;
+                self.switch = Some((now + SWITCH_TIMEOUT, path));
+            }
+            Change::EndBridge => self.bridging = false,
             Change::Disable => self.switch = None,
             Change::Remove => *self = Self::default(),
         }
@@ -62,6 +70,7 @@ pub(crate) struct Network {
     /// The node to which the cloud delivers client packets, and from which it accepts replies.
     pub(crate) traffic_at: usize,
     pub(crate) tunnel_blocked: bool,
+    pub(crate) load_balancer_down: [bool; 2],
 }
 
 impl Network {
@@ -70,6 +79,16 @@ impl Network {
         let arrives = !self.tunnel_blocked && self.kernels.iter().all(|it| it.has_tunnel);
         self.kernels[to].tunnel_packets += u64::from(arrives);
         arrives && self.kernels[to].path(now).is_some()
+    }
+
+    /// A new connection, and the node that it is delivered to.
+    pub(crate) fn connect(&mut self, now: Timestamp) -> (usize, Outcome) {
+        let entry = &self.kernels[self.traffic_at];
+        let bridged = entry.bridging && entry.path(now).is_some();
+        let home = if bridged { 1 - self.traffic_at } else { self.traffic_at };
+        let outcome = self.exchange(now, home);
+        let refused = outcome == Outcome::Served && self.load_balancer_down[home];
+        (home, if refused { Outcome::Reset } else { outcome })
     }
 
     /// A client's packet and the reply to it, for a connection whose socket is on `home`.
@@ -100,7 +119,9 @@ impl Network {
         let (direct, tunnel) = match kernel.path(now) {
             None => (true, false),
             Some(ReplyPath::Both) => (true, true),
-            Some(ReplyPath::Direct) => (true, now < kernel.relayed_until),
+            Some(ReplyPath::Direct) => {
+                (true, now < kernel.relayed_until && !kernel.previous_release)
+            }
             Some(ReplyPath::Tunnel) => (now < kernel.direct_until, true),
         };
         let relayed = tunnel && self.tunnel(now, 1 - home);

@@ -1,11 +1,13 @@
 //! A seeded simulation of connection draining: two state machines, unreliable messages, daemons that stop and crash,
-//! and a cloud whose traffic follows up to 3 s after its API has confirmed a move.
+//! load balancers that die, and a cloud whose traffic follows up to 3 s after its API has confirmed a move.
 //!
 //! `VIPWARD_SEED=7 cargo test --test draining random -- --nocapture` prints the trace of one seed, and
 //! `VIPWARD_SEEDS` sets the number of seeds.
 
+mod bridge;
 mod kernel;
 mod operations;
+mod previous;
 mod world;
 
 use std::sync::LazyLock;
@@ -28,8 +30,8 @@ fn chosen_seed() -> Option<u64> {
     *SEED
 }
 
-/// Runs one seed, and returns the number of packets that were served through the tunnel.
-fn simulate(seed: u64) -> u32 {
+/// Runs one seed, and returns its final state.
+fn simulate(seed: u64) -> World {
     let faults = match seed % 3 {
         0 => Faults::None,
         1 => Faults::Isolated,
@@ -41,13 +43,14 @@ fn simulate(seed: u64) -> u32 {
     world.run(seconds(3));
     for _ in 0..6 {
         let node = usize::from(world.chance(2));
-        match world.random.below(if faults == Faults::None { 8 } else { 11 }) {
+        match world.random.below(if faults == Faults::None { 11 } else { 14 }) {
             0..4 => world.switch_over(),
             4 => world.prepare(), // The master then keeps the group.
             5 => world.restart(node, Stop::Upgrade),
             6 => world.restart(node, Stop::Hold),
             7 => world.restart(node, Stop::SystemShutdown),
-            8 | 9 => world.crash(node, false),
+            8..11 => world.crash_load_balancer(),
+            11 | 12 => world.crash(node, false),
             _ => world.crash(node, true),
         }
         // With faults, the next operation may begin while traffic is still following the last move.
@@ -73,7 +76,7 @@ fn simulate(seed: u64) -> u32 {
             "the nodes keep exchanging requests",
         );
     }
-    world.forwarded
+    world
 }
 
 #[test]
@@ -83,7 +86,12 @@ fn random_operations_and_faults_keep_the_invariants() {
         return;
     }
     let seeds = variable("VIPWARD_SEEDS").unwrap_or(DEFAULT_SEEDS);
-    let forwarding: u64 = (0..seeds).map(|seed| u64::from(simulate(seed) > 0)).sum();
+    let (mut forwarding, mut bridging) = (0, 0);
+    for world in (0..seeds).map(simulate) {
+        forwarding += u64::from(world.forwarded > 0);
+        bridging += u64::from(world.bridged > 0);
+    }
+    assert!(bridging >= seeds / 4, "only {bridging} seeds used a bridge");
     assert!(forwarding >= seeds / 2, "only {forwarding} seeds used the tunnel");
 }
 

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use vipward_core::Timestamp;
 use vipward_core::drain::{Input, Role};
 
-use crate::world::{Faults, MAX_LAG, PROPAGATION_DELAY, World, seconds};
+use crate::world::{BRIDGE_START, Faults, MAX_LAG, PROPAGATION_DELAY, World, seconds};
 
 /// How a daemon is stopped.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -33,6 +34,44 @@ impl World {
 
     fn wait_for_claim(&mut self) {
         self.run_until(seconds(2), |it| it.daemons[it.master].role == Role::Owner);
+    }
+
+    /// The master's load balancer dies, and the other node is elected.
+    pub(crate) fn fail_over(&mut self) {
+        self.bridge_due = Timestamp::NEVER;
+        self.set_load_balancer(self.master, false);
+        self.change_master();
+        self.bridge_due = match self.faults {
+            Faults::None => self.now + BRIDGE_START,
+            Faults::Isolated => self.now + BRIDGE_START + seconds(1),
+            Faults::Any => Timestamp::NEVER,
+        };
+    }
+
+    /// Kills the master's load balancer and starts it again. Further events may follow during the bridge.
+    pub(crate) fn crash_load_balancer(&mut self) {
+        let failed = self.master;
+        self.fail_over();
+        let outage = self.random.up_to(seconds(5));
+        self.run(outage);
+        if self.now >= self.bridge_due || self.faults == Faults::Any {
+            match self.random.below(8) {
+                0 => self.restart(failed, Stop::Upgrade),
+                1 if self.faults != Faults::None => self.crash(failed, false),
+                _ => {}
+            }
+        }
+        self.set_load_balancer(failed, true);
+        if self.faults == Faults::None {
+            // Moves overlap only in runs with faults.
+            self.wait_for_claim();
+            self.run(MAX_LAG);
+        }
+        match self.random.below(4) {
+            0 => self.crash_load_balancer(),
+            1 => self.switch_over(),
+            _ => self.wait_for_claim(),
+        }
     }
 
     /// Stops a daemon, and starts it again.

@@ -10,10 +10,12 @@ use vipward_core::drain::{
 use vipward_core::{DrainRequest, Random, Timestamp};
 
 use crate::kernel::{Network, Outcome};
+use crate::previous::PreviousRelease;
 
 pub(crate) const PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(25);
-const CLAIM_TIME: Duration = Duration::from_millis(1_500);
+/// The time from an election to a working bridge, if no message is lost: one request.
+pub(crate) const BRIDGE_START: Duration = Duration::from_millis(75);
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(3);
 const MAX_MESSAGE_DELAY: Duration = Duration::from_millis(4_900);
 
@@ -26,7 +28,8 @@ pub(crate) fn seconds(count: u64) -> Duration {
 pub(crate) enum Faults {
     /// Every packet arrives, including those that a server sends on its own initiative.
     None,
-    /// Messages are lost, late and crossed, but not a preparation, and not two in a row. Old connections are served.
+    /// Messages are lost, late and crossed, but not the preparation of a switchover, and not two in a row. Old
+    /// connections are served.
     Isolated,
     /// Any message may be lost or late. New connections are served, and the nodes return to rest.
     Any,
@@ -42,6 +45,8 @@ enum Event {
 #[derive(Default)]
 pub(crate) struct Daemon {
     machine: Option<Drainer>,
+    /// Runs instead of `machine`.
+    previous: Option<PreviousRelease>,
     boot: u32,
     pub(crate) role: Role,
     pub(crate) links_closed: bool,
@@ -79,6 +84,11 @@ pub(crate) struct World {
     pub(crate) master: usize,
     /// A crashed master that may still receive traffic. Its new connections are not protected.
     pub(crate) failed_master: Option<usize>,
+    /// From this time on, new connections must be served although a load balancer is down.
+    pub(crate) bridge_due: Timestamp,
+    pub(crate) claim_time: Duration,
+    /// The number of new connections that were served through a bridge.
+    pub(crate) bridged: u32,
     /// A client acts in one of this many ticks.
     pub(crate) client_pace: u64,
     /// The number of client packets that were served through the tunnel.
@@ -113,6 +123,9 @@ impl World {
             connections: Vec::new(),
             master: 0,
             failed_master: None,
+            bridge_due: now,
+            claim_time: Duration::from_millis(1_500),
+            bridged: 0,
             client_pace: 4,
             forwarded: 0,
             drain_time,
@@ -161,8 +174,25 @@ impl World {
         self.input(node, Input::Configure(Some(settings)));
         if self.is_forwarding(node) {
             self.input(node, Input::Resume);
+            // A bridge pauses until the master's next renewal.
+            self.bridge_due = self.bridge_due.max(self.now + seconds(1) + BRIDGE_START);
         }
         self.input(node, Input::Role(role));
+    }
+
+    /// Replaces a daemon with one of the previous release.
+    pub(crate) fn downgrade(&mut self, node: usize) {
+        self.daemons[node].previous = Some(PreviousRelease::default());
+        self.network.kernels[node].previous_release = true;
+    }
+
+    /// Starts or kills a load balancer. Its fatal check follows immediately.
+    pub(crate) fn set_load_balancer(&mut self, node: usize, running: bool) {
+        self.network.load_balancer_down[node] = !running;
+        self.connections.retain(|it| running || it.home != node);
+        if node != self.master {
+            self.set_role(node, if running { Role::Standby } else { Role::Bypassed });
+        }
     }
 
     pub(crate) fn kill(&mut self, node: usize) {
@@ -181,8 +211,15 @@ impl World {
         self.set_role(self.master, Role::Standby);
         (self.master, self.term) = (1 - self.master, self.term + 1);
         self.run(Duration::from_millis(50));
-        self.set_role(self.master, Role::Claiming);
-        self.schedule(self.now + CLAIM_TIME, Event::Confirm { node: self.master, term: self.term });
+        let (new, old) = (self.master, 1 - self.master);
+        self.schedule(self.now + self.claim_time, Event::Confirm { node: new, term: self.term });
+        if self.network.load_balancer_down[old] {
+            self.set_role(old, Role::Bypassed);
+            // The request may overtake the successor's own notice of its election.
+            let delay = self.random.up_to(TICK * 2);
+            self.run(delay);
+        }
+        self.set_role(new, Role::Claiming);
     }
 
     fn set_role(&mut self, node: usize, role: Role) {
@@ -210,8 +247,10 @@ impl World {
             self.handle(event);
         }
         for node in 0..2 {
-            if self.daemons[node].machine.as_ref().is_some_and(|it| it.next_deadline() <= self.now)
-            {
+            let Daemon { machine, previous, .. } = &self.daemons[node];
+            let deadline = previous.as_ref().map(PreviousRelease::next_deadline);
+            let deadline = deadline.or(machine.as_ref().map(Drainer::next_deadline));
+            if deadline.is_some_and(|it| it <= self.now) {
                 self.input(node, Input::Tick);
             }
         }
@@ -252,10 +291,14 @@ impl World {
 
     pub(crate) fn input(&mut self, node: usize, input: Input) {
         let now = self.now;
-        let Some(machine) = &mut self.daemons[node].machine else { return };
+        let Daemon { machine: Some(machine), previous, .. } = &mut self.daemons[node] else {
+            return;
+        };
         let traced = crate::chosen_seed().map(|_| format!("{input:?}"));
-        let outputs = machine.step(now, input);
-        let deadline = machine.next_deadline();
+        let (outputs, deadline) = match previous {
+            Some(previous) => (previous.step(now, input), Timestamp::NEVER),
+            None => (machine.step(now, input), machine.next_deadline()),
+        };
         if let Some(input) = traced {
             println!(
                 "{now:?} node {node}, traffic at {}: {input} -> {outputs:?}",
@@ -285,9 +328,10 @@ impl World {
             }
             Output::CountConnections => return Some(Input::Connections(connections)),
             Output::Send { id, request, timeout } => self.send(node, id, request, timeout),
-            Output::Respond { id, stopping, result } => {
+            Output::Respond { id, stopping, bridging, result } => {
                 let (endpoint, tunnel_packets) = (endpoint(node), kernel.tunnel_packets);
-                let response = Response { endpoint, connections, tunnel_packets, stopping };
+                let response =
+                    Response { endpoint, connections, tunnel_packets, stopping, bridging };
                 self.respond(node, id, result.map(|()| response).map_err(Failure::Rejected));
             }
             Output::Prepared(_) => self.daemons[node].prepared = true,
@@ -303,7 +347,9 @@ impl World {
         let may_disturb = match self.faults {
             Faults::None => false,
             Faults::Isolated => {
-                !matches!(request, DrainRequest::Prepare | DrainRequest::Leave)
+                let starts_bridge =
+                    self.daemons[node].role == Role::Bypassed && request == DrainRequest::Prepare;
+                (starts_bridge || !matches!(request, DrainRequest::Prepare | DrainRequest::Leave))
                     && !self.daemons[node].last_request_disturbed
                     && self.now >= self.undisturbed_until
             }
@@ -348,20 +394,29 @@ impl World {
         }
     }
 
+    fn open_connection(&mut self) {
+        let (now, entry) = (self.now, self.network.traffic_at);
+        let (home, outcome) = self.network.connect(now);
+        if outcome != Outcome::Served {
+            let excused = self.network.load_balancer_down[entry] && now < self.bridge_due;
+            return self.check(excused, &format!("a new connection was {outcome:?}"));
+        }
+        self.bridged += u32::from(home != entry);
+        let (owner, since) = self.confirmed;
+        let protected_until = match owner == home || home != entry {
+            _ if self.failed_master == Some(home) => now,
+            true => Timestamp::NEVER,
+            false => since + self.drain_time,
+        };
+        let life = if self.chance(30) { seconds(60) } else { seconds(1) };
+        let closes = now + self.random.up_to(life);
+        self.connections.push(Connection { home, closes, protected_until });
+    }
+
     fn serve_clients(&mut self) {
         let (now, entry) = (self.now, self.network.traffic_at);
         if self.chance(self.client_pace) && !self.network.kernels[entry].powered_off {
-            let outcome = self.network.exchange(now, entry);
-            self.check(outcome == Outcome::Served, "a new connection got no reply");
-            let (owner, since) = self.confirmed;
-            let protected_until = match owner == entry {
-                _ if self.failed_master == Some(entry) => now,
-                true => Timestamp::NEVER,
-                false => since + self.drain_time,
-            };
-            let life = if self.chance(30) { seconds(60) } else { seconds(1) };
-            let closes = now + self.random.up_to(life);
-            self.connections.push(Connection { home: entry, closes, protected_until });
+            self.open_connection();
         }
         self.connections.retain(|it| now < it.closes);
         if self.connections.is_empty() || !self.chance(self.client_pace) {

@@ -155,13 +155,13 @@ impl<A: DrainContext> Adapter<A> {
                     }
                 });
             }
-            Output::Respond { id, stopping, result } => {
+            Output::Respond { id, stopping, bridging, result } => {
                 let response = async {
                     result?;
                     let (endpoint, connections) =
                         self.datapath.count_connections(&settings).await?;
                     let tunnel_packets = Datapath::received_packets().await;
-                    Ok(Response { endpoint, connections, tunnel_packets, stopping })
+                    Ok(Response { endpoint, connections, tunnel_packets, stopping, bridging })
                 };
                 let body = wire::encode(response.await);
                 let _ = self.replies.remove(&id)?.send(body); // The peer may have given up.
@@ -208,6 +208,11 @@ impl<A: DrainContext> Adapter<A> {
             tracing::warn!("{}", describe(problem));
         } else if status.ready && !before.ready {
             tracing::info!("connections live on when the group moves as planned");
+        }
+        match (before.bridging, status.bridging) {
+            (false, true) => tracing::info!("bridge started: new connections go to the new master"),
+            (true, false) => tracing::info!("bridge ended"),
+            (false, false) | (true, true) => {}
         }
         if status.alarm != before.alarm {
             let problems = status.alarm.iter().map(|it| describe(it).into()).collect();

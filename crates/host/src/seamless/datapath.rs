@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
-use vipward_core::drain::{Change, Endpoint, ReplyPath};
+use vipward_core::drain::{Change, Endpoint, NewConnections, ReplyPath};
 use vipward_sys::netlink::{GatewayRoute, MarkedTable, Netlink, TunnelEndpoints, TunnelOptions};
 use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
 
@@ -93,15 +93,15 @@ impl Datapath {
                 self.install(settings, peer, |_| String::new()).await?;
                 self.count_connections(settings).await.map(drop)
             }
-            Change::Expect(peer) => {
-                let enable = self.enable(ReplyPath::Both);
+            Change::Expect(peer, new) => {
+                let enable = self.enable(ReplyPath::Both, new);
                 self.install(settings, peer, |here| rules::forget_traffic() + &enable(here))
                     .await?;
                 self.forget_ended(&settings.section.ports).await;
                 Ok(())
             }
-            Change::Enable(peer, path) => {
-                let enable = self.enable(path);
+            Change::Enable(peer, path, new) => {
+                let enable = self.enable(path, new);
                 // Replacing the rules would reset their counters, so it is done only if something is missing.
                 if let Some((uplink, _)) = self.installed.as_ref().filter(|(_, to)| *to == peer)
                     && Self::ensure_routes(uplink, peer).await.is_ok_and(|link| link.is_some())
@@ -111,6 +111,7 @@ impl Datapath {
                 }
                 self.install(settings, peer, enable).await
             }
+            Change::EndBridge => self.run(&["nft", &rules::end_bridge()]).await.map(drop),
             Change::Disable => self.run(&["nft", &rules::disable()]).await.map(drop),
             Change::Remove => {
                 self.remove().await;
@@ -120,10 +121,14 @@ impl Datapath {
     }
 
     /// The commands that renew the next switch, as a function of this node's service address.
-    fn enable(&mut self, path: ReplyPath) -> impl Fn(Ipv4Addr) -> String + use<> {
+    fn enable(
+        &mut self,
+        path: ReplyPath,
+        new: NewConnections,
+    ) -> impl Fn(Ipv4Addr) -> String + use<> {
         self.turn = !self.turn;
         let turn = self.turn;
-        move |here| rules::enable(path, here, turn)
+        move |here| rules::enable(path, new, here, turn)
     }
 
     /// Sets up the tunnel, its routes and the rules, and runs `commands` in one transaction with the rules. The sets

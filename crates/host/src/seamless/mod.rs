@@ -1,4 +1,5 @@
-//! Connection draining: keeps established connections alive during a switchover of an Elastic IP.
+//! Connection draining: keeps established connections alive during a switchover of an Elastic IP. After a load
+//! balancer has failed, the same tunnel carries new connections to the successor until the cloud has moved the address.
 //!
 //! ```text
 //! client ──> Elastic IP ──> new master ── packets without a local socket ──┐
@@ -10,8 +11,8 @@
 //! rules are enabled by a switch: a set element that expires, so forwarding stops automatically if a daemon dies.
 //! The decisions are made by [`vipward_core::drain`], which `adapter.rs` runs.
 //!
-//! The nodes coordinate over the cluster links. Draining is not on the failover path, and delays a switchover by at
-//! most one second.
+//! The nodes coordinate over the cluster links. An election or a claim never waits for draining, and a switchover
+//! waits for at most one second.
 
 mod adapter;
 mod connections;
@@ -38,7 +39,7 @@ pub trait DrainContext: Send + Sync + 'static {
         request: DrainRequest,
         from: Endpoint,
     ) -> impl Future<Output = Result<Vec<u8>, Failure>> + Send;
-    /// Completes when a role or the known state of an address has changed since it last completed.
+    /// Completes when the result of [`Self::role`] may have changed since it last completed.
     fn changed(&self) -> impl Future<Output = ()> + Send;
 }
 

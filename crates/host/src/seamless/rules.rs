@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use vipward_core::drain::{Endpoint, ReplyPath, SWITCH_TIMEOUT};
+use vipward_core::drain::{Endpoint, NewConnections, ReplyPath, SWITCH_TIMEOUT};
 
 use super::datapath::Uplink;
 
@@ -50,6 +50,8 @@ pub(super) fn all(uplink: &Uplink, peer: Endpoint, ports: &[u16]) -> String {
 pub(super) const SWITCHES: [&str; 2] = ["live", "alive"];
 /// The set that has an element while client packets arrive directly.
 pub(super) const DIRECT_TRAFFIC: &str = "direct";
+/// The set that has an element while new connections go to the peer.
+const BRIDGING: &str = "bridging";
 
 fn flush(set: &str) -> String {
     format!("flush set {TABLE} {set}\n")
@@ -57,7 +59,7 @@ fn flush(set: &str) -> String {
 
 /// Turns the rules on, or renews them. Kernels before 6.17 may briefly miss an element that is being replaced, which
 /// would break connections, so each call renews only the switch whose `turn` it is.
-pub(super) fn enable(path: ReplyPath, here: Ipv4Addr, turn: bool) -> String {
+pub(super) fn enable(path: ReplyPath, new: NewConnections, here: Ipv4Addr, turn: bool) -> String {
     let add = |set: &str| format!("add element {TABLE} {set} {{ {here} }}\n");
     let sets = match path {
         ReplyPath::Direct => flush("gone") + &flush("moving"),
@@ -65,9 +67,19 @@ pub(super) fn enable(path: ReplyPath, here: Ipv4Addr, turn: bool) -> String {
         // The rules of the previous release also need `gone` for this, after a downgrade.
         ReplyPath::Both => add("gone") + &add("moving"),
     };
+    let bridge = match new {
+        NewConnections::Accept => end_bridge(),
+        NewConnections::Forward => add(BRIDGING),
+    };
     let [first, second] = SWITCHES;
     let (switch, seconds) = (if turn { first } else { second }, SWITCH_TIMEOUT.as_secs());
-    sets + &flush(switch) + &format!("add element {TABLE} {switch} {{ tcp timeout {seconds}s }}\n")
+    let renew = format!("add element {TABLE} {switch} {{ tcp timeout {seconds}s }}\n");
+    sets + &bridge + &flush(switch) + &renew
+}
+
+/// Makes this node accept new connections.
+pub(super) fn end_bridge() -> String {
+    flush(BRIDGING)
 }
 
 /// Turns the rules off.
@@ -102,7 +114,8 @@ mod tests {
     fn one_switch_stays_on_while_the_other_is_renewed() {
         let flushed = |text: String| SWITCHES.map(|switch| text.contains(&flush(switch)));
         for path in [ReplyPath::Direct, ReplyPath::Tunnel, ReplyPath::Both] {
-            let turns = [true, false].map(|turn| enable(path, Ipv4Addr::new(10, 0, 1, 10), turn));
+            let here = Ipv4Addr::new(10, 0, 1, 10);
+            let turns = [true, false].map(|turn| enable(path, NewConnections::Accept, here, turn));
             assert_eq!(turns.map(flushed), [[true, false], [false, true]]);
         }
         assert_eq!(flushed(disable()), [true, true]);

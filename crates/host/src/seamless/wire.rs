@@ -17,19 +17,23 @@ struct Body {
     connections: u32,
     heard: u64,
     stops: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    bridging: bool,
     /// If this is set, the other fields have no meaning.
     problem: Option<String>,
 }
 
 pub(super) fn encode(result: Result<Response, String>) -> Vec<u8> {
     let endpoint = Endpoint { tunnel: Ipv4Addr::UNSPECIFIED, service: Ipv4Addr::UNSPECIFIED };
-    let empty = Response { endpoint, connections: 0, tunnel_packets: 0, stopping: false };
+    let empty =
+        Response { endpoint, connections: 0, tunnel_packets: 0, stopping: false, bridging: false };
     let response = *result.as_ref().unwrap_or(&empty);
     let body = Body {
         at: Addresses { tunnel: response.endpoint.tunnel, service: response.endpoint.service },
         connections: response.connections,
         heard: response.tunnel_packets,
         stops: response.stopping,
+        bridging: response.bridging,
         problem: result.err(),
     };
     serde_json::to_vec(&body).unwrap_or_default()
@@ -45,6 +49,7 @@ pub(super) fn decode(bytes: &[u8], peer: &str) -> Result<Response, Failure> {
             connections: body.connections,
             tunnel_packets: body.heard,
             stopping: body.stops,
+            bridging: body.bridging,
         }),
     }
 }
@@ -62,6 +67,8 @@ mod tests {
             (3, 7, true)
         );
         assert_eq!(encode(Ok(response)), old);
+        let bridging = Response { bridging: true, ..response };
+        assert_eq!(decode(&encode(Ok(bridging)), "lb-a"), Ok(bridging));
         let rejected = decode(&encode(Err("no nft".into())), "lb-a");
         assert_eq!(rejected, Err(Failure::Rejected("on lb-a: no nft".into())));
     }

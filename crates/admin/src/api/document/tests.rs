@@ -46,6 +46,7 @@ pub(in crate::api) fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
+            bypassed: false,
             arbiter: Some(ArbiterStatus {
                 vote: Some(ArbiterVote::Held { node: "lb-b".into(), boot: BootId(9) }),
                 counts: Duration::from_millis(3_200),
