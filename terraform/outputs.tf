@@ -1,10 +1,10 @@
 output "elastic_ips" {
-  description = "The elastic IPs that move, by \"GROUP/ADDRESS\": `ip` and `allocation_id`."
+  description = "The `ip` and `allocation_id` of each Elastic IP that fails over, by \"GROUP/ADDRESS\"."
   value       = { for key, allocation in local.allocations : key => { ip = allocation.ip, allocation_id = allocation.id } }
 }
 
 output "nodes" {
-  description = "Of each node: `private_ip`, `interface_id`, `instance_id` (null of one that heals itself), `zone`, `role_name`, and `public_ip`: the one of its own, by which it reaches the API, or null."
+  description = "For each node: `private_ip`, `interface_id`, `instance_id` (null with self-healing), `zone`, `role_name` and `public_ip` (the node's own Elastic IP, or null)."
   value = {
     for name, node in local.nodes : name => {
       private_ip   = node.private_ip
@@ -18,7 +18,7 @@ output "nodes" {
 }
 
 output "next_steps" {
-  description = "How to log in, look, move the addresses and roll a change out, with the commands of this cluster: `terraform output -raw next_steps`, where your configuration has it as an output."
+  description = "Commands to log in, show the status, switch over and roll out a change. Re-export it from your root module, and run `terraform output -raw next_steps`."
   value = templatefile("${path.module}/templates/next-steps.tftpl", {
     region          = local.region
     groups          = keys(local.groups)
@@ -34,7 +34,7 @@ output "next_steps" {
 }
 
 output "security_group_id" {
-  description = "The security group in which the nodes hear each other. Attach it to existing nodes."
+  description = "The security group for traffic between nodes. Attach it to existing nodes."
   value       = aws_security_group.nodes.id
 }
 
@@ -44,16 +44,16 @@ output "configuration" {
 }
 
 output "alarm_topic_arn" {
-  description = "The topic that tells of alarms, where `alarms` is set."
+  description = "ARN of the SNS topic for alarms, if `alarms` is set."
   value       = local.alarm_topic
 }
 
 output "bootstrap" {
-  description = "The script that makes an existing instance a node. It has no secret."
+  description = "Script that configures an existing instance as a node. It contains no secrets."
   value       = local.bare_user_data
 }
 
 output "key_parameter" {
-  description = "The parameter that has the cluster's key."
+  description = "Name of the parameter that contains the cluster key."
   value       = local.key_parameter
 }

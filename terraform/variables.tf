@@ -1,5 +1,5 @@
 variable "name" {
-  description = "Name of the cluster. A later change renames what people read, as tags: the nodes keep the first one, under which they know each other."
+  description = "Cluster name. Changing it later updates only tags and descriptions; the nodes keep the original name."
   type        = string
 
   validation {
@@ -9,7 +9,7 @@ variable "name" {
 }
 
 variable "nodes" {
-  description = "Nodes to create, by name. A `balancer` may hold addresses, a `witness` only votes. Put them into different availability zones. A later change of `subnet_id` moves nobody by itself; `instance_type` replaces `var.instance_type` for one node, and `setup` is run after `var.setup`."
+  description = "Nodes to create, by name, preferably in different availability zones. `role` is `balancer` (can own VIPs) or `witness` (only votes). `instance_type` overrides `var.instance_type`, and `setup` runs after `var.setup`. Changing `subnet_id` later does not move the node."
   type = map(object({
     subnet_id     = string
     role          = optional(string, "balancer")
@@ -46,7 +46,7 @@ variable "nodes" {
 }
 
 variable "existing_nodes" {
-  description = "Instances that exist, by the name of the node that they become. Run the output `bootstrap` on each of them as root, and attach `security_group_id` to them. The permissions are added to the role of their instance profile. Where a balancer can come to hold several elastic IPs they are bound to its secondary private addresses: let nothing else use those."
+  description = "Existing instances to use as nodes, by node name. Attach `security_group_id` to each, and run the `bootstrap` output on it as root. Permissions are added to the role of its instance profile. If a load balancer can own several Elastic IPs, they are bound to its secondary private addresses, which nothing else may use."
   type = map(object({
     instance_id = string
     role        = optional(string, "balancer")
@@ -64,7 +64,7 @@ variable "existing_nodes" {
 }
 
 variable "groups" {
-  description = "What moves together, by name, and who may hold it. `priority` is 1 (least) to 254 (most) for each balancer, as in VRRP; with `preempt = true` a better one takes the group back when it has been well for `preempt_delay`, like \"5m\". With `seamless = true` a planned move breaks no connection to its `ports` ([80, 443]) that ends within `drain` (\"5m\"): for one elastic IP and two balancers. `addresses` are by name, too: each is an `elastic-ip` by its `kind`, which the module allocates unless `allocation_ids` names it; a `secondary-ip` with its `ip`, of the subnet that the balancers share; or a `route` with its `destination` (a prefix outside of the VPC, or a managed prefix list) in `route_tables`, which have names of your choice. A group without addresses still elects a master."
+  description = "Groups of VIPs that fail over together, by name. `priority` maps each load balancer to 1 (lowest) to 254 (highest), as in VRRP. With `preempt = true`, a higher-priority node takes the group back after being healthy for `preempt_delay`, such as \"5m\". `seamless = true` drains connections to `ports` (default [80, 443]) for up to `drain` (default \"5m\") after a planned move; it requires one Elastic IP and two load balancers. `addresses` maps names to VIPs of these kinds: `elastic-ip`, allocated by the module unless it is in `allocation_ids`; `secondary-ip`, with an `ip` in the load balancers' shared subnet; or `route`, with a `destination` (a prefix outside the VPC, or a managed prefix list) and `route_tables` (a map with names of your choice). A group without addresses still elects a master."
   # An object type would drop a misspelt key without a word. main.tf puts in what is left out.
   type = any
 
@@ -143,7 +143,7 @@ variable "groups" {
 }
 
 variable "allocation_ids" {
-  description = "Elastic IPs that exist, by \"GROUP/ADDRESS\": { \"web/public\" = aws_eip.web.allocation_id }. They outlive the module. Let no `aws_eip_association` and no argument of `aws_eip` say where they are: vipward does."
+  description = "Existing Elastic IPs, by \"GROUP/ADDRESS\": { \"web/public\" = aws_eip.web.allocation_id }. Destroying the module does not release them. Do not associate them with `aws_eip_association` or with arguments of `aws_eip`, because vipward manages the association."
   type        = map(string)
   default     = {}
 
@@ -154,7 +154,7 @@ variable "allocation_ids" {
 }
 
 variable "arbiter" {
-  description = "The third vote where there are two balancers and no third machine: `kind` is `s3` or `dynamodb`. The module makes the bucket or the table, unless `bucket` or `table` names one that exists (known while planning: `aws_s3_bucket.x.bucket`, not `.id`). `kms_key_arn` is the key of yours that encrypts that bucket, if one does. `lease` is how long its vote lasts."
+  description = "Storage tiebreaker for a two-node cluster. `kind` is `s3` or `dynamodb`. The module creates the bucket or table, unless `bucket` or `table` names an existing one. That name must be known at plan time: use `aws_s3_bucket.x.bucket`, not `.id`. `kms_key_arn` is the customer-managed key that encrypts the bucket, if any. `lease` is the duration of the arbiter's vote."
   type = object({
     kind        = string
     bucket      = optional(string)
@@ -171,7 +171,7 @@ variable "arbiter" {
 }
 
 variable "api_access" {
-  description = "How a balancer reaches the EC2 API while it does not hold the elastic IP. `own-address`: each new node gets an elastic IP of its own, and those that move are bound to secondary private addresses. `endpoint`: interface endpoints for EC2 and SSM in the nodes' subnets. `network`: you have seen to it, by NAT or endpoints that exist. Choose at the first apply: a later change to `own-address` interrupts the service."
+  description = "How a load balancer reaches the EC2 API while it does not own the VIP. `own-address`: each new node gets its own Elastic IP, and VIPs are bound to secondary private addresses. `endpoint`: the module creates interface endpoints for EC2 and SSM in the nodes' subnets. `network`: you provide a NAT gateway or endpoints. Changing to `own-address` after the first apply interrupts service."
   type        = string
   default     = "own-address"
 
@@ -186,7 +186,7 @@ variable "api_access" {
 }
 
 variable "package" {
-  description = "vipward's Debian package, for the processor of the nodes: an `https://` URL, or `s3://BUCKET/KEY` in this region, and its SHA-256; `kms_key_arn` is the key of yours that encrypts that bucket, if one does. Leave it out where the image has vipward already, and with the module of a release, which brings its own."
+  description = "vipward's Debian package for the nodes' architecture. `url` is an `https://` URL, or `s3://BUCKET/KEY` in this region, and `sha256` is its checksum. `kms_key_arn` is the customer-managed key that encrypts the bucket, if any. Omit the package if the image includes vipward or you use a released module."
   type = object({
     url         = string
     sha256      = string
@@ -209,7 +209,7 @@ variable "package" {
 }
 
 variable "configuration" {
-  description = "The rest of vipward.toml, as text: `[timing]`, `[[checks]]`, `[consistency]`, `[hooks]`, ... A misspelt key is refused while planning; `vipward check` sees the rest before a node takes it."
+  description = "Additional vipward.toml text, such as `[timing]`, `[[checks]]`, `[consistency]` and `[hooks]`. Unknown keys fail the plan; `vipward check` validates the rest before a node loads it."
   type        = string
   default     = ""
 
@@ -224,73 +224,73 @@ variable "configuration" {
 }
 
 variable "setup" {
-  description = "Shell script that each new balancer runs as root at its first boot, before vipward starts: it installs your load balancer. Empty where the image has it."
+  description = "Shell script that installs your load balancer. Each new load balancer runs it as root at first boot, before vipward starts. Leave it empty if the image includes the load balancer."
   type        = string
   default     = ""
 }
 
 variable "ami_id" {
-  description = "Image of the new nodes: Debian 12, Ubuntu 22.04 or later, for the processor of their types. The newest Debian 12 for it when absent: pin it in production. A later change replaces no node. Its id must be known while planning, so make the image in an apply before this one."
+  description = "AMI for new nodes: Debian 12, or Ubuntu 22.04 or later, matching their architecture. Defaults to the latest Debian 12; pin it in production. Changing it replaces no node. The ID must be known at plan time, so build the image in an earlier apply."
   type        = string
   default     = null
 }
 
 variable "instance_type" {
-  description = "Type of the new balancers, x86 or ARM. The witness is a `t3.nano`, or beside ARM a `t4g.nano`, unless its node says otherwise. A later change replaces no node."
+  description = "Instance type of new load balancers, x86 or ARM. A witness defaults to `t3.nano`, or `t4g.nano` on ARM. Changing it replaces no node."
   type        = string
   default     = "t3.small"
 }
 
 variable "volume_size" {
-  description = "Size of the new nodes' disk, in GiB; that of the image when absent. It is encrypted."
+  description = "Size of each new node's encrypted root volume, in GiB. Defaults to the image's size."
   type        = number
   default     = null
 }
 
 variable "security_group_ids" {
-  description = "Further security groups of the new balancers: those that let your clients in."
+  description = "Additional security groups for new load balancers, to allow client traffic."
   type        = list(string)
   default     = []
 }
 
 variable "admin_security_group_ids" {
-  description = "Further security groups of all new nodes, the witness too: those that let you in, by SSH."
+  description = "Additional security groups for all new nodes, including the witness, to allow SSH."
   type        = list(string)
   default     = []
 }
 
 variable "session_manager" {
-  description = "Lets you log in to the new nodes by AWS's Session Manager, without SSH and without an open port: whoever in the account may call `ssm:StartSession` on them is root there. Debian's image gets the agent at the first boot. With `api_access = \"endpoint\"` it takes one more endpoint, and the image must have the agent."
+  description = "Enables login to new nodes through AWS Session Manager, without SSH or an open port. Anyone allowed to call `ssm:StartSession` on a node has root access. Debian nodes install the agent at first boot. With `api_access = \"endpoint\"`, this adds an endpoint, and the image must include the agent."
   type        = bool
   default     = true
 }
 
 variable "key_name" {
-  description = "EC2 key pair by which you log in to the new nodes. A later change replaces no node."
+  description = "EC2 key pair for SSH access to new nodes. Changing it replaces no node."
   type        = string
   default     = null
 }
 
 variable "port" {
-  description = "TCP port on which the nodes hear each other. Only they can reach it. It stays as it was at the first apply."
+  description = "TCP port for heartbeats and elections, open only between the nodes. It cannot be changed after the first apply."
   type        = number
   default     = 7400
 }
 
 variable "lvs_sync" {
-  description = "Opens UDP port 4789 between the nodes, by which two LVS directors tell each other of their connections: for `sync = true` in `[lvs]` of `configuration`."
+  description = "Opens UDP port 4789 between the nodes for LVS connection synchronization. Required if `configuration` sets `sync = true` in `[lvs]`."
   type        = bool
   default     = false
 }
 
 variable "key_parameter" {
-  description = "Name of a SecureString in Parameter Store that has the cluster's key (`vipward keygen`), known while planning: `aws_ssm_parameter.x.name`, not `.id`. When absent the module makes a key, which is neither in the state nor in a plan."
+  description = "Name of a Parameter Store SecureString that contains the cluster key (`vipward keygen`). It must be known at plan time: use `aws_ssm_parameter.x.name`, not `.id`. By default the module generates a key, which appears in neither the state nor the plan."
   type        = string
   default     = null
 }
 
 variable "kms_key_arn" {
-  description = "ARN of the KMS key that encrypts the cluster's key in Parameter Store. With AWS's own, the default, whoever in the account may call `ssm:GetParameters` on it reads it: instances with the policy AmazonSSMManagedInstanceCore may. Set it at the first apply, or where `key_parameter` is encrypted by one of yours."
+  description = "ARN of the KMS key that encrypts the cluster key in Parameter Store. With the default AWS-managed key, anyone allowed to call `ssm:GetParameters` can read the cluster key, including instances with the AmazonSSMManagedInstanceCore policy. Set it at the first apply, or if a customer-managed key encrypts `key_parameter`."
   type        = string
   default     = null
 
@@ -301,13 +301,13 @@ variable "kms_key_arn" {
 }
 
 variable "accept_loss_of_zone" {
-  description = "Allows a zone to have so many votes that the balancer in another zone cannot take over when it fails: where a region gives you two zones only."
+  description = "Allows a layout in which losing one availability zone loses the quorum, for example in a region with only two zones."
   type        = bool
   default     = false
 }
 
 variable "self_healing" {
-  description = "Names of new nodes that EC2 replaces by itself when their machine fails: each becomes an autoscaling group of one. Turn it on for one node an apply, since that replaces its machine."
+  description = "Names of new nodes that EC2 replaces automatically when their instance fails. Each gets its own Auto Scaling group. Enabling it replaces the instance, so add one node per apply."
   type        = set(string)
   default     = []
 
@@ -318,7 +318,7 @@ variable "self_healing" {
 }
 
 variable "alarms" {
-  description = "Tells you of trouble by an SNS topic: of vipward's own alarms (not of those that are mere notes), by a hook on each node, and of the status checks that EC2 makes of new nodes. `emails` are asked to confirm; `topic_arn` names a topic of yours, in this region, else the module makes one. Where `configuration` has an `on_alarm`, that is the only hook. `{}` makes a topic without a reader."
+  description = "Publishes vipward's alarms (except severity `note`) and the EC2 status check failures of new nodes to SNS. `emails` lists subscribers, who must confirm. `topic_arn` selects an existing topic in this region; by default the module creates one. An `on_alarm` hook in `configuration` replaces the module's hook. `{}` creates a topic without subscribers."
   type = object({
     topic_arn = optional(string)
     emails    = optional(list(string), [])
@@ -333,7 +333,7 @@ variable "permissions_boundary" {
 }
 
 variable "tags" {
-  description = "Tags of everything that the module makes."
+  description = "Tags for all resources that the module creates."
   type        = map(string)
   default     = {}
 }

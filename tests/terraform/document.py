@@ -78,10 +78,10 @@ def outputs(directory: Path) -> list[list[str]]:
 def tables(directory: Path) -> str:
     """All that a directory has, as Markdown."""
     parts = [
-        table("Requirements", ["what", "version"], requirements(directory)),
-        table("Resources", ["file", "what it makes"], resources(directory)) if resources(directory) else "",
-        table("Inputs", ["name", "what it is", "type", "default"], inputs(directory)),
-        table("Outputs", ["name", "what it is"], outputs(directory)),
+        table("Requirements", ["Name", "Version"], requirements(directory)),
+        table("Resources", ["File", "Resources"], resources(directory)) if resources(directory) else "",
+        table("Inputs", ["Name", "Description", "Type", "Default"], inputs(directory)),
+        table("Outputs", ["Name", "Description"], outputs(directory)),
     ]
     return "\n".join(part for part in parts if part)
 

@@ -19,12 +19,12 @@ variable "subnet_ids" {
 }
 
 variable "package" {
-  description = "vipward's Debian package: where it is, and its SHA-256."
+  description = "URL and SHA-256 checksum of vipward's Debian package."
   type        = object({ url = string, sha256 = string })
 }
 
 variable "security_group_ids" {
-  description = "Security groups that let your clients in."
+  description = "Security groups that allow client traffic."
   type        = list(string)
   default     = []
 }
@@ -72,12 +72,12 @@ module "vipward" {
 }
 
 output "addresses" {
-  description = "For the A records of one name."
+  description = "The VIPs, to publish as A records of one DNS name."
   value       = [for address in module.vipward.elastic_ips : address.ip]
 }
 
 output "next_steps" {
-  description = "How to log in, look, and roll a change out."
+  description = "Commands to log in, show the status and roll out a change."
   value       = module.vipward.next_steps
 }
 

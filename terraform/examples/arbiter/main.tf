@@ -19,12 +19,12 @@ variable "subnet_ids" {
 }
 
 variable "package" {
-  description = "vipward's Debian package: where it is, and its SHA-256."
+  description = "URL and SHA-256 checksum of vipward's Debian package."
   type        = object({ url = string, sha256 = string })
 }
 
 variable "security_group_ids" {
-  description = "Security groups that let your clients in."
+  description = "Security groups that allow client traffic."
   type        = list(string)
   default     = []
 }
@@ -62,12 +62,12 @@ module "vipward" {
 }
 
 output "address" {
-  description = "Where the mail goes."
+  description = "The public IP address of the mail service."
   value       = module.vipward.elastic_ips["smtp/public"].ip
 }
 
 output "next_steps" {
-  description = "How to log in, look, and roll a change out."
+  description = "Commands to log in, show the status and roll out a change."
   value       = module.vipward.next_steps
 }
 

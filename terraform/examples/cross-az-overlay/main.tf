@@ -30,7 +30,7 @@ variable "ami_id" {
 }
 
 variable "security_group_ids" {
-  description = "Security groups that let your clients in."
+  description = "Security groups that allow client traffic."
   type        = list(string)
   default     = []
 }
@@ -69,7 +69,7 @@ module "vipward" {
 }
 
 output "next_steps" {
-  description = "How to log in, look, and roll a change out."
+  description = "Commands to log in, show the status and roll out a change."
   value       = module.vipward.next_steps
 }
 

@@ -17,17 +17,17 @@ terraform {
 provider "aws" {}
 
 variable "instance_ids" {
-  description = "The instances lb-a, lb-b and witness. Each has an instance profile."
+  description = "The instances lb-a, lb-b and witness. Each needs an instance profile."
   type        = object({ lb-a = string, lb-b = string, witness = string })
 }
 
 variable "allocation_id" {
-  description = "The elastic IP in service."
+  description = "Allocation ID of the Elastic IP that currently serves clients."
   type        = string
 }
 
 variable "package" {
-  description = "vipward's Debian package: where it is, and its SHA-256."
+  description = "URL and SHA-256 checksum of vipward's Debian package."
   type        = object({ url = string, sha256 = string })
 }
 
@@ -80,12 +80,12 @@ resource "aws_network_interface_sg_attachment" "nodes" {
 }
 
 output "bootstrap" {
-  description = "Run it on each instance as root."
+  description = "Script to run as root on each instance."
   value       = module.vipward.bootstrap
 }
 
 output "next_steps" {
-  description = "How to log in, look, and roll a change out."
+  description = "Commands to log in, show the status and roll out a change."
   value       = module.vipward.next_steps
 }
 

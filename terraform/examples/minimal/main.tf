@@ -27,13 +27,13 @@ variable "key_name" {
 }
 
 variable "admin_security_group_ids" {
-  description = "Security groups that let you in by SSH."
+  description = "Security groups that allow SSH."
   type        = list(string)
   default     = []
 }
 
 variable "package" {
-  description = "vipward's Debian package: where it is, and its SHA-256."
+  description = "URL and SHA-256 checksum of vipward's Debian package."
   type        = object({ url = string, sha256 = string })
 }
 
@@ -101,12 +101,12 @@ resource "aws_vpc_security_group_ingress_rule" "http" {
 }
 
 output "address" {
-  description = "Where the web is."
+  description = "The public IP address of the service."
   value       = module.vipward.elastic_ips["web/public"].ip
 }
 
 output "next_steps" {
-  description = "How to log in, look, and roll a change out."
+  description = "Commands to log in, show the status and roll out a change."
   value       = module.vipward.next_steps
 }
 

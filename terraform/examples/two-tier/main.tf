@@ -25,17 +25,17 @@ variable "web_subnet_ids" {
 }
 
 variable "director_route_table_id" {
-  description = "The route table of the public subnets. It has no routes inline."
+  description = "The route table of the public subnets. It must have no inline routes."
   type        = string
 }
 
 variable "web_route_table_id" {
-  description = "The route table of the private subnets. It has no default route, and no routes inline."
+  description = "The route table of the private subnets. It must have no default route and no inline routes."
   type        = string
 }
 
 variable "ami_id" {
-  description = "Debian with nginx, ipvsadm, nftables and vipward's package: a director that stands by cannot fetch them."
+  description = "Debian image with nginx, ipvsadm, nftables and vipward, because a standby director cannot download them."
   type        = string
 }
 
@@ -209,12 +209,12 @@ resource "aws_vpc_security_group_ingress_rule" "web_tier" {
 }
 
 output "address" {
-  description = "Where the web is."
+  description = "The public IP address of the service."
   value       = module.vipward.elastic_ips["lvs/public"].ip
 }
 
 output "next_steps" {
-  description = "How to log in, look, and roll a change out."
+  description = "Commands to log in, show the status and roll out a change."
   value       = module.vipward.next_steps
 }
 
