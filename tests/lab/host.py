@@ -8,11 +8,14 @@ import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 import threading
 import time
 from pathlib import Path
+from typing import Any
 
 from balancer import CONFIGURATION, Files
+from pid_namespace import MOUNT_PROC, PidNamespace
 from processor import prefer
 from records import now, read_lines
 from topology import API, OVERLAY, Filter, link_address, run
@@ -36,9 +39,9 @@ class Service:
 
     def start(self):
         demand(not self.running(), f"{self.host.name}: {self.what} runs already")
-        command = ["ip", "netns", "exec", self.host.name, *self.wrap, *map(str, self.command)]
+        command = [*self.wrap, *map(str, self.command)]
         with (self.host.directory / ("log" if self.what == "vipward" else f"{self.what}.out")).open("ab") as log:
-            self.process = subprocess.Popen(
+            self.process = self.host.spawn(
                 command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True,
                 env={**CLEAN, **self.environment},
             )  # fmt: skip
@@ -86,7 +89,7 @@ class Host:
         self.name, self.binary, self.imds = name, binary, imds
         self.node = node or name
         self.filter = Filter(name)
-        self.daemon = self.nginx = self.files = self.directory = self.processes = self.faults = None
+        self.daemon = self.nginx = self.files = self.directory = self.processes = self.faults = self.pids = None
 
     def __repr__(self):
         return self.name
@@ -115,10 +118,33 @@ class Host:
         text = configuration.replace("HOST/", f"{self.directory}/")
         self.config.write_text(f'node = "{self.node}"\n{text}{self.own}', encoding="utf-8")
 
+    def isolate_processes(self) -> None:
+        """Until the scenario ends, this host's processes see only each other."""
+        self.pids = PidNamespace()
+
+    def spawn(self, command: list[str], **options: Any) -> subprocess.Popen[Any]:
+        """Starts a process in this host's namespaces."""
+        with self.pids.entered() if self.pids else contextlib.nullcontext():
+            return subprocess.Popen(["ip", "netns", "exec", self.name, *(MOUNT_PROC if self.pids else ()), *command], **options)
+
+    def shell(self, line: str) -> str:
+        """Runs a shell command on this host, and returns its output. The command may leave a daemon running."""
+        with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryFile("w+") as errors:
+            process = self.spawn(["sh", "-c", line], stdin=subprocess.DEVNULL, stdout=output, stderr=errors, start_new_session=True)
+            prefer(process.pid)
+            code = process.wait(300)
+            output.seek(0)
+            errors.seek(0)
+            demand(code == 0, f"{self.name}: `{line}` failed: {errors.read()}")
+            return output.read().strip()
+
     def end(self):
         """Nothing of it runs any more; its journal is kept where the judge looks."""
         for service in self.services():
             service.kill()
+        if self.pids:
+            self.pids.end()
+            self.pids = None
         self.filter.clear()
         for path in self.state.glob("journal*"):
             shutil.copy(path, self.directory / path.name)

@@ -31,6 +31,8 @@ class Lab:
         for host in self.machines.values():
             environment = self.settings.daemon_environment(host.name)
             host.prepare(directory, world.sockets, configuration, environment, self.faults, self.processes, self.settings.admin_listen)
+            if any("process" in check for check in self.settings.checks):
+                host.isolate_processes()
         self.truth = Truth(self.balancers, directory / "configurations.jsonl") if self.settings.consistency else None
         self.cloud = Cloud(world, directory, self.faults)
         self.users = Users(world.client, directory, self.settings.client_ms)
