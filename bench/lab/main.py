@@ -55,21 +55,7 @@ class Rival:
             if self.seamless:
                 wait_until("both balancers keep connections", lambda: all("connections live on" in (host.directory / "log").read_text() for host in lab.balancers))
             return leader
-        keepalived.install(lab, self.interval_ms / 1000)
-        for host in lab.balancers:
-            host.start()
-        wait_until("keepalived's hook has moved the address", lambda: lab.cloud.holder(ADDRESS) is not None)
-        lab.users.start(ADDRESS)
-        leader = lab[lab.cloud.holder(ADDRESS)]
-        lab.users.served_by(leader)
-        wait_until("the other one hears it", lambda: settled(lab, self))
-        return leader
-
-
-def settled(lab, rival):
-    """Several adverts have passed without another move."""
-    moves = lab.cloud.changes()
-    return moves[-1]["answered"] + rival.interval_ms / 1000 * 4 + 0.5 < now()
+        return keepalived.start(lab, self.interval_ms / 1000)
 
 
 VIPWARD_DEFAULT, KEEPALIVED_DEFAULT = Rival("vipward", 200), Rival("keepalived", 1000)
