@@ -68,6 +68,12 @@ module "vipward" {
     rise     = 2
     fall     = 3
     fatal    = true
+
+    [[checks]]
+    name    = "nginx-process"
+    process = "nginx"
+    grace   = "500ms"    # an exit is detected immediately; a restart within this time causes no failover
+    fatal   = true
   TOML
 }
 

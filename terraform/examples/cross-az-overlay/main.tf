@@ -65,6 +65,12 @@ module "vipward" {
     rise     = 2
     fall     = 3
     fatal    = true
+
+    [[checks]]
+    name    = "haproxy-process"
+    process = "haproxy"
+    grace   = "500ms"    # an exit is detected immediately; a restart within this time causes no failover
+    fatal   = true
   TOML
 }
 

@@ -56,6 +56,7 @@ module "vipward" {
     [[checks]]
     name     = "haproxy"
     unit     = "haproxy.service"
+    grace    = "500ms"    # an exit is detected immediately; a restart within this time causes no failover
     interval = "1s"
     timeout  = "500ms"
     rise     = 2

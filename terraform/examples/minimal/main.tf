@@ -73,6 +73,12 @@ module "vipward" {
     fall     = 3
     fatal    = true
 
+    [[checks]]
+    name    = "nginx-process"
+    process = "nginx"
+    grace   = "500ms"    # an exit is detected immediately; a restart within this time causes no failover
+    fatal   = true
+
     [consistency]                      # what a node that was away must have before it may lead again
     files   = ["/etc/nginx/**/*"]
     applied = { pid_file = "/run/nginx.pid" }

@@ -162,6 +162,13 @@ module "vipward" {
     fall     = 3
     fatal    = true
 
+    [[checks]]
+    name    = "nginx-process"
+    groups  = ["web"]
+    process = "nginx"
+    grace   = "500ms"    # an exit is detected immediately; a restart within this time causes no failover
+    fatal   = true
+
     [consistency]
     files    = ["/etc/nginx/**/*", "/etc/lvs.nft", "/usr/local/sbin/lvs"]
     packages = ["nginx", "ipvsadm"]
