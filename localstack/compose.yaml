@@ -12,6 +12,7 @@ services:
     volumes:
       # LocalStack runs what lies here inside its own process, before it takes requests.
       - ./ec2_like_aws.py:/etc/localstack/init/start.d/ec2_like_aws.py:ro
+      - ./keep_request_body.py:/etc/localstack/init/start.d/keep_request_body.py:ro
     healthcheck:
       test: ["CMD", "curl", "-sf", "http://127.0.0.1:4566/_localstack/health"]
       interval: 1s
