@@ -13,6 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{self as config, Config};
 use vipward_core::DrillKind;
+use vipward_manifest::printable;
 use vipward_sys::http::HttpTarget;
 
 use super::style::{BAD, FAINT, GOOD, STRONG};
@@ -26,39 +27,36 @@ use crate::drill::{
 const TRANSIENT_UNIT: &str = "vipward-drill";
 /// The environment variable that names the invoking user. Set only inside [`TRANSIENT_UNIT`].
 const INVOKING_USER_VARIABLE: &str = "VIPWARD_DRILL_BY";
-/// The longest that any fault lasts without `--for`.
-const MAX_DEFAULT_FAULT_DURATION: Duration = Duration::from_secs(300);
-/// Added to the unit's time limit: the measurements before and after the fault, plus a margin.
-const UNIT_GRACE_PERIOD: Duration = Duration::from_secs(300);
 
-/// What to do.
+/// The subcommands of `vipward drill`.
 #[derive(Debug, Subcommand)]
 pub(super) enum DrillCommand {
-    /// Hand over as planned: the drill for every week. Cuts open connections.
+    /// Perform a planned switchover. Open connections break unless connection draining is enabled.
     Switchover(FaultArgs),
-    /// Kill the daemon; systemd starts it again. Another node takes over, and open connections are cut.
+    /// Kill the daemon, which systemd then restarts. A standby must take over. Open connections break.
     Crash(FaultArgs),
-    /// Drop what the balancer's ports, the other nodes and the daemon send to each other, as if the machine had lost its
-    /// power. Clients wait until another node leads.
+    /// Simulate a power failure by dropping client, cluster and cloud API traffic. Clients are not served until a
+    /// standby takes over.
     Silence(FaultArgs),
-    /// Refuse connections to the balancer's ports. Clients are refused until another node leads.
+    /// Simulate a load balancer failure by refusing connections to its ports. Clients are not served until a standby
+    /// takes over.
     Balancer(FaultArgs),
-    /// Cut this node off from a peer, or on one link. Clients notice nothing.
+    /// Block one heartbeat link or one peer. No VIP should move, and clients should be unaffected.
     Link(FaultArgs),
-    /// Cut the daemon off from the cloud's API. Clients notice nothing.
+    /// Block the daemon's access to the cloud API. No VIP should move, and clients should be unaffected.
     Api(FaultArgs),
-    /// Keep all processors busy. Clients are served more slowly.
+    /// Load all CPUs. No VIP should move, but clients may see higher latency.
     Busy(FaultArgs),
-    /// Show all drills that this node made.
+    /// List this node's drills. Exits with 1 if a report was modified or deleted.
     History(ReportArgs),
-    /// Show the report of a drill: the last one, if none is named.
+    /// Show the report of a drill. Exits with 1 if the report was modified.
     Report {
-        /// Which.
+        /// The drill ID, as listed by `vipward drill history`. By default, the latest drill.
         id: Option<String>,
-        /// Add what `vipward drill watch` saw meanwhile on another machine, and judge anew.
+        /// Add the output of `vipward drill watch --json` from a different machine, and recalculate the verdict.
         #[arg(long, value_name = "FILE")]
         with: Option<PathBuf>,
-        /// Add a line: the report itself stays as it is.
+        /// Attach a note. The report and its hash do not change.
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
         #[command(flatten)]
@@ -66,23 +64,23 @@ pub(super) enum DrillCommand {
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// End the drill that runs on this machine.
+    /// Stop the drill that is running on this node.
     Stop(ReportArgs),
-    /// Measure what clients notice, from a machine that is no node, until interrupted.
+    /// Measure the client outage from a machine outside the cluster, until interrupted.
     Watch {
-        /// What clients ask.
+        /// The URL of the service on its VIP.
         url: HttpTarget,
-        /// Only for so long.
+        /// Stop after this duration.
         #[arg(long = "for", value_name = "D", value_parser = humantime::parse_duration)]
         lasts: Option<Duration>,
         /// Print one JSON document.
         #[arg(long)]
         json: bool,
     },
-    /// Remove what a drill that was killed may have left.
-    #[command(hide = true)]
+    /// Clean up after a killed drill: remove its firewall rules and record it as inconclusive. systemd runs this
+    /// automatically.
     Revert {
-        /// The configuration file, which tells where reports are.
+        /// The configuration file. Reports are stored in its state directory.
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
         #[command(flatten)]
@@ -90,60 +88,68 @@ pub(super) enum DrillCommand {
     },
 }
 
-/// How a report is shown, and where it is.
+/// The location and output format of reports.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ReportArgs {
     /// Print one JSON document.
     #[arg(long)]
     json: bool,
-    /// The configuration file, which tells where reports are.
+    /// The configuration file. Reports are stored in its state directory.
     #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
     config: PathBuf,
 }
 
-/// How a fault is made.
+/// The options of a fault.
 #[derive(Clone, Debug, Args)]
 pub(super) struct FaultArgs {
-    /// How long it lasts: 5s to 10min; 30s, 90s for `api`, 5min where alerts are expected.
-    #[arg(long = "for", value_name = "D", value_parser = humantime::parse_duration)]
+    /// The duration of the fault, from 1s to 10min. The default is 30s, 90s for `api`, or 5min if alerts are expected.
+    #[arg(long = "for", value_name = "D", value_parser = period)]
     lasts: Option<Duration>,
-    /// Only this group: of `switchover`.
+    /// Move only this group (`switchover` only).
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// Which peer is cut off: of `link`.
+    /// The peer to block (`link` only).
     #[arg(long, value_name = "NODE")]
     peer: Option<String>,
-    /// On which link, from 0 on: of `link`.
+    /// The link to block, numbered from 0 (`link` only).
     #[arg(long, value_name = "N")]
     link: Option<usize>,
-    /// In one direction only: of `link`.
+    /// Block only incoming or only outgoing packets (`link` only).
     #[arg(long, value_name = "WAY")]
     one_way: Option<OneWay>,
-    /// Do nothing on a node that leads nothing, nor if the cluster has just made that drill.
+    /// Skip the drill if this node is not master, or if the cluster ran the same drill within the last hour.
     #[arg(long)]
     if_master: bool,
-    /// What it is for: the report has it.
+    /// The reason for the drill, such as a change ticket. It is stored in the report.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Hand the groups back to this node afterwards.
+    /// Move the groups back to this node afterwards, even if the failover worked.
     #[arg(long = "return")]
     hand_back: bool,
-    /// Only say whether it would be refused, and why. Works without `[drills]`.
+    /// Run only the safety checks and show their results. Works without a `[drills]` section.
     #[arg(long)]
     dry_run: bool,
-    /// For tests: nothing is steady for so long before.
-    #[arg(long, value_name = "D", value_parser = humantime::parse_duration, hide = true)]
-    before: Option<Duration>,
-    /// For tests: so long is measured afterwards.
-    #[arg(long, value_name = "D", value_parser = humantime::parse_duration, hide = true)]
-    after: Option<Duration>,
-    /// For tests: there is no systemd, and somebody else starts the daemon again.
-    #[arg(long, hide = true)]
+    /// How long the service must run without errors before the fault, from 1s to 10min.
+    #[arg(long, value_name = "D", value_parser = period, default_value = "10s")]
+    before: Duration,
+    /// How long to measure after the recovery, from 1s to 10min. It must exceed the cloud's delay in redirecting
+    /// traffic.
+    #[arg(long, value_name = "D", value_parser = period, default_value = "30s")]
+    after: Duration,
+    /// Run in this process instead of a systemd unit. For `crash`, a different supervisor must restart the daemon.
+    #[arg(long)]
     without_systemd: bool,
     #[command(flatten)]
     shown: ReportArgs,
     #[command(flatten)]
     daemon: SocketArgs,
+}
+
+/// Parses the duration of one phase of a drill.
+fn period(text: &str) -> Result<Duration, String> {
+    let period = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let is_valid = (Duration::from_secs(1)..=Duration::from_secs(600)).contains(&period);
+    is_valid.then_some(period).ok_or_else(|| "must be between 1s and 10min".to_owned())
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -178,9 +184,9 @@ pub(super) fn run(command: DrillCommand) -> Exit {
         }
         DrillCommand::Stop(shown) => with_config(&shown.config, |config| {
             if drill::stop(&config.state.directory) {
-                print::out("the drill ends its fault, and tells its report")
+                print::out("stopping the drill; see `vipward drill report` when it has finished")
             } else {
-                wrong("no drill of this machine runs, or only root may end it")
+                wrong("no drill is running on this node, or you are not root")
             }
         }),
         DrillCommand::Watch { url, lasts, json } => {
@@ -188,7 +194,7 @@ pub(super) fn run(command: DrillCommand) -> Exit {
         }
         DrillCommand::Revert { config, daemon } => {
             with_config(&config, |config| match block_on(drill::revert(config, &daemon.socket())) {
-                Ok(Ok(true)) => print::out("what a drill had left is gone"),
+                Ok(Ok(true)) => print::out("cleaned up after a killed drill"),
                 Ok(Ok(false)) => Exit::Done,
                 Ok(Err(error)) => wrong(error),
                 Err(error) => wrong(error),
@@ -198,7 +204,7 @@ pub(super) fn run(command: DrillCommand) -> Exit {
 }
 
 fn wrong(what: impl std::fmt::Display) -> Exit {
-    print::err(format_args!("error: {what}"));
+    print::err(format_args!("error: {}", printable(&what.to_string())));
     Exit::Failed
 }
 
@@ -214,19 +220,16 @@ fn with_config(path: &Path, then: impl FnOnce(&Config) -> Exit) -> Exit {
     }
 }
 
-/// What an option is for, if that fault does not have it.
+/// Returns an error if an option does not apply to this kind of drill.
 fn misplaced(kind: DrillKind, fault: &FaultArgs) -> Option<&'static str> {
     let link = fault.peer.is_some() || fault.link.is_some() || fault.one_way.is_some();
     let lasting = !matches!(kind, DrillKind::Switchover | DrillKind::Crash);
-    let bounds = Duration::from_secs(5)..=Duration::from_secs(600);
     if link && kind != DrillKind::Link {
-        Some("--peer, --link and --one-way belong to `link`")
+        Some("--peer, --link and --one-way apply only to `link`")
     } else if fault.group.is_some() && kind != DrillKind::Switchover {
-        Some("--group belongs to `switchover`: other faults befall the whole node")
+        Some("--group applies only to `switchover`; other faults affect the whole node")
     } else if fault.lasts.is_some() && !lasting {
-        Some("--for has no meaning here: this is done in a moment")
-    } else if fault.lasts.is_some_and(|lasts| !bounds.contains(&lasts)) && !fault.without_systemd {
-        Some("--for is 5s to 10min")
+        Some("--for does not apply to `switchover` or `crash`")
     } else {
         None
     }
@@ -242,10 +245,9 @@ fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
         && !fault.without_systemd
         && rustix::process::geteuid().is_root()
     {
-        return run_in_transient_unit(fault.lasts.unwrap_or(MAX_DEFAULT_FAULT_DURATION));
+        return run_in_transient_unit();
     }
     let user = by.unwrap_or_else(user);
-    let timing = DrillTiming::default();
     let options = DrillOptions {
         kind,
         duration: fault.lasts,
@@ -259,10 +261,7 @@ fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
         dry_run: fault.dry_run,
         user,
         supervised: !fault.without_systemd,
-        timing: DrillTiming {
-            before: fault.before.unwrap_or(timing.before),
-            after: fault.after.unwrap_or(timing.after),
-        },
+        timing: DrillTiming { before: fault.before, after: fault.after },
     };
     let socket = fault.daemon.socket();
     with_config(&fault.shown.config, |config| {
@@ -278,7 +277,7 @@ fn make(kind: DrillKind, fault: FaultArgs) -> Exit {
     })
 }
 
-/// Who has become root.
+/// The login name of the user, from before `sudo`.
 fn user() -> String {
     let sudo = std::env::var("SUDO_USER").ok();
     sudo.or_else(|| std::env::var("USER").ok()).unwrap_or_else(|| "root".to_owned())
@@ -286,9 +285,9 @@ fn user() -> String {
 
 /// Runs this command again in a transient unit and returns its exit code. Ctrl-C ends the fault; the report is still
 /// printed.
-fn run_in_transient_unit(lasts: Duration) -> Exit {
+fn run_in_transient_unit() -> Exit {
     let Ok(program) = std::env::current_exe() else {
-        return wrong("this program's own path is not known");
+        return wrong("cannot determine the path of the vipward executable");
     };
     let mut revert = OsString::from("ExecStopPost=-");
     revert.push(&program);
@@ -296,14 +295,14 @@ fn run_in_transient_unit(lasts: Duration) -> Exit {
     let mut unit = Command::new("systemd-run");
     unit.args(["--collect", "--pipe", "--wait", "--quiet", "--service-type=exec"])
         .arg(format!("--unit={TRANSIENT_UNIT}"))
-        .arg(format!("--property=RuntimeMaxSec={}", (lasts + UNIT_GRACE_PERIOD).as_secs()))
+        .arg(format!("--property=RuntimeMaxSec={}", drill::MAX_DRILL_DURATION.as_secs()))
         .arg("--property")
         .arg(revert)
         .arg(format!("--setenv={INVOKING_USER_VARIABLE}={}", user()))
         .arg(program)
         .args(std::env::args_os().skip(1))
         .stdin(Stdio::null())
-        // Else Ctrl-C would end who waits, and not the drill.
+        // Otherwise Ctrl-C would kill `systemd-run` instead of stopping the drill.
         .process_group(0);
     match block_on(wait_for_unit(unit)) {
         Ok(Ok(ended)) => match ended.code() {
@@ -313,9 +312,9 @@ fn run_in_transient_unit(lasts: Duration) -> Exit {
             Some(4) => Exit::NoMaster,
             _ => Exit::Failed,
         },
-        Ok(Err(error)) => {
-            wrong(format_args!("systemd-run cannot be started: {error}; drills need systemd"))
-        }
+        Ok(Err(error)) => wrong(format_args!(
+            "cannot start systemd-run: {error}; on a host without systemd, pass --without-systemd"
+        )),
         Err(error) => wrong(error),
     }
 }
@@ -328,7 +327,7 @@ async fn wait_for_unit(mut unit: Command) -> std::io::Result<ExitStatus> {
         ended = unit.wait() => return ended,
         () = stop.cancelled() => {}
     }
-    print::err("the fault ends now; the report follows within two minutes");
+    print::err("removing the fault; the report follows when the cluster has recovered");
     let kill = ["kill", "--kill-who=main", "--signal=TERM", TRANSIENT_UNIT];
     Command::new("systemctl").args(kill).status().await?;
     unit.wait().await
@@ -349,7 +348,7 @@ async fn end_on_signals(stop: CancellationToken) {
 
 fn print_outcome(ran: Result<DrillOutcome, DrillError>, json: bool) -> Exit {
     match ran {
-        Ok(DrillOutcome::Idle(why)) => print::out(format_args!("{why}: nothing was done")),
+        Ok(DrillOutcome::Idle(why)) => print::out(format_args!("drill skipped: {why}")),
         Ok(DrillOutcome::DryRun(conditions)) => {
             let shown = if json {
                 as_json(&conditions)
@@ -362,7 +361,7 @@ fn print_outcome(ran: Result<DrillOutcome, DrillError>, json: bool) -> Exit {
         Ok(DrillOutcome::Drill(report, hash)) => {
             let shown = match json {
                 true => as_json(&*report),
-                false => print::out(drill::format_report(&report, &hash).trim_end()),
+                false => print::out(drill::format_report(&report, &hash, &[])),
             };
             if report.verdict == "passed" { shown } else { Exit::Failed }
         }
@@ -375,7 +374,7 @@ fn print_outcome(ran: Result<DrillOutcome, DrillError>, json: bool) -> Exit {
 fn as_json<T: Serialize + ?Sized>(document: &T) -> Exit {
     match serde_json::to_string(document) {
         Ok(text) => print::out(text),
-        Err(error) => wrong(format_args!("the document cannot be written: {error}")),
+        Err(error) => wrong(format_args!("cannot format the JSON document: {error}")),
     }
 }
 
@@ -384,61 +383,64 @@ fn format_conditions(conditions: &[Condition]) -> String {
     for Condition { name, ok, detail } in conditions {
         let (style, word) = if *ok { (GOOD, "ok") } else { (BAD, "NO") };
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{style}{word}{style:#}  {name:<12} {detail}");
+        let _ = writeln!(text, "{style}{word}{style:#}  {name:<12} {}", printable(detail));
     }
     let wrong = conditions.iter().filter(|condition| !condition.ok).count();
     let _ = match wrong {
-        0 => writeln!(text, "it would begin"),
-        _ => writeln!(text, "{BAD}it would be refused{BAD:#}"),
+        0 => writeln!(text, "all checks passed: the drill can start"),
+        _ => writeln!(text, "{BAD}the drill would be refused{BAD:#}"),
     };
     text
 }
 
-/// All reports, compared with the journal. Says what cannot be read.
+/// Reads all reports and verifies them against the journal. Prints a warning for each unreadable or deleted one.
 fn kept(config: &Config) -> Result<ArchiveListing, ArchiveError> {
     let mut kept = Archive::of(&config.state.directory).entries()?;
     kept.verify_against_journal(&config.state.directory);
     for error in &kept.errors {
-        print::err(format_args!("warning: {error}"));
+        print::err(format_args!("warning: {}", printable(&error.to_string())));
     }
     Ok(kept)
 }
 
 fn history(config: &Config, json: bool) -> Exit {
-    let entries = match kept(config) {
-        Ok(kept) => kept.entries,
+    let kept = match kept(config) {
+        Ok(kept) => kept,
         Err(error) => return wrong(error),
     };
-    if json {
-        return as_json(&entries);
-    }
-    if entries.is_empty() {
-        return print::out("this node has made no drill yet");
-    }
+    let shown = match (json, kept.entries.is_empty()) {
+        (true, _) => as_json(&kept.entries),
+        (false, true) => print::out("this node has no drill reports"),
+        (false, false) => print::out(format_history(&kept.entries).trim_end()),
+    };
+    if kept.is_intact() { shown } else { wrong("drill reports were modified or deleted") }
+}
+
+fn format_history(entries: &[Entry]) -> String {
     let mut text = format!(
         "{FAINT}{:<28} {:<10} {:<12} {:>12}  by{FAINT:#}\n",
         "drill", "node", "verdict", "outage"
     );
-    for Entry { report, changed, gap, .. } in &entries {
+    // Writing to a string cannot fail.
+    for Entry { report, changed, gap, .. } in entries {
         if *gap {
-            let _ = writeln!(text, "{BAD}the report before the next one is missing{BAD:#}");
+            let _ = writeln!(text, "{BAD}a report is missing here{BAD:#}");
         }
         let outage =
             report.measured.as_ref().map(|seen| format!("<= {} ms", seen.measured.at_most_ms));
         let style = if report.verdict == "passed" { GOOD } else { BAD };
-        let changed = if *changed { format!("  {BAD}CHANGED SINCE{BAD:#}") } else { String::new() };
-        // Writing to a string cannot fail.
+        let changed = if *changed { format!("  {BAD}MODIFIED{BAD:#}") } else { String::new() };
         let _ = writeln!(
             text,
             "{:<28} {:<10} {style}{:<12}{style:#} {:>12}  {}{changed}",
-            report.id,
-            report.node,
-            report.verdict,
+            printable(&report.id),
+            printable(&report.node),
+            printable(&report.verdict),
             outage.unwrap_or_else(|| "-".into()),
-            report.by.user
+            printable(&report.by.user)
         );
     }
-    print::out(text.trim_end())
+    text
 }
 
 fn add_measured(
@@ -455,7 +457,9 @@ fn add_measured(
     let (_, untold) =
         added.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     if let Some(error) = untold {
-        print::err(format_args!("warning: it is kept, but no node was told: {error}"));
+        print::err(format_args!(
+            "warning: the measurements were saved, but the nodes could not be notified: {error}"
+        ));
     }
     Ok(())
 }
@@ -472,19 +476,16 @@ fn report(
         Ok(entry) => entry,
         Err(error) => return wrong(error),
     };
-    if json {
-        return as_json(&entry);
+    let shown = match json {
+        true => as_json(&entry),
+        false => print::out(drill::format_report(&entry.report, &entry.hash, &entry.notes)),
+    };
+    match entry.changed {
+        true => wrong(
+            "this report was modified: the event log or the next report has a different hash for it",
+        ),
+        false => shown,
     }
-    let mut text = drill::format_report(&entry.report, &entry.hash);
-    let notes = entry.notes.iter().map(|note| format!("  {FAINT}note{FAINT:#}       {note}\n"));
-    text.extend(notes);
-    if entry.changed {
-        let _ = writeln!(
-            text,
-            "  {BAD}this report was changed since: the journal or the next one names another hash{BAD:#}"
-        );
-    }
-    print::out(text.trim_end())
 }
 
 async fn watch(url: HttpTarget, lasts: Option<Duration>, json: bool) -> Exit {
@@ -497,12 +498,5 @@ async fn watch(url: HttpTarget, lasts: Option<Duration>, json: bool) -> Exit {
     if json {
         return as_json(&measured);
     }
-    let ProbeResults { due, lost, at_least_ms, at_most_ms, late, .. } = measured;
-    let outage = match lost {
-        0 => format!("no outage was seen: shorter than {at_most_ms} ms"),
-        _ => format!("not served for {at_least_ms} to {at_most_ms} ms"),
-    };
-    print::out(format_args!(
-        "{STRONG}{outage}{STRONG:#}; {lost} of {due} requests lost, {late} sent late"
-    ))
+    print::out(format_args!("{STRONG}outage{STRONG:#}: {}", drill::format_outage(&measured)))
 }

@@ -31,7 +31,7 @@ impl AdminHandler {
         };
         let drill = Drill {
             asked_at: request.asked_at,
-            kind: DrillKind::named(&request.fault).ok_or("there is no such fault")?,
+            kind: DrillKind::named(&request.fault).ok_or("unknown kind of drill")?,
             node: node(&request.node)?,
             observer: request.observer.as_deref().map(node).transpose()?,
             lasts: Duration::from_millis(request.lasts_ms),
@@ -65,7 +65,7 @@ fn step(step: &DrillStepDocument) -> Result<DrillStep, String> {
         DrillStepDocument::Strike => DrillStep::Strike,
         DrillStepDocument::End => DrillStep::End,
         DrillStepDocument::Close { verdict, report, outage_ms } => DrillStep::Close(DrillEnd {
-            verdict: DrillVerdict::named(verdict).ok_or("there is no such verdict")?,
+            verdict: DrillVerdict::named(verdict).ok_or("unknown drill verdict")?,
             report: report.parse::<Digest>().map_err(|error| error.to_string())?,
             outage: outage_ms.map(Duration::from_millis),
         }),
@@ -98,9 +98,9 @@ impl DrillTracker {
                 | EventKind::DrillEnded { .. }
                 | EventKind::DrillFinished { .. }
         );
-        // Who measures reads at once; a full queue is no drill's.
+        // The observer reads immediately, and one drill cannot fill the queue.
         if about && self.events.try_send(event.kind.clone()).is_err() {
-            tracing::warn!("a drill is not measured: too many events wait");
+            tracing::warn!("the drill cannot be measured: the observer's event queue is full");
         }
     }
 

@@ -42,7 +42,7 @@ pub struct Alerts {
     pub problem: Option<String>,
 }
 
-/// Of one manager's `/metrics`, when it was first read and when it was last.
+/// The first and the latest notification counters (sent, failed) of each Alertmanager.
 type Counters = BTreeMap<String, ((u64, u64), (u64, u64))>;
 
 /// Polls the Alertmanagers until it is dropped.
@@ -105,7 +105,7 @@ async fn ask(manager: &str, cluster: &str) -> Result<(Vec<Alert>, (u64, u64)), S
         let target: HttpTarget = path.parse().map_err(|error| format!("{error}"))?;
         let read =
             tokio::time::timeout(POLL_INTERVAL, http::get_text(&target, MAX_RESPONSE_BYTES)).await;
-        read.map_err(|_| "no answer in time".to_owned())?.map_err(|error| error.to_string())
+        read.map_err(|_| "request timed out".to_owned())?.map_err(|error| error.to_string())
     };
     let alerts = get(format!("{base}/api/v2/alerts?filter={filter}")).await?;
     let metrics = get(format!("{base}/metrics")).await?;
@@ -133,7 +133,7 @@ struct Receiver {
 
 fn read(text: &str, at: &str) -> Result<Vec<Alert>, String> {
     let alert_data: Vec<ApiAlert> =
-        serde_json::from_str(text).map_err(|error| format!("its answer is odd: {error}"))?;
+        serde_json::from_str(text).map_err(|error| format!("invalid response: {error}"))?;
     let alert = |alert_data: ApiAlert| Alert {
         name: alert_data.labels.get("alertname").cloned().unwrap_or_default(),
         seen_at: at.to_owned(),
@@ -157,7 +157,7 @@ fn notifications(metrics: &str) -> (u64, u64) {
     (sum("alertmanager_notifications_total"), sum("alertmanager_notifications_failed_total"))
 }
 
-/// Which alerts are active for that cluster now.
+/// Returns the names of the cluster's active alerts.
 pub(super) async fn active(manager: &str, cluster: &str) -> Result<Vec<String>, String> {
     let (alerts, _) = ask(manager, cluster).await?;
     Ok(alerts.into_iter().filter(|alert| alert.state == "active").map(|alert| alert.name).collect())

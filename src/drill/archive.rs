@@ -50,7 +50,7 @@ pub enum ArchiveError {
         source: io::Error,
     },
     /// A report could not be parsed or serialized.
-    #[error("{path} is no report: {source}", path = path.display())]
+    #[error("{path} is not a valid drill report: {source}", path = path.display())]
     Malformed {
         /// The path of the report.
         path: PathBuf,
@@ -58,8 +58,14 @@ pub enum ArchiveError {
         source: serde_json::Error,
     },
     /// The requested report does not exist.
-    #[error("there is no report {0}; see `vipward drill history`")]
+    #[error("report {0} does not exist; see `vipward drill history`")]
     NotFound(String),
+    /// The archive has no reports.
+    #[error("no drill has run on this node")]
+    Empty,
+    /// The journal records a report that is not in the archive.
+    #[error("report {0} is recorded in the event log, but its file was deleted")]
+    Deleted(String),
 }
 
 /// A drill in progress.
@@ -96,16 +102,17 @@ pub struct Entry {
 pub struct ArchiveListing {
     /// The readable reports, oldest first.
     pub entries: Vec<Entry>,
-    /// An error for each report that could not be read.
+    /// An error for each report that is unreadable or was deleted.
     pub errors: Vec<ArchiveError>,
 }
 
 impl ArchiveListing {
-    /// Marks the reports whose hashes differ from those in the journal in the directory `journal`. Reports older than
-    /// the journal are not checked.
+    /// Marks the reports whose hashes differ from those in the journal in the directory `journal`, and adds an error
+    /// for each deleted report. Reports older than the journal are not checked.
     pub fn verify_against_journal(&mut self, journal: &Path) {
         let mut recorded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        // Without a journal the chain has to do.
+        let mut own = BTreeSet::new();
+        // Without a journal, only the hash chain is checked.
         let lines = journal::read(journal, None).into_iter().flatten();
         for line in lines.filter(|it| it.line.contains("drill-finished")) {
             let Ok(record) = serde_json::from_str::<serde_json::Value>(&line.line) else {
@@ -113,6 +120,9 @@ impl ArchiveListing {
             };
             if let (Some(id), Some(hash)) = (record["drill"].as_str(), record["report"].as_str()) {
                 recorded.entry(id.to_owned()).or_default().insert(hash.to_owned());
+                if record["peer"].is_string() && record["peer"] == record["node"] {
+                    own.insert(id.to_owned());
+                }
             }
         }
         for entry in &mut self.entries {
@@ -120,15 +130,30 @@ impl ArchiveListing {
             let known = |hash: &String| hashes.contains(hash);
             entry.changed |= !known(&entry.hash) || !entry.measured_hash.iter().all(known);
         }
+        // IDs sort by time, and a full archive discards its oldest reports.
+        let is_full = self.entries.len() + self.errors.len() >= MAX_REPORTS;
+        let oldest = self.entries.first().filter(|_| is_full).map(|entry| &entry.report.id);
+        own.retain(|id| {
+            oldest.is_none_or(|oldest| id > oldest)
+                && !self.entries.iter().any(|entry| entry.report.id == *id)
+                && !self.errors.iter().any(|error| error.to_string().contains(id))
+        });
+        self.errors.extend(own.into_iter().map(ArchiveError::Deleted));
+    }
+
+    /// Returns whether no report was modified or deleted.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        self.errors.is_empty() && !self.entries.iter().any(|entry| entry.changed || entry.gap)
     }
 }
 
 /// The data that a new report takes from earlier ones.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// The last report.
+    /// The ID of the latest report.
     pub(super) id: Option<String>,
-    /// Its hash.
+    /// The hash of the latest report.
     pub(super) hash: Option<String>,
     /// The outages of the same fault, the newest last.
     pub(super) outages: Vec<u64>,
@@ -143,7 +168,7 @@ impl OwnedDirectory {
         format!("/proc/self/fd/{}/{name}", self.0.as_raw_fd()).into()
     }
 
-    /// Whole or not at all.
+    /// Writes a file atomically.
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let new = self.path(&format!("{name}.new"));
         let mut file = fs::File::create(&new)?;
@@ -165,7 +190,8 @@ impl ArchiveListing {
         let found = found.find(|entry| id.is_none_or(|id| entry.report.id == id));
         let this = |error: &ArchiveError| id.is_some_and(|id| error.to_string().contains(id));
         found.ok_or_else(|| {
-            let none = || ArchiveError::NotFound(id.unwrap_or("yet").to_owned());
+            let none =
+                || id.map_or(ArchiveError::Empty, |id| ArchiveError::NotFound(id.to_owned()));
             errors.into_iter().find(this).unwrap_or_else(none)
         })
     }
@@ -192,15 +218,15 @@ impl Archive {
             return Ok(OwnedDirectory(directory));
         }
         let why = match rustix::process::geteuid().is_root() {
-            true => "it does not belong to root: move it away",
-            false => "it belongs to another user: run this with sudo",
+            true => "the directory is not owned by root; rename or remove it",
+            false => "the directory is owned by a different user; use sudo",
         };
         Err(self.disk("")(io::Error::new(io::ErrorKind::PermissionDenied, why)))
     }
 
-    /// The same; there is one afterwards.
+    /// Opens the directory, and creates it if necessary.
     fn made(&self) -> Result<OwnedDirectory, ArchiveError> {
-        // The daemon shows the reports: it may read them as another user.
+        // The daemon serves the reports, and may run as a different user.
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o755);
         builder.create(&self.directory).map_err(self.disk(""))?;
@@ -216,7 +242,7 @@ impl Archive {
         let names = read.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: Vec<String> =
             names.filter_map(|name| Some(name.strip_suffix(".json")?.to_owned())).collect();
-        names.sort_unstable(); // By their times.
+        names.sort_unstable(); // IDs start with the time.
         Ok(names)
     }
 
@@ -233,7 +259,7 @@ impl Archive {
                 Ok(mut entry) => {
                     let before = kept.entries.last_mut();
                     let follows = before.as_ref().map(|before| &before.report.id);
-                    // The oldest are let go.
+                    // A full archive discards its oldest reports.
                     let first = follows.is_none() && names.len() >= MAX_REPORTS;
                     entry.gap = entry.report.previous_id.as_ref() != follows && !first;
                     if let Some(before) = before.filter(|_| !entry.gap) {
@@ -291,14 +317,14 @@ impl Archive {
         }
     }
 
-    /// From that second on, the first of which there is no report: what a drill goes by.
+    /// Returns the first second from `asked_at` on that gives an unused drill ID.
     pub(super) fn free(&self, asked_at: u64, kind: DrillKind) -> u64 {
         let taken =
             |at: &u64| self.directory.join(drill_id(*at, kind)).with_extension("json").exists();
         (asked_at..).find(|at| !taken(at)).unwrap_or(asked_at)
     }
 
-    /// Keeps a report. Returns its hash.
+    /// Saves a report and returns its hash.
     ///
     /// # Errors
     ///
@@ -336,8 +362,8 @@ impl Archive {
         self.entry(Some(&entry.report.id))
     }
 
-    /// Adds what another machine measured. The report stays as it is, and is read with it from now on. Returns the hash
-    /// of what was added, too.
+    /// Saves measurements from another machine next to the unchanged report file. Returns the updated entry and the
+    /// hash of the measurements.
     ///
     /// # Errors
     ///
@@ -356,10 +382,10 @@ impl Archive {
         Ok((self.entry(Some(&id))?, hash(&bytes).to_string()))
     }
 
-    /// Notes which process makes which drill; `None`: none any more.
+    /// Records the running drill and its process, or that no drill is running.
     pub(super) fn set_running(&self, running: Option<RunningDrill>) {
-        let Ok(own) = self.made() else { return }; // Then the report says why.
-        // Without it `vipward drill stop` finds nothing, and Ctrl-C works.
+        let Ok(own) = self.made() else { return }; // Saving the report returns the same error.
+        // If this fails, `vipward drill stop` cannot find the drill, but Ctrl-C still works.
         let _ = match running {
             Some(running) => {
                 serde_json::to_vec(&running).map(|bytes| own.write(RUNNING_FILE, &bytes)).is_ok()
@@ -368,7 +394,7 @@ impl Archive {
         };
     }
 
-    /// The drill that was begun last, and is not over.
+    /// The drill that was started and not closed.
     fn begun(&self) -> Option<RunningDrill> {
         let own = self.own().ok()?;
         serde_json::from_slice(&fs::read(own.path(RUNNING_FILE)).ok()?).ok()
@@ -379,10 +405,10 @@ impl Archive {
         self.begun().filter(|_| self.running().is_none())
     }
 
-    /// The process that makes a drill, if it lives.
+    /// The process ID of the running drill.
     pub(super) fn running(&self) -> Option<i32> {
         let pid = self.begun()?.pid;
-        // Of one that has ended, and was not waited for, it is empty.
+        // The command line of a zombie is empty.
         let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         command.split(|byte| *byte == 0).any(|word| word == b"drill").then_some(pid)
     }
@@ -434,7 +460,7 @@ mod tests {
         fs::write(&path, text.replace("\"verdict\": \"\"", "\"verdict\": \"passed\"")).unwrap();
         assert_eq!(changed(&archive), [false, true, false]);
         assert!(matches!(archive.entry(Some("x")), Err(ArchiveError::NotFound(_))));
-        // One that is gone does not accuse the others, and one that is damaged hides none.
+        // A deleted or damaged report does not affect the others.
         let marks = |archive: &Archive| {
             let kept = archive.entries().unwrap();
             let marks = kept.entries.iter().map(|it| (it.changed, it.gap)).collect::<Vec<_>>();
@@ -451,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_accuses_the_newest_report_too() {
+    fn the_journal_reveals_a_modified_or_deleted_newest_report() {
         let state = tempfile::tempdir().unwrap();
         let archive = Archive::of(state.path());
         let report = Report { id: "x".into(), ..Report::default() };
@@ -459,14 +485,19 @@ mod tests {
         let line = |report: &str| {
             let recorded = serde_json::json!({
                 "seq": 1, "at": "2026-12-18T21:30:00.000Z", "node": "a", "boot": "b",
-                "event": "drill-finished", "drill": "x", "report": report,
+                "event": "drill-finished", "drill": "x", "report": report, "peer": "a",
             });
             fs::write(state.path().join("journal.jsonl"), format!("{recorded}\n")).unwrap();
             let mut kept = archive.entries().unwrap();
             kept.verify_against_journal(state.path());
-            kept.entries[0].changed
+            kept
         };
-        assert_eq!((line(&hash.to_string()), line("sha256:00")), (false, true));
+        assert!(line(&hash.to_string()).is_intact());
+        let modified = line("sha256:00");
+        assert!(modified.entries[0].changed && !modified.is_intact());
+        fs::remove_file(state.path().join("drills/x.json")).unwrap();
+        let deleted = line(&hash.to_string());
+        assert!(matches!(deleted.errors[..], [ArchiveError::Deleted(_)]) && !deleted.is_intact());
     }
 
     #[test]

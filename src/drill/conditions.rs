@@ -14,91 +14,83 @@ use super::{alerts, fault};
 
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn condition(name: &str, found: Result<String, String>) -> Condition {
-    let (ok, detail) = match found {
-        Ok(detail) => (true, detail),
-        Err(detail) => (false, detail),
-    };
-    Condition { name: name.to_owned(), ok, detail }
-}
-
 fn when(so: bool, good: &str, bad: &str) -> Result<String, String> {
     if so { Ok(good.to_owned()) } else { Err(bad.to_owned()) }
 }
 
-/// Looks at everything at once. `pid`: the daemon's process, if systemd is to restart it.
+/// Checks all preconditions. `pid` is the daemon's process ID if systemd is expected to restart it.
 pub(super) async fn of_this_machine(
     kind: DrillKind,
     config: &Config,
     drills: Option<&Drills>,
     pid: Option<i32>,
 ) -> Vec<Condition> {
-    let mut all = vec![condition(
+    let mut all = vec![Condition::new(
         "user",
-        when(
-            rustix::process::geteuid().is_root(),
-            "root",
-            "only root makes a fault: run it with sudo",
-        ),
+        when(rustix::process::geteuid().is_root(), "root", "drills require root; use sudo"),
     )];
     let Some(drills) = drills else {
-        all.push(condition(
+        all.push(Condition::new(
             "file",
-            Err("it has no [drills]: write one, on all nodes, and reload".into()),
+            Err("the configuration has no [drills] section; add it on all nodes and reload".into()),
         ));
         return all;
     };
     let now = Timestamp::now();
     let window = drills.window.as_ref();
-    all.push(condition(
+    all.push(Condition::new(
         "window",
         match window {
             Some(window) if !window.contains(now) => {
-                Err(format!("it is {now:.0}, and drills are for {window}"))
+                Err(format!("the current time, {now:.0}, is outside drills.window ({window})"))
             }
             Some(window) => Ok(window.to_string()),
             None => Ok("any time".into()),
         },
     ));
     if matches!(kind, DrillKind::Silence | DrillKind::Balancer | DrillKind::Link | DrillKind::Api) {
-        let bad = "`nft list tables` fails: install the package nftables, and run this as root";
-        all.push(condition("nftables", when(fault::is_supported().await, "it works", bad)));
-        all.push(condition(
+        let bad =
+            "`nft list tables` failed; install the nftables package and run the drill as root";
+        all.push(Condition::new("nftables", when(fault::is_supported().await, "available", bad)));
+        all.push(Condition::new(
             "no rules",
             when(
                 !fault::is_left().await,
-                "none of a drill are in force",
-                "those of another drill are in force: `vipward drill revert`",
+                "no firewall rules of an earlier drill remain",
+                "firewall rules of an earlier drill remain; run `vipward drill revert`",
             ),
         ));
     }
     if matches!(kind, DrillKind::Silence | DrillKind::Balancer) {
-        let bad = "drills.ports is empty: name the ports of the balancer";
-        all.push(condition("ports", when(!drills.ports.is_empty(), "named", bad)));
+        let bad = "drills.ports is empty; set it to the load balancer's ports";
+        all.push(Condition::new("ports", when(!drills.ports.is_empty(), "configured", bad)));
     }
     if kind == DrillKind::Balancer {
-        let bad = "no fatal check looks at drills.ports by http or tcp, so that nothing would move";
+        let bad = "no fatal http or tcp check uses a port in drills.ports, so the fault would not cause a failover";
         let looks = config.checks.iter().any(|check| looks_at(check, &drills.ports));
-        all.push(condition("check", when(looks, "a fatal check looks at the ports", bad)));
+        all.push(Condition::new(
+            "check",
+            when(looks, "a fatal check uses a port in drills.ports", bad),
+        ));
     }
     if let (DrillKind::Crash, Some(pid)) = (kind, pid) {
-        all.push(condition("restart", is_restarted(pid).await));
+        all.push(Condition::new("restart", is_restarted(pid).await));
     }
     for manager in &drills.alertmanagers {
         let active = alerts::active(manager, &config.cluster).await;
-        all.push(condition(
+        all.push(Condition::new(
             "alerts",
             match active {
-                Ok(active) if active.is_empty() => Ok("none is active".into()),
-                Ok(active) => Err(format!("active now: {}", active.join(", "))),
-                Err(problem) => Err(format!("{manager} cannot be asked: {problem}")),
+                Ok(active) if active.is_empty() => Ok("no alert is active".into()),
+                Ok(active) => Err(format!("active alerts: {}", active.join(", "))),
+                Err(problem) => Err(format!("cannot query {manager}: {problem}")),
             },
         ));
     }
     all
 }
 
-/// Whether that check makes the node unfit when the ports are refused.
+/// Whether `check` is fatal and connects to one of `ports`.
 fn looks_at(check: &Check, ports: &[u16]) -> bool {
     let port = match &check.kind {
         CheckKind::Tcp { addr } => Some(addr.port()),
@@ -111,14 +103,16 @@ fn looks_at(check: &Check, ports: &[u16]) -> bool {
     check.effect == CheckEffect::Fatal && port.is_some_and(|port| ports.contains(&port))
 }
 
-/// Whether systemd starts the daemon again when it is killed.
+/// Checks that systemd restarts the daemon after it is killed.
 async fn is_restarted(pid: i32) -> Result<String, String> {
     let bad = |why: &str| {
-        format!("{why}: nobody would start it again; run it as the unit that the package brings")
+        format!(
+            "{why}, so the daemon might not be restarted; use the packaged unit, or pass --without-systemd if a different supervisor restarts it"
+        )
     };
     let cgroup = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
-        .map_err(|_| bad("the daemon's unit is not known"))?;
-    let unit = unit_of(&cgroup).ok_or_else(|| bad("the daemon is no service of systemd"))?;
+        .map_err(|_| bad("the daemon's systemd unit is unknown"))?;
+    let unit = unit_of(&cgroup).ok_or_else(|| bad("the daemon is not a systemd service"))?;
     let asked = Command::new("systemctl")
         .args(["show", "-p", "Restart", "--value", unit])
         .kill_on_drop(true)
@@ -127,9 +121,9 @@ async fn is_restarted(pid: i32) -> Result<String, String> {
         .await
         .ok()
         .and_then(Result::ok)
-        .ok_or_else(|| bad("systemctl does not answer"))?;
+        .ok_or_else(|| bad("systemctl did not respond"))?;
     match String::from_utf8_lossy(&output.stdout).trim() {
-        "no" | "on-success" | "" => Err(bad(&format!("{unit} has no Restart="))),
+        "no" | "on-success" | "" => Err(bad(&format!("{unit} has no suitable Restart= setting"))),
         restart => Ok(format!("{unit} has Restart={restart}")),
     }
 }

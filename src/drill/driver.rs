@@ -1,40 +1,32 @@
-//! Runs a drill, from the precondition checks to the report. This is a separate process on the target node.
+//! Opens and closes a drill: the precondition checks and the report. This is a separate process on the target node.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 use tokio::net::UnixStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use vipward_admin::api::{
-    Client, ClientError, DrillStepDocument, OperatorCommand, StatusDocument, SwitchoverCommand,
-};
-use vipward_config::drill_id;
-use vipward_config::{Config, Drills};
+use vipward_admin::api::{Client, ClientError, DrillStepDocument, StatusDocument};
+use vipward_config::{Config, Drills, drill_id};
 use vipward_core::{DrillKind, DrillVerdict};
 
-use super::alerts::Alerts;
 use super::archive::{Archive, ArchiveError, Entry, History, RunningDrill};
-use super::fault::{self, ActiveFault, PacketBlock};
 use super::options::DrillOptions;
 use super::probe::ProbeResults;
-use super::report::{Condition, EarlyEnd, GroupMove, Observation, Report, Requester};
+use super::report::{Condition, Report, Requester};
 use super::voters::Voters;
-use super::{conditions, connections, plan, records, verdict};
+use super::{conditions, fault, plan, records, verdict};
 
-/// How long the node may take to recover, and to get its groups back.
+/// The longest drill that voters accept.
+pub const MAX_DRILL_DURATION: Duration = Duration::from_secs(1800);
+/// How long a recovery may take, in addition to the cloud's time to move the VIPs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Keeps a drill within the 30 minutes that voters accept.
+/// Keeps a drill on a very slow cloud within [`MAX_DRILL_DURATION`].
 const MAX_CLAIM_ALLOWANCE: Duration = Duration::from_secs(300);
 /// How long to wait for another node's journal record to become readable here.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(8);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often the journals of other nodes are read during a fault.
-const JOURNAL_POLL_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const RECORD_TIMEOUT: Duration = Duration::from_secs(8);
 /// A scheduled drill is skipped if any node ran it within this time, because the groups have only just moved.
 const MIN_REPEAT_INTERVAL: SignedDuration = SignedDuration::from_hours(1);
 
@@ -63,18 +55,20 @@ pub enum DrillError {
     Archive(#[from] ArchiveError),
 }
 
-/// One drill under way.
-struct Driver<'a> {
-    options: &'a DrillOptions,
-    config: &'a Config,
-    client: Client,
-    status: StatusDocument,
-    /// The daemon's process and its user.
-    daemon: (Option<i32>, u32),
-    asked_at: u64,
-    observer: Option<String>,
-    lasts: Duration,
-    stop: CancellationToken,
+/// A drill in progress.
+pub(super) struct Driver<'a> {
+    pub(super) options: &'a DrillOptions,
+    pub(super) config: &'a Config,
+    pub(super) client: Client,
+    /// The target node's status before the drill.
+    pub(super) status: StatusDocument,
+    /// The daemon's process ID and user ID.
+    pub(super) daemon: (Option<i32>, u32),
+    pub(super) asked_at: u64,
+    pub(super) observer: Option<String>,
+    /// The duration of the fault.
+    pub(super) lasts: Duration,
+    pub(super) stop: CancellationToken,
 }
 
 /// Runs a drill on this node through the daemon at `socket`. Cancelling `stop` ends the fault early.
@@ -95,11 +89,13 @@ pub async fn run(
     if options.if_master {
         let since = (now - MIN_REPEAT_INTERVAL).to_string();
         if led.is_empty() {
-            return Ok(DrillOutcome::Idle("this node leads nothing"));
+            return Ok(DrillOutcome::Idle("this node is not master"));
         }
-        if records::was_made(&client.journals(Some(&since)).await.unwrap_or_default(), options.kind)
-        {
-            return Ok(DrillOutcome::Idle("the cluster has made that drill within the last hour"));
+        if records::has_drill(
+            &client.journals(Some(&since)).await.unwrap_or_default(),
+            options.kind,
+        ) {
+            return Ok(DrillOutcome::Idle("the cluster ran this drill within the last hour"));
         }
     }
     let archive = Archive::of(&config.state.directory);
@@ -116,8 +112,8 @@ pub async fn run(
             .unwrap_or_else(|| plan::lasts(options.kind, config.drills.as_ref())),
         stop,
     };
-    let cut = plan::cut(options, config, &driver.status.node, driver.daemon.1, driver.lasts);
-    let cut = cut.map_err(DrillError::Usage)?;
+    let block = plan::packet_block(options, config, &driver.status, driver.daemon.1, driver.lasts);
+    let block = block.map_err(DrillError::Usage)?;
     let mut conditions = driver.conditions(&led).await;
     if options.dry_run {
         return Ok(DrillOutcome::DryRun(conditions));
@@ -126,7 +122,6 @@ pub async fn run(
     if conditions.iter().all(|condition| condition.ok) {
         conditions.extend(driver.voters().broadcast(DrillStepDocument::Open).await);
     }
-    // One that agreed is told that it came to nothing.
     let is_open = conditions.iter().all(|condition| condition.ok);
     let outcome = if is_open {
         archive.set_running(Some(RunningDrill {
@@ -134,21 +129,22 @@ pub async fn run(
             asked_at: driver.asked_at,
             fault: options.kind.as_str().to_owned(),
         }));
-        driver.carry_out(&mut report, cut, &mut conditions).await
+        driver.execute(&mut report, block, &mut conditions).await
     } else {
         Err(refusals(&conditions))
     };
     report.preconditions = conditions;
-    let (verdict, reasons) = match outcome {
-        Ok(()) => verdict::judge(&report),
-        Err(reasons) => (DrillVerdict::Refused, reasons),
-    };
-    (report.verdict, report.reasons) = (verdict.as_str().to_owned(), reasons);
-    if options.hand_back {
-        report.reasons.extend(driver.hand_back(&report.moves).await);
+    match outcome {
+        Ok(()) => verdict::judge(&mut report),
+        Err(reasons) => {
+            DrillVerdict::Refused.as_str().clone_into(&mut report.verdict);
+            (report.codes, report.reasons) =
+                (vec!["precondition".to_owned(); reasons.len()], reasons);
+        }
     }
     report.ended = format!("{:.3}", Timestamp::now());
     let hash = archive.keep(&report)?.to_string();
+    // A refused drill is closed too, because some voters may have opened it.
     driver.voters().broadcast(close(&report, &hash)).await;
     if is_open {
         archive.set_running(None);
@@ -179,7 +175,8 @@ pub async fn revert(config: &Config, socket: &Path) -> Result<bool, DrillError> 
         node: status.node.clone(),
         groups: plan::led(&status, None),
         verdict: DrillVerdict::Inconclusive.as_str().to_owned(),
-        reasons: vec!["the drill was killed".to_owned()],
+        reasons: vec!["the drill process was killed".to_owned()],
+        codes: vec!["stopped".to_owned()],
         started: format!("{:.0}", moment(asked_at)),
         ended: format!("{now:.3}"),
         version: status.version.clone(),
@@ -246,17 +243,17 @@ fn seconds(at: Timestamp) -> u64 {
     u64::try_from(at.as_second()).unwrap_or_default()
 }
 
-fn moment(seconds: u64) -> Timestamp {
+pub(super) fn moment(seconds: u64) -> Timestamp {
     let at = i64::try_from(seconds).ok().and_then(|at| Timestamp::from_second(at).ok());
     at.unwrap_or_default()
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What was not as it has to be, one sentence each.
-fn refusals(conditions: &[Condition]) -> Vec<String> {
+/// Describes each precondition that failed.
+pub(super) fn refusals(conditions: &[Condition]) -> Vec<String> {
     let wrong = conditions.iter().filter(|condition| !condition.ok);
     wrong.map(|it| format!("{}: {}", it.name, it.detail)).collect()
 }
@@ -269,27 +266,26 @@ async fn daemon(socket: &Path) -> (Option<i32>, u32) {
 }
 
 impl Driver<'_> {
-    fn drills(&self) -> Option<&Drills> {
+    pub(super) fn drills(&self) -> Option<&Drills> {
         self.config.drills.as_ref()
     }
 
-    fn voters(&self) -> Voters<'_> {
+    pub(super) fn voters(&self) -> Voters<'_> {
+        let timing = self.options.timing;
+        let waits = self.recovery_timeout() * 4 + RECORD_TIMEOUT * 6;
+        let longest = timing.before + self.lasts + timing.after * 2 + waits;
         Voters {
             client: &self.client,
             status: &self.status,
             asked_at: self.asked_at,
             kind: self.options.kind,
             observer: self.observer.as_deref(),
-            lasts: self.options.timing.before
-                + self.lasts
-                + self.recovery_timeout() * 2
-                + self.options.timing.after
-                + RECORD_TIMEOUT * 6,
+            lasts: longest.min(MAX_DRILL_DURATION),
         }
     }
 
     /// How long one recovery may take, including the cloud's time to move the VIPs.
-    fn recovery_timeout(&self) -> Duration {
+    pub(super) fn recovery_timeout(&self) -> Duration {
         RECOVERY_TIMEOUT + self.config.longest_claim().min(MAX_CLAIM_ALLOWANCE)
     }
 
@@ -324,202 +320,20 @@ impl Driver<'_> {
         let mut all =
             conditions::of_this_machine(self.options.kind, self.config, self.drills(), pid).await;
         if Archive::of(&self.config.state.directory).running().is_some() {
-            let detail = "another drill runs: `vipward drill stop` ends it".to_owned();
-            all.push(Condition { name: "this machine".to_owned(), ok: false, detail });
+            let detail = "a drill is already running; end it with `vipward drill stop`";
+            all.push(Condition::new("this machine", Err(detail.to_owned())));
         }
         if self.options.kind == DrillKind::Switchover && led.is_empty() {
-            let detail = "it leads nothing that could be handed over: run the drill on the master"
-                .to_owned();
-            all.push(Condition { name: self.status.node.clone(), ok: false, detail });
+            let detail = "this node is not master; run the drill on the master";
+            all.push(Condition::new(&self.status.node, Err(detail.to_owned())));
         }
-        let detail = self.observer.as_ref().map_or_else(
-            || "nobody of the cluster can: run `vipward drill watch URL --json` elsewhere, and add what it saw by `report --with`".to_owned(),
+        let detail = self.observer.as_ref().map_or(
+            "no node can measure, so an outage will not trigger a rollback; run `vipward drill watch URL --json` on a \
+             different machine, and add its output with `vipward drill report --with`".to_owned(),
             |observer| format!("by {observer}"),
         );
-        all.push(Condition { name: "measured".to_owned(), ok: true, detail });
+        all.push(Condition::new("measured", Ok(detail)));
         all.extend(self.voters().broadcast(DrillStepDocument::Ask).await);
         all
     }
-
-    /// From the steady state to the last answer. `Err`: it was not begun after all.
-    async fn carry_out(
-        &self,
-        report: &mut Report,
-        cut: Option<PacketBlock>,
-        conditions: &mut Vec<Condition>,
-    ) -> Result<(), Vec<String>> {
-        if self.stop.run_until_cancelled(sleep(self.options.timing.before)).await.is_none() {
-            return Err(vec!["it was stopped before the fault".to_owned()]);
-        }
-        let struck = self.voters().broadcast(DrillStepDocument::Strike).await;
-        let changed = refusals(&struck);
-        if !changed.is_empty() {
-            conditions.extend(struck.into_iter().filter(|condition| !condition.ok));
-            return Err(changed);
-        }
-        if let Some(observer) = &self.observer {
-            let steady = self.await_record("drill-baseline").await.map_or_else(
-                || Err(format!("{observer} did not say what it measured")),
-                |record| records::steady(&record),
-            );
-            let ok = steady.is_ok();
-            let detail = steady.unwrap_or_else(|why| why);
-            conditions.push(Condition {
-                name: "steady state".to_owned(),
-                ok,
-                detail: detail.clone(),
-            });
-            if !ok {
-                return Err(vec![format!("steady state: {detail}")]);
-            }
-        }
-        report.connections = self.drills().map(|drills| connections::count(&drills.ports));
-        let began = Instant::now();
-        let fault = self.strike(report, cut).await.map_err(|why| vec![why])?;
-        if let Some(mut fault) = fault {
-            report.ended_early = self.last(&mut fault, began).await;
-            if report.ended_early.is_some() {
-                report.for_ms = Some(millis(began.elapsed()));
-            }
-            fault.end().await;
-        }
-        let ended = Instant::now();
-        report.after.ready_after_ms = self.recover(ended).await;
-        report.after.reverted = !fault::is_left().await;
-        sleep(self.options.timing.after).await;
-        self.voters().broadcast(DrillStepDocument::End).await;
-        if let Some(observer) = &self.observer
-            && let Some(record) = self.await_record("drill-measured").await
-        {
-            let measured = serde_json::from_value(record["requests"].clone()).unwrap_or_default();
-            report.measured = Some(Observation { by: observer.clone(), measured });
-            let alerts = serde_json::from_value::<Alerts>(record["alerts"].clone()).ok();
-            report.alerts =
-                alerts.filter(|_| self.drills().is_some_and(|it| !it.alertmanagers.is_empty()));
-        }
-        let records = self.records().await;
-        report.moves = records::moves(&records, &self.status.node);
-        report.timeline = records.iter().filter_map(records::happened).collect();
-        if let Ok(status) = self.client.status().await {
-            report.after.alarms = status.alarms.iter().map(|alarm| alarm.name.clone()).collect();
-        }
-        Ok(())
-    }
-
-    /// Makes the fault. What has to be ended, if it lasts.
-    async fn strike(
-        &self,
-        report: &mut Report,
-        cut: Option<PacketBlock>,
-    ) -> Result<Option<ActiveFault>, String> {
-        match (self.options.kind, cut) {
-            (_, Some(cut)) => {
-                let addresses = fault::listed(&cut.peers);
-                tracing::debug!(addresses, "packets are dropped");
-                ActiveFault::cut(&cut).await.map(Some)
-            }
-            (DrillKind::Switchover, None) => {
-                for group in &report.groups {
-                    let order = SwitchoverCommand { group: group.clone(), to: None, force: false };
-                    let outcome = self.client.order(&OperatorCommand::Switchover(order)).await;
-                    // That nobody takes over is what a drill is to find out.
-                    let problem =
-                        outcome.err().map(|why| format!("{group} was not handed over: {why}"));
-                    report.problems.extend(problem);
-                }
-                Ok(None)
-            }
-            (DrillKind::Crash, None) => {
-                fault::kill(self.daemon.0.unwrap_or_default())?;
-                Ok(None)
-            }
-            (_, None) => Ok(Some(ActiveFault::busy(self.lasts))),
-        }
-    }
-
-    /// Until the fault has lasted long enough, or something ends it early.
-    async fn last(&self, fault: &mut ActiveFault, began: Instant) -> Option<EarlyEnd> {
-        let mut read = Instant::now();
-        while began.elapsed() < self.lasts {
-            if self.stop.is_cancelled() {
-                return Some(EarlyEnd::Stopped);
-            }
-            if fault.is_over() {
-                return Some(EarlyEnd::RulesGone);
-            }
-            let left = self.lasts.saturating_sub(began.elapsed());
-            let _ = self.stop.run_until_cancelled(sleep(left.min(POLL_INTERVAL))).await;
-            if read.elapsed() >= JOURNAL_POLL_INTERVAL {
-                read = Instant::now();
-                // Who is cut off hears of nothing: then the ports are heard again by themselves.
-                if self.find("drill-outage").await.is_some() {
-                    return Some(EarlyEnd::Outage);
-                }
-            }
-        }
-        None
-    }
-
-    /// How long the node takes to be well again.
-    async fn recover(&self, ended: Instant) -> Option<u64> {
-        while ended.elapsed() < self.recovery_timeout() {
-            if self.client.status().await.is_ok_and(|status| is_well(&status)) {
-                return Some(millis(ended.elapsed()));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        None
-    }
-
-    /// Fetches the groups that this node has lost. Why one does not come back, one sentence each.
-    async fn hand_back(&self, moves: &[GroupMove]) -> Vec<String> {
-        let mut kept = Vec::new();
-        for group in moves.iter().map(|moved| &moved.group).collect::<BTreeSet<_>>() {
-            let to = Some(self.status.node.clone());
-            let order = OperatorCommand::Switchover(SwitchoverCommand {
-                group: group.clone(),
-                to,
-                force: false,
-            });
-            let begun = Instant::now();
-            let mut outcome = self.client.order(&order).await;
-            while outcome.is_err() && begun.elapsed() < self.recovery_timeout() {
-                sleep(JOURNAL_POLL_INTERVAL).await;
-                outcome = self.client.order(&order).await;
-            }
-            kept.extend(outcome.err().map(|why| format!("{group} was not handed back: {why}")));
-        }
-        kept
-    }
-
-    /// What the journals of all nodes say of this drill, in order.
-    async fn records(&self) -> Vec<Value> {
-        let since = moment(self.asked_at).to_string();
-        let text = self.client.journals(Some(&since)).await.unwrap_or_default();
-        let id = drill_id(self.asked_at, self.options.kind);
-        records::parse(&text).filter(|record| record["drill"] == id.as_str()).collect()
-    }
-
-    async fn find(&self, event: &str) -> Option<Value> {
-        self.records().await.into_iter().find(|record| record["event"] == event)
-    }
-
-    async fn await_record(&self, event: &str) -> Option<Value> {
-        let since = Instant::now();
-        while since.elapsed() < RECORD_TIMEOUT {
-            if let Some(found) = self.find(event).await {
-                return Some(found);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        None
-    }
-}
-
-/// Whether a node is back. One that was away for longer is on probation first.
-fn is_well(status: &StatusDocument) -> bool {
-    let led = status.groups.iter().all(|group| group.master.is_some());
-    let back = matches!(status.standing.as_str(), "ready" | "probation")
-        || status.groups.iter().all(|it| it.priority.is_none());
-    led && back && status.muted_ms == 0 && status.alarms.is_empty()
 }

@@ -6,6 +6,7 @@
 //!    open the drill ────────────────────────────────> observer: probes the service, polls alerts
 //!    inject the fault (nft, SIGKILL, CPU load), which ends automatically
 //!    read the journals of all nodes <──────────────── measurements and role changes
+//!    move the VIPs back if the drill caused an outage
 //!    decide the verdict, archive the report ────────> the report's hash, in every journal
 //! ```
 //!
@@ -17,6 +18,7 @@ mod archive;
 mod conditions;
 mod connections;
 mod driver;
+mod execution;
 mod fault;
 mod observer;
 mod options;
@@ -24,23 +26,24 @@ mod plan;
 mod probe;
 mod records;
 mod report;
+mod text;
 mod verdict;
 mod voters;
 
 pub use alerts::Alerts;
 pub use archive::{ARCHIVE_DIRECTORY, Archive, ArchiveError, ArchiveListing, Entry};
-pub use driver::{DrillError, DrillOutcome, add_measured, revert, run, stop};
+pub use driver::{DrillError, DrillOutcome, MAX_DRILL_DURATION, add_measured, revert, run, stop};
 pub use observer::{Observer, ObserverHandle, spawn_observer};
 pub use options::{DrillOptions, DrillTiming};
 pub use probe::{ProbeResults, Prober};
-pub use report::{Condition, Observation, Report, format_report};
+pub use report::{Condition, Observation, Report};
+pub use text::{format_outage, format_report};
 
 /// Adds measurements from another machine to a report, and evaluates it again.
 fn with_measured(mut report: Report, measured: ProbeResults) -> Report {
     if report.verdict != "refused" {
         report.measured = Some(Observation { by: "another machine".to_owned(), measured });
-        let (verdict, reasons) = verdict::judge(&report);
-        (report.verdict, report.reasons) = (verdict.as_str().to_owned(), reasons);
+        verdict::judge(&mut report);
     }
     report
 }

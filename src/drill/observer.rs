@@ -57,12 +57,12 @@ struct ObservedDrill {
     drill: Drill,
     prober: Prober,
     alerts: alerts::AlertPoller,
-    /// When the fault came, by the prober's time.
+    /// The time of the fault, measured from the prober's start.
     struck_at: Option<Duration>,
     outage_reported: bool,
 }
 
-/// Measures, for as long as there are events.
+/// Measures drills until `events` is closed.
 async fn observe(
     me: NodeId,
     cluster: String,
@@ -102,7 +102,7 @@ async fn observe(
             Some(EventKind::DrillStruck { drill }) => {
                 if let Some(observed) = observed.as_mut().filter(|it| it.drill == drill) {
                     let now = observed.prober.elapsed();
-                    // Those under way may still be answered.
+                    // Requests in flight count as part of the fault.
                     let until = now.saturating_sub(PROBE_INTERVAL * 2);
                     observer.baseline(&drill, &observed.prober.measured(Duration::ZERO, until));
                     observed.struck_at = Some(until);
@@ -116,7 +116,7 @@ async fn observe(
                     observer.measured(&drill, &measured, &alerts.seen());
                 }
             }
-            // Another node's may have been refused meanwhile.
+            // The event may be about a different drill, which was refused.
             Some(EventKind::DrillFinished { drill, .. }) => {
                 observed.take_if(|it| it.drill == drill);
             }

@@ -43,9 +43,3 @@ pub struct DrillTiming {
     /// How long measurement continues after the node has recovered.
     pub after: Duration,
 }
-
-impl Default for DrillTiming {
-    fn default() -> Self {
-        Self { before: Duration::from_secs(10), after: Duration::from_secs(30) }
-    }
-}

@@ -18,7 +18,7 @@ const API_FAULT_DURATION: Duration = Duration::from_secs(90);
 /// The default duration of a fault that is expected to trigger alerts.
 const ALERTING_FAULT_DURATION: Duration = Duration::from_secs(300);
 
-/// How long a fault lasts, unless somebody says otherwise.
+/// The default duration of a fault.
 pub(super) fn lasts(kind: DrillKind, drills: Option<&Drills>) -> Duration {
     let alerts = drills.is_some_and(|drills| !drills.alerts_of(kind).is_empty());
     match (alerts, kind) {
@@ -28,7 +28,7 @@ pub(super) fn lasts(kind: DrillKind, drills: Option<&Drills>) -> Duration {
     }
 }
 
-/// The groups that this node leads.
+/// The groups of which this node is master.
 pub(super) fn led(status: &StatusDocument, only: Option<&str>) -> Vec<String> {
     let mine = status.groups.iter().filter(|group| group.role == "master");
     mine.filter(|group| only.is_none_or(|name| name == group.name))
@@ -36,8 +36,8 @@ pub(super) fn led(status: &StatusDocument, only: Option<&str>) -> Vec<String> {
         .collect()
 }
 
-/// Who measures: a witness; else a balancer that neither leads nor is the next in line. Who has the address reaches it
-/// without the network.
+/// Selects the observer: a witness, or else a load balancer that is neither master nor first standby. A node that owns a
+/// VIP would reach it without using the network.
 pub(super) fn observer(status: &StatusDocument) -> Option<String> {
     let witness = status.peers.iter().find(|peer| peer.role == "witness");
     let next = status
@@ -51,16 +51,16 @@ pub(super) fn observer(status: &StatusDocument) -> Option<String> {
     witness.or_else(others).map(|peer| peer.name.clone())
 }
 
-/// Which packets the fault keeps back, if any. `user`: the daemon's.
-pub(super) fn cut(
+/// The packets that the fault blocks, if any. `user` is the daemon's user ID.
+pub(super) fn packet_block(
     options: &DrillOptions,
     config: &Config,
-    node: &str,
+    status: &StatusDocument,
     user: u32,
     lasts: Duration,
 ) -> Result<Option<PacketBlock>, String> {
     let Some(drills) = config.drills.as_ref() else { return Ok(None) };
-    let ports = drills.ports.clone();
+    let (node, ports) = (status.node.as_str(), drills.ports.clone());
     let peers = |only: Option<&str>, link| peers(config, node, only, link);
     let nothing = PacketBlock { lasts, ..PacketBlock::default() };
     Ok(match options.kind {
@@ -69,7 +69,7 @@ pub(super) fn cut(
             peers: peers(None, None)?,
             silent_ports: ports,
             silent_for: lasts.min(drills.abort_after),
-            // An arbiter hears nothing of it either.
+            // This also disconnects the daemon from an arbiter.
             user: Some((user, None)),
             ..nothing
         }),
@@ -80,28 +80,43 @@ pub(super) fn cut(
                 Some(true) => Direction::In,
                 Some(false) => Direction::Out,
             };
-            // All peers on one link, if there are several; else one peer.
+            // By default, block the first link to all peers. With only one link, block the first peer.
             let several = config.nodes.iter().any(|node| node.links.len() > 1);
             let link = options.link.or((several && options.peer.is_none()).then_some(0));
             let first = others(config, node).next().map(|peer| peer.name.clone());
             let peer = options.peer.clone().or(first.filter(|_| link.is_none()));
-            Some(PacketBlock { peers: peers(peer.as_deref(), link)?, direction, ..nothing })
+            // The observer is a peer too, and its requests must still reach the service.
+            let spared_ports = ports.into_iter().chain([drills.probe.port()]).collect();
+            let peers = peers(peer.as_deref(), link)?;
+            Some(PacketBlock { peers, direction, spared_ports, ..nothing })
         }
         DrillKind::Api => {
             let url = config.cloud.endpoint_url().and_then(|url| url.parse::<hyper::Uri>().ok());
             let port = url.as_ref().and_then(|url| {
                 url.port_u16().or((url.scheme_str() == Some("http")).then_some(80))
             });
-            Some(PacketBlock { user: Some((user, Some(port.unwrap_or(443)))), ..nothing })
+            // The daemon may probe a VIP on the same port as the API.
+            let vips = status.groups.iter().flat_map(|group| &group.addresses);
+            let spared_addresses =
+                vips.filter_map(|it| it.address.as_ref()?.parse().ok()).collect();
+            let user = Some((user, Some(port.unwrap_or(443))));
+            Some(PacketBlock { user, spared_addresses, ..nothing })
         }
     })
+}
+
+/// Whether `block` cuts every link to `peer`.
+pub(super) fn isolates(block: &PacketBlock, config: &Config, peer: &str) -> bool {
+    config
+        .node(peer)
+        .is_ok_and(|(_, peer)| peer.links.iter().all(|at| block.peers.contains(&at.ip())))
 }
 
 fn others<'a>(config: &'a Config, me: &'a str) -> impl Iterator<Item = &'a vipward_config::Node> {
     config.nodes.iter().filter(move |node| node.name != me && !node.gone)
 }
 
-/// The addresses of peers: of that one, on that link, or all.
+/// The link addresses of the peers, optionally restricted to one peer and one link.
 fn peers(
     config: &Config,
     me: &str,
@@ -119,8 +134,8 @@ fn peers(
     };
     let addresses: Vec<IpAddr> = chosen.flat_map(|node| of(&node.links)).collect();
     match (addresses.is_empty(), link) {
-        (true, Some(link)) => Err(format!("no peer has a link {link}: they are numbered from 0")),
-        (true, None) => Err("there is no peer to be cut off from".to_owned()),
+        (true, Some(link)) => Err(format!("no peer has link {link}; links are numbered from 0")),
+        (true, None) => Err("this drill requires at least one peer".to_owned()),
         (false, _) => Ok(addresses),
     }
 }

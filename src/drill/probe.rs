@@ -157,6 +157,9 @@ pub struct ProbeResults {
     pub at_least_ms: u64,
     /// The upper bound of the longest outage, in milliseconds.
     pub at_most_ms: u64,
+    /// Whether at least one of the last three requests succeeded; null if an earlier version measured.
+    #[serde(default)]
+    pub serving_at_end: Option<bool>,
 }
 
 impl ProbeResults {
@@ -176,6 +179,7 @@ impl ProbeResults {
             status: missed(ProbeFailure::Status),
             at_least_ms: millis(at_least),
             at_most_ms: millis(at_most),
+            serving_at_end: is_serving_at_end(requests),
         }
     }
 
@@ -184,6 +188,12 @@ impl ProbeResults {
     pub fn is_unreliable(&self) -> bool {
         self.due == 0 || self.late * 100 > self.due
     }
+}
+
+/// Whether any of the last three requests succeeded. Requests that the prober skipped do not count.
+fn is_serving_at_end(requests: &[Request]) -> Option<bool> {
+    let sent = requests.iter().filter(|it| it.sent.saturating_sub(it.due) <= PROBE_TIMEOUT);
+    sent.rev().take(3).map(|it| it.missed.is_none()).reduce(|a, b| a || b)
 }
 
 /// The longest time without service: at least, and at most.
@@ -281,6 +291,8 @@ mod tests {
         let seen: Vec<Request> = (0..800).map(|n| request(n * 50, 0, lost(n))).collect();
         let measured = ProbeResults::of(&seen);
         assert_eq!((measured.at_least_ms, measured.at_most_ms, measured.lost), (50, 151, 3));
+        let serving = |until: usize| ProbeResults::of(&seen[700..until]).serving_at_end;
+        assert_eq!([700, 702, 703].map(serving), [None, Some(false), Some(true)]);
     }
 
     #[test]

@@ -1,75 +1,153 @@
-//! Extracts the baseline, the failovers and the timeline of a drill from the journals of all nodes.
+//! Extracts the baseline, the failovers, the alarms and the timeline of a drill from the journals of all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use vipward_core::{DrillKind, DrillVerdict};
+use vipward_admin::api::StatusDocument;
+use vipward_core::{DrillKind, DrillVerdict, Severity};
 
-use super::report::{GroupMove, TimelineEvent};
+use super::report::{GroupMove, NodeAlarm, STAGES, TimelineEvent};
+use super::verdict;
 
-/// Each line of a journal.
-pub(super) fn parse(text: &str) -> impl Iterator<Item = Value> {
-    text.lines().filter_map(|line| serde_json::from_str(line).ok())
+fn parse(journal: &str) -> impl Iterator<Item = Value> {
+    journal.lines().filter_map(|line| serde_json::from_str(line).ok())
 }
 
-/// Whether a drill of that kind was made, whoever suffered it.
-pub(super) fn was_made(text: &str, kind: DrillKind) -> bool {
-    parse(text).any(|record| {
-        (record["event"].as_str(), record["fault"].as_str())
-            == (Some("drill-finished"), Some(kind.as_str()))
+fn text(record: &Value, key: &str) -> String {
+    record[key].as_str().unwrap_or_default().to_owned()
+}
+
+/// Whether `journal` records a drill of this kind on any node, other than a refused one.
+pub(super) fn has_drill(journal: &str, kind: DrillKind) -> bool {
+    parse(journal).any(|record| {
+        record["event"] == "drill-finished"
+            && record["fault"] == kind.as_str()
             && record["verdict"] != DrillVerdict::Refused.as_str()
     })
 }
 
-/// Whether all was well before the fault.
+/// Checks the observer's `drill-baseline` record: no request may have failed before the fault.
 pub(super) fn steady(record: &Value) -> Result<String, String> {
     let count = |key: &str| record["requests"][key].as_u64().unwrap_or_default();
     match (count("due"), count("lost")) {
-        (0, _) => Err("no request was made: is drills.probe reached from there?".to_owned()),
-        (due, 0) => Ok(format!("0 of {due} requests lost")),
+        (due @ 1.., 0) => Ok(format!("0 of {due} requests failed")),
+        (0, _) => Err("the observer sent no requests before the fault".to_owned()),
         (due, lost) => Err(format!(
-            "{lost} of {due} requests were lost before the fault: is drills.probe reached from there?"
+            "{lost} of {due} requests failed before the fault; check that the observer can reach drills.probe"
         )),
     }
 }
 
-/// Who led after whom.
-pub(super) fn moves(records: &[Value], node: &str) -> Vec<GroupMove> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let mut masters: BTreeMap<String, String> = BTreeMap::new();
-    let mut moves = Vec::new();
-    let elected = records.iter().filter(|it| it["event"] == "role-changed" && it["to"] == "master");
-    for record in elected {
-        let (group, to) = (text(&record["group"]), text(&record["node"]));
-        let from = masters.insert(group.clone(), to.clone()).unwrap_or_else(|| node.to_owned());
-        if from == to {
-            continue; // It came back to a mastership that it had given up.
-        }
-        let finished = records.iter().find(|it| {
-            it["event"] == "failover-finished"
-                && it["group"] == record["group"]
-                && it["term"] == record["term"]
-        });
-        let stages = ["detect", "elect", "claim", "verify"].into_iter();
-        let stages = stages.filter_map(|stage| {
-            Some((stage.to_owned(), finished?[format!("{stage}_ms")].as_f64()?))
-        });
-        moves.push(GroupMove {
-            group,
-            from,
-            to,
-            cause: text(&record["cause"]),
-            stages: stages.collect(),
-        });
-    }
-    moves
+/// Whether the last move of each group is verified.
+pub(super) fn all_verified(moves: &[GroupMove]) -> bool {
+    let last: BTreeMap<_, _> = moves.iter().map(|it| (&it.group, it.verified)).collect();
+    last.values().all(|verified| *verified == Some(true))
 }
 
-/// What is worth a line of the report.
-pub(super) fn happened(record: &Value) -> Option<TimelineEvent> {
-    let text = |key: &str| record[key].as_str().unwrap_or_default().to_owned();
-    let event = text("event");
-    let worth = matches!(
+/// The journal records of all nodes since one drill started, in time order.
+pub(super) struct DrillLog(Vec<Value>);
+
+impl DrillLog {
+    /// Selects each node's records from its `drill-started` on. Their `drill` field is not enough: a daemon that the
+    /// drill killed does not set it after its restart.
+    pub(super) fn parse(journal: &str, id: &str) -> Self {
+        let mut started = BTreeSet::new();
+        let belongs = |record: &Value| {
+            if record["event"] == "drill-started" && record["drill"] == id {
+                started.insert(text(record, "node"));
+            }
+            started.contains(&text(record, "node"))
+                && (record["drill"] == id || record["drill"].is_null())
+        };
+        Self(parse(journal).filter(belongs).collect())
+    }
+
+    fn events<'a>(&'a self, event: &'a str) -> impl Iterator<Item = &'a Value> {
+        self.0.iter().filter(move |record| record["event"] == event)
+    }
+
+    /// The first record of `event`.
+    pub(super) fn find(&self, event: &str) -> Option<&Value> {
+        self.0.iter().find(|record| record["event"] == event)
+    }
+
+    /// The nodes whose journals are unavailable, have a gap, or lack `event`.
+    pub(super) fn nodes_without(&self, event: &str, status: &StatusDocument) -> Vec<String> {
+        let has = |node: &str, event| self.events(event).any(|record| record["node"] == node);
+        let nodes = std::iter::once(&status.node).chain(status.peers.iter().map(|it| &it.name));
+        nodes.filter(|node| !has(node, event) || has(node, "journal-gap")).cloned().collect()
+    }
+
+    /// The changes of master. `before` is the status from before the fault.
+    pub(super) fn moves(&self, before: &StatusDocument) -> Vec<GroupMove> {
+        let groups = before.groups.iter();
+        self.moves_from(
+            groups.filter_map(|it| Some((it.name.clone(), it.master.clone()?))).collect(),
+        )
+    }
+
+    fn moves_from(&self, mut masters: BTreeMap<String, String>) -> Vec<GroupMove> {
+        let mut moves = Vec::new();
+        for record in self.events("role-changed").filter(|it| it["to"] == "master") {
+            let (group, to) = (text(record, "group"), text(record, "node"));
+            let from = masters.insert(group.clone(), to.clone()).unwrap_or_default();
+            if from == to {
+                continue; // The same node was elected again.
+            }
+            // The new master writes this record after it has read back the ownership of every VIP.
+            let finished = self.events("failover-finished").find(|it| {
+                (&it["group"], &it["node"]) == (&record["group"], &record["node"])
+                    && it["term"].as_u64() >= record["term"].as_u64()
+            });
+            let stages = STAGES.into_iter().filter_map(|stage| {
+                Some((stage.to_owned(), finished?[format!("{stage}_ms")].as_f64()?))
+            });
+            let (cause, verified) = (text(record, "cause"), Some(finished.is_some()));
+            moves.push(GroupMove { group, from, to, cause, verified, stages: stages.collect() });
+        }
+        moves
+    }
+
+    /// The alarms that any node raised and that the fault does not explain.
+    pub(super) fn unexpected_alarms(&self, kind: DrillKind) -> Vec<NodeAlarm> {
+        let raised = self.events("alarm-raised").filter(|record| needs_action(record)).map(alarm);
+        let unexpected = raised.filter(|alarm| !verdict::is_expected_alarm(kind, &alarm.name));
+        unexpected.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The alarms that are still active on any node. A drill starts only if there are none.
+    pub(super) fn active_alarms(&self) -> Vec<NodeAlarm> {
+        let mut active = BTreeSet::new();
+        for record in &self.0 {
+            let key = || (alarm(record), ["group", "peer", "address"].map(|it| text(record, it)));
+            match record["event"].as_str() {
+                Some("alarm-raised") if needs_action(record) => _ = active.insert(key()),
+                Some("alarm-raised" | "alarm-cleared") => _ = active.remove(&key()),
+                Some("started") => active.retain(|(alarm, _)| record["node"] != alarm.node),
+                _ => {}
+            }
+        }
+        let alarms: BTreeSet<NodeAlarm> = active.into_iter().map(|(alarm, _)| alarm).collect();
+        alarms.into_iter().collect()
+    }
+
+    /// The events that the report lists.
+    pub(super) fn timeline(&self) -> Vec<TimelineEvent> {
+        self.0.iter().filter_map(timeline_event).collect()
+    }
+}
+
+fn alarm(record: &Value) -> NodeAlarm {
+    NodeAlarm { node: text(record, "node"), name: text(record, "name") }
+}
+
+fn needs_action(alarm: &Value) -> bool {
+    alarm["severity"] != Severity::Note.as_str()
+}
+
+fn timeline_event(record: &Value) -> Option<TimelineEvent> {
+    let event = text(record, "event");
+    let is_relevant = matches!(
         event.as_str(),
         "role-changed"
             | "alarm-raised"
@@ -79,19 +157,11 @@ pub(super) fn happened(record: &Value) -> Option<TimelineEvent> {
             | "peer-up"
             | "check-changed"
     );
-    let detail = [
-        text("group"),
-        text("peer"),
-        text("name"),
-        text("check"),
-        text("to"),
-        text("state"),
-        text("cause"),
-    ];
-    let detail: Vec<String> = detail.into_iter().filter(|it| !it.is_empty()).collect();
-    (worth || event.starts_with("drill-")).then(|| TimelineEvent {
-        at: text("at"),
-        node: text("node"),
+    let keys = ["group", "peer", "name", "check", "to", "state", "cause"];
+    let detail: Vec<&str> = keys.iter().filter_map(|key| record[key].as_str()).collect();
+    (is_relevant || event.starts_with("drill-")).then(|| TimelineEvent {
+        at: text(record, "at"),
+        node: text(record, "node"),
         event,
         detail: detail.join(" "),
     })
@@ -103,25 +173,60 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_refused_drill_was_not_made() {
-        let line = |verdict: &str| {
-            json!({"event": "drill-finished", "fault": "crash", "verdict": verdict}).to_string()
-        };
-        assert!(!was_made(&line("refused"), DrillKind::Crash));
-        let both = line("refused") + "\n" + &line("failed") + "\n";
-        assert!(was_made(&both, DrillKind::Crash) && !was_made(&both, DrillKind::Api));
+    fn started(node: &str) -> Value {
+        json!({"event": "drill-started", "node": node, "drill": "x"})
+    }
+
+    fn log(records: &[Value]) -> DrillLog {
+        let lines: Vec<String> = records.iter().map(Value::to_string).collect();
+        DrillLog::parse(&lines.join("\n"), "x")
     }
 
     #[test]
-    fn who_takes_its_own_place_again_has_not_moved() {
-        let elected = |node: &str, term: u64, cause: &str| json!({"event": "role-changed", "to": "master", "node": node, "group": "web", "term": term, "cause": cause});
-        let finished = json!({"event": "failover-finished", "group": "web", "term": 7, "detect_ms": 2.1, "claim_ms": 180.0});
-        let records =
-            [elected("lb-a", 6, "master-silent"), elected("lb-b", 7, "master-crashed"), finished];
-        let moves = moves(&records, "lb-a");
-        let [moved] = moves.as_slice() else { panic!("{moves:?}") };
-        assert_eq!((&*moved.from, &*moved.to, &*moved.cause), ("lb-a", "lb-b", "master-crashed"));
-        assert_eq!(moved.stages.len(), 2);
+    fn a_refused_drill_does_not_count_as_run() {
+        let line = |verdict: &str| {
+            json!({"event": "drill-finished", "fault": "crash", "verdict": verdict}).to_string()
+        };
+        assert!(!has_drill(&line("refused"), DrillKind::Crash));
+        let both = line("refused") + "\n" + &line("failed") + "\n";
+        assert!(has_drill(&both, DrillKind::Crash) && !has_drill(&both, DrillKind::Api));
+    }
+
+    #[test]
+    fn an_election_is_a_verified_move_only_with_a_new_master_that_finished_its_failover() {
+        let elected = |node: &str, term: u64| json!({"event": "role-changed", "to": "master", "node": node, "group": "web", "term": term});
+        let finished = |term: u64| json!({"event": "failover-finished", "node": "b", "group": "web", "term": term, "claim_ms": 180.0});
+        for (term, verified) in [(5, false), (7, true)] {
+            let records =
+                [started("a"), started("b"), elected("a", 6), elected("b", 7), finished(term)];
+            let moves = log(&records).moves_from([("web".into(), "a".into())].into());
+            let [moved] = moves.as_slice() else { panic!("{moves:?}") };
+            assert_eq!((&*moved.from, &*moved.to, moved.verified), ("a", "b", Some(verified)));
+            assert_eq!((all_verified(&moves), moved.stages.len()), (verified, verified.into()));
+        }
+    }
+
+    #[test]
+    fn alarms_of_every_node_count_including_those_of_a_restarted_daemon() {
+        let raised =
+            |node: &str, name: &str| json!({"event": "alarm-raised", "node": node, "name": name});
+        let log = log(&[
+            raised("b", "before-the-drill"),
+            started("a"),
+            started("b"),
+            raised("a", "redundancy-lost"),
+            json!({"event": "started", "node": "a"}),
+            raised("a", "quarantined"),
+            raised("b", "no-standby"),
+            raised("b", "claim-failing"),
+            json!({"event": "alarm-cleared", "node": "b", "name": "claim-failing"}),
+            json!({"event": "alarm-raised", "node": "b", "name": "clock", "severity": "note"}),
+        ]);
+        let names = |alarms: Vec<NodeAlarm>| -> Vec<String> {
+            alarms.iter().map(|it| format!("{}/{}", it.node, it.name)).collect()
+        };
+        let unexpected = log.unexpected_alarms(DrillKind::Crash);
+        assert_eq!(names(unexpected), ["a/quarantined", "b/claim-failing"]);
+        assert_eq!(names(log.active_alarms()), ["a/quarantined", "b/no-standby"]);
     }
 }

@@ -1,16 +1,14 @@
-//! The drill report: its JSON document, which is archived, and its text form.
+//! The drill report, which is archived as JSON. New fields must have defaults, so that stored reports still parse.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
-use anstyle::{AnsiColor, Style};
 use serde::{Deserialize, Serialize};
 
 use super::alerts::Alerts;
 use super::probe::ProbeResults;
 
-const STRONG: Style = Style::new().bold();
-const FAINT: Style = Style::new().dimmed();
+/// The stages of a failover, in order.
+pub(super) const STAGES: [&str; 4] = ["detect", "elect", "claim", "verify"];
 
 /// The report of one drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -33,6 +31,8 @@ pub struct Report {
     pub verdict: String,
     /// The reasons for the verdict, one sentence each.
     pub reasons: Vec<String>,
+    /// A code for each reason, such as `outage`, `move-unverified` or `unexpected-alarm`.
+    pub codes: Vec<String>,
     /// The user who requested the drill, and the reason.
     pub by: Requester,
     /// The time at which the drill was requested.
@@ -47,10 +47,14 @@ pub struct Report {
     pub max_outage_ms: u64,
     /// The duration of the fault in milliseconds; null for a switchover or a crash.
     pub for_ms: Option<u64>,
-    /// The reason why the fault ended early, if it did: `stopped`, `rules-gone` or `outage`.
+    /// The time in milliseconds after which the fault paused to check for an outage; null if it did not pause.
+    pub interrupted_at_ms: Option<u64>,
+    /// The reason why the drill ended early, if it did: `stopped`, `rules-gone` or `outage`.
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub ended_early: Option<EarlyEnd>,
-    /// Errors that occurred while the fault was injected, one sentence each.
+    /// Whether the VIPs were moved back after a failure; null if no rollback was necessary.
+    pub rolled_back: Option<bool>,
+    /// Errors in injecting the fault or in moving the VIPs back, one sentence each.
     pub problems: Vec<String>,
     /// The expected effects of the fault.
     pub expected: Expected,
@@ -58,16 +62,20 @@ pub struct Report {
     pub preconditions: Vec<Condition>,
     /// The client outage; null if it was not measured.
     pub measured: Option<Observation>,
-    /// The number of established connections on the load balancer's ports at the time of the fault. A failover breaks
-    /// them.
+    /// The number of established connections on the load balancer's ports at the time of the fault.
     pub connections: Option<usize>,
-    /// The failovers and switchovers during the drill, in order.
+    /// The failovers and switchovers that followed the fault, in order. Moves back to the target node are excluded if
+    /// the drill ordered them.
     pub moves: Vec<GroupMove>,
+    /// The alarms that any node raised and that the fault does not explain.
+    pub unexpected_alarms: Vec<NodeAlarm>,
+    /// The nodes whose alarms are unknown because their event logs were unavailable or incomplete.
+    pub unchecked_nodes: Vec<String>,
     /// The alerts that Alertmanager reported; null if no Alertmanager is configured.
     pub alerts: Option<Alerts>,
     /// The relevant journal events of all nodes, in order.
     pub timeline: Vec<TimelineEvent>,
-    /// The state of the target node after the drill.
+    /// The state of the cluster after the drill.
     pub after: FinalState,
     /// The ID of the previous report on this node.
     pub previous_id: Option<String>,
@@ -77,7 +85,7 @@ pub struct Report {
     pub trend: Vec<u64>,
 }
 
-/// The reason why a fault ended early.
+/// The reason why a drill ended early.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -127,6 +135,14 @@ pub struct Condition {
     pub detail: String,
 }
 
+impl Condition {
+    /// Creates a precondition that is met if `finding` is `Ok`.
+    pub(super) fn new(name: &str, finding: Result<String, String>) -> Self {
+        let ok = finding.is_ok();
+        Self { name: name.to_owned(), ok, detail: finding.unwrap_or_else(|detail| detail) }
+    }
+}
+
 /// The client outage, and where it was measured.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
@@ -152,6 +168,8 @@ pub struct GroupMove {
     pub to: String,
     /// The cause of the move, as recorded in the journal.
     pub cause: String,
+    /// Whether the new master confirmed that it owns every VIP; null in reports of earlier versions.
+    pub verified: Option<bool>,
     /// The duration of each stage of the failover, in milliseconds. Stages that were not recorded are absent.
     pub stages: BTreeMap<String, f64>,
 }
@@ -171,139 +189,34 @@ pub struct TimelineEvent {
     pub detail: String,
 }
 
-/// The state of the target node after a drill.
+/// The state of the cluster after a drill.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FinalState {
     /// Whether the fault was removed completely.
     pub reverted: bool,
-    /// The time from the end of the fault until the node recovered, in milliseconds; null if it did not recover.
+    /// The time from the end of the fault until the target node recovered, in milliseconds; null if it did not.
     pub ready_after_ms: Option<u64>,
-    /// The alarms that were still active on the node.
+    /// The alarms that were still active on the target node.
     pub alarms: Vec<String>,
+    /// The alarms that were still active on any node, except those with severity `note`.
+    pub cluster_alarms: Vec<NodeAlarm>,
 }
 
-/// Formats a report and its hash as text with terminal colours.
-#[must_use]
-pub fn format_report(report: &Report, hash: &str) -> String {
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    let _ = write(&mut text, report, hash);
-    text
+/// An alarm on one node.
+#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeAlarm {
+    /// The node that raised the alarm.
+    pub node: String,
+    /// The name of the alarm.
+    pub name: String,
 }
 
-fn write(text: &mut String, report: &Report, hash: &str) -> std::fmt::Result {
-    let style = match report.verdict.as_str() {
-        "passed" => AnsiColor::Green.on_default().bold(),
-        "failed" => AnsiColor::Red.on_default().bold(),
-        _ => AnsiColor::Yellow.on_default().bold(),
-    };
-    let for_what =
-        report.by.reason.as_ref().map_or_else(String::new, |reason| format!(" ({reason})"));
-    writeln!(
-        text,
-        "{style}{}{style:#}  {STRONG}{} of {}{STRONG:#}, {}, {}, by {}{for_what}",
-        report.verdict.to_uppercase(),
-        report.fault,
-        report.node,
-        report.cluster,
-        report.started,
-        report.by.user
-    )?;
-    let mut row = |name: &str, what: String| writeln!(text, "  {FAINT}{name:<10}{FAINT:#} {what}");
-    for reason in &report.reasons {
-        row("because", reason.clone())?;
-    }
-    if report.verdict == "refused" {
-        return row("record", record(report, hash));
-    }
-    row("expected", expected(&report.expected))?;
-    match &report.measured {
-        Some(Observation { by, measured }) => {
-            let ProbeResults { due, lost, at_least_ms, at_most_ms, late, .. } = measured;
-            let outage = match lost {
-                0 => format!("none seen: shorter than {at_most_ms} ms"),
-                _ => format!("{at_least_ms} to {at_most_ms} ms"),
-            };
-            let late = if *late > 0 { format!(", {late} sent late") } else { String::new() };
-            let target = report.max_outage_ms;
-            row(
-                "outage",
-                format!(
-                    "{outage}; {lost} of {due} requests lost{late} (probed by {by} every 50 ms); at most {target} ms were allowed"
-                ),
-            )?;
-        }
-        None => row("outage", "nobody measured it".to_owned())?,
-    }
-    if let Some(connections) = report.connections.filter(|_| !report.moves.is_empty()) {
-        row("clients", format!("open connections that were cut: {connections}"))?;
-    }
-    for GroupMove { group, from, to, cause, stages } in &report.moves {
-        let order = ["detect", "elect", "claim", "verify"].into_iter();
-        let stages =
-            order.filter_map(|stage| Some(format!("{stage} {:.0} ms", stages.get(stage)?)));
-        let stages: Vec<String> = stages.collect();
-        row("switch", format!("{group}: {from} to {to}, {cause}: {}", stages.join(", ")))?;
-    }
-    if let Some(alerts) = &report.alerts {
-        row("alerts", format_alerts(alerts))?;
-    }
-    let FinalState { reverted, ready_after_ms, alarms } = &report.after;
-    let ready = match ready_after_ms {
-        Some(ms) => format!(
-            "{} well again after {:.1} s",
-            report.node,
-            std::time::Duration::from_millis(*ms).as_secs_f64()
-        ),
-        None => format!("{} was not well again", report.node),
-    };
-    let left =
-        if *reverted { "nothing left behind" } else { "RULES ARE LEFT: `vipward drill revert`" };
-    let alarms = if alarms.is_empty() {
-        "no alarm".to_owned()
-    } else {
-        format!("alarms: {}", alarms.join(", "))
-    };
-    row("afterwards", format!("{ready}; {alarms}; {left}"))?;
-    if !report.trend.is_empty() {
-        let before: Vec<String> = report.trend.iter().map(ToString::to_string).collect();
-        row("before", format!("the last times it took at most {} ms", before.join(", ")))?;
-    }
-    row("record", record(report, hash))
-}
-
-fn record(report: &Report, hash: &str) -> String {
-    format!("{}, {hash}", report.id)
-}
-
-fn expected(expected: &Expected) -> String {
-    let moves = match (expected.moves, &expected.cause) {
-        (0, _) => "nothing moves".to_owned(),
-        (moves, Some(cause)) => {
-            format!("{moves} move{}, {cause}", if moves == 1 { "" } else { "s" })
-        }
-        (moves, None) => format!("{moves} moves"),
-    };
-    match expected.alerts.is_empty() {
-        true => moves,
-        false => format!("{moves}; alerts: {}", expected.alerts.join(", ")),
-    }
-}
-
-fn format_alerts(alerts: &Alerts) -> String {
-    if let Some(problem) = &alerts.problem {
-        return format!("not known: {problem}");
-    }
-    let seen: Vec<String> = alerts
-        .seen
-        .iter()
-        .map(|alert| match alert.state.as_str() {
-            "active" => format!("{} routed to {}", alert.name, alert.receivers.join(", ")),
-            state => format!("{} {state}", alert.name),
-        })
-        .collect();
-    let seen = if seen.is_empty() { "none fired".to_owned() } else { seen.join("; ") };
-    format!("{seen}; {} notifications sent, {} failed so far", alerts.sent, alerts.failed)
+/// Formats alarms as a comma-separated list.
+pub(super) fn list_alarms(alarms: &[NodeAlarm]) -> String {
+    let alarms = alarms.iter().map(|alarm| format!("{} on {}", alarm.name, alarm.node));
+    alarms.collect::<Vec<_>>().join(", ")
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use vipward_core::{DrillKind, DrillVerdict};
 
-use super::report::{EarlyEnd, Expected, Report};
+use super::report::{EarlyEnd, Expected, GroupMove, Report, list_alarms};
 
 /// The longest time that an alert may take to fire: a scrape, its `for` of two minutes, and an evaluation.
 const MAX_ALERT_DELAY: Duration = Duration::from_secs(240);
 /// An outage is reported as slower than usual if it exceeds the median by 50% and by this many milliseconds.
 const MIN_SLOWDOWN_MS: u64 = 100;
 
-/// What that fault should bring about on a node that leads so many groups.
+/// The expected effects of a fault on a node that is master of `groups` groups.
 pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Expected {
     let cause = match kind {
         DrillKind::Switchover => Some("switchover"),
@@ -25,260 +25,309 @@ pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Exp
     Expected { moves, cause, alerts: alerts.to_vec() }
 }
 
-/// The verdict, and why.
-pub(super) fn judge(report: &Report) -> (DrillVerdict, Vec<String>) {
-    let Report { expected, moves, after, ended_early, .. } = report;
-    let mut faults = report.problems.clone();
-    let cut_short = match ended_early {
-        None => None,
+/// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
+pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
+    use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence};
+    let causes: &[DrillKind] = match alarm {
+        "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
+        "link-down" | "no-majority" | "no-candidate" => &[Crash, Silence, Link],
+        "not-serving" => &[Silence, Balancer],
+        "lvs" => &[Crash, Silence, Link],
+        "preflight" => &[Silence, Api],
+        "declining" | "capacity" => &[Silence, Balancer, Busy],
+        _ => &[],
+    };
+    causes.contains(&kind)
+}
+
+/// Whether the probe's last requests failed.
+pub(super) fn is_service_down(report: &Report) -> bool {
+    report.measured.as_ref().is_some_and(|it| it.measured.serving_at_end == Some(false))
+}
+
+/// The reasons for one verdict, each with its code.
+#[derive(Default)]
+struct Findings(Vec<(&'static str, String)>);
+
+impl Findings {
+    fn add(&mut self, code: &'static str, reason: impl Into<String>) {
+        self.0.push((code, reason.into()));
+    }
+}
+
+/// Sets the verdict of `report`, with its reasons and their codes.
+pub(super) fn judge(report: &mut Report) {
+    let (mut failures, mut doubts) = (Findings::default(), Findings::default());
+    check_run(report, &mut failures, &mut doubts);
+    check_moves(report, &mut failures);
+    check_service(report, &mut failures, &mut doubts);
+    check_nodes(report, &mut failures, &mut doubts);
+    check_alerts(report, &mut failures, &mut doubts);
+    let (verdict, findings) = match (failures.0.is_empty(), doubts.0.is_empty()) {
+        (false, _) => (DrillVerdict::Failed, failures.0),
+        (true, false) => (DrillVerdict::Inconclusive, doubts.0),
+        (true, true) => {
+            (DrillVerdict::Passed, slowdown(report).map(|it| ("slower", it)).into_iter().collect())
+        }
+    };
+    verdict.as_str().clone_into(&mut report.verdict);
+    (report.codes, report.reasons) =
+        findings.into_iter().map(|(code, reason)| (code.to_owned(), reason)).unzip();
+}
+
+fn check_run(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
+    for problem in &report.problems {
+        failures.add("error", problem);
+    }
+    match report.ended_early {
+        None => {}
         Some(EarlyEnd::Outage) => {
-            faults.push("it ended early: clients were without service for too long".to_owned());
-            None
+            failures.add("aborted", "the client outage exceeded drills.abort_after");
         }
-        Some(EarlyEnd::Stopped) => Some("it was stopped before its time"),
-        Some(EarlyEnd::RulesGone) => Some("the fault was over early: somebody had ended its nft"),
+        Some(EarlyEnd::Stopped) => doubts.add("stopped", "the drill was stopped early"),
+        Some(EarlyEnd::RulesGone) => {
+            doubts.add("stopped", "the fault ended early because its nft process was killed");
+        }
+    }
+    if !report.after.reverted {
+        failures
+            .add("rules-left", "firewall rules of the drill remain; run `vipward drill revert`");
+    }
+    let preflight_failed = report
+        .timeline
+        .iter()
+        .any(|it| it.event == "alarm-raised" && it.node == report.node && it.detail == "preflight");
+    if report.fault == DrillKind::Api.as_str() && !preflight_failed {
+        let reason = "the daemon did not detect the fault: its preflight runs only once a minute";
+        doubts.add("undetected", reason);
+    }
+}
+
+fn check_moves(report: &Report, failures: &mut Findings) {
+    let Report { expected, moves, .. } = report;
+    let was_stopped = matches!(report.ended_early, Some(EarlyEnd::Stopped | EarlyEnd::RulesGone));
+    let has_moved = |group: &String| moves.iter().any(|it| it.group == *group);
+    let is_as_expected = moves.len() == expected.moves
+        && (expected.moves == 0 || report.groups.iter().all(has_moved));
+    if !is_as_expected && !was_stopped {
+        let moved: Vec<&str> = moves.iter().map(|it| it.group.as_str()).collect();
+        let moved = if moved.is_empty() { "none".to_owned() } else { moved.join(", ") };
+        let reason = format!("expected moves: {}; groups that moved: {moved}", expected.moves);
+        failures.add("move-count", reason);
+    }
+    for GroupMove { group, to, cause, verified, .. } in moves {
+        if let Some(wanted) = expected.cause.as_ref().filter(|wanted| *wanted != cause) {
+            failures.add("move-cause", format!("{group} moved because of {cause}, not {wanted}"));
+        }
+        if *verified == Some(false) {
+            let reason =
+                format!("{to} became master of {group} but never confirmed owning its VIPs");
+            failures.add("move-unverified", reason);
+        }
+    }
+}
+
+fn check_service(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
+    let Some(measured) = report.measured.as_ref().map(|it| &it.measured) else {
+        return doubts.add("unmeasured", "no node measured the client outage");
     };
-    if cut_short.is_none() && moves.len() != expected.moves {
-        faults.push(format!(
-            "{} moves were expected, and there were {}",
-            expected.moves,
-            moves.len()
-        ));
+    let (outage, limit) = (measured.at_most_ms, report.max_outage_ms);
+    if measured.lost > 0 && outage > limit {
+        let reason = format!("the client outage lasted up to {outage} ms; the limit is {limit} ms");
+        failures.add("outage", reason);
     }
-    let other =
-        moves.iter().filter(|it| expected.cause.as_ref().is_some_and(|cause| *cause != it.cause));
-    faults.extend(other.map(|it| format!("{} moved for another cause: {}", it.group, it.cause)));
-    if let Some(seen) = &report.measured
-        && seen.measured.lost > 0
-        && seen.measured.at_most_ms > report.max_outage_ms
-    {
-        let (took, allowed) = (seen.measured.at_most_ms, report.max_outage_ms);
-        faults.push(format!(
-            "clients were not served for up to {took} ms, and {allowed} ms are allowed"
-        ));
+    if is_service_down(report) {
+        failures.add("service-down", "the service was unavailable when the measurement ended");
     }
-    if !after.reverted {
-        faults.push("something of the fault was left".to_owned());
+    if measured.is_unreliable() {
+        doubts.add("observer-busy", "the observer was too busy to send its requests on time");
     }
+}
+
+fn check_nodes(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
+    let Report { node, after, unexpected_alarms, unchecked_nodes, .. } = report;
     if after.ready_after_ms.is_none() {
-        faults.push(format!("{} was not well again within a minute", report.node));
+        failures.add("not-recovered", format!("{node} did not recover after the fault"));
     }
-    let (missing, unsure) = alert_faults(report);
-    faults.extend(missing);
-    let unmeasured = match &report.measured {
-        None => Some("nobody measured what clients noticed"),
-        Some(seen) if seen.measured.is_unreliable() => Some("who measured was too busy itself"),
-        Some(_) => None,
-    };
-    let unnoticed = (report.fault == DrillKind::Api.as_str() && !missed_the_api(report))
-        .then_some("the daemon did not miss the API: it proves each minute that it could call it");
-    let vague = [cut_short, unmeasured, unnoticed].into_iter().flatten().map(str::to_owned);
-    let vague: Vec<String> = vague.chain(unsure).collect();
-    match (faults.is_empty(), vague.is_empty()) {
-        (false, _) => (DrillVerdict::Failed, faults),
-        (true, false) => (DrillVerdict::Inconclusive, vague),
-        (true, true) => (DrillVerdict::Passed, worse(report).into_iter().collect()),
+    if !unexpected_alarms.is_empty() {
+        let alarms = list_alarms(unexpected_alarms);
+        failures.add("unexpected-alarm", format!("unexpected alarms were raised: {alarms}"));
     }
-}
-
-fn missed_the_api(report: &Report) -> bool {
-    let mut happened = report.timeline.iter();
-    happened.any(|it| {
-        (it.event.as_str(), it.node.as_str(), it.detail.as_str())
-            == ("alarm-raised", report.node.as_str(), "preflight")
-    })
-}
-
-/// What is wrong with the alerts, and what cannot be told of them.
-fn alert_faults(report: &Report) -> (Vec<String>, Vec<String>) {
-    let wanted = &report.expected.alerts;
-    let problem = match &report.alerts {
-        None => Some("no Alertmanager was asked"),
-        Some(alerts) => alerts.problem.as_deref(),
-    };
-    let alerts = match (problem, &report.alerts) {
-        (None, Some(alerts)) => alerts,
-        (problem, _) => {
-            let unsure = problem.filter(|_| !wanted.is_empty());
-            let unsure = unsure.map(|why| format!("whether the alerts fired is not known: {why}"));
-            return (Vec::new(), unsure.into_iter().collect());
-        }
-    };
-    let long = report.for_ms.is_some_and(|ms| Duration::from_millis(ms) >= MAX_ALERT_DELAY);
-    let fired = |name: &String| alerts.seen.iter().any(|alert| alert.name == *name);
-    let missing = wanted.iter().filter(|name| !fired(name));
-    let missing = missing.map(|name| format!("the alert {name} did not fire")).collect();
-    let (mut faults, unsure): (Vec<String>, Vec<String>) = match long {
-        true => (missing, Vec::new()),
-        false => {
-            let short = |missing: String| {
-                format!("{missing}: that may take {} min", MAX_ALERT_DELAY.as_secs() / 60)
-            };
-            (Vec::new(), missing.into_iter().map(short).collect())
-        }
-    };
-    if report.expected.moves == 0 {
-        let needless =
-            alerts.seen.iter().filter(|alert| !report.expected.alerts.contains(&alert.name));
-        faults.extend(
-            needless.map(|alert| format!("the alert {} fired, and was not expected", alert.name)),
+    if !after.cluster_alarms.is_empty() {
+        let alarms = list_alarms(&after.cluster_alarms);
+        failures.add("active-alarm", format!("alarms are still active: {alarms}"));
+    }
+    if !unchecked_nodes.is_empty() {
+        let nodes = unchecked_nodes.join(", ");
+        doubts.add(
+            "unchecked-node",
+            format!("the event log is unavailable or incomplete on {nodes}"),
         );
     }
-    (faults, unsure)
 }
 
-/// A passed drill that took longer than usual says so.
-fn worse(report: &Report) -> Option<String> {
+fn check_alerts(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
+    let wanted = &report.expected.alerts;
+    let Some(alerts) = report.alerts.as_ref().filter(|alerts| alerts.problem.is_none()) else {
+        if !wanted.is_empty() {
+            let problem = report.alerts.as_ref().and_then(|alerts| alerts.problem.as_deref());
+            let problem = problem.unwrap_or("no Alertmanager was queried");
+            doubts.add("alerts-unknown", format!("the alerts could not be checked: {problem}"));
+        }
+        return;
+    };
+    let interrupted_at = report.interrupted_at_ms.unwrap_or_default();
+    let uninterrupted = report.for_ms.unwrap_or_default().saturating_sub(interrupted_at);
+    for name in wanted.iter().filter(|name| !alerts.seen.iter().any(|it| it.name == **name)) {
+        let reason = format!("alert {name} did not fire");
+        if Duration::from_millis(uninterrupted) >= MAX_ALERT_DELAY {
+            failures.add("alert-missing", reason);
+        } else {
+            let minutes = MAX_ALERT_DELAY.as_secs() / 60;
+            doubts.add(
+                "alert-missing",
+                format!("{reason}, but the fault was shorter than {minutes} min"),
+            );
+        }
+    }
+    if report.expected.moves == 0 {
+        for alert in alerts.seen.iter().filter(|alert| !wanted.contains(&alert.name)) {
+            failures.add("unexpected-alert", format!("alert {} fired unexpectedly", alert.name));
+        }
+    }
+}
+
+/// Describes an outage that was notably longer than in earlier drills.
+fn slowdown(report: &Report) -> Option<String> {
     let now = report.measured.as_ref()?.measured.at_most_ms;
-    let mut before = report.trend.clone();
-    before.sort_unstable();
-    let usual = *before.get(before.len() / 2)?;
-    (now * 2 > usual * 3 && now > usual + MIN_SLOWDOWN_MS).then(|| {
-        format!(
-            "it took longer than usual: {now} ms, where {usual} ms are the median of the last ones"
-        )
-    })
+    let mut earlier = report.trend.clone();
+    earlier.sort_unstable();
+    let median = *earlier.get(earlier.len() / 2)?;
+    (now.saturating_mul(2) > median.saturating_mul(3) && now - median > MIN_SLOWDOWN_MS).then(
+        || {
+            format!(
+                "the outage of {now} ms was longer than usual: the recent median is {median} ms"
+            )
+        },
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::alerts::{Alert, Alerts};
     use super::super::probe::ProbeResults;
-    use super::super::report::{FinalState, GroupMove, Observation, TimelineEvent};
+    use super::super::report::{FinalState, NodeAlarm, Observation, TimelineEvent};
     use super::*;
 
-    /// A crash as it should be.
-    fn good() -> Report {
-        Report {
+    /// Changes the report of a successful crash drill. Returns the verdict and its codes.
+    fn judged(change: impl FnOnce(&mut Report)) -> String {
+        let (group, cause) = ("web".into(), "master-crashed".into());
+        let measured = ProbeResults {
+            due: 1_600,
+            lost: 3,
+            at_most_ms: 250,
+            serving_at_end: Some(true),
+            ..ProbeResults::default()
+        };
+        let mut report = Report {
             node: "lb-a".into(),
+            groups: vec!["web".into()],
             expected: expected(DrillKind::Crash, 1, &[]),
-            moves: vec![GroupMove {
-                group: "web".into(),
-                cause: "master-crashed".into(),
-                ..GroupMove::default()
-            }],
-            measured: Some(Observation {
-                by: "witness".into(),
-                measured: ProbeResults {
-                    due: 1_600,
-                    lost: 3,
-                    at_most_ms: 250,
-                    ..ProbeResults::default()
-                },
-            }),
+            moves: vec![GroupMove { group, cause, verified: Some(true), ..GroupMove::default() }],
+            measured: Some(Observation { by: "witness".into(), measured }),
             max_outage_ms: 5_000,
-            after: FinalState { reverted: true, ready_after_ms: Some(1_900), alarms: Vec::new() },
+            after: FinalState { reverted: true, ready_after_ms: Some(9), ..FinalState::default() },
             trend: vec![230, 250, 240],
             ..Report::default()
-        }
-    }
-
-    fn judged(change: impl FnOnce(&mut Report)) -> (DrillVerdict, String) {
-        let mut report = good();
-        change(&mut report);
-        let (verdict, reasons) = judge(&report);
-        (verdict, reasons.join("; "))
-    }
-
-    #[test]
-    fn what_was_expected_passes_and_all_else_fails_with_its_reason() {
-        assert_eq!(judged(|_| {}), (DrillVerdict::Passed, String::new()));
-        type Fault = (&'static str, fn(&mut Report));
-        let faults: [Fault; 5] = [
-            ("1 moves were expected, and there were 0", |it| it.moves.clear()),
-            ("web moved for another cause: check-failed", |it| {
-                it.moves[0].cause = "check-failed".into()
-            }),
-            ("up to 250 ms, and 200 ms are allowed", |it| it.max_outage_ms = 200),
-            ("something of the fault was left", |it| it.after.reverted = false),
-            ("lb-a was not well again", |it| it.after.ready_after_ms = None),
-        ];
-        for (expected, change) in faults {
-            let (verdict, reasons) = judged(change);
-            assert!(
-                verdict == DrillVerdict::Failed && reasons.contains(expected),
-                "{expected}: {reasons}"
-            );
-        }
-        // A fault under which nothing should move.
-        let (verdict, _) = judged(|it| it.expected = expected(DrillKind::Api, 1, &[]));
-        assert_eq!(verdict, DrillVerdict::Failed);
-    }
-
-    #[test]
-    fn what_was_not_measured_is_not_known() {
-        assert_eq!(judged(|it| it.measured = None).0, DrillVerdict::Inconclusive);
-        let busy = |it: &mut Report| it.measured.as_mut().unwrap().measured.late = 17;
-        assert_eq!(judged(busy).0, DrillVerdict::Inconclusive);
-        let (verdict, said) = judged(|it| it.trend = vec![100, 110, 90]);
-        assert_eq!(
-            (verdict, said.starts_with("it took longer than usual: 250 ms")),
-            (DrillVerdict::Passed, true)
-        );
-    }
-
-    #[test]
-    fn a_drill_that_ended_early_or_hit_nothing_has_not_passed() {
-        let early = |early| judged(|it| it.ended_early = Some(early));
-        assert_eq!(early(EarlyEnd::Stopped).0, DrillVerdict::Inconclusive);
-        assert_eq!(early(EarlyEnd::RulesGone).0, DrillVerdict::Inconclusive);
-        assert_eq!(early(EarlyEnd::Outage).0, DrillVerdict::Failed);
-        let stopped = judged(|it| {
-            it.ended_early = Some(EarlyEnd::Stopped);
-            it.moves.clear();
-        });
-        assert_eq!(stopped.0, DrillVerdict::Inconclusive, "{}", stopped.1);
-        let problem = judged(|it| it.problems = vec!["web was not handed over".into()]);
-        assert_eq!(problem, (DrillVerdict::Failed, "web was not handed over".into()));
-        let api = |noticed: bool| {
-            judged(|it| {
-                it.expected = expected(DrillKind::Api, 1, &[]);
-                it.moves.clear();
-                it.fault = "api".into();
-                it.timeline.extend(noticed.then(|| TimelineEvent {
-                    node: "lb-a".into(),
-                    event: "alarm-raised".into(),
-                    detail: "preflight".into(),
-                    ..TimelineEvent::default()
-                }));
-            })
         };
-        assert_eq!((api(true).0, api(false).0), (DrillVerdict::Passed, DrillVerdict::Inconclusive));
+        change(&mut report);
+        judge(&mut report);
+        assert_eq!(report.codes.len(), report.reasons.len());
+        [vec![report.verdict], report.codes].concat().join(" ")
+    }
+
+    fn probe(report: &mut Report) -> &mut ProbeResults {
+        &mut report.measured.as_mut().unwrap().measured
+    }
+
+    fn without_moves(report: &mut Report, kind: DrillKind) {
+        (report.fault, report.expected) = (kind.as_str().into(), expected(kind, 1, &[]));
+        report.moves.clear();
     }
 
     #[test]
-    fn an_alert_that_was_to_fire_and_did_not_fails_where_there_was_time() {
-        let silent = |lasts_ms| {
+    fn each_deviation_has_its_verdict_and_code() {
+        type Case = (&'static str, fn(&mut Report));
+        let cases: [Case; 21] = [
+            ("passed", |_| {}),
+            ("passed slower", |it| it.trend = vec![100, 110, 90]),
+            ("failed move-count", |it| it.moves.clear()),
+            ("failed move-count", |it| it.moves[0].group = "mail".into()),
+            ("failed move-count", |it| it.expected = expected(DrillKind::Busy, 1, &[])),
+            ("failed move-cause", |it| it.moves[0].cause = "check-failed".into()),
+            ("failed move-unverified", |it| it.moves[0].verified = Some(false)),
+            ("failed outage", |it| it.max_outage_ms = 200),
+            ("failed service-down", |it| probe(it).serving_at_end = Some(false)),
+            ("failed rules-left", |it| it.after.reverted = false),
+            ("failed not-recovered", |it| it.after.ready_after_ms = None),
+            ("failed unexpected-alarm", |it| it.unexpected_alarms.push(NodeAlarm::default())),
+            ("failed active-alarm", |it| it.after.cluster_alarms.push(NodeAlarm::default())),
+            ("failed aborted", |it| it.ended_early = Some(EarlyEnd::Outage)),
+            ("failed error", |it| it.problems.push("refused".into())),
+            ("inconclusive unmeasured", |it| it.measured = None),
+            ("inconclusive observer-busy", |it| probe(it).late = 17),
+            ("inconclusive unchecked-node", |it| it.unchecked_nodes.push("lb-b".into())),
+            ("inconclusive undetected", |it| without_moves(it, DrillKind::Api)),
+            ("inconclusive stopped", |it| it.ended_early = Some(EarlyEnd::RulesGone)),
+            ("inconclusive stopped", |it| {
+                (it.ended_early, it.moves) = (Some(EarlyEnd::Stopped), Vec::new());
+            }),
+        ];
+        for (expected, change) in cases {
+            assert_eq!(judged(change), expected);
+        }
+    }
+
+    #[test]
+    fn a_report_of_an_earlier_version_keeps_its_verdict() {
+        let earlier = |it: &mut Report| {
+            (it.moves[0].verified, probe(it).serving_at_end) = (None, None);
+        };
+        assert_eq!(judged(earlier), "passed");
+    }
+
+    #[test]
+    fn an_api_drill_passes_if_the_preflight_detected_the_fault() {
+        let detected = |it: &mut Report| {
+            without_moves(it, DrillKind::Api);
+            let (node, event, detail) = ("lb-a".into(), "alarm-raised".into(), "preflight".into());
+            it.timeline.push(TimelineEvent { node, event, detail, ..TimelineEvent::default() });
+        };
+        assert_eq!(judged(detected), "passed");
+    }
+
+    #[test]
+    fn a_missing_alert_fails_the_drill_only_if_it_had_time_to_fire() {
+        let missing = |interrupted_at_ms, problem| {
             judged(|it| {
                 it.expected.alerts = vec!["VipwardAtRisk".into()];
-                it.alerts = Some(Alerts::default());
-                it.for_ms = Some(lasts_ms);
+                it.alerts = Some(Alerts { problem, ..Alerts::default() });
+                (it.for_ms, it.interrupted_at_ms) = (Some(300_000), interrupted_at_ms);
             })
         };
-        assert_eq!(
-            (silent(30_000).0, silent(300_000).0),
-            (DrillVerdict::Inconclusive, DrillVerdict::Failed)
-        );
-        let (verdict, said) = judged(|it| {
-            it.expected.alerts = vec!["VipwardAtRisk".into()];
-            it.for_ms = Some(300_000);
-            it.alerts = Some(Alerts { problem: Some("no answer".into()), ..Alerts::default() });
-        });
-        assert_eq!((verdict, said.ends_with("no answer")), (DrillVerdict::Inconclusive, true));
-        let (verdict, reasons) = judged(|it| {
-            it.expected = expected(DrillKind::Busy, 1, &[]);
-            it.moves.clear();
-            let alert = Alert {
-                name: "VipwardDown".into(),
-                seen_at: String::new(),
-                state: "active".into(),
-                receivers: vec![],
-            };
+        assert_eq!(missing(Some(30_000), None), "failed alert-missing");
+        assert_eq!(missing(Some(90_000), None), "inconclusive alert-missing");
+        assert_eq!(missing(None, Some("timeout".into())), "inconclusive alerts-unknown");
+    }
+
+    #[test]
+    fn an_alert_fails_a_drill_in_which_nothing_should_move() {
+        let fired = |it: &mut Report| {
+            without_moves(it, DrillKind::Busy);
+            let (name, state) = ("VipwardDown".into(), "active".into());
+            let alert = Alert { name, seen_at: String::new(), state, receivers: vec![] };
             it.alerts = Some(Alerts { seen: vec![alert], ..Alerts::default() });
-        });
-        assert_eq!(
-            (verdict, &*reasons),
-            (DrillVerdict::Failed, "the alert VipwardDown fired, and was not expected")
-        );
+        };
+        assert_eq!(judged(fired), "failed unexpected-alert");
     }
 }

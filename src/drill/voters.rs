@@ -10,15 +10,15 @@ use vipward_core::DrillKind;
 
 use super::report::Condition;
 
-/// The cluster, as one drill speaks to it.
+/// The voters of the cluster, and the drill to which their steps refer.
 pub(super) struct Voters<'a> {
     pub(super) client: &'a Client,
-    /// As this node knows it, which suffers the fault.
+    /// The status of the target node.
     pub(super) status: &'a StatusDocument,
     pub(super) asked_at: u64,
     pub(super) kind: DrillKind,
     pub(super) observer: Option<&'a str>,
-    /// How long the drill is open at most.
+    /// The maximum duration of the drill.
     pub(super) lasts: Duration,
 }
 
@@ -41,11 +41,8 @@ impl Voters<'_> {
         });
         let answers = join_all(requests).await;
         let condition = |(voter, answer): (String, Result<String, ClientError>)| {
-            let (ok, detail) = match answer {
-                Ok(_) => (true, "all is well".to_owned()),
-                Err(error) => (false, error.to_string()),
-            };
-            Condition { name: voter, ok, detail }
+            let finding = answer.map(|_| "all checks passed".to_owned());
+            Condition::new(&voter, finding.map_err(|error| error.to_string()))
         };
         voters.into_iter().zip(answers).map(condition).collect()
     }

@@ -17,7 +17,7 @@ impl BusyLoops {
         let processors = thread::available_parallelism().map_or(1, std::num::NonZero::get);
         for _ in 0..processors * 2 {
             let over = Arc::clone(&over);
-            // One that cannot be started is no load; the others are.
+            // If a thread cannot be started, the others still generate load.
             let _ = thread::Builder::new().name("busy".to_owned()).spawn(move || {
                 while !over.load(Ordering::Relaxed) && clock::now() < until {
                     (0..10_000).for_each(|_| std::hint::spin_loop());

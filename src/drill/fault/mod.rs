@@ -3,7 +3,6 @@
 mod busy;
 mod network;
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 pub(super) use network::{Direction, PacketBlock, is_supported};
@@ -11,32 +10,32 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// An injected fault that lasts until it is ended or expires.
 pub(super) enum ActiveFault {
-    /// Rules of the kernel's packet filter.
+    /// Firewall rules.
     Network(network::Rules),
-    /// Threads that compute.
+    /// Threads that generate CPU load.
     Busy(busy::BusyLoops),
 }
 
 impl ActiveFault {
-    /// Cuts the network.
+    /// Blocks packets.
     pub(super) async fn cut(cut: &PacketBlock) -> Result<Self, String> {
         network::Rules::put(cut).await.map(Self::Network)
     }
 
-    /// Keeps all processors busy for so long.
+    /// Loads all CPUs for the duration `lasts`.
     pub(super) fn busy(lasts: Duration) -> Self {
         Self::Busy(busy::BusyLoops::start(lasts))
     }
 
-    /// Whether somebody else has ended it.
-    pub(super) fn is_over(&mut self) -> bool {
+    /// Completes if a different process removes the fault.
+    pub(super) async fn removed(&mut self) {
         match self {
-            Self::Network(rules) => rules.is_over(),
-            Self::Busy(_) => false,
+            Self::Network(rules) => rules.removed().await,
+            Self::Busy(_) => std::future::pending().await,
         }
     }
 
-    /// Ends it now.
+    /// Removes the fault.
     pub(super) async fn end(self) {
         match self {
             Self::Network(rules) => rules.take_away().await,
@@ -49,21 +48,16 @@ impl ActiveFault {
 pub(super) fn kill(pid: i32) -> Result<(), String> {
     let pid = Pid::from_raw(pid)
         .filter(|pid| !pid.is_init())
-        .ok_or("the daemon's process is not known")?;
-    kill_process(pid, Signal::KILL).map_err(|error| format!("the daemon cannot be killed: {error}"))
+        .ok_or("the daemon's process ID is unknown")?;
+    kill_process(pid, Signal::KILL).map_err(|error| format!("cannot kill the daemon: {error}"))
 }
 
-/// Removes what a driver that was killed may have left. Whether something was there.
+/// Removes the firewall rules of a killed drill. Returns whether there were any.
 pub(super) async fn revert() -> bool {
     network::remove().await
 }
 
-/// Whether something of a drill is in force on this machine.
+/// Whether this machine has firewall rules of a drill.
 pub(super) async fn is_left() -> bool {
     network::is_there().await
-}
-
-/// The addresses of a fault, for a sentence.
-pub(super) fn listed(addresses: &[IpAddr]) -> String {
-    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

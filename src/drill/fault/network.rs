@@ -14,6 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 const TABLE: &str = "vipward_drill";
+const SSH_PORT: u16 = 22;
 /// The time limit for each `nft` operation.
 const NFT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,19 +22,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The packets that a network fault blocks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(in crate::drill) struct PacketBlock {
-    /// All from and to these addresses.
+    /// All packets from and to these addresses are dropped.
     pub(in crate::drill) peers: Vec<IpAddr>,
-    /// In which direction.
+    /// The direction in which packets of `peers` are dropped.
     pub(in crate::drill) direction: Direction,
-    /// What comes from elsewhere to these ports.
+    /// Packets from other machines to these TCP ports are dropped.
     pub(in crate::drill) silent_ports: Vec<u16>,
-    /// For so long: the machine cannot hear that clients suffer too much.
+    /// How long `silent_ports` are blocked. This bounds the outage if no failover happens.
     pub(in crate::drill) silent_for: Duration,
-    /// Connections to these ports are refused, from this machine too.
+    /// Connections to these TCP ports are refused, including local ones.
     pub(in crate::drill) refused_ports: Vec<u16>,
-    /// What this user sends to other machines: to that port, or all.
+    /// Packets from this user to other machines are dropped, optionally only those to one TCP port.
     pub(in crate::drill) user: Option<(u32, Option<u16>)>,
-    /// All but the silent ports for so long.
+    /// TCP ports that are never blocked, in addition to SSH.
+    pub(in crate::drill) spared_ports: Vec<u16>,
+    /// Destinations that are never blocked.
+    pub(in crate::drill) spared_addresses: Vec<IpAddr>,
+    /// How long all other rules apply.
     pub(in crate::drill) lasts: Duration,
 }
 
@@ -46,14 +51,14 @@ pub(in crate::drill) enum Direction {
     Out,
 }
 
-/// Rules in force.
+/// Active firewall rules.
 pub(in crate::drill) struct Rules {
     nft: Child,
     is_owned: bool,
 }
 
 impl PacketBlock {
-    /// The whole table on one line, as `nft -i` reads it, and its elements.
+    /// The input for `nft -i`: the whole table on one line, followed by the elements of its sets.
     fn script(&self, owned: bool) -> String {
         let flags = if owned { "flags owner; " } else { "" };
         let mut text = format!(
@@ -61,19 +66,26 @@ impl PacketBlock {
              set peers6 {{ type ipv6_addr; flags timeout; }}; set silent {{ type inet_service; flags timeout; }}; \
              set refused {{ type inet_service; flags timeout; }}; set users {{ type uid; flags timeout; }}; "
         );
-        let ssh = "tcp dport 22 accept; tcp sport 22 accept; ";
+        // Writing to a string cannot fail.
+        let mut spared = String::new();
+        for port in [SSH_PORT].iter().chain(&self.spared_ports) {
+            let _ = write!(spared, "tcp dport {port} accept; tcp sport {port} accept; ");
+        }
+        for address in &self.spared_addresses {
+            let family = if address.is_ipv4() { "ip" } else { "ip6" };
+            let _ = write!(spared, "{family} daddr {address} accept; ");
+        }
         let peers = |side: &str| format!("ip {side} @peers4 drop; ip6 {side} @peers6 drop; ");
         let (into, out) = match self.direction {
             Direction::Both => (peers("saddr"), peers("daddr")),
             Direction::In => (peers("saddr"), String::new()),
             Direction::Out => (String::new(), peers("daddr")),
         };
-        // Writing to a string cannot fail.
         let _ = write!(
             text,
-            "chain in {{ type filter hook input priority -310; {ssh}{into}iif != lo tcp dport @silent drop; \
+            "chain in {{ type filter hook input priority -310; {spared}{into}iif != lo tcp dport @silent drop; \
              tcp dport @refused reject with tcp reset; }}; \
-             chain out {{ type filter hook output priority -310; {ssh}{out}"
+             chain out {{ type filter hook output priority -310; {spared}{out}"
         );
         if let Some((_, port)) = self.user {
             let port = port.map_or_else(String::new, |port| format!("tcp dport {port} "));
@@ -117,15 +129,13 @@ impl Rules {
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| {
-                format!("nft cannot be started: {error}; install the package nftables")
-            })?;
-        let input = nft.stdin.as_mut().ok_or("nft has no input")?;
+            .map_err(|error| format!("cannot start nft: {error}; install the nftables package"))?;
+        let input = nft.stdin.as_mut().ok_or("cannot write to nft")?;
         let script = cut.script(is_owned);
         let written = timeout(NFT_TIMEOUT, input.write_all(script.as_bytes())).await;
         written
-            .map_err(|_| "nft does not read")?
-            .map_err(|error| format!("nft does not read: {error}"))?;
+            .map_err(|_| "writing to nft timed out")?
+            .map_err(|error| format!("cannot write to nft: {error}"))?;
         let wanted = script.matches(" timeout ").count();
         for _ in 0..NFT_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
             if listed().await.is_some_and(|table| table.matches(" expires ").count() >= wanted) {
@@ -137,17 +147,20 @@ impl Rules {
             sleep(POLL_INTERVAL).await;
         }
         remove().await;
-        Err("the kernel's packet filter takes no rules: `nft list ruleset` as root says why"
+        Err("cannot add the firewall rules; run `nft list ruleset` as root to see the error"
             .to_owned())
     }
 
-    /// Whether they are gone before their time.
-    pub(super) fn is_over(&mut self) -> bool {
-        !matches!(self.nft.try_wait(), Ok(None))
+    /// Completes when the `nft` process exits, which removes its table.
+    pub(super) async fn removed(&mut self) {
+        // `Child::wait` would close the input, and `nft` would exit.
+        while matches!(self.nft.try_wait(), Ok(None)) {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     pub(super) async fn take_away(mut self) {
-        drop(self.nft.stdin.take()); // At the end of its input it ends, and its table with it.
+        drop(self.nft.stdin.take()); // `nft` exits at the end of its input.
         let _ = timeout(NFT_TIMEOUT, self.nft.wait()).await;
         if !self.is_owned || is_there().await {
             remove().await;
@@ -170,12 +183,12 @@ pub(super) async fn is_there() -> bool {
     listed().await.is_some()
 }
 
-/// Whether something was there.
+/// Deletes the table. Returns whether it existed.
 pub(super) async fn remove() -> bool {
     is_there().await && nft(&["delete", "table", "inet", TABLE]).await.is_some()
 }
 
-/// Whether `nft` is there and may be used.
+/// Whether `nft` is installed and permitted.
 pub(in crate::drill) async fn is_supported() -> bool {
     nft(&["list", "tables"]).await.is_some()
 }
@@ -185,13 +198,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_meant_is_cut_and_each_element_ends() {
+    fn only_the_selected_packets_are_blocked_and_every_element_expires() {
         let cut = PacketBlock {
             peers: vec!["10.0.1.11".parse().unwrap(), "2001:db8::1".parse().unwrap()],
             direction: Direction::Out,
             silent_ports: vec![80],
             silent_for: Duration::from_secs(20),
             user: Some((107, Some(443))),
+            spared_ports: vec![8080],
+            spared_addresses: vec!["198.51.100.10".parse().unwrap()],
             lasts: Duration::from_secs(30),
             ..PacketBlock::default()
         };
@@ -203,6 +218,10 @@ mod tests {
                 && table.contains("oif != lo meta skuid @users tcp dport 443 drop")
         );
         assert!(table.contains("ip daddr @peers4 drop") && !table.contains("ip saddr @peers4"));
+        assert!(
+            table
+                .contains("tcp sport 8080 accept; ip daddr 198.51.100.10 accept; ip daddr @peers4")
+        );
         let elements: Vec<&str> = lines.collect();
         assert_eq!(
             elements,

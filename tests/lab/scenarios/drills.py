@@ -8,9 +8,9 @@ import threading
 import time
 from pathlib import Path
 
-from configuration import ARBITER, FATAL_NGINX
+from configuration import ARBITER, FATAL_NGINX, Group
 from host import CLEAN, Service
-from lab import demand, wait_until
+from lab import Lab, demand, wait_until
 from scenarios import scenario
 from world import REPOSITORY
 
@@ -30,7 +30,8 @@ SETTINGS = {
 
 
 def command(node, *arguments):
-    tests = ["--without-systemd", "--before", "1s", "--after", "1s", "--json", "--config", str(node.config), "--socket", str(node.socket)]
+    tests = ["--without-systemd", "--before", "1s", "--json", "--config", str(node.config), "--socket", str(node.socket)]
+    tests += [] if "--after" in arguments else ["--after", "1s"]
     return ["ip", "netns", "exec", node.name, str(node.binary), "drill", *arguments, *tests]
 
 
@@ -84,7 +85,7 @@ def each(lab):
         lasting = [] if fault in ("switchover", "crash") else ["--for", "3s"]
         report, code = made(master, fault, *lasting)
         # A stall of the test machine spoils the measurement. Such a drill is repeated, and must then pass.
-        if retries and report["reasons"] == ["who measured was too busy itself"]:
+        if retries and report["codes"] == ["observer-busy"]:
             retries -= 1
             pending.insert(0, (fault, moves))
             continue
@@ -176,7 +177,7 @@ def refused(lab):
     standby.command("maintenance", "on")
     report, code = drill(master, "crash")
     demand((report["verdict"], code) == ("refused", 1), f"it was made: {report}")
-    demand(any("it is maintenance, not ready" in reason for reason in report["reasons"]), f"the reasons are {report['reasons']}")
+    demand(any("maintenance" in reason for reason in report["reasons"]), f"the reasons are {report['reasons']}")
     demand(master.running(), "the daemon was killed all the same")
     standby.command("maintenance", "off")
     lab.healthy()
@@ -199,6 +200,23 @@ def arbited(lab):
     demand("PASSED" in told.stdout and "another machine" in told.stdout, f"the report is {told.stdout}")
     wait_until("both nodes know", lambda: all(node.journal("drill-finished")[-1]["verdict"] == "passed" for node in lab))
     lab.healthy()
+
+
+PRIVATE = {"groups": (Group(addresses=("10.0.1.50",)),), "extra": DRILLS.replace("198.51.100.10", "10.0.1.50") + 'abort_after = "2s"\n'}
+
+
+@scenario("drill", "a link drill against the observer does not block the probe; a deleted report is detected", **{**SETTINGS, **PRIVATE})
+def link_to_observer(lab: Lab) -> None:
+    # When the master blocks the witness, which probes a private VIP, for longer than abort_after,
+    master, _ = lab.start()
+    report, _ = made(master, "link", "--peer", "witness", "--for", "3s")
+    # then the fault pauses once, and no request fails.
+    demand(report["codes"] in ([], ["observer-busy"]) and report["measured"]["lost"] == 0, f"the report is {report}")
+    demand((report["interrupted_at_ms"], report["for_ms"]) == (2000, 3000), f"the report is {report}")
+    history = [str(master.binary), "drill", "history", "--config", str(master.config)]
+    subprocess.run(history, check=True, capture_output=True, env=CLEAN)
+    (master.state / "drills" / f"{report['id']}.json").unlink()
+    wait_until("the history exits with 1", lambda: subprocess.run(history, check=False, capture_output=True, env=CLEAN).returncode == 1)
 
 
 MANAGED = DRILLS + 'alertmanager = ["http://10.0.1.12:9093"]\n'
@@ -234,11 +252,11 @@ def alerts(lab):
     fire(lab.witness, "VipwardAtRisk")
     report = json.loads(running.communicate(timeout=100)[0])
     # then the drill has failed, and says to whom the alert went;
-    demand(report["verdict"] == "failed" and "VipwardAtRisk fired, and was not expected" in str(report["reasons"]), f"the report is {report}")
+    demand(report["verdict"] == "failed" and "unexpected-alert" in report["codes"], f"the report is {report}")
     seen = report["alerts"]["seen"][0]
     demand((seen["receivers"], seen["state"]) == (["oncall"], "active") and report["alerts"]["sent"] >= 1, f"the alerts are {report['alerts']}")
     # and as long as it is active there is no other.
     report, code = drill(master, "crash")
-    demand((report["verdict"], code) == ("refused", 1) and "active now: VipwardAtRisk" in str(report["reasons"]), f"it was made: {report}")
+    demand((report["verdict"], code) == ("refused", 1) and "VipwardAtRisk" in str(report["reasons"]), f"it was made: {report}")
     manager.kill()
     lab.healthy()

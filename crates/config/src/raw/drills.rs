@@ -11,28 +11,28 @@ use crate::scalars::{HumanDuration, Kind, Window};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawDrills {
-    /// What clients ask, by the address that moves: another node asks it all the time while a drill runs.
+    /// The URL of the service on its VIP. During a drill, a different node requests it every 50 ms to measure the outage.
     #[schemars(required, extend("x-kind" = Kind::Url))]
     pub probe: Option<String>,
-    /// The balancer's ports, for `silence` and `balancer`.
+    /// The load balancer's TCP ports. The `silence` and `balancer` drills block them, and the `link` drill never does.
     #[schemars(length(max = 64))]
     pub ports: Vec<u16>,
-    /// When drills are allowed, in UTC, like "Mon..Thu 09:00-16:00"; at any time when absent.
+    /// The times at which drills may start, in UTC, such as "Mon..Thu 09:00-16:00". By default, any time.
     pub window: Option<Window>,
     /// A drill fails if its probe measures a longer client outage. The default is 15 s if a cloud API moves any
     /// address, and otherwise 5 s.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
     pub max_outage: Option<HumanDuration>,
-    /// Abort the drill if the client outage that its probe measures exceeds this duration.
+    /// If the client outage exceeds this duration, the drill ends its fault and moves the VIPs back.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
     pub abort_after: HumanDuration,
     /// How long a group must have kept its master before a drill may start.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub settle_time: HumanDuration,
-    /// Alertmanagers that are asked whether somebody would have been told.
+    /// The URLs of the Alertmanagers that a drill queries for the cluster's alerts.
     #[schemars(length(max = 8), extend("x-item-kind" = Kind::Url))]
     pub alertmanager: Vec<String>,
-    /// By fault, the alerts that should fire.
+    /// The Prometheus alerts that must fire during each kind of drill.
     pub alerts: BTreeMap<String, Vec<String>>,
 }
 

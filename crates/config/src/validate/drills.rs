@@ -41,7 +41,7 @@ pub(super) fn drills(
                 let names = DrillKind::ALL.map(DrillKind::as_str);
                 let hint = did_you_mean(name, names);
                 let message =
-                    format!("there is no fault of that name{hint}; they are {}", names.join(", "));
+                    format!("unknown kind of drill{hint}; the kinds are {}", names.join(", "));
                 diagnostics.error(&format!("drills.alerts.{name}"), message);
             }
         }

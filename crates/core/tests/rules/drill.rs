@@ -28,6 +28,11 @@ fn refusal(result: OperatorResult) -> String {
     said.to_string()
 }
 
+#[track_caller]
+fn assert_names(refusal: &str, names: &[&str]) {
+    assert!(names.iter().all(|name| refusal.contains(name)), "{refusal}");
+}
+
 /// A cluster in which nothing has happened for long.
 fn calm() -> Net {
     let mut net = Net::settled();
@@ -49,7 +54,7 @@ fn every_voter_agrees_and_no_other_drill_begins_meanwhile() {
     }
     let other = Drill { node: B, ..drill(2) };
     let told = refusal(tell(&mut net, B, W, DrillStep::Open, other));
-    assert!(told.starts_with("another drill is open, crash of lb-a, for 29"), "{told}");
+    assert!(told.contains("crash") && told.contains("lb-a"), "{told}");
     let end = DrillEnd { verdict: DrillVerdict::Passed, report: Digest([1; 32]), outage: None };
     for to in [A, B, W] {
         assert_eq!(tell(&mut net, A, to, DrillStep::Close(end), drill(1)), Ok(Done::Accepted));
@@ -71,20 +76,20 @@ fn whatever_is_wrong_is_a_reason_to_refuse() {
     let mut net = calm();
     net.kill(W);
     net.run(H * 10);
-    assert!(said(net).starts_with("it does not hear witness; it has the alarm redundancy-lost"));
+    assert_names(&said(net), &["witness", "redundancy-lost"]);
     let mut net = calm();
     net.give(A, Input::Preflight { problems: vec!["no permission".into()] });
-    assert_eq!(said(net), "its preflight fails; it has the alarm preflight");
+    assert_names(&said(net), &["preflight"]);
     let mut net = calm();
     net.give(
         A,
         Input::Problems { with: ProblemSource::File, problems: vec!["misses is 1".into()] },
     );
-    assert_eq!(said(net), "it has the alarm reload-refused");
+    assert_names(&said(net), &["reload-refused"]);
     let mut net = calm();
     net.give(A, switchover(Some(B), false));
     net.run(H * 20);
-    assert_eq!(said(net), "web moved 0 min ago, and has to stay for 60");
+    assert_names(&said(net), &["web", "drills.settle_time", "60"]);
     let mut net = calm();
     for _ in 0..7 {
         let to = if net.masters() == [A] { B } else { A };
@@ -92,19 +97,16 @@ fn whatever_is_wrong_is_a_reason_to_refuse() {
         net.run(H * 20);
     }
     net.run(Duration::from_secs(40));
-    assert!(said(net).contains("web has moved 7 times within the hour"));
+    assert_names(&said(net), &["web", "7", "limits.moves_per_hour"]);
     let none = |me| with(config(me), |config| config.drills = None);
     let mut net = Net::new([none(A), none(B), none(W)]);
     net.run(HOUR);
-    assert_eq!(said(net), "its file has no [drills]");
+    assert_names(&said(net), &["[drills]"]);
     // An operator has taken the other balancer out.
     let mut net = calm();
     net.give(B, Input::Maintenance { id: OperatorId(1), node: B, on: true });
     net.run(H * 3);
-    assert_eq!(
-        refusal(tell(&mut net, A, B, DrillStep::Ask, drill(1))),
-        "it is maintenance, not ready"
-    );
+    assert_names(&refusal(tell(&mut net, A, B, DrillStep::Ask, drill(1))), &["maintenance"]);
     // One that is not heard cannot agree.
     let mut net = calm();
     net.kill(B);
@@ -122,7 +124,7 @@ fn what_happened_since_a_drill_was_opened_keeps_its_fault_back() {
     net.kill(B);
     net.run(H * 10);
     let told = refusal(tell(&mut net, A, W, DrillStep::Strike, drill(1)));
-    assert!(told.starts_with("it does not hear lb-b"), "{told}");
+    assert_names(&told, &["lb-b"]);
     assert_eq!(tell(&mut net, A, B, DrillStep::Strike, drill(1)), Err(Refusal::Silent(B)));
 }
 
@@ -141,6 +143,25 @@ fn nobody_preempts_while_a_drill_is_open() {
     assert_eq!(net.masters(), [B]);
     net.run(Duration::from_secs(200));
     assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn only_a_forced_switchover_to_the_target_of_an_open_drill_overrides_probation() {
+    for (target, force, master) in [(A, true, A), (A, false, B), (B, true, B)] {
+        let mut net = calm();
+        let drill = Drill { kind: DrillKind::Silence, node: target, ..drill(1) };
+        for to in [A, B, W] {
+            assert_eq!(tell(&mut net, A, to, DrillStep::Open, drill), Ok(Done::Accepted));
+        }
+        [B, W].into_iter().for_each(|peer| net.cut(A, peer));
+        net.run(Duration::from_secs(30));
+        net.heal();
+        net.run(H * 10);
+        assert_eq!((net.standing(A), net.masters()), (Standing::Probation, vec![B]));
+        net.give(A, switchover(Some(A), force));
+        net.run(H * 20);
+        assert_eq!((net.masters(), net.holder()), (vec![master], Some(master)));
+    }
 }
 
 #[test]
@@ -171,5 +192,5 @@ fn a_drill_is_refused_during_a_switchover() {
     net.give(A, switchover(Some(B), false));
     let order = DrillCommand { drill: drill(1), step: DrillStep::Open };
     net.give(A, Input::Drill { id: OperatorId(9), to: A, order });
-    assert!(refusal(net.told.pop().unwrap()).contains("on its way"));
+    assert!(refusal(net.told.pop().unwrap()).contains("switchover"));
 }
