@@ -27,12 +27,13 @@ pub(super) fn expected(kind: DrillKind, groups: usize, alerts: &[String]) -> Exp
 
 /// Whether the fault itself can raise this alarm in a healthy cluster. The alarm must still clear afterwards.
 pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
-    use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence};
+    use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
     let causes: &[DrillKind] = match alarm {
         "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
-        "link-down" | "no-majority" | "no-candidate" => &[Crash, Silence, Link],
+        "link-down" | "no-majority" | "no-candidate" | "lvs" => &[Crash, Silence, Link],
         "not-serving" => &[Silence, Balancer],
-        "lvs" => &[Crash, Silence, Link],
+        // `max_outage` limits the outage that this alarm reports.
+        "vip-unreachable" => &[Switchover, Crash, Silence, Balancer],
         "preflight" => &[Silence, Api],
         "declining" | "capacity" => &[Silence, Balancer, Busy],
         _ => &[],
