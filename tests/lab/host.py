@@ -154,8 +154,9 @@ class Host:
             extra = [a["local"] for i in shown for a in i["addr_info"] if a["local"] != link_address(self.name, 0)]
             for address in extra:
                 run("ip", "-n", self.name, "addr", "del", f"{address}/32", "dev", "eth0")
-            for family in ("inet", "arp"):  # What outlives a daemon whose addresses were announced.
-                subprocess.run(["ip", "netns", "exec", self.name, "nft", "delete", "table", family, "vipward_wall"], capture_output=True, check=False)
+            # These tables outlive a killed daemon, and would redirect or drop the next scenario's packets.
+            for table in ("inet vipward_wall", "arp vipward_wall", "ip vipward_seamless"):
+                subprocess.run(["ip", "netns", "exec", self.name, "nft", "delete", "table", *table.split()], capture_output=True, check=False)
             if OVERLAY in run("ip", "-n", self.name, "-4", "addr", "show", "dev", "lo"):
                 run("ip", "-n", self.name, "addr", "del", f"{OVERLAY}/32", "dev", "lo")
 
