@@ -1,5 +1,4 @@
 """Event-driven detection of the load balancer's exit, with real Nginx and HAProxy."""
-import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -11,8 +10,8 @@ from records import now
 from scenarios import scenario
 
 RELOADS = 200
-# For each of two methods. A reload of HAProxy takes much more CPU time than one of Nginx.
-HAPROXY_RELOADS = int(os.environ.get("VIPWARD_HAPROXY_RELOADS", "40"))
+# HAProxy's master process accepts only about one reload per second.
+HAPROXY_REPLACEMENTS, HAPROXY_RELOADS = 80, 10
 NGINX_PID = "/etc/nginx/run/nginx.pid"
 HAPROXY_PID = "/etc/nginx/run/haproxy.pid"
 HAPROXY = f"haproxy -D -f /etc/nginx/run/haproxy.cfg -p {HAPROXY_PID}"
@@ -40,7 +39,7 @@ done
 RELOAD_NGINX = RELOAD.format(pid_file=NGINX_PID, signal="HUP", count=RELOADS)
 # First a new process replaces the old one, then HAProxy runs under a master process. Both execute the binary again, like an upgrade.
 RELOAD_HAPROXY = f"""
-for _ in $(seq {HAPROXY_RELOADS}); do {HAPROXY} -sf $(cat {HAPROXY_PID}) || exit 1; done
+for _ in $(seq {HAPROXY_REPLACEMENTS}); do {HAPROXY} -sf $(cat {HAPROXY_PID}) || exit 1; done
 {HAPROXY} -W -sf $(cat {HAPROXY_PID}) || exit 1
 until [ -s {HAPROXY_PID} ] && grep -q . /proc/$(cat {HAPROXY_PID})/task/*/children; do sleep 0.03; done
 until grep -q '^SigCgt:.*[89a-f]..$' /proc/$(cat {HAPROXY_PID})/status; do sleep 0.03; done  # It handles SIGUSR2.
