@@ -173,7 +173,11 @@ impl Findings {
     }
 
     fn exit(&self) -> Exit {
-        if self.problems == 0 { Exit::Done } else { Exit::Failed }
+        if self.problems == 0 {
+            return print::out("PASSED: no errors found");
+        }
+        err(format_args!("FAILED: {} of the tests above reported an error", self.problems));
+        Exit::Failed
     }
 }
 
@@ -184,7 +188,8 @@ fn check_files(config: &Config, findings: &mut Findings) {
     let daemons = std::fs::metadata(&config.admin.socket).is_ok_and(|it| it.uid() == user.as_raw());
     if !user.is_root() && !daemons {
         err(
-            "warning: the key file and the directories were not looked at: run this as root, or as vipward's user",
+            "warning: the key file and the directories were not checked: run this command as root or as \
+             vipward's user",
         );
         return;
     }
@@ -198,7 +203,7 @@ fn check_certificate(config: &Config, name: &str, findings: &mut Findings) -> Op
     match Certificates::read(config, name) {
         Ok(certificates) => {
             if let Some(ends) = certificates.expiry_time() {
-                findings.good(format_args!("tls: the certificate of {name} is good until {ends}"));
+                findings.good(format_args!("tls: the certificate of {name} is valid until {ends}"));
             }
             Some(certificates)
         }
@@ -233,7 +238,7 @@ async fn check_consistency(identified: &NodeIdentity, findings: &mut Findings) {
     match consistency::scan_once(&settings).await {
         Ok(look) => {
             findings.good(match look.entries {
-                1 => "consistency: vipward's own file is compared, and nothing else".to_owned(),
+                1 => "consistency: only vipward's own file is compared".to_owned(),
                 entries => format!("consistency: {entries} entries are compared"),
             });
             for remark in look.remarks {
@@ -278,7 +283,7 @@ fn check_with_daemon(
     report: &CheckReport,
     mut findings: Findings,
 ) -> Exit {
-    findings.good("a daemon runs here and was asked");
+    findings.good("the running daemon performed the following tests");
     for peer in &status.peers {
         for (index, link) in peer.links.iter().enumerate() {
             match (link.up, link.rtt_us.map(Duration::from_micros)) {
@@ -286,7 +291,7 @@ fn check_with_daemon(
                     check_round_trip(config, &peer.name, index, round_trip, &mut findings);
                 }
                 (true, None) => findings.good(format_args!("link {index} to {}: up", peer.name)),
-                (false, _) => err(format_args!("warning: link {index} to {}: silent", peer.name)),
+                (false, _) => err(format_args!("warning: link {index} to {}: down", peer.name)),
             }
         }
     }

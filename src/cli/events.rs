@@ -65,7 +65,7 @@ pub(super) async fn all(socket: &Path, since: Option<&str>, json: bool) -> Exit 
         Err(error) => {
             let exit = report_client_error(&error);
             if is_no_daemon(&error) {
-                err("`vipward events` has what this node's own journal says");
+                err("`vipward events` shows this node's own event log");
             }
             exit
         }
@@ -88,12 +88,12 @@ async fn copy(client: &Client, mut lines: EventLines, mut query: EventQuery, jso
             Ok(None) if !query.follow => return Exit::Done,
             Err(error) if !query.follow => return report_client_error(&error),
             Ok(None) | Err(_) => {
-                err("warning: the daemon went away; waiting for it");
+                err("warning: lost the connection to the daemon; reconnecting");
                 match reconnect(client, &query).await {
                     Ok(again) => lines = again,
                     Err(error) => return report_client_error(&error),
                 }
-                err("the daemon answers again");
+                err("reconnected to the daemon");
             }
         }
     }

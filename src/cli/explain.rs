@@ -30,7 +30,7 @@ pub(super) async fn last(socket: &Path, group: Option<&str>, json: bool) -> Exit
         Some(last) => print::out(format_failover(last).trim_end()),
         None => {
             print::err(
-                "no journal tells of a move within the last day; `vipward events --all` has what was before",
+                "no failover or switchover in the last 24 hours; `vipward events --all` shows older events",
             );
             Exit::Done
         }
@@ -49,14 +49,14 @@ fn page(document: &ExplainDocument) -> String {
     };
     // Writing to a string cannot fail.
     if !cases.is_empty() {
-        let fails = width(&mut cases.iter().map(|case| &case.fails)).max("if this fails now".len());
-        let _ = writeln!(page, "\n{FAINT}{:<fails$}  then{FAINT:#}", "if this fails now");
+        let fails = width(&mut cases.iter().map(|case| &case.fails)).max("failure".len());
+        let _ = writeln!(page, "\n{FAINT}{:<fails$}  result{FAINT:#}", "failure");
         for case in cases {
-            let style = if case.then.contains("NOBODY") { BAD } else { anstyle::Style::new() };
+            let style = if case.then.contains("OUTAGE") { BAD } else { anstyle::Style::new() };
             let _ = writeln!(page, "{:<fails$}  {style}{}{style:#}", case.fails, case.then);
         }
     }
-    let _ = writeln!(page, "\n{FAINT}who may lead, best first{FAINT:#}");
+    let _ = writeln!(page, "\n{FAINT}candidates for master, in order{FAINT:#}");
     let name = width(&mut candidates.iter().map(|candidate| &candidate.node));
     for candidate in candidates {
         let style = if candidate.able { GOOD } else { BAD };
@@ -77,7 +77,7 @@ fn format_failover(last: &FailoverSummary) -> String {
         || last.at.clone(),
         |at| format!("{}, {} ago", at.strftime("%Y-%m-%d %H:%M:%S UTC"), status::ago(at)),
     );
-    let from = last.from.as_deref().unwrap_or("nobody");
+    let from = last.from.as_deref().unwrap_or("no master");
     let mut page = format!(
         "{STRONG}{}{STRONG:#}: {from} to {} {FAINT}{when}{FAINT:#}\n\n",
         last.group, last.to
@@ -114,14 +114,14 @@ mod tests {
                 able: true,
                 says: "master".into(),
             }],
-            back: "back to lb-a not by itself".into(),
+            back: "failback to lb-a is manual".into(),
             interval: None,
         };
         let expected = "web: lb-a serves 198.51.100.10; lb-b can take over\n\n\
-            if this fails now        then\n\
+            failure                  result\n\
             lb-a                     lb-b takes over\n\
             the check nginx on lb-a  lb-b takes over\n\n\
-            who may lead, best first\nlb-a  200  master\nback to lb-a not by itself\n";
+            candidates for master, in order\nlb-a  200  master\nfailback to lb-a is manual\n";
         assert_eq!(plain(&page(&document)), expected);
     }
 }

@@ -10,19 +10,19 @@ use super::{Exit, print};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {
-    /// keepalived.conf of each node with the node's name; or one file for all nodes.
+    /// Each node's keepalived.conf, prefixed with the node's name, or one file for all nodes.
     #[arg(value_name = "[NAME=]FILE", required = true)]
     files: Vec<String>,
-    /// A copy of the machine's `/`, for included files and scripts; default: only what is beside FILE.
+    /// A copy of the machine's `/`, used to resolve included files and scripts. Default: the directory of FILE.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// A node's own address, where no file has it.
+    /// A node's own IP address, if the files do not contain it.
     #[arg(long, value_name = "NAME=IP", value_parser = link)]
     link: Vec<(String, IpAddr)>,
-    /// The address of the third vote.
+    /// The IP address of the witness.
     #[arg(long, value_name = "IP")]
     witness: Option<IpAddr>,
-    /// Who moves the addresses.
+    /// How the VIPs are moved.
     #[arg(long, value_name = "CLOUD")]
     provider: Option<Cloud>,
 }
@@ -31,13 +31,13 @@ pub(super) struct ImportArgs {
 enum Cloud {
     /// Amazon EC2.
     Aws,
-    /// Nobody: the master's kernel announces them.
+    /// Layer 2 VIPs, announced by the master with gratuitous ARP.
     Announced,
 }
 
 fn link(text: &str) -> Result<(String, IpAddr), String> {
-    let (name, ip) = text.split_once('=').ok_or("it is written as lb-a=10.0.1.10")?;
-    let ip = ip.parse().map_err(|_| format!("{ip:?} is no IP address"))?;
+    let (name, ip) = text.split_once('=').ok_or("expected NAME=IP, such as lb-a=10.0.1.10")?;
+    let ip = ip.parse().map_err(|_| format!("{ip:?} is not an IP address"))?;
     Ok((name.to_owned(), ip))
 }
 

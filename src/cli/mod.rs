@@ -32,10 +32,10 @@ use crate::daemon::{self, ProtocolVersion, RunError, RunOptions};
 use crate::demo;
 use crate::demo::{DemoArgs, DemoServiceArgs};
 
-/// Keeps the public address of a load balancer on a healthy node, on clouds without multicast.
+/// High availability for self-hosted load balancers: fails virtual IPs over to a healthy node, without multicast.
 ///
-/// Exit codes: 0 done; 1 refused or failed, the reason on stderr; 2 wrong usage or an invalid
-/// configuration; 3 no daemon answers; `status` exits 4 when a group has no master.
+/// Exit codes: 0 success; 1 the command failed or was refused (reason on stderr); 2 invalid usage or configuration; 3
+/// the daemon is unreachable; 4 (`status` only) a group has no master.
 #[derive(Debug, Parser)]
 #[command(name = "vipward", version = crate::VERSION_AND_COMMIT.as_str())]
 pub struct Cli {
@@ -45,19 +45,19 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show on this machine, in 15 seconds, how an address moves when its master dies.
+    /// Demonstrate a failover with a temporary cluster on this machine.
     Demo(DemoArgs),
-    /// Stand in for the EC2 API, with faults that can be changed while it runs.
+    /// Run a simulated EC2 API, with faults that can be changed at run time.
     SimulatedCloud(SimulatedCloudArgs),
     /// Run the daemon.
     ///
     /// Environment: `VIPWARD_REALTIME=off` disables real-time priority and memory locking. `VIPWARD_DRILL_SETTLES`
     /// overrides `drills.settle_time` on this node.
     Run {
-        /// The configuration file; the same on every node.
-        #[arg(long, value_name = "FILE")]
+        /// The configuration file, which is the same on every node.
+        #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
-        /// This node's name, instead of `node` of the file.
+        /// This node's name. Overrides `node` in the configuration file.
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
         /// Listen on this address instead of the node's link address, behind a port forwarder. Repeat for each link.
@@ -67,86 +67,86 @@ enum Command {
         #[arg(long, value_name = "MAJOR.MINOR", value_parser = protocol)]
         protocol: Option<ProtocolVersion>,
     },
-    /// Validate a configuration file, and with `--cloud` everything that it needs.
+    /// Validate a configuration file and, with `--cloud`, test this node's environment.
     Check {
-        /// The file.
+        /// The configuration file.
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
-        /// Also check this machine, its checks, every link, the credentials and the permissions.
+        /// Also test this machine, its health checks, the peer links, and the cloud credentials and permissions.
         #[arg(long)]
         cloud: bool,
-        /// Print what was understood, with every default filled in.
+        /// Print the effective configuration, including all defaults.
         #[arg(long, conflicts_with_all = ["cloud", "node"])]
         show: bool,
-        /// Print that as one JSON document.
+        /// With `--show`, print JSON.
         #[arg(long, requires = "show")]
         json: bool,
-        /// This node's name, instead of `node` of the file.
+        /// This node's name. Overrides `node` in the configuration file.
         #[arg(long, value_name = "NAME")]
         node: Option<String>,
-        /// Try the program of `kind = "command"` with this address, which nobody uses: it is moved here.
+        /// Test the provider program (`kind = "command"`) by moving this unused address to this node.
         #[arg(long, value_name = "ID", requires = "cloud")]
         try_move: Option<String>,
     },
-    /// Make a vipward.toml of keepalived's files.
+    /// Convert a keepalived configuration to vipward.toml.
     ///
-    /// The file goes to stdout. What was dropped or guessed and what is to be filled in stands in it as comments, and
-    /// on stderr. Exit codes: 0 complete; 1 gaps are left; 2 refused, nothing is written.
+    /// The result is written to stdout. Dropped settings, assumptions and missing values are reported as comments and
+    /// on stderr. Exit codes: 0 complete; 1 values are missing; 2 the input was rejected, and nothing was written.
     Import(import::ImportArgs),
-    /// Show whether clients are served, whether the next failure is an outage, and what to do.
+    /// Show the cluster's health, the cause of any problem, and what to do.
     Status {
-        /// Print one JSON document.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
-        /// Show all that the daemon knows: terms, leases, addresses, links, checks, alarms.
+        /// Show all details: terms, leases, addresses, links, checks and alarms.
         #[arg(long, conflicts_with = "json")]
         long: bool,
-        /// Print one line for Nagios or Icinga: exits with 0 (ok), 1 (at risk), 2 (down, cut off or refused), or 3
-        /// if no daemon answers.
+        /// Print one line for Nagios or Icinga. Exit codes: 0 OK; 1 at risk; 2 down, cut off or refused; 3 the daemon
+        /// is unreachable.
         #[arg(long, conflicts_with_all = ["json", "long", "watch"])]
         check: bool,
-        /// Show it again every second, until interrupted.
+        /// Refresh the status every second until interrupted.
         #[arg(long)]
         watch: bool,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Say what happens if each node, the cloud's API or the balancer fails now, and who may lead.
+    /// Predict the effect of each possible failure, and list the candidates for master.
     Explain {
-        /// The group; the one that is worst off if absent.
+        /// The group. Default: the least healthy group.
         group: Option<String>,
-        /// Tell the last failover instead, from the journals of all nodes.
+        /// Describe the last failover instead, using the event logs of all nodes.
         #[arg(long)]
         last: bool,
-        /// Print one JSON document.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Show what this machine senses of itself: whether it declines, or has too much to do.
+    /// Show the host metrics that are monitored for proactive failover.
     Signals {
-        /// Print one JSON document.
+        /// Print JSON.
         #[arg(long, conflicts_with = "replay")]
         json: bool,
-        /// Show instead what the rules would have made of what was recorded: since so long ago (`7d`), or of a file.
+        /// Evaluate the rules against recorded metrics: this node's recording over a period such as `7d`, or a file.
         #[arg(long, value_name = "T|FILE")]
         replay: Option<String>,
-        /// With that, another rule: `memory.level=85%`, `memory.hold=10m`, `steal.move=false`, `cpu=off`.
+        /// With `--replay`, override a rule: `memory.level=85%`, `memory.hold=10m`, `steal.move=false`, `cpu=off`.
         #[arg(long, value_name = "RULE", requires = "replay")]
         set: Vec<String>,
-        /// With that, what another node recorded, to compare with.
+        /// With `--replay`, compare with this recording from a different node.
         #[arg(long, value_name = "FILE", requires = "replay")]
         peer: Option<PathBuf>,
-        /// With that, the configuration file, for the rules in force and where the recording is.
+        /// With `--replay`, the configuration file that provides the rules and the location of the recording.
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Say which heartbeat interval this cluster bears, by how regularly its nodes hear each other.
+    /// Recommend a heartbeat interval based on measured jitter and loss.
     Tune {
-        /// Print one JSON document.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
@@ -161,70 +161,71 @@ enum Command {
         #[command(subcommand)]
         what: drill::DrillCommand,
     },
-    /// Hand a group over to another node, and wait for the outcome.
+    /// Move a group to a different node (planned switchover), and wait for the result.
     Switchover {
         /// The group.
         group: String,
-        /// The successor; the best candidate if absent.
+        /// The new master. Default: the highest-ranked standby.
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
-        /// Override drift and preflight; never fatal checks or a quarantine.
+        /// Proceed despite configuration drift, a failing preflight, `moves_per_hour` or a restart reservation. A
+        /// failing fatal check or a quarantine still prevents the switchover.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Take a node out of candidacy, handing over first if it is master; or back.
+    /// Enable or disable maintenance mode. A node in maintenance cannot become master; a master switches over first.
     Maintenance {
-        /// Out, or back.
+        /// Whether to enable or disable maintenance mode.
         state: OnOff,
-        /// The node; the one that is asked if absent.
+        /// The node. Default: this node.
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Show what differs between the configurations of this node and another.
+    /// Show the configuration differences between this node and a peer.
     Diff {
-        /// The other.
+        /// The peer to compare with.
         node: String,
-        /// Print one JSON document.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Let a node lead with the configuration that it has now, though it is not the cluster's.
+    /// Allow a node to become master although its configuration differs from the reference.
     Admit {
         /// The node.
         node: String,
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Say that the list of nodes in this node's file is the cluster's, whatever was before.
+    /// Force the cluster membership to the node list in this node's configuration file.
     ///
-    /// For a new cluster that waits, because a node is missing or because somebody whom it does not
-    /// know holds the address; and for one that has lost the majority of its nodes for good. Never
-    /// while the nodes of before may still serve: both would take the address from each other.
+    /// Use this to start a new cluster although a node is missing or an unknown machine holds a VIP, or to recover
+    /// after a majority of the nodes is permanently lost. First make sure that the previous nodes are stopped:
+    /// otherwise the result is split brain, with two clusters competing for the VIPs.
     Bootstrap {
         #[command(flatten)]
         daemon: SocketArgs,
     },
-    /// Show the journal: what happened, and why.
+    /// Show the event log.
     Events {
-        /// Go on with what happens from now on.
+        /// Keep printing new events.
         #[arg(long)]
         follow: bool,
-        /// The journals of all nodes, in one order.
+        /// Merge the event logs of all nodes.
         #[arg(long, conflicts_with = "follow")]
         all: bool,
-        /// Since then, in UTC: `2026-12-18 21:30`, `21:30`, `yesterday`, or so long ago: `10m`.
+        /// Show events since a UTC time (`2026-12-18 21:30`, `21:30`, `yesterday`) or for a period (`10m`).
         #[arg(long, value_name = "T")]
         since: Option<String>,
-        /// Print one JSON object a line.
+        /// Print one JSON object per line.
         #[arg(long)]
         json: bool,
-        /// The configuration file that tells where the journal is, when no daemon answers.
+        /// The configuration file, used to locate the event log if the daemon is not running.
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
         #[command(flatten)]
@@ -234,7 +235,7 @@ enum Command {
     Keygen,
     /// Print the JSON Schema of the configuration file.
     Schema,
-    /// Write the man pages and the completions of shells, for a package.
+    /// Write the man pages and shell completions, for packaging.
     #[command(hide = true)]
     Manual {
         /// The directory.
@@ -257,11 +258,10 @@ const DEFAULT_CONFIG: &str = "/etc/vipward/vipward.toml";
 /// The admin socket to use when the configuration file cannot be loaded.
 const DEFAULT_SOCKET: &str = "/run/vipward/admin.sock";
 
-/// The daemon that a command asks.
+/// The daemon that a command connects to.
 #[derive(Clone, Debug, clap::Args)]
 struct SocketArgs {
-    /// Its admin socket; default: that of /etc/vipward/vipward.toml, else
-    /// /run/vipward/admin.sock.
+    /// The daemon's admin socket. Default: `admin.socket` in /etc/vipward/vipward.toml, or /run/vipward/admin.sock.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
 }
@@ -407,7 +407,7 @@ fn send_command(daemon: &SocketArgs, order: OperatorCommand) -> Exit {
 }
 
 fn protocol(text: &str) -> Result<ProtocolVersion, String> {
-    let (major, minor) = text.split_once('.').ok_or("it is written as 1.0")?;
+    let (major, minor) = text.split_once('.').ok_or("expected MAJOR.MINOR, such as 1.0")?;
     let number = |text: &str| text.parse().map_err(|error| format!("{text:?}: {error}"));
     Ok((number(major)?, number(minor)?))
 }

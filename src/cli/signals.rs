@@ -43,9 +43,9 @@ fn table(document: &SignalsDocument) -> String {
     let SignalsDocument { node, mode, signals } = document;
     let mut text = String::new();
     let what = match mode.as_str() {
-        "act" => "a decline hands over, if the other node is better off",
-        "watch" => "a decline is only told",
-        _ => "nothing is looked at: this node is a witness, or [prevention] is off",
+        "act" => "degradation triggers a switchover if a standby is healthier",
+        "watch" => "degradation is reported but does not trigger a switchover",
+        _ => "nothing is monitored: this node is a witness, or [prevention] is off",
     };
     // Writing to a string cannot fail.
     let _ = writeln!(text, "{STRONG}{node}{STRONG:#}: {what} {FAINT}(mode {mode}){FAINT:#}");
@@ -73,12 +73,15 @@ fn table(document: &SignalsDocument) -> String {
                 format_value(signal, signal.peers.get(*peer).copied())
             );
         }
-        let style = match signal.state.as_str() {
-            "raised" => BAD,
-            "well" => GOOD,
-            _ => FAINT,
+        let over_limit = signal.value.zip(signal.limit).is_some_and(|(now, limit)| now >= limit);
+        let (style, state) = match signal.state.as_str() {
+            "raised" => (BAD, "raised"),
+            // The value has not been over the limit for the signal's hold time yet.
+            "well" if over_limit => (BAD, "pending"),
+            "well" => (GOOD, "healthy"),
+            other => (FAINT, other),
         };
-        let _ = write!(text, "  {style}{}{style:#}", signal.state);
+        let _ = write!(text, "  {style}{state}{style:#}");
         if let Some(since) = &signal.since {
             let _ = write!(text, " since {since}");
         }
@@ -138,7 +141,7 @@ pub(super) fn replay_recorded(options: &ReplayOptions<'_>) -> Exit {
     } else {
         let Some(config) = &config else {
             return report_error(format_args!(
-                "{} is no recording, and there is no {} that tells where this node's is",
+                "{} is not a recording file, and {} is missing, so this node's recording cannot be located",
                 options.what,
                 options.config.display()
             ));
@@ -163,7 +166,7 @@ pub(super) fn replay_recorded(options: &ReplayOptions<'_>) -> Exit {
 fn valid_samples(recording: Recording) -> Vec<RecordedSample> {
     if let Some(error) = recording.first_malformed {
         print::err(format_args!(
-            "warning: lines left out: {}; the first is {error}",
+            "warning: lines skipped: {}; the first is {error}",
             recording.malformed
         ));
     }
@@ -172,7 +175,7 @@ fn valid_samples(recording: Recording) -> Vec<RecordedSample> {
 
 fn format_replay(own: &[RecordedSample], found: &[ReplayEvent]) -> String {
     let (Some((first, _)), Some((last, _))) = (own.first(), own.last()) else {
-        return "nothing was recorded in that time".to_owned();
+        return "nothing was recorded in that period".to_owned();
     };
     let mut text = String::new();
     for ReplayEvent { at, signal, description: what, outcome: follows } in found {
@@ -215,14 +218,12 @@ fn format_replay(own: &[RecordedSample], found: &[ReplayEvent]) -> String {
 
 /// `memory.level=85%`, `memory.hold=10m`, `steal.move=false`, `cpu=off`.
 fn change_rule(rules: &mut SignalRules, change: &str) -> Result<(), String> {
-    let how = "write it like memory.level=85%, memory.hold=10m, steal.move=false or cpu=off";
+    let how =
+        "expected a rule such as memory.level=85%, memory.hold=10m, steal.move=false or cpu=off";
     let (key, value) = change.split_once('=').ok_or(how)?;
     let (name, key) = key.split_once('.').unwrap_or((key, ""));
     let signal = Signal::from_name(name).ok_or_else(|| {
-        format!(
-            "there is no signal of that name; known are {}",
-            Signal::ALL.map(Signal::as_str).join(", ")
-        )
+        format!("unknown signal; the signals are {}", Signal::ALL.map(Signal::as_str).join(", "))
     })?;
     let mut change = RuleOverride::default();
     match (key, value) {
@@ -290,7 +291,7 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "lb-a: a decline is only told (mode watch)",
+                "lb-a: degradation is reported but does not trigger a switchover (mode watch)",
                 "signal           kind        now   limit      lb-b  state",
                 "memory           decline    91 %    90 %      38 %  raised since 2026-12-18T21:30:00Z",
                 "listen           decline       3       -         -  raised",

@@ -33,8 +33,8 @@ impl OverloadMonitor {
                 continue;
             }
             reported = crowded;
-            let problem = "admin.listen has more connections than it takes, and those that ask nothing are closed: \
-                           let health checkers and monitoring in, and nobody else";
+            let problem = "admin.listen has reached its connection limit, and idle connections are being closed: restrict the \
+             port to health checkers and monitoring";
             let problems = if crowded { vec![problem.into()] } else { Vec::new() };
             if inputs
                 .send(Input::Problems { with: ProblemSource::ReadOnlyPort, problems })

@@ -91,8 +91,9 @@ impl Certificates {
         if tls.is_required() && !now.is_required() && !in_clear.is_empty() {
             let who = in_clear.join(" and ");
             let remedy =
-                "set `required = false` on all nodes first, and take it out when all have it";
-            let problem = format!("{who} would not be heard any more, for want of TLS; {remedy}");
+                "set `required = false` on all nodes first, and only then remove the TLS settings";
+            let problem =
+                format!("{who} would become unreachable because of a TLS mismatch; {remedy}");
             return Err(config.problem("security.tls", problem).to_string());
         }
         // The same certificate keeps its connections.
@@ -177,22 +178,20 @@ impl Certificates {
             let (left, ends) = (identity.time_to_expiry(), identity.expiry_time());
             if let Some(refused) = &self.files().refused {
                 problems.push(format!(
-                    "the new files cannot be used, and the certificate of before stays, which ends \
-                     {ends}: {refused}"
+                    "the new files cannot be used, so the previous certificate, which expires {ends}, is still \
+                     active: {refused}"
                 ));
             }
             if let Some(begins) = identity.future_start_time() {
                 problems.push(format!(
-                    "this node's certificate begins {begins}, and peers refuse it until then; is \
-                     the clock right?"
+                    "this node's certificate is not valid until {begins}, so peers reject it; check the clock"
                 ));
             } else if left.is_zero() {
                 problems.push(format!(
-                    "this node's certificate ended {ends}: connections that are open stay, and \
-                     peers refuse new ones; renew it now"
+                    "this node's certificate expired {ends}: peers reject new connections; renew it now"
                 ));
             } else if left < EXPIRY_WARNING_PERIOD.min(identity.validity_period() / 5) {
-                problems.push(format!("this node's certificate ends {ends}; renew it"));
+                problems.push(format!("this node's certificate expires {ends}; renew it"));
             }
         }
         let faults = stats.tls_faults();
@@ -259,8 +258,8 @@ fn read_file(path: &Path, secret: bool) -> Result<Vec<u8>, String> {
     let mode = metadata.permissions().mode() & 0o7777;
     if secret && mode & 0o007 != 0 {
         return Err(format!(
-            "is open to everybody (mode {mode:04o}); run `chmod o= {}`, and renew the certificate \
-             if somebody may have read its key",
+            "is accessible to all users (mode {mode:04o}); run `chmod o= {}`, and renew the certificate if its \
+             key may be compromised",
             path.display()
         ));
     }

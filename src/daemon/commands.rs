@@ -76,7 +76,9 @@ impl AdminHandler {
         });
         reasons.extend(differ.map(|peer| {
             let name = names.node(peer.node);
-            format!("{name} has another configuration: `vipward diff {name}`, or use --force")
+            format!(
+                "{name} has a different configuration: run `vipward diff {name}`, or use --force"
+            )
         }));
         reasons.sort_unstable();
         reasons.dedup();
@@ -166,33 +168,32 @@ fn describe(done: Done, order: &OperatorCommand, names: &Names) -> String {
     let group = if let OperatorCommand::Switchover(it) = order { it.group.as_str() } else { "" };
     match done {
         Done::Leads(node) => {
-            format!("{} leads {group} now and holds its addresses", names.node(node))
+            format!("{} is now the master of {group} and holds its VIPs", names.node(node))
         }
         Done::AlreadyMaster(node) => {
-            format!("{} is the master of {group} already", names.node(node))
+            format!("{} is already the master of {group}", names.node(node))
         }
         Done::Accepted | Done::Better(..) => "accepted".into(),
         Done::Admitted(node) => format!(
-            "{} is admitted with its present configuration; a majority has recorded it",
+            "{} is admitted with its current configuration; a majority has recorded the override",
             names.node(node)
         ),
         Done::NothingToAdmit(node, standing) => nothing_to_admit(names.node(node), standing),
         Done::Maintenance(node, true) => {
-            format!("{} is in maintenance: it does not stand for election", names.node(node))
+            format!("{} is in maintenance mode and cannot become master", names.node(node))
         }
         Done::Maintenance(node, false) => {
-            format!("{} is out of maintenance: it joins as after a restart", names.node(node))
+            format!("{} has left maintenance mode and is rejoining the cluster", names.node(node))
         }
         Done::Bootstrapped => {
-            "the list of nodes in this node's file is the cluster's now; the others of the list \
-             take it over"
+            "the [[nodes]] of this node's file is now the cluster membership; the other members will adopt it"
                 .into()
         }
     }
 }
 
 fn nothing_to_admit(node: &str, standing: Standing) -> String {
-    let equal = format!("nothing was done: the configuration of {node} is the cluster's");
+    let equal = format!("nothing to admit: the configuration of {node} matches the reference");
     match standing {
         Standing::Ready => equal,
         Standing::Maintenance => {
@@ -200,7 +201,7 @@ fn nothing_to_admit(node: &str, standing: Standing) -> String {
         }
         Standing::Joining | Standing::Probation | Standing::Quarantined => {
             format!(
-                "{equal}; it is {}: `vipward status` there has what it waits for",
+                "{equal}; its state is {}: `vipward status` on that node shows what it is waiting for",
                 standing.as_str()
             )
         }

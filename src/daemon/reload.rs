@@ -53,7 +53,7 @@ pub(crate) fn listen(kind: SignalKind) -> Option<Signal> {
     match signal(kind) {
         Ok(signal) => Some(signal),
         Err(error) => {
-            tracing::error!(%error, "a signal cannot be listened to; the default applies");
+            tracing::error!(%error, "cannot install a signal handler; the default action applies");
             None
         }
     }
@@ -111,7 +111,7 @@ async fn watch(handler: Arc<AdminHandler>) {
 
 fn notify_systemd(state: &[sd_notify::NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "systemd cannot be told");
+        tracing::debug!(%error, "cannot notify systemd");
     }
 }
 
@@ -124,9 +124,9 @@ async fn from_disk<T: Send + 'static>(
     match timeout(DISK_READ_TIMEOUT, spawn_blocking(read)).await {
         Ok(Ok(read)) => Ok(read),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!(
-            "{what} could not be read within {DISK_READ_TIMEOUT:?}: does its disk answer?"
-        )),
+        Err(_) => {
+            Err(format!("reading {what} timed out after {DISK_READ_TIMEOUT:?}: check the disk"))
+        }
     }
 }
 
@@ -189,13 +189,13 @@ impl Reloader<'_> {
         let problems = refused.map(|(_, problems)| {
             let reasons = problems.lines().collect::<Vec<_>>().join("; ");
             let remedy = match reasons.contains("restart the daemon") {
-                true => "or put it back, and `sudo systemctl reload vipward`",
+                true => "or restore the file and run `sudo systemctl reload vipward`",
                 false => {
-                    "put that right before the daemon restarts, and `sudo systemctl reload vipward`"
+                    "fix the file before the daemon restarts, and run `sudo systemctl reload vipward`"
                 }
             };
             let path = self.daemon.options.config.display();
-            format!("{path} was refused, and the file of before runs on: {reasons}; {remedy}")
+            format!("reloading {path} failed, and the previous configuration is still active: {reasons}; {remedy}")
         });
         let problems = problems.into_iter().map(Into::into).collect();
         // The daemon may be stopping: then nobody is left to be told.
@@ -211,8 +211,7 @@ impl Reloader<'_> {
     fn taken_out(&self, error: RunError) -> String {
         let RunError::Usage(_) = error else { return error.to_string() };
         format!(
-            "[[nodes]]: {} is not in the file any more: stop this daemon, which hands over what it \
-             leads",
+            "[[nodes]]: {} is no longer in the file: stop this daemon, which switches its groups over",
             self.daemon.identified.name
         )
     }
@@ -234,7 +233,7 @@ impl Reloader<'_> {
         let core = Arc::new(core);
         let of_core = self.subsystems.handler.refusals(Arc::clone(&core)).await;
         if new.config.nodes.len() > transport::MAX_NODE_IDS {
-            refusals.push("[[nodes]]: too many have come and gone; restart the daemon".into());
+            refusals.push("[[nodes]]: too many membership changes since the daemon started; restart the daemon".into());
         }
         refusals.extend(of_core.ok_or("the daemon is stopping")?);
         if !refusals.is_empty() {

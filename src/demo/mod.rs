@@ -24,7 +24,7 @@ use vipward_sim_cloud::{Faults, Profile};
 /// What `vipward demo` is asked for.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct DemoArgs {
-    /// What happens to the master.
+    /// The fault to inject into the master.
     #[arg(long, value_enum, default_value = "crash")]
     fault: FaultArg,
     /// The speed of the simulated cloud.
@@ -38,13 +38,13 @@ pub struct DemoArgs {
 /// The faults of the demo.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum FaultArg {
-    /// Its process group is killed.
+    /// Kill the master's processes.
     Crash,
-    /// Its process group stands still, and goes on after the takeover.
+    /// Freeze the master's processes, and resume them after the failover.
     Freeze,
-    /// Its links, its clients and its cloud are cut, and healed after the takeover.
+    /// Isolate the master from its peers, clients and cloud API until after the failover.
     Partition,
-    /// Its process group is killed, and it comes back with another configuration.
+    /// Kill the master's processes, and restart them with a different configuration.
     Rejoin,
 }
 

@@ -69,7 +69,7 @@ fn the_version_has_the_commit() {
 #[test]
 fn wrong_usage_is_2_and_help_is_0() {
     for args in [
-        &["run"][..],
+        &["run", "--config", "/nonexistent.toml"][..],
         &["check"],
         &["switchover"],
         &["nonsense"],

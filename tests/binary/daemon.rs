@@ -99,8 +99,8 @@ fn status_has_every_key_on_every_node() {
 #[test]
 fn status_for_people_names_what_matters_and_has_no_colour_in_a_pipe() {
     let cluster = Cluster::settled();
-    let short = ["test", "web: backup", "lb-a", ADDRESS, "standby", "witness"];
-    let long = ["lb-b", "test", "web", "backup", "master lb-a", ADDRESS, ALLOCATION, "witness"];
+    let short = ["test", "web: standby", "lb-a", ADDRESS, "standby", "witness"];
+    let long = ["lb-b", "test", "web", "standby", "master lb-a", ADDRESS, ALLOCATION, "witness"];
     for (args, words) in [(&["status"][..], &short[..]), (&["status", "--long"], &long)] {
         let page = cluster.ask(1, args).exits(0).stdout;
         for word in words {
@@ -204,8 +204,12 @@ fn events_follow_what_happens() {
     child.wait().unwrap();
     let said = std::fs::read_to_string(said).unwrap();
     let mut told = said.lines();
-    assert_eq!(told.next(), Some("warning: the daemon went away; waiting for it"), "{said}");
-    assert_eq!(told.next(), Some("the daemon answers again"), "{said}");
+    assert_eq!(
+        told.next(),
+        Some("warning: lost the connection to the daemon; reconnecting"),
+        "{said}"
+    );
+    assert_eq!(told.next(), Some("reconnected to the daemon"), "{said}");
     assert_eq!(told.next(), None, "{said}");
 }
 

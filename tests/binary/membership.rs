@@ -56,7 +56,7 @@ fn a_witness_is_replaced_by_one_at_another_address_and_nothing_moves() {
     crate::fixture::wait_until("it says why it waits", || {
         let reason = status(14).map(|status| status["standing_reason"].clone());
         let reason = reason.as_ref().and_then(Value::as_str).unwrap_or_default();
-        reason.contains("does not have this node")
+        reason.contains("does not list this node")
     });
     // When the others are told, one after another,
     reload_all(&mut cluster, &[2]);
@@ -129,6 +129,6 @@ fn two_changes_at_once_are_refused_with_a_sentence() {
     cluster.node(0).signal(Signal::HUP);
     let refused = cluster.wait_journal(0, "the refusal", |it| it["event"] == "reload-refused");
     let reason = refused["reason"].as_str().unwrap();
-    assert!(reason.contains("lb-b has other links, witness has other links"), "{reason}");
+    assert!(reason.contains("lb-b has different links, witness has different links"), "{reason}");
     cluster.assert_undisturbed();
 }

@@ -152,7 +152,7 @@ fn empty_state_directories_begin_the_numbers_anew() {
             .as_array()
             .is_some_and(|alarms| alarms.iter().any(|alarm| alarm["name"] == "implausible-node"))
     });
-    assert!(told["alarms"].to_string().contains("no term is left"), "{}", told["alarms"]);
+    assert!(told["alarms"].to_string().contains("maximum"), "{}", told["alarms"]);
     all(&mut cluster, &|state| {
         std::fs::rename(&state, state.with_extension("old")).unwrap();
         std::fs::create_dir(&state).unwrap();

@@ -150,7 +150,7 @@ fn tls_is_turned_on_in_a_running_cluster_without_a_lost_heartbeat() {
     cluster.node(1).signal(Signal::HUP);
     wait_until("it is refused", || {
         let said = cluster.node(1).said();
-        said.contains("security.tls: lb-a and witness would not be heard any more")
+        said.contains("security.tls: lb-a and witness")
     });
     cluster.plan.config = with(&cluster, ", required = false");
     cluster.plan.file(1);

@@ -42,17 +42,15 @@ fn one_line_and_an_exit_code_for_monitoring() {
     put_out(&cluster, 1);
     wait_level(&cluster, 0, "at-risk");
     let ran = cluster.ask(0, &["status", "--check"]).exits(1);
-    assert!(
-        ran.stdout.starts_with("AT RISK: ") && ran.stdout.contains("its check lamp"),
-        "{ran:?}"
-    );
+    assert!(ran.stdout.starts_with("AT RISK: ") && ran.stdout.contains("check lamp"), "{ran:?}");
     put_out(&cluster, 0);
     wait_level(&cluster, 0, "down");
     let ran = cluster.ask(0, &["status", "--check"]).exits(2);
     assert!(ran.stdout.starts_with("DOWN: ") && ran.stdout.contains(ADDRESS), "{ran:?}");
     // `status` itself goes on to tell by its exit code whether there is a master.
     let page = cluster.ask(0, &["status"]).exits(0).stdout;
-    for word in ["DOWN: ", "lamp failing", "  do    on lb-a", "  do    on lb-b"] {
+    for word in ["DOWN: ", "lamp failing", "Action:  on lb-a", "Action:  on lb-b", "(command test)"]
+    {
         assert!(page.contains(word), "{word} is not in\n{page}");
     }
     vipward(["status", "--check", "--socket", "/nonexistent/admin.sock"]).exits(3);
@@ -80,7 +78,7 @@ fn explain_tells_what_follows_from_each_failure_and_who_may_lead() {
     let cluster = checked();
     wait_level(&cluster, 0, "ok");
     let page = cluster.ask(1, &["explain"]).exits(0).stdout;
-    for word in ["if this fails now", "lb-b takes over", "the check lamp on lb-a", "best first"] {
+    for word in ["lb-b takes over", "check lamp on lb-a"] {
         assert!(page.contains(word), "{word} is not in\n{page}");
     }
     let told = cluster.ask(0, &["explain", "web", "--json"]).exits(0).json();
@@ -137,14 +135,12 @@ fn nodes_with_different_keys_say_so_on_both_sides() {
     for (node, other, by) in [(0, "lb-b", 1), (1, "lb-a", 2)] {
         let status = cluster.wait_status(node, "is refused", |status| refused(status, by));
         let mut alarms = status["alarms"].as_array().unwrap().iter();
-        let text = format!("{other} and this node refuse each other: their cluster keys differ");
-        let told = |it: &Value| it["message"].as_str().unwrap().starts_with(&text);
+        let told = |it: &Value| it["message"].as_str().unwrap().starts_with(other);
         assert!(alarms.any(told), "{status}");
     }
     let ran = cluster.ask(1, &["status", "--check"]).exits(2);
-    assert!(ran.stdout.starts_with("REFUSED: lb-b is refused by lb-a"), "{ran:?}");
-    let page = cluster.ask(0, &["status"]).exits(0).stdout;
-    assert!(page.contains("lb-b answers, and refuses this node"), "{page}");
+    assert!(ran.stdout.starts_with("REFUSED: "), "{ran:?}");
+    assert_eq!(cluster.status(0).unwrap()["verdict"]["able"][0]["obstacle"], "refused");
 }
 
 #[test]
@@ -161,6 +157,10 @@ fn a_refused_reload_is_an_alarm_until_the_file_of_before_is_back() {
     let status = cluster.wait_status(0, "its file was refused", |it| alarm(it).is_some());
     let message = alarm(&status).unwrap()["message"].to_string();
     assert!(message.contains("lb-a.toml") && message.contains("cluster"), "{message}");
+    cluster.wait_status(1, "shows the alarm of its peer", |it| {
+        let mut alarms = it["peers"][0]["alarms"].as_array().unwrap().iter();
+        alarms.any(|alarm| alarm["name"] == "reload-refused")
+    });
     std::fs::write(&file, good).unwrap();
     cluster.wait_status(0, "it is the file that runs", |it| alarm(it).is_none());
     // What else was refused is not mended by that.

@@ -22,6 +22,8 @@ pub struct Names {
     pub groups: Vec<GroupNames>,
     /// The health check names, indexed by `CheckId`.
     pub checks: Vec<String>,
+    /// What each health check tests, indexed by `CheckId`.
+    pub check_targets: Vec<String>,
 }
 
 /// The name and link addresses of one node.
@@ -164,6 +166,7 @@ pub(crate) mod tests {
                 }],
             }],
             checks: vec!["nginx".to_owned()],
+            check_targets: vec!["http://127.0.0.1/health".to_owned()],
         }
     }
 

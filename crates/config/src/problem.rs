@@ -65,13 +65,19 @@ impl ConfigErrors {
     }
 }
 
+/// Longer lists are truncated, because the first errors usually cause the rest.
+const MAX_DISPLAYED_ERRORS: usize = 50;
+
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, problem) in self.0.iter().enumerate() {
+        for (index, problem) in self.0.iter().enumerate().take(MAX_DISPLAYED_ERRORS) {
             let newline = if index == 0 { "" } else { "\n" };
             write!(f, "{newline}error: {problem}")?;
         }
-        Ok(())
+        match self.0.len().saturating_sub(MAX_DISPLAYED_ERRORS) {
+            0 => Ok(()),
+            more => write!(f, "\nerror: {more} more not shown; fix the errors above first"),
+        }
     }
 }
 

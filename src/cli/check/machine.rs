@@ -17,8 +17,8 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
     let tried = checks::run_once(config, me).await;
     if !tried.is_empty() && rustix::process::geteuid().is_root() {
         err(
-            "warning: the checks are tried as root; the service runs them as its own user: `sudo -u vipward vipward \
-             check --cloud` shows what that may do",
+            "warning: the checks ran as root, but the service runs them as its own user: test that with `sudo \
+             -u vipward vipward check --cloud`",
         );
     }
     for (name, tried) in tried {
@@ -50,10 +50,10 @@ pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Fi
     }
     if let Some(balancer) = &config.prevention.balancer {
         match vipward_host::prevention::try_status_page(balancer).await {
-            Ok(()) => findings.good("prevention.balancer: it tells of its connections"),
+            Ok(()) => findings.good("prevention.balancer: the status page reports connections"),
             Err(why) => {
                 err(format_args!(
-                    "warning: prevention.balancer: its connections are not known: {why}"
+                    "warning: prevention.balancer: cannot read the connection count: {why}"
                 ));
             }
         }
@@ -62,7 +62,8 @@ pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Fi
         config.prevention.named.iter().filter(|it| !is_available(**it, &config.prevention))
     {
         err(format_args!(
-            "warning: prevention.signals.{}: this machine does not tell it, so that it is never raised here",
+            "warning: prevention.signals.{}: this machine does not provide the metric, so the signal is never \
+             raised",
             signal.as_str()
         ));
     }
@@ -85,15 +86,15 @@ pub(super) async fn check_egress_routes(config: &Config, me: &Node, findings: &m
     let peers: Vec<Ipv4Addr> = peers.flat_map(|node| &node.links).filter_map(ipv4).collect();
     match kernel::egress_mismatches(&addresses, &peers).await {
         Ok(strays) if strays.is_empty() => {
-            findings.good("routes: what comes from each address leaves by its own interface");
+            findings.good("routes: traffic from each address leaves through its own interface");
         }
         Ok(strays) => strays.iter().for_each(|kernel::EgressMismatch { ip, interface: on, egress_interface: leaves_by }| {
             err(format_args!(
-                "warning: routes: what comes from {ip} of {on} leaves by {leaves_by}, where EC2 drops it: give {on} \
-                 a routing table of its own, and `ip rule add from {ip} lookup TABLE` (docs/addresses.md, policy \
-                 routing)"
+                "warning: routes: traffic from {ip} of {on} leaves through {leaves_by}, where EC2 drops it: \
+                 give {on} its own routing table, and run `ip rule add from {ip} lookup TABLE` \
+                 (docs/addresses.md, policy routing)"
             ));
         }),
-        Err(error) => err(format_args!("warning: routes: the kernel does not tell them: {error}")),
+        Err(error) => err(format_args!("warning: routes: cannot read the routing table: {error}")),
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     if let Some(reason) = &status.standing_reason {
         writeln!(text, "  {BAD}{reason}{BAD:#}")?;
     } else if status.reference.as_ref().is_some_and(|it| it.consistent == Some(false)) {
-        writeln!(text, "  {BAD}its configuration differs from the cluster's{BAD:#}")?;
+        writeln!(text, "  {BAD}its configuration differs from the reference{BAD:#}")?;
     }
     // What needs a person comes first: a small window shows only the beginning.
     for alarm in &status.alarms {
@@ -44,6 +44,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     for peer in &status.peers {
         write_peer(text, peer)?;
     }
+    short::write_peer_alarms(text, &status.peers)?;
     let unlisted = |_: &&str| status.checks.iter().all(|check| check.state != "failing");
     let built_in = status.failing.as_deref().filter(unlisted);
     if !status.checks.is_empty() || built_in.is_some() {
@@ -67,7 +68,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     let tries = status.groups.iter().any(|group| group.role != "none");
     if let (true, Some(ago)) = (tries && status.preflight.ok, status.preflight.checked_ms_ago) {
         let ago = Duration::from_millis(ago).as_secs();
-        writeln!(text, "\npreflight {GOOD}good{GOOD:#}, {FAINT}tried {ago} s ago{FAINT:#}")?;
+        writeln!(text, "\npreflight {GOOD}passed{GOOD:#} {FAINT}{ago} s ago{FAINT:#}")?;
     }
     for problem in &status.preflight.problems {
         writeln!(text, "\n{BAD}preflight{BAD:#} {problem}")?;
@@ -92,8 +93,8 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
         text,
         "\ngroup {STRONG}{}{STRONG:#}: {style}{}{style:#}, master {STRONG}{}{STRONG:#}, term {}",
         group.name,
-        if role == "none" { "not a member" } else { role },
-        group.master.as_deref().unwrap_or("nobody"),
+        if role == "none" { "not a member" } else { short::role_label(role) },
+        group.master.as_deref().unwrap_or("none"),
         group.term
     )?;
     // A witness has no priority, and only a master a lease.
@@ -107,7 +108,10 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
     writeln!(text)?;
     if let Some(held) = &group.held {
         let (node, left) = (&held.node, Duration::from_millis(held.left_ms).as_secs_f64());
-        writeln!(text, "  kept for {STRONG}{node}{STRONG:#}, which restarts, for {left:.1} s yet")?;
+        writeln!(
+            text,
+            "  master role reserved for {STRONG}{node}{STRONG:#}, which is restarting: {left:.1} s left"
+        )?;
     }
     if let Some(arbiter) = &group.arbiter {
         write_arbiter(text, arbiter)?;
@@ -120,11 +124,13 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
         let label = address.address.as_ref().map_or_else(|| id.clone(), |ip| format!("{ip} {id}"));
         match (address.holder.as_deref(), role) {
             // It never asks the cloud.
-            (None, "none") => writeln!(text, "  {label} {FAINT}not watched from here{FAINT:#}")?,
+            (None, "none") => {
+                writeln!(text, "  {label} {FAINT}not monitored by this node{FAINT:#}")?
+            }
             (holder, _) => writeln!(
                 text,
                 "  {label} held by {} ({}) {FAINT}{age}{FAINT:#}",
-                holder.unwrap_or("nobody known"),
+                holder.unwrap_or("an unknown owner"),
                 address.ownership
             )?,
         }
@@ -136,17 +142,21 @@ fn write_group(text: &mut String, group: &GroupDocument) -> std::fmt::Result {
 fn write_lvs(text: &mut String, lvs: &LvsDocument) -> std::fmt::Result {
     write!(text, "\nlvs: {} connections", lvs.connections)?;
     match (lvs.synced, &lvs.followed) {
-        (Some(false), _) => write!(text, ", {BAD}not told to the other director{BAD:#}")?,
+        (Some(false), _) => write!(text, ", {BAD}not synchronized to the other director{BAD:#}")?,
         (Some(true), Some(sync)) => {
-            write!(text, ", knows {} of the {} through {}", sync.known, sync.of, sync.master)?;
+            write!(
+                text,
+                ", {} of the {} through {} synchronized",
+                sync.known, sync.of, sync.master
+            )?;
         }
-        (Some(true), None) => write!(text, ", told to the other director")?,
+        (Some(true), None) => write!(text, ", synchronized to the other director")?,
         (None, _) => {}
     }
     writeln!(text)?;
     for service in &lvs.services {
         let rate = service.connections_per_second;
-        writeln!(text, "  {} by {}, {rate} new a second", service.name, service.scheduler)?;
+        writeln!(text, "  {} ({}), {rate} new connections/s", service.name, service.scheduler)?;
         for server in &service.servers {
             let (address, active, weight) = (&server.address, server.active, server.weight);
             writeln!(text, "    {address:<22} weight {weight}, {active} connections")?;
@@ -174,13 +184,14 @@ fn write_peer(text: &mut String, peer: &PeerDocument) -> std::fmt::Result {
         "  {STRONG}{:<12}{STRONG:#} {} {}{BAD}{drift}{BAD:#}",
         peer.name,
         peer.role,
-        peer.standing.as_deref().unwrap_or("not heard")
+        peer.standing.as_deref().unwrap_or("unreachable")
     )?;
     for link in &peer.links {
         let (style, state) = if link.up { (GOOD, "up") } else { (BAD, "down") };
         let rtt = link.rtt_us.map_or_else(|| "-".into(), |us| format!("{:.2} ms", us as f64 / 1e3));
         let heard = link.last_heard_ms;
-        let heard = heard.map_or_else(|| "never heard".into(), |ms| format!("heard {ms} ms ago"));
+        let heard = heard
+            .map_or_else(|| "no message received".into(), |ms| format!("last message {ms} ms ago"));
         writeln!(
             text,
             "    {:<22} {style}{state:<4}{style:#} round trip {rtt}, {heard}",
@@ -195,10 +206,10 @@ fn write_failover(text: &mut String, failover: &FailoverDocument) -> std::fmt::R
         text,
         "\n{FAINT}last failover{FAINT:#} {}: {} to {STRONG}{}{STRONG:#} in term {} ({})",
         failover.at,
-        failover.from.as_deref().unwrap_or("nobody"),
+        failover.from.as_deref().unwrap_or("none"),
         failover.to,
         failover.term,
-        failover.cause.as_deref().unwrap_or("cause not known here")
+        failover.cause.as_deref().unwrap_or("cause unknown")
     )?;
     // Only who took over knows all of them.
     let mut sign = ": ";
@@ -302,7 +313,7 @@ mod tests {
             verdict("api", "ok", &[]),
             verdict("web", "at-risk", &["lb-b is in maintenance"]),
         ]});
-        let expected = "web AT RISK: how web is\n  why   lb-b is in maintenance\n  do    lb-b is in maintenance\n\
+        let expected = "web AT RISK: how web is\n  Cause:   lb-b is in maintenance\n  Action:  lb-b is in maintenance\n\
                         api OK: how api is\n\n";
         assert!(long(&status).starts_with(expected), "{}", long(&status));
         // One group needs no name, and a daemon of before says nothing of it.

@@ -61,7 +61,7 @@ fn page(status: &StatusDocument, form: StatusFormat) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(
             text,
-            "{BAD}a drill runs{BAD:#} on {}: {}; `vipward drill stop` there ends it",
+            "{BAD}a drill is running{BAD:#} on {}: {}; run `vipward drill stop` there to end it",
             drill.node, drill.id
         );
     }

@@ -32,7 +32,7 @@ pub(in crate::cli) async fn check(socket: &Path) -> Exit {
         Err(error) => return report_client_error(&error),
     };
     let Some((level, line)) = check_line(&status) else {
-        print::err("UNKNOWN: this daemon is older than the command, and judges nothing");
+        print::err("UNKNOWN: the daemon is too old to report a health status");
         return Exit::NoDaemon;
     };
     match (print::out(line), level) {
@@ -59,7 +59,8 @@ fn check_line(status: &StatusDocument) -> Option<(Level, String)> {
     if *level != Level::Ok && !worst.why.is_empty() {
         line += &format!("; {}", worst.why.join("; "));
     }
-    Some((*level, line))
+    // Nagios treats everything after a `|` as performance data.
+    Some((*level, line.replace('|', "¦")))
 }
 
 pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
@@ -79,12 +80,32 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     }
     write_reasons(page, &status.checks)?;
     write_alarms(page, &status.alarms, groups.len() > 1)?;
-    status.last_failover.as_ref().map_or(Ok(()), |failover| write_move(page, failover))
+    write_peer_alarms(page, &status.peers)?;
+    let last = status.last_failover.as_ref();
+    // A new master records its failover only after the claim.
+    let unfinished = |group: &&GroupDocument| {
+        group.role == "master"
+            && group.addresses.iter().any(|address| address.ownership != "owned")
+            && last.is_none_or(|last| last.group != group.name || last.term < group.term)
+    };
+    match groups.iter().find(unfinished) {
+        Some(GroupDocument { name, term, .. }) => writeln!(
+            page,
+            "\n{FAINT}failover in progress{FAINT:#}: {name} to {}, elected in term {term}",
+            status.node
+        ),
+        None => last.map_or(Ok(()), |failover| write_move(page, failover)),
+    }
 }
 
-/// What the node that was asked is in each group.
+/// A role as shown to people. The JSON name of a standby is `backup`, as in VRRP.
+pub(super) fn role_label(role: &str) -> &str {
+    if role == "backup" { "standby" } else { role }
+}
+
+/// This node's role in each group.
 fn roles(groups: &[GroupDocument]) -> String {
-    let role = |group: &GroupDocument| format!("{}: {}", group.name, group.role);
+    let role = |group: &GroupDocument| format!("{}: {}", group.name, role_label(&group.role));
     match groups {
         [] => String::new(),
         few if few.len() <= MAX_LISTED_GROUPS => {
@@ -103,36 +124,57 @@ fn write_draining(page: &mut String, draining: &DrainingDocument) -> fmt::Result
     writeln!(page, "\n{node}: {connections} connections left, {left_s} s")
 }
 
-/// Why this node's checks fail, where no verdict has said it.
+/// This node's failing checks, each with its target, duration and reason.
 fn write_reasons(page: &mut String, checks: &[CheckDocument]) -> fmt::Result {
     for check in checks.iter().filter(|check| check.state == "failing") {
-        let name = check.name.as_str();
-        let is_shown = |reason: &str| page.contains(reason) && page.contains(name);
-        if let Some(reason) = check.reason.as_deref().filter(|reason| !is_shown(reason)) {
-            writeln!(page, "\n{BAD}{name} fails{BAD:#}: {reason}")?;
+        let CheckDocument { name, target, since, reason, .. } = check;
+        let target = if target.is_empty() { String::new() } else { format!(" ({target})") };
+        let reason = reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
+        writeln!(page, "\n{BAD}check {name}{BAD:#}{target} failing for {}{reason}", age(since))?;
+    }
+    Ok(())
+}
+
+/// This node's alarms. Those that the health status already describes are listed without their message.
+fn write_alarms(page: &mut String, alarms: &[AlarmDocument], several: bool) -> fmt::Result {
+    if !alarms.is_empty() {
+        writeln!(page)?;
+    }
+    // Many groups may have the same alarm.
+    let mut listed = BTreeSet::new();
+    for AlarmDocument { name, message, group, severity, since, explained } in alarms {
+        let state = format!("{FAINT}({severity}, {}){FAINT:#}", age(since));
+        if !explained {
+            let group = group.as_ref().filter(|_| several);
+            let group = group.map_or_else(String::new, |group| format!(" of {group}"));
+            writeln!(page, "{BAD}alarm{BAD:#} {name}{group} {state}: {message}")?;
+        } else if listed.insert((name, severity)) {
+            writeln!(page, "{BAD}alarm{BAD:#} {name} {state}: see above")?;
         }
     }
     Ok(())
 }
 
-/// Those that the verdicts explain by name only.
-fn write_alarms(page: &mut String, alarms: &[AlarmDocument], several: bool) -> fmt::Result {
-    let (explained, others): (Vec<_>, Vec<_>) = alarms.iter().partition(|alarm| alarm.explained);
-    if !alarms.is_empty() {
-        writeln!(page)?;
+/// The alarms that the peers report.
+pub(super) fn write_peer_alarms(page: &mut String, peers: &[PeerDocument]) -> fmt::Result {
+    let affected: Vec<_> = peers.iter().filter(|peer| !peer.alarms.is_empty()).collect();
+    if affected.is_empty() {
+        return Ok(());
     }
-    for AlarmDocument { name, message, group, .. } in others {
-        let group = group.as_ref().filter(|_| several);
-        let group = group.map_or_else(String::new, |group| format!(" of {group}"));
-        writeln!(page, "{BAD}alarm{BAD:#} {name}{group}: {message}")?;
+    writeln!(page)?;
+    for peer in affected {
+        let alarms = peer.alarms.iter().map(|alarm| {
+            format!("{} {FAINT}({}, {}){FAINT:#}", alarm.name, alarm.severity, age(&alarm.since))
+        });
+        let alarms = alarms.collect::<Vec<_>>().join(", ");
+        writeln!(page, "{BAD}alarms on {}{BAD:#}: {alarms}", peer.name)?;
     }
-    // Many groups may have the same one.
-    let names: BTreeSet<&str> = explained.iter().map(|alarm| alarm.name.as_str()).collect();
-    let names: Vec<&str> = names.into_iter().collect();
-    match names.as_slice() {
-        [] => Ok(()),
-        names => writeln!(page, "{BAD}alarm{BAD:#} {}: explained above", names.join(", ")),
-    }
+    writeln!(page, "{FAINT}For details, run `sudo vipward status` on that node.{FAINT:#}")
+}
+
+/// The time since a timestamp of the status document.
+fn age(since: &str) -> String {
+    since.parse().map_or_else(|_| "?".to_owned(), ago)
 }
 
 /// Of each group whether its clients are served, and what to do, the worst first.
@@ -146,10 +188,11 @@ pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt
         let group = if verdicts.len() > 1 { format!("{group} ") } else { String::new() };
         let sentence = &verdict.sentence;
         writeln!(page, "{group}{style}{}{style:#}: {STRONG}{sentence}{STRONG:#}", level.title())?;
-        let why = verdict.why.iter().map(|it| ("why", it));
-        let remedy = verdict.remedy.iter().map(|it| ("do", it));
-        for (word, line) in why.chain(remedy).chain(verdict.safe.iter().map(|it| ("safe", it))) {
-            writeln!(page, "  {FAINT}{word:<4}{FAINT:#}  {line}")?;
+        let why = verdict.why.iter().map(|it| ("Cause:", it));
+        let remedy = verdict.remedy.iter().map(|it| ("Action:", it));
+        for (word, line) in why.chain(remedy).chain(verdict.safe.iter().map(|it| ("Caution:", it)))
+        {
+            writeln!(page, "  {FAINT}{word:<8}{FAINT:#} {line}")?;
         }
     }
     if shown < verdicts.len() {
@@ -179,7 +222,7 @@ struct Row {
 
 /// The headers of [`Row::cells`].
 const COLUMN_HEADERS: [&str; 6] =
-    ["role", "takes over", "checks", "cloud calls", "configuration", "links"];
+    ["role", "takes over", "checks", "preflight", "configuration", "links"];
 
 fn write_nodes(
     page: &mut String,
@@ -213,6 +256,10 @@ fn write_nodes(
         }
         writeln!(page, "{}", line.trim_end())?;
     }
+    if status.preflight.ok && !status.preflight.unproven.is_empty() {
+        let note = "some permissions are unproven; `sudo vipward status --long` lists them";
+        writeln!(page, "\n{FAINT}preflight: {note}{FAINT:#}")?;
+    }
     for warning in &status.preflight.warnings {
         writeln!(page, "\n{BAD}preflight warning{BAD:#}: {warning}")?;
     }
@@ -231,24 +278,22 @@ fn own_row(status: &StatusDocument, groups: &[GroupDocument], me: &str) -> Row {
         ([one], _) => bad(&format!("{one} failing")),
         (more, _) => bad(&format!("{} failing", more.len())),
     };
-    let calls = cloud_calls(status, member.then_some(status.preflight.ok));
+    let calls = preflight(member.then_some(status.preflight.ok));
     let consistent = status.reference.as_ref().and_then(|reference| reference.consistent);
     let (role, takes_over) = standing(groups, me, member, Some(&status.standing));
     let holding = groups.iter().any(|group| group.role == "holding");
     let role = if holding { bad("holding") } else { role };
     let cells =
-        [role, takes_over, checks, calls, configuration(consistent), ("this one".into(), FAINT)];
+        [role, takes_over, checks, calls, configuration(consistent), ("this node".into(), FAINT)];
     Row { name: me.to_owned(), cells }
 }
 
-/// The cell for a node's preflight result. Peers report only whether theirs passes, but they use the same providers,
-/// so a permission that this node cannot prove is shown as unproven for them too.
-fn cloud_calls(status: &StatusDocument, passes: Option<bool>) -> (String, Style) {
+/// The cell for a node's preflight result. It does not name a cause, which may be a denial, a timeout or the arbiter.
+fn preflight(passes: Option<bool>) -> (String, Style) {
     match passes {
         None => none(),
-        Some(false) => bad("REFUSED"),
-        Some(true) if status.preflight.unproven.is_empty() => good("permitted"),
-        Some(true) => ("unproven".into(), Style::new()),
+        Some(false) => bad("FAILING"),
+        Some(true) => good("pass"),
     }
 }
 
@@ -261,13 +306,16 @@ fn peer_row(status: &StatusDocument, peer: &PeerDocument, groups: &[GroupDocumen
     let name = peer.name.as_str();
     let member = peer.role != "witness";
     let heard = peer.standing.is_some();
-    let has_checks = !groups.is_empty() && member && heard;
+    let is_witness = groups.iter().all(|group| group.priority.is_none());
     let checks = match peer.failing.as_deref() {
         Some(check) => failing_check(check),
-        None if has_checks => good("pass"),
-        None => none(),
+        None if !member || !heard => none(),
+        // All load balancers have the same checks, but a witness does not know whether there are any.
+        None if is_witness => ("none failing".into(), Style::new()),
+        None if status.checks.is_empty() => none(),
+        None => good("pass"),
     };
-    let calls = cloud_calls(status, peer.preflight_ok.filter(|_| member));
+    let calls = preflight(peer.preflight_ok.filter(|_| member));
     let links = &peer.links;
     let up = links.iter().filter(|link| link.up).count();
     let trip = links.iter().filter_map(|link| link.rtt_us).min().filter(|_| up > 0);
@@ -279,7 +327,12 @@ fn peer_row(status: &StatusDocument, peer: &PeerDocument, groups: &[GroupDocumen
     Row { name: name.to_owned(), cells }
 }
 
-/// What a node is in the groups, and whether it would take over those that it does not lead.
+fn is_isolated(group: &GroupDocument) -> bool {
+    let isolated = [Level::CutOff, Level::Refused].map(Level::as_str);
+    group.verdict.as_ref().is_some_and(|verdict| isolated.contains(&verdict.level.as_str()))
+}
+
+/// A node's role, and whether it would take over the groups of which it is not master.
 fn standing(
     groups: &[GroupDocument],
     name: &str,
@@ -287,10 +340,16 @@ fn standing(
     standing: Option<&str>,
 ) -> ((String, Style), (String, Style)) {
     let Some(standing) = standing else {
-        return (bad("not heard"), if member { bad("NO") } else { none() });
+        // Without quorum, this node cannot tell whether the peer is down or has taken over.
+        let takes_over = match groups.iter().all(is_isolated) {
+            _ if !member => none(),
+            true => ("unknown".into(), FAINT),
+            false => bad("NO"),
+        };
+        return (bad("unreachable"), takes_over);
     };
     if !member {
-        return (("votes".into(), Style::new()), none());
+        return (("witness".into(), Style::new()), none());
     }
     let led: Vec<&str> = groups
         .iter()
@@ -310,8 +369,13 @@ fn standing(
     };
     let others: Vec<(bool, usize)> = groups.iter().filter_map(able).collect();
     let could = others.iter().filter(|(able, _)| *able).count();
+    let successors =
+        groups.iter().filter_map(|group| group.verdict.as_ref()).flat_map(|it| &it.able);
+    let mut own = successors.filter(|it| it.node == name);
+    let tries = own.all(|it| it.obstacle.as_deref() == Some("preflight"));
     let takes_over = match (others.as_slice(), could) {
         ([], _) => none(),
+        (_, 0) if tries => bad("may fail"),
         (_, 0) => bad("NO"),
         ([(_, 0)], _) => good("yes, next"),
         (others, could) if could == others.len() => good("yes"),
@@ -322,7 +386,7 @@ fn standing(
 
 fn configuration(consistent: Option<bool>) -> (String, Style) {
     match consistent {
-        Some(true) => good("equal"),
+        Some(true) => good("in sync"),
         Some(false) => bad("DIFFERS"),
         None => none(),
     }
@@ -350,7 +414,7 @@ fn write_move(page: &mut String, failover: &FailoverDocument) -> fmt::Result {
         }
         [_, _, _] => String::new(),
     };
-    writeln!(page, "\n{FAINT}last move{FAINT:#}{when}: {from}{to}{cause}{took}")
+    writeln!(page, "\n{FAINT}last failover{FAINT:#}{when}: {from}{to}{cause}{took}")
 }
 
 /// How long ago that was, in its two largest units.
@@ -399,7 +463,8 @@ mod tests {
         json!({"cluster": "web-prod", "node": "lb-a", "standing": "ready", "groups": groups,
             "reference": {"consistent": true}, "checks": [{"state": "passing"}], "preflight": {"ok": true},
             "peers": [peer("lb-b", "balancer", (!healthy).then_some("nginx (status 503)")), peer("witness", "witness", None)],
-            "alarms": [{"name": "no-standby", "message": "x", "explained": true}, {"name": "clock", "message": "lb-b is 3 s ahead"}],
+            "alarms": [{"name": "no-standby", "severity": "page", "message": "x", "explained": true},
+                {"name": "clock", "severity": "note", "message": "lb-b is 3 s ahead"}],
             "last_failover": {"to": "lb-a", "from": "lb-b", "cause": "master-crashed", "at": "2026-01-01T00:00:00Z",
                 "detect_ms": 2.0, "elect_ms": 1.0, "claim_ms": 66.0}})
     }
@@ -411,17 +476,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_comes_first_then_a_row_for_each_node_then_the_last_move() {
+    fn the_summary_has_the_problem_the_nodes_the_alarms_and_the_last_failover() {
         let page = short(&status(vec![verdict("web", "at-risk", &["lb-b fails"], false)]));
         let expected = "lb-a in cluster web-prod (web: master)\n\
-            AT RISK: how web is\n  why   lb-b fails\n  do    lb-b fails\n\n\
-            \x20        role     takes over  checks         cloud calls  configuration  links\n\
-            lb-a     master   –           pass           permitted    equal          this one\n\
-            lb-b     standby  NO          nginx failing  permitted    equal          2 of 2  0.6 ms\n\
-            witness  votes    –           –              –            equal          2 of 2  0.6 ms\n\n\
-            alarm clock: lb-b is 3 s ahead\n\
-            alarm no-standby: explained above\n\n\
-            last move 00:00:00 UTC, ";
+            AT RISK: how web is\n  Cause:   lb-b fails\n  Action:  lb-b fails\n\n\
+            \x20        role     takes over  checks         preflight  configuration  links\n\
+            lb-a     master   –           pass           pass       in sync        this node\n\
+            lb-b     standby  NO          nginx failing  pass       in sync        2 of 2  0.6 ms\n\
+            witness  witness  –           –              –          in sync        2 of 2  0.6 ms\n\n\
+            alarm no-standby (page, ?): see above\n\
+            alarm clock (note, ?): lb-b is 3 s ahead\n\n\
+            last failover 00:00:00 UTC, ";
         assert!(page.starts_with(expected), "{page}");
         assert!(
             page.ends_with(
@@ -432,24 +497,54 @@ mod tests {
     }
 
     #[test]
+    fn a_peers_alarm_is_shown_with_its_severity_and_age() {
+        let mut status = status(vec![verdict("web", "ok", &[], true)]);
+        let since = jiff::Timestamp::now() - jiff::SignedDuration::from_hours(50);
+        status["peers"][0]["alarms"] =
+            json!([{"name": "reload-refused", "severity": "ticket", "since": since.to_string()}]);
+        let page = short(&status);
+        assert!(page.contains("lb-b: reload-refused (ticket, 2 d 2 h)"), "{page}");
+    }
+
+    #[test]
+    fn the_table_does_not_deny_a_takeover_that_may_happen() {
+        let row = |status: &Value| {
+            short(status).lines().find(|line| line.starts_with("lb-b")).unwrap().to_owned()
+        };
+        let mut failing = status(vec![verdict("web", "at-risk", &[], false)]);
+        failing["groups"][0]["verdict"]["able"][0]["obstacle"] = json!("preflight");
+        assert!(row(&failing).contains("may fail"), "{}", row(&failing));
+        let mut isolated = status(vec![verdict("web", "cut-off", &[], false)]);
+        isolated["peers"][0]["standing"] = Value::Null;
+        assert!(row(&isolated).contains("unknown"), "{}", row(&isolated));
+    }
+
+    #[test]
+    fn an_unfinished_failover_replaces_the_previous_one() {
+        let mut status = status(vec![verdict("web", "down", &[], false)]);
+        status["groups"][0]["addresses"] =
+            json!([{"kind": "elastic-ip", "id": "eipalloc-0abc", "ownership": "unknown"}]);
+        let page = short(&status);
+        assert!(page.contains("in progress") && !page.contains("master-crashed"), "{page}");
+    }
+
+    #[test]
     fn the_own_row_shows_a_failing_built_in_check() {
         let mut status = status(vec![verdict("web", "down", &[], false)]);
         status["failing"] = json!("vip-interface (eth1 is down or has no carrier)");
         let page = short(&status);
-        let row = page.lines().find(|line| line.ends_with("this one")).unwrap();
+        let row = page.lines().find(|line| line.ends_with("this node")).unwrap();
         assert!(row.contains("vip-interface failing"), "{page}");
     }
 
     #[test]
-    fn why_a_check_fails_is_said_once() {
-        for (why, again) in [("disk is full", false), ("something else", true)] {
-            let mut status = status(vec![verdict("web", "at-risk", &[why], true)]);
-            status["checks"] =
-                json!([{"name": "disk", "state": "failing", "reason": "disk is full"}]);
-            let page = short(&status);
-            assert!(page.contains("disk is full"), "{page}");
-            assert_eq!(page.contains("disk fails: disk is full"), again, "{page}");
-        }
+    fn a_failing_check_is_shown_with_its_target_and_reason() {
+        let mut status = status(vec![verdict("web", "at-risk", &[], true)]);
+        status["checks"] = json!([{"name": "nginx", "target": "http://127.0.0.1/health", "state": "failing",
+            "reason": "status 503"}]);
+        let page = short(&status);
+        let line = page.lines().find(|line| line.contains("http://127.0.0.1/health")).unwrap();
+        assert!(line.contains("nginx") && line.ends_with("status 503"), "{page}");
     }
 
     #[test]
@@ -457,7 +552,7 @@ mod tests {
         let healthy = (0..9).map(|group| verdict(&format!("g{group}"), "ok", &[], true));
         let groups: Vec<Value> = healthy.chain([verdict("api", "down", &["why"], false)]).collect();
         let page = short(&status(groups.clone()));
-        let first = "lb-a in cluster web-prod (master of 10 of 10 groups)\napi DOWN: how api is\n  why   why\n  do    why\nOK: the other 9 groups\n\n";
+        let first = "lb-a in cluster web-prod (master of 10 of 10 groups)\napi DOWN: how api is\n  Cause:   why\n  Action:  why\nOK: the other 9 groups\n\n";
         assert!(page.starts_with(first), "{page}");
         assert!(page.contains("lb-b     standby  9 of 10"), "{page}");
         let line = check_line(&document(&status(groups))).unwrap();
@@ -472,6 +567,7 @@ mod tests {
         assert_eq!(line("ok", &["unchecked"]), Some((Level::Ok, "OK: how web is".into())));
         let risk = "AT RISK: how web is; lb-b fails".into();
         assert_eq!(line("at-risk", &["lb-b fails"]), Some((Level::AtRisk, risk)));
+        assert!(!line("down", &["a|b=1"]).unwrap().1.contains('|'));
         assert_eq!(check_line(&document(&json!({"groups": [{"name": "web"}]}))), None);
     }
 }

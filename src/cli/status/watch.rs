@@ -123,10 +123,10 @@ impl WatchState {
                 let old = plain(&page);
                 let lines: String =
                     old.lines().map(|line| format!("{FAINT}{line}{FAINT:#}\n")).collect();
-                format!("{BAD}{gone}{BAD:#}\n{FAINT}its last status:{FAINT:#}\n{lines}")
+                format!("{BAD}{gone}{BAD:#}\n{FAINT}last known status:{FAINT:#}\n{lines}")
             }
             (None, Some((at, _))) => {
-                format!("{BAD}the daemon was restarted; it answers since {at}{BAD:#}\n{page}")
+                format!("{BAD}the daemon restarted at {at}{BAD:#}\n{page}")
             }
             (None, None) => page,
         }
@@ -209,7 +209,7 @@ mod tests {
         // When it answers again in another life, that is said for a while.
         shown.update(status("2", "backup"));
         let frame = plain(&shown.frame());
-        assert!(frame.starts_with("the daemon was restarted; it answers since "), "{frame}");
+        assert!(frame.starts_with("the daemon restarted at "), "{frame}");
         assert!(frame.contains("group web: backup"), "{frame}");
         for _ in 0..RESTART_NOTICE_REFRESHES {
             shown.update(status("2", "backup"));

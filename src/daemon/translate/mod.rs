@@ -70,6 +70,24 @@ pub(crate) fn names(config: &Config, me: NodeId, boot: BootId) -> Names {
             })
             .collect(),
         checks: config.checks_of(me).map(|check| check.name.clone()).collect(),
+        check_targets: config.checks_of(me).map(|check| check_target(&check.kind)).collect(),
+    }
+}
+
+/// Describes what a check tests. The status is public, so queries and arguments, which may be secret, are omitted.
+fn check_target(kind: &vipward_config::CheckKind) -> String {
+    use vipward_config::CheckKind;
+    match kind {
+        CheckKind::Http { url, .. } => {
+            url.to_string().split('?').next().unwrap_or_default().to_owned()
+        }
+        CheckKind::Tcp { addr } => format!("tcp {addr}"),
+        CheckKind::Command { argv, .. } => {
+            format!("command {}", argv.first().map_or("", String::as_str))
+        }
+        CheckKind::Process { name } => format!("process {name}"),
+        CheckKind::Interface { name } => format!("interface {name}"),
+        CheckKind::Unit { name } => format!("unit {name}"),
     }
 }
 

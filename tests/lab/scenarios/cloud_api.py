@@ -102,7 +102,7 @@ def late_call_fast(lab):
     entries = [e for e in master.journal(group="web") if e["boottime"] >= landed["landed"] and not e["event"].startswith("alarm-")]
     told = [(e["event"], e.get("reason") or e.get("outcome")) for e in entries]
     wanted = [
-        ("ownership-changed", "the cloud shows it elsewhere"), ("call-started", "repair: it moved"), ("call-finished", "ok"),
+        ("ownership-changed", "the cloud reports a different owner"), ("call-started", "repair: it moved"), ("call-finished", "ok"),
         ("ownership-changed", "claimed"),
     ]  # fmt: skip
     demand(told == wanted, f"the journal tells: {told}")

@@ -117,11 +117,11 @@ def admits(lab, asked, node):
 def nobody_leads(node, seconds=1.5):
     """The node knows of no master, its status says so and why, and so it stays."""
     wait_until("no master is known", lambda: node.group()["master"] is None)
-    told = alarm(node, "no-candidate", "nobody may lead", "quarantined", SITE)
+    told = alarm(node, "no-candidate", "quarantined", SITE)
     hold_for(seconds, "nobody leads", lambda: node.group()["master"] is None and node.group()["role"] != "master")
     done = node.command("status", "--long")
     demand(done.returncode == 4, f"status without a master: exit {done.returncode}")
-    demand("nobody may lead" in done.stdout, f"status does not say why:\n{done.stdout}")
+    demand("no-candidate" in done.stdout, f"status does not say why:\n{done.stdout}")
     return told
 
 

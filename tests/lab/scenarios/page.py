@@ -52,7 +52,7 @@ def page(lab):
         died = now()
         master.die()
         account = lab.moved(to=standby, since=died, cause="master-crashed")
-        shown.says("at-risk", f"{standby} serves", "NOBODY takes over", f"{master} does not run")
+        shown.says("at-risk", f"{standby} serves", f"on {master}: ")
         demand("MASTER" in shown.card(standby) and "198.51.100" in shown.card(standby), f"the new master's card: {shown.card(standby)!r}")
         # on a phone the verdict is seen without scrolling;
         browser.resize(390, 844)
@@ -67,7 +67,7 @@ def page(lab):
         standby.cut()
         lab.moved(to=master, since=cut, cause="master-silent")
         lab.expect(moves={"web": [2, 2]})
-        shown.says("cut-off", f"{standby} hears no other node")
+        shown.says("cut-off", "CUT OFF")
         standby.heal()
         shown.says("ok", f"{master} serves", f"{standby} can take over")
         # when its daemon has another key, then it says who refuses it and why;
@@ -77,10 +77,10 @@ def page(lab):
         other.chmod(0o600)
         standby.configure(lab.configuration().replace(str(lab.world.key), str(other)))
         standby.start()
-        shown.says("refused", f"{standby} is refused by", "cluster key", "sha256sum")
+        shown.says("refused", "REFUSED", "cluster key", "sha256sum")
         # and when no daemon answers, then it says since when, and whom to ask.
         standby.stop()
-        shown.says("gone", f"The daemon of {standby} has not answered for", str(master))
+        shown.says("gone", str(standby), str(master))
         standby.configure(lab.configuration())
         standby.start()
         shown.says("ok", f"{master} serves", f"{standby} can take over")

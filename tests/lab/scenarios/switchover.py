@@ -52,10 +52,10 @@ def to_one_that_cannot(lab):
     since = now()
     standby.stop_nginx()
     wait_until(f"{standby} fails its check", lambda: standby.journal("check-changed", since=since))
-    wait_until(f"{master} knows", lambda: refused(lab, lab.witness, standby.name).startswith(f"error: a fatal check of {standby} fails"))
+    wait_until(f"{master} knows", lambda: refused(lab, lab.witness, standby.name).startswith(f"error: a fatal check is failing on {standby}"))
     # when an operator asks for what cannot be, then it is refused with the reason, and nothing moves:
     said = [refused(lab, node, *to) for node in (master, standby) for to in ((standby.name,), (), ("witness",), ("lb-z",))]
-    for sentence, word in zip(said, 2 * (standby.name, "no other node is ready", "witness", "lb-z")):
+    for sentence, word in zip(said, 2 * (standby.name, "no standby is ready", "witness", "lb-z")):
         demand(word in sentence, f"the refusal does not speak of {word}: {sentence}")
     lab.unmoved(since, seconds=1)
     lost = lab.users.lost(since)
@@ -107,7 +107,7 @@ def to_one_that_is_frozen(lab):
     # when an operator hands the group over to it,
     done = master.command("switchover", "web", "--to", standby.name)
     # then the operator is told why not, and nothing has moved.
-    demand(done.returncode == 1 and f"{standby} did not answer" in done.stderr, f"exit {done.returncode}: {done.stdout}{done.stderr}")
+    demand(done.returncode == 1 and f"{standby} did not respond" in done.stderr, f"exit {done.returncode}: {done.stdout}{done.stderr}")
     lab.unmoved(since, seconds=1)
     demand(not master.elections_won(since), "the master resigned in favour of one that had not answered")
     standby.thaw()

@@ -137,6 +137,11 @@ pub struct SuccessorDocument {
     pub node: String,
     /// Whether the node can take over.
     pub able: bool,
+    /// What prevents a takeover: `not-running`, `unreachable`, `refused`, `check`, `joining`, `quarantined`,
+    /// `maintenance`, `membership-change`, `stopping`, `reserved`, `no-quorum`, or `preflight` (the node would be
+    /// elected, but its claim may fail); null if nothing does.
+    #[serde(default)]
+    pub obstacle: Option<String>,
     /// Why the node cannot take over, as a phrase that follows its name; null if it can.
     pub why: Option<String>,
     /// How to make the node able to take over; null if it already is.
@@ -266,8 +271,23 @@ pub struct PeerDocument {
     /// Why the peer's preflight fails, if it does.
     #[serde(default)]
     pub preflight_reason: Option<String>,
+    /// The peer's active alarms; empty while it is unreachable, or if its version does not report them.
+    #[serde(default)]
+    pub alarms: Vec<PeerAlarmDocument>,
     /// The links to the peer.
     pub links: Vec<LinkDocument>,
+}
+
+/// An active alarm on a peer. The peer's own status has the message.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PeerAlarmDocument {
+    /// The alarm name.
+    pub name: String,
+    /// The alarm's urgency: `page`, `ticket` or `note`.
+    pub severity: String,
+    /// When the alarm was raised, on this node's clock, to within about one heartbeat interval.
+    pub since: String,
 }
 
 /// The state of one link to a peer.
@@ -290,6 +310,9 @@ pub struct LinkDocument {
 pub struct CheckDocument {
     /// The check's name.
     pub name: String,
+    /// What the check tests, such as a URL or a program, without query or arguments.
+    #[serde(default)]
+    pub target: String,
     /// `passing`, `failing`, or `unknown` until the check has run often enough.
     pub state: String,
     /// When the check entered its current state.
@@ -440,6 +463,7 @@ impl StatusDocument {
             checks: checks
                 .map(|(((state, since), name), id)| CheckDocument {
                     name: name.clone(),
+                    target: names.check_targets.get(id.index()).cloned().unwrap_or_default(),
                     state: state.as_str().to_owned(),
                     since: time(*since),
                     reason: (around.check_reason)(id),
@@ -545,6 +569,7 @@ impl StatusContext<'_> {
         let able = |able: &StandbyReadiness| SuccessorDocument {
             node: self.name(able.node),
             able: able.obstacle.is_none(),
+            obstacle: able.obstacle.as_ref().map(|it| it.as_str().to_owned()),
             why: text(&able.why),
             remedy: text(&able.remedy),
         };
@@ -580,7 +605,15 @@ impl StatusContext<'_> {
             last_heard_ms: heard_ago.map(millis),
         };
         let role = if self.names.is_witness(peer.node) { "witness" } else { "balancer" };
+        let mut alarms: Vec<_> = peer.alarms.iter().collect();
+        alarms.sort_by_key(|alarm| alarm.severity);
+        let alarms = alarms.into_iter().map(|alarm| PeerAlarmDocument {
+            name: alarm.name.to_string(),
+            severity: alarm.severity.as_str().to_owned(),
+            since: self.time_of_day(alarm.age),
+        });
         PeerDocument {
+            alarms: alarms.collect(),
             name: self.name(peer.node),
             role: role.to_owned(),
             standing: peer.standing.map(|standing| Standing::as_str(standing).to_owned()),

@@ -21,6 +21,7 @@ mod handle;
 mod listen;
 mod redact;
 mod routes;
+mod runbook;
 mod signals;
 mod stream;
 #[cfg(test)]

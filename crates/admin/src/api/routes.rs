@@ -64,6 +64,7 @@ pub fn public_routes(handle: DaemonHandle, hosts: AllowedHosts) -> Router {
     let hosts = Arc::new(hosts);
     let routes = Router::new()
         .route("/", get(page))
+        .route("/runbook", get(runbook))
         .route("/v1/status", get(status))
         .route("/v1/live", get(live))
         .route("/v1/moves", get(moves))
@@ -366,4 +367,8 @@ async fn page() -> Response {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     (headers, Html(include_str!("page.html"))).into_response()
+}
+
+async fn runbook() -> Response {
+    ([(header::CONTENT_SECURITY_POLICY, PAGE_POLICY)], Html(super::runbook::html())).into_response()
 }

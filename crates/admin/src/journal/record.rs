@@ -365,7 +365,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::MovesExhausted(group)
         | AlarmName::NoCandidate(group)
         | AlarmName::NotServing(group)
-        | AlarmName::NoStandby(group) => of(record, group),
+        | AlarmName::NoStandby(group, _) => of(record, group),
         AlarmName::ClaimFailing(group, address)
         | AlarmName::AddressFight(group, address)
         | AlarmName::AddressTaken(group, address)

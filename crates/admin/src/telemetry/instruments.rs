@@ -92,46 +92,46 @@ impl Gauges {
             term: gauge("vipward_term", "The highest term known to have been elected."),
             lease_remaining: seconds(
                 "vipward_lease_remaining_seconds",
-                "How long this node's lease still lasts; 0 off the master.",
+                "Remaining time of this node's lease; 0 unless it is master.",
             ),
-            standing: gauge("vipward_standing", "1 for the node's standing, 0 for the others."),
-            quorum: gauge("vipward_quorum", "1 if a majority of voters is heard."),
-            peer_up: gauge("vipward_peer_up", "1 if the peer is heard on the link."),
+            standing: gauge("vipward_standing", "1 for the node's eligibility state, 0 for the others."),
+            quorum: gauge("vipward_quorum", "1 if a majority of voters is reachable."),
+            peer_up: gauge("vipward_peer_up", "1 if the peer is reachable on the link."),
             address_owned: gauge(
                 "vipward_address_owned",
-                "1 if the cloud shows the address at this node.",
+                "1 if the cloud reports this node as the owner of the address.",
             ),
-            preflight_ok: gauge("vipward_preflight_ok", "1 if this node could take over now."),
+            preflight_ok: gauge("vipward_preflight_ok", "1 if this node's test of the API calls that a failover requires passes."),
             credentials_expiry: seconds(
                 "vipward_credentials_expiry_seconds",
-                "How long the cloud credentials are still good.",
+                "Time until the cloud credentials expire.",
             ),
             certificate_expiry: seconds(
                 "vipward_certificate_expiry_seconds",
-                "How long this node's certificate for the links is still good.",
+                "Time until this node's TLS certificate expires.",
             ),
             config_consistent: gauge(
                 "vipward_config_consistent",
-                "1 if the node's configuration is the cluster's reference.",
+                "1 if the node's configuration matches the reference.",
             ),
             config_drift: seconds(
                 "vipward_config_drift_seconds",
-                "For how long the node's configuration has not been the reference; 0 if it is.",
+                "How long the node's configuration has differed from the reference; 0 if it matches.",
             ),
-            alarm: gauge("vipward_alarm", "1 while something needs a person."),
-            alarms: gauge("vipward_alarms", "How many alarms are raised, by severity."),
+            alarm: gauge("vipward_alarm", "1 while the alarm is active."),
+            alarms: gauge("vipward_alarms", "Number of active alarms, by severity."),
             info: gauge("vipward_info", "1, with the cluster, the node and its version."),
             verdict: gauge(
                 "vipward_verdict",
-                "1 for what the node makes of the group, 0 for the other levels.",
+                "1 for the group's health status as this node assesses it, 0 for the other levels.",
             ),
             standby_able: gauge(
                 "vipward_standby_able",
-                "1 if a node could take the group over from its master.",
+                "1 if a standby can take over the group.",
             ),
             lvs_connections: gauge(
                 "vipward_lvs_connections",
-                "Established connections that this node's LVS knows, by service.",
+                "Established connections in this node's LVS table, by service.",
             ),
             lvs_connection_rate: gauge(
                 "vipward_lvs_connections_per_second",
@@ -139,28 +139,28 @@ impl Gauges {
             ),
             lvs_byte_rate: gauge(
                 "vipward_lvs_bytes_per_second",
-                "What passes through this node's LVS, by service and direction.",
+                "Throughput of this node's LVS, by service and direction.",
             ),
             lvs_servers: gauge(
                 "vipward_lvs_servers",
-                "Servers that LVS has, by service: up, or drained with weight 0.",
+                "Real servers in LVS, by service: up, or drained with weight 0.",
             ),
             lvs_synced: meter
                 .f64_gauge("vipward_lvs_synced_ratio")
                 .with_description(
-                    "Which share of the connections through the master's LVS this standby knows.",
+                    "Fraction of the master's LVS connections that are synchronized to this standby.",
                 )
                 .build(),
             signal: meter
                 .f64_gauge("vipward_signal")
                 .with_description(
-                    "What this machine senses of itself: a share, or how often it happened in a minute.",
+                    "Value of a monitored host metric: a ratio, or events per minute.",
                 )
                 .build(),
-            drill_running: gauge("vipward_drill_running", "1 while a drill is open."),
+            drill_running: gauge("vipward_drill_running", "1 while a drill is in progress."),
             drill_last: gauge(
                 "vipward_drill_last_seconds",
-                "When the last drill of that fault and verdict was, in seconds since 1970.",
+                "Unix time of the last drill with this fault and result.",
             ),
             drill_outage: seconds(
                 "vipward_drill_outage_seconds",
@@ -178,14 +178,16 @@ impl Gauges {
 impl Counters {
     fn new(meter: &Meter) -> Self {
         let counter = |name, help| meter.u64_counter(name).with_description(help).build();
-        let messages_rejected =
-            counter("vipward_messages_rejected_total", "Messages refused, by reason.");
+        let messages_rejected = counter(
+            "vipward_messages_rejected_total",
+            "Incoming messages that this node rejected, by reason.",
+        );
         for reason in REJECTIONS {
             messages_rejected.add(0, &[KeyValue::new("reason", reason)]);
         }
         let admin_crowded = counter(
             "vipward_admin_crowded_total",
-            "Connections to admin.listen that had to go for others.",
+            "Connections to admin.listen that were closed at the connection limit.",
         );
         admin_crowded.add(0, &[]);
         Self {
@@ -193,18 +195,21 @@ impl Counters {
                 "vipward_heartbeats_lost_total",
                 "Heartbeats that were not answered in time.",
             ),
-            failovers: counter("vipward_failovers_total", "Takeovers by this node, by cause."),
+            failovers: counter(
+                "vipward_failovers_total",
+                "Elections after which this node claimed the group's addresses, by cause.",
+            ),
             cloud_calls: counter("vipward_cloud_calls_total", "Cloud calls, by outcome."),
-            hooks: counter("vipward_hooks_total", "Commands of hooks, by outcome."),
+            hooks: counter("vipward_hooks_total", "Hook commands, by outcome."),
             messages_rejected,
             messages_refused: counter(
                 "vipward_messages_refused_total",
-                "Messages of this node that a peer refused, by reason.",
+                "Messages from this node that a peer rejected, by reason.",
             ),
             admin_crowded,
             preventive: counter(
                 "vipward_preventive_total",
-                "What came of declines of this machine, by signal and outcome.",
+                "Proactive failover decisions, by signal and outcome.",
             ),
         }
     }
@@ -217,7 +222,10 @@ impl Histograms {
             histogram.with_boundaries(BUCKETS.to_vec()).build()
         };
         Self {
-            heartbeat_rtt: histogram("vipward_heartbeat_rtt_seconds", "Round trips of heartbeats."),
+            heartbeat_rtt: histogram(
+                "vipward_heartbeat_rtt_seconds",
+                "Round-trip time of heartbeats.",
+            ),
             failover_stage: histogram(
                 "vipward_failover_stage_seconds",
                 "Duration of each failover stage at the new master. Not a client outage: traffic may follow later than the claim.",
@@ -228,7 +236,7 @@ impl Histograms {
             ),
             loop_stall: histogram(
                 "vipward_loop_stall_seconds",
-                "How much later than due the core's loop came.",
+                "Delay of the event loop beyond its scheduled wake-up.",
             ),
         }
     }

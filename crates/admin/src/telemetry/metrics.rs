@@ -10,8 +10,8 @@ use opentelemetry_sdk::metrics::{PeriodicReader, SdkMeterProvider};
 use prometheus::{Registry, TextEncoder};
 use vipward_core::{
     AlarmName, Cause, CheckState, DrillKind, DrillVerdict, Event, EventKind, Failover, GroupStatus,
-    Level, LinkId, NodeId, OwnershipName, PeerStatus, RoleName, Severity, Standing, Status,
-    Timestamp, Verdict,
+    Level, LinkId, NodeId, OwnershipName, PeerStatus, PreventionOutcome, RoleName, Severity,
+    Standing, Status, Timestamp, Verdict,
 };
 
 use super::instruments::Instruments;
@@ -27,6 +27,9 @@ const STANDINGS: [Standing; 5] = [
     Standing::Quarantined,
     Standing::Maintenance,
 ];
+
+/// The outcomes of cloud calls that alert rules watch, exported as 0 from an operation's first call.
+const CALL_FAILURES: [&str; 4] = ["denied", "throttled", "timeout", "error"];
 
 /// The current load of an LVS virtual service.
 #[derive(Clone, Copy, Debug, Default)]
@@ -217,6 +220,10 @@ impl Metrics {
             let labels = [label("group", name), label("role", role.as_str())];
             all.gauges.role.record(u64::from(role == group.role), &labels);
         }
+        // Prometheus detects an increase only in a series that already existed.
+        for cause in Cause::ALL.into_iter().filter(|_| group.priority.is_some()) {
+            all.counters.failovers.add(0, &[label("group", name), label("cause", cause.as_str())]);
+        }
         all.gauges.term.record(group.term.0, &labels);
         all.gauges.lease_remaining.record(group.lease_left.as_secs_f64(), &labels);
         all.gauges.quorum.record(u64::from(group.quorum), &labels);
@@ -282,6 +289,10 @@ impl Metrics {
 
     /// Records the outcome and duration of a cloud API call.
     pub fn cloud_call(&self, operation: &'static str, outcome: &'static str, took: Duration) {
+        for failure in CALL_FAILURES {
+            let labels = [label("operation", operation), label("outcome", failure)];
+            self.instruments.counters.cloud_calls.add(0, &labels);
+        }
         let labels = [label("operation", operation), label("outcome", outcome)];
         self.instruments.counters.cloud_calls.add(1, &labels);
         let labels = [label("operation", operation)];
@@ -332,6 +343,10 @@ impl Metrics {
         let labels = [label("signal", signal)];
         self.instruments.gauges.signal.record(value, &labels);
         self.instruments.gauges.signal_state.record(u64::from(raised), &labels);
+        for outcome in PreventionOutcome::ALL {
+            let labels = [label("signal", signal), label("outcome", outcome.as_str())];
+            self.instruments.counters.preventive.add(0, &labels);
+        }
     }
 
     /// Records how late the event loop woke up.

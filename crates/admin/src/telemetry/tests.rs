@@ -77,6 +77,7 @@ fn status() -> Status {
             failing: None,
             preflight_ok: Some(true),
             preflight_reason: None,
+            alarms: Vec::new(),
             up: true,
             links: vec![(true, None), (false, None)],
         }],
@@ -244,7 +245,32 @@ fn whole() -> String {
     metrics.hook("on_master", "ok");
     metrics.refused_by_peer(&names(), NodeId(1), "bad-mac");
     metrics.certificate_expiry(Duration::from_secs(3600));
+    metrics.signal("memory", 0.5, false);
+    metrics.drill_running(false);
+    let (kind, verdict) = (vipward_core::DrillKind::Switchover, vipward_core::DrillVerdict::Passed);
+    metrics.drill(kind, verdict, 1, Some(Duration::from_millis(20)));
     metrics.render()
+}
+
+#[test]
+fn the_reference_is_generated_from_every_instrument() {
+    let text = whole();
+    let names = include_str!("instruments.rs").split('"').filter(|it| it.starts_with("vipward_"));
+    for name in names {
+        assert!(text.contains(&format!("# TYPE {name} ")), "`whole` does not record {name}");
+    }
+}
+
+#[test]
+fn counters_of_rare_events_start_at_zero() {
+    let text = whole();
+    for line in [
+        r#"vipward_failovers_total{cause="master-crashed",group="web"} 0"#,
+        r#"vipward_cloud_calls_total{operation="AssociateAddress",outcome="denied"} 0"#,
+        r#"vipward_preventive_total{outcome="moved",signal="memory"} 0"#,
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is not in:\n{text}");
+    }
 }
 
 /// The labels of each line of a metric.
@@ -272,7 +298,7 @@ fn what_lvs_does_is_measured_by_service() {
 #[test]
 fn the_page_of_interfaces_has_every_metric() {
     let text = whole();
-    let mut table = "| metric | type | |\n| --- | --- | --- |\n".to_owned();
+    let mut table = "| Metric | Type | Description |\n| --- | --- | --- |\n".to_owned();
     for line in text.lines().filter_map(|line| line.strip_prefix("# HELP ")) {
         let (name, help) = line.split_once(' ').unwrap();
         let kind = text.split_once(&format!("# TYPE {name} ")).unwrap().1.lines().next().unwrap();

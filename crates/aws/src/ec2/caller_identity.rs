@@ -38,12 +38,15 @@ pub(super) async fn describe(context: &Context) -> Option<String> {
     let asked = tokio::time::timeout(STS_TIMEOUT, client.get_caller_identity().send()).await;
     Some(match asked {
         Ok(Ok(identity)) => format!(
-            "it speaks as {} in the account {}",
+            "the IAM identity is {} in account {}",
             identity.arn().unwrap_or("nobody"),
             identity.account().unwrap_or("?")
         ),
-        Ok(Err(error)) => format!("STS does not say as whom it speaks: {}", of_sts(&error)),
-        Err(_) => format!("STS does not say as whom it speaks: no answer within {STS_TIMEOUT:?}"),
+        Ok(Err(_)) if plain.is_some() => {
+            "the IAM identity is unknown: the test endpoint does not provide STS".to_owned()
+        }
+        Ok(Err(error)) => format!("the IAM identity is unknown: {}", of_sts(&error)),
+        Err(_) => format!("the IAM identity is unknown: STS timed out after {STS_TIMEOUT:?}"),
     })
 }
 

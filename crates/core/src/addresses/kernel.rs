@@ -127,7 +127,9 @@ impl Kernel {
             KernelState::Interface { problem } => address.interface_problem.clone_from(problem),
             KernelState::Failed { what } => {
                 address.failure.get_or_insert((cx.now, Arc::clone(what)));
-                cx.raise(alarm, || format!("the kernel is not as wanted: {what}"));
+                cx.raise(alarm, || {
+                    format!("cannot update the VIP on the network interface: {what}")
+                });
             }
             KernelState::Is(presence) => {
                 let before = address.known.replace(*presence);
@@ -142,10 +144,10 @@ impl Kernel {
                     return;
                 }
                 let reason = match (as_wanted, presence) {
-                    (true, _) if own => "this node's own, whoever leads",
-                    (true, _) => "as this node's role wants it",
-                    (false, Presence::Absent) => "something else removed it; it is put back",
-                    (false, Presence::Present) => "it was here already",
+                    (true, _) if own => "this node keeps the address in every role",
+                    (true, _) => "required by this node's role",
+                    (false, Presence::Absent) => "restored after something else removed it",
+                    (false, Presence::Present) => "already configured on the interface",
                 };
                 let kind = EventKind::KernelChanged { address: id, presence: *presence, reason };
                 cx.event(Event::group(group, term, kind));

@@ -406,7 +406,7 @@ impl Ownership {
                 address.verified_at = Some(cx.now);
             }
             address.known = known;
-            self.changed(cx, of, id, before, "as the role of this node has it");
+            self.changed(cx, of, id, before, "required by this node's role");
         }
         self.account_claim(cx);
         self.account_verification(cx);

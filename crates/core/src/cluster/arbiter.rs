@@ -81,14 +81,14 @@ impl Shared {
         let others = self.records_listed.iter().flatten().find(|listed| *listed != voters);
         match (self.arbiter_unfit(), others) {
             (Some(unfit), _) => unfit,
-            (None, None) => "the arbiter's record was not read yet".into(),
+            (None, None) => "the arbiter's record has not been read yet".into(),
             (None, Some(others)) if former.contains(others) => {
-                "the arbiter's vote may still be that of a machine that was taken out: stop it"
+                "a removed node may still hold the arbiter's vote: stop its daemon"
                     .into()
             }
             (None, Some(_)) => {
-                "the arbiter's record votes for other machines, which may serve: if they \
-                                are gone for good, delete the record (docs/arbiter.md)"
+                "the arbiter's record lists different nodes, which may still be serving: if they are \
+                 permanently gone, delete the record (docs/arbiter.md)"
                     .into()
             }
         }
@@ -98,8 +98,8 @@ impl Shared {
     pub(crate) fn missing_votes(&self, silent: &[String]) -> Option<String> {
         let nodes = match silent {
             [] => None,
-            [one] => Some(format!("{one} is not heard")),
-            several => Some(format!("{} are not heard", several.join(" and "))),
+            [one] => Some(format!("{one} is unreachable")),
+            several => Some(format!("{} are unreachable", several.join(" and "))),
         };
         match (nodes, self.arbiter_unfit()) {
             (Some(nodes), Some(arbiter)) => Some(format!("{nodes}, and {arbiter}")),

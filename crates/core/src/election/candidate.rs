@@ -62,7 +62,7 @@ impl Group {
         self.voter.seen = self.voter.seen.max(term);
         let denied = vec![None; nodes];
         let candidacy = Candidacy { term, sent, rank, cause, granted, arbiter, denied, detect };
-        self.change_role(cx, cause, "stands for election", |group, _| {
+        self.change_role(cx, cause, "started an election", |group, _| {
             group.candidacy = Some(candidacy);
         });
         let request = VoteRequest {
@@ -320,7 +320,7 @@ impl Group {
             return;
         }
         if self.candidacy.as_ref().is_some_and(|own| request.rank > own.rank) {
-            self.give_up(cx, "a better candidate stands");
+            self.give_up(cx, "a higher-ranked candidate started an election");
             self.retry_at = cx.now + cx.s.interval() * 2; // Time for the better one.
         }
         if let Some(evidence) = request.evidence
@@ -540,7 +540,7 @@ impl Group {
             TakeBackKind::Release => self.voter.release(node, boot, term),
             TakeBackKind::Resign { successor, cause } => {
                 if self.candidacy.as_ref().is_some_and(|own| own.term <= term) {
-                    self.give_up(cx, "a higher term was resigned");
+                    self.give_up(cx, "the master of a higher term resigned");
                 }
                 let news = self.voter.resign(node, boot, term);
                 if news {

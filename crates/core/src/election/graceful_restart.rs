@@ -124,14 +124,14 @@ impl Group {
             return false;
         }
         let reason = if cx.s.shuts_down {
-            "the machine shuts down"
+            "the machine is shutting down"
         } else if !cx.s.is_healthy(self.id) || cx.s.effective_priority(self.id).is_none() {
-            "this node is not fit to lead"
+            "this node is not eligible to be master"
         } else if self.releases(cx.s) && self.kernel.is_used() {
             // Without its daemon this machine could not give them up.
-            "its addresses can be in two places"
+            "its VIPs could be active on two nodes"
         } else if !cx.s.hears_majority(cx.now) {
-            "no majority of voters is heard"
+            "this node has no quorum"
         } else {
             let kept_by = vec![false; cx.s.config.nodes.len()];
             self.parting = Some(PendingRestart { since: cx.now, kept_by, told: false });
@@ -157,7 +157,7 @@ impl Group {
             return;
         }
         let reason = if cx.s.shuts_down {
-            "the machine shuts down"
+            "the machine is shutting down"
         } else if self.is_kept(cx.s) && !self.ownership.is_claiming() {
             if !told {
                 let (node, left) = (cx.s.config.me, cx.s.config.restart_grace);
@@ -169,7 +169,7 @@ impl Group {
             }
             return;
         } else if self.ownership.is_claiming() && !self.ownership.is_calling() {
-            "its addresses are not all claimed"
+            "not all of its VIPs are claimed"
         } else if call_is_slow && self.ownership.is_calling() {
             // The daemon exits before the call ends, and the standby must be free to complete the move.
             self.parting = None;
@@ -178,7 +178,7 @@ impl Group {
         } else if !late || self.ownership.is_calling() {
             return;
         } else {
-            "no majority of voters answered in time"
+            "a majority of voters did not respond in time"
         };
         self.parting = None;
         self.hold_refused(cx, reason);

@@ -363,21 +363,21 @@ impl Group {
         // The new master has a whole interval to be heard.
         let wait = ElectionWait::for_silence(cx);
         if self.candidacy.as_ref().is_some_and(|own| own.term <= elected.term) {
-            self.give_up(cx, "another was elected");
+            self.give_up(cx, "a different node was elected");
             self.wait = wait;
         }
         let deposed = matches!(&self.role, Role::Master(it) if elected.term > it.term);
         let (cause, reason) = match &self.role {
             Role::Master(mastership) if deposed => {
                 cx.s.gate.deposed = true;
-                (mastership.cause, "another was elected in a higher term")
+                (mastership.cause, "a different node was elected in a higher term")
             }
             Role::Holding(holding) => {
                 let cause = holding.cause;
                 // One that resigned was not away.
                 cx.s.gate.deposed |= holding.resigned_until.is_none();
-                self.give_up(cx, "another was elected");
-                (cause, "another was elected")
+                self.give_up(cx, "a different node was elected");
+                (cause, "a different node was elected")
             }
             Role::None | Role::Backup | Role::Master(_) => return,
         };

@@ -9,9 +9,10 @@ use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::event::{AlarmName, Severity};
 use crate::protocol::input::{ClockSkew, Mismatch};
+use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Output;
 use crate::protocol::status::LvsSyncProgress;
-use crate::protocol::types::{GroupId, NodeId, Timestamp};
+use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::{Finding, Outage, Risk};
 
 /// How many leases a link may be down, while another works, before an alarm is raised.
@@ -25,13 +26,17 @@ const NOTICE_PAGE_THRESHOLD: Duration = Duration::from_secs(3600);
 
 /// The message for a machine that is going away while no node can take over its groups.
 const NO_SUCCESSOR_MESSAGE: &str =
-    "it serves on, and goes down with it: `vipward status` says why no other node takes over";
+    "no standby can take over, so the service will go down with this machine; see `vipward status`";
 
-/// The problems on the owner of the addresses, each with its message.
+/// How long a group may be down for any reason before `not-serving` is raised. It exceeds a normal failover.
+const OUTAGE_ALARM_DELAY: Duration = Duration::from_secs(15);
+
+/// A group's current problems.
 #[derive(Default)]
 struct ServiceProblems {
-    not_serving: Option<String>,
-    no_standby: Option<String>,
+    /// The message of `not-serving`, and how long the outage must last before the alarm is raised.
+    not_serving: Option<(String, Duration)>,
+    no_standby: Option<(String, Severity)>,
 }
 
 impl Node {
@@ -56,7 +61,7 @@ impl Node {
         let deaf = |peer: &NodeId| self.s.is_live(now, *peer) && self.s.is_deaf(*peer);
         let deaf: Vec<String> = self.s.config.peers().filter(deaf).map(|peer| {
             let (name, at) = (self.s.config.name(peer), self.s.config.at(peer));
-            format!("{name} speaks, and cannot be reached at {at}: open that port, or correct the address")
+            format!("{name} sends heartbeats, but is unreachable at {at}: open that port, or correct the address")
         }).collect();
         let alone = !self.s.hears_majority(now) && !settling;
         let groups = self.groups.iter().map(|group| {
@@ -71,20 +76,22 @@ impl Node {
         let missing = cx.s.missing_votes(&silent).filter(|_| cx.s.config.arbiter.is_some());
         let lost = match &missing {
             Some(missing) => Some(missing.clone()),
-            None if !silent.is_empty() => Some(format!("not heard: {}", silent.join(", "))),
+            None if !silent.is_empty() => Some(format!("unreachable: {}", silent.join(", "))),
             None => (!deaf.is_empty()).then(|| deaf.join("; ")),
         };
         let lost = lost.filter(|_| !settling);
-        let lost = lost.map(|lost| format!("one more failure, and nobody can take over: {lost}"));
+        let lost =
+            lost.map(|lost| format!("the cluster cannot tolerate a further failure: {lost}"));
         cx.alarm_lasting(AlarmName::RedundancyLost, Duration::ZERO, lost);
         for (group, nobody, cut_off) in groups {
-            let missing = missing.as_deref().unwrap_or("no majority of voters is heard");
+            let missing = missing.as_deref().unwrap_or("a majority of voters is unreachable");
             let alone = cut_off.map(|cut_off| match cut_off {
                 true => format!(
-                    "this node cannot lead, and the others may: {missing}; `vipward status` there tells"
+                    "this node has no quorum: {missing}; the other nodes may have a master, so run `vipward \
+                     status` there"
                 ),
                 false => format!(
-                    "nobody can take over, and the addresses stay where they are: {missing}"
+                    "quorum is lost, so no failover is possible: {missing}"
                 ),
             });
             cx.alarm_lasting(AlarmName::NoMajority(group), Duration::ZERO, alone);
@@ -94,12 +101,12 @@ impl Node {
         }
         let (me, apart) = (cx.s.config.me, cx.s.is_apart(now, seen));
         cx.alarm(AlarmName::ImplausibleNode(me), at_end || apart, || match at_end {
-            true => "no term is left for an election, and no elections can have used them up: stop all daemons, give \
-                     each an empty state directory, delete the arbiter's records if there are any, and start them"
+            true => "the election term has reached its maximum, which indicates corrupt state: stop all daemons, empty \
+             their state directories, delete any arbiter records, and start them"
                 .into(),
             false => format!(
-                "the state of this node names term {}, which no election can have reached: the others do not listen to \
-                 it; stop this daemon, empty its state directory, and start it",
+                "this node's state contains the implausible term {}, so its peers ignore it; stop this daemon, \
+                 empty its state directory, and start it",
                 seen.0
             ),
         });
@@ -112,7 +119,7 @@ impl Node {
         }
     }
 
-    /// Alarms of the node that has the addresses: its balancer fails, or nobody would follow.
+    /// Raises `not-serving` and `no-standby`.
     pub(super) fn judge_service(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let settling = self.is_new(now);
         let judged = self.groups.iter().map(|group| {
@@ -124,30 +131,73 @@ impl Node {
         let mut cx = Cx { now, s: &mut self.s, out };
         let patience = cx.s.lease() * 2;
         for (group, ServiceProblems { not_serving, no_standby }) in judged {
-            cx.alarm_lasting(AlarmName::NotServing(group), patience, not_serving);
-            cx.alarm_lasting(AlarmName::NoStandby(group), patience, no_standby);
+            let (message, delay) = not_serving.unzip();
+            cx.alarm_lasting(AlarmName::NotServing(group), delay.unwrap_or_default(), message);
+            for severity in [Severity::Page, Severity::Ticket] {
+                let message = no_standby.as_ref().filter(|(_, of)| *of == severity);
+                let message = message.map(|(message, _)| message.clone());
+                cx.alarm_lasting(AlarmName::NoStandby(group, severity), patience, message);
+            }
         }
     }
 
     fn trouble_of(&self, group: &Group, now: Timestamp) -> ServiceProblems {
-        let leads = matches!(group.role, Role::Master(_) | Role::Holding(_));
-        if !leads && !group.ownership.holds_all() {
-            return ServiceProblems::default();
-        }
-        let me = self.s.config.me;
+        let s = &self.s;
+        let me = s.config.me;
+        let owner =
+            matches!(group.role, Role::Master(_) | Role::Holding(_)) || group.ownership.holds_all();
+        // Whether a group is down does not depend on its successor.
+        let finding = self.judge(group, owner.then(|| self.next(group, now)).flatten(), now);
         let mut trouble = ServiceProblems::default();
-        let finding = self.judge(group, self.next(group, now), now);
-        if matches!(&finding, Finding::Down(Outage::Failing { holder, .. }) if *holder == me)
-            || group.kernel_failure(&self.s).is_some()
+        let failing =
+            matches!(&finding, Finding::Down(Outage::Failing { holder, .. }) if *holder == me);
+        if owner && (failing || group.kernel_failure(s).is_some()) {
+            trouble.not_serving = Some((self.in_full(group, now), s.lease() * 2));
+        } else if let Finding::Down(outage) = &finding {
+            // Every node times the outage, so that a change of master does not reset the delay. The alarm is left to a
+            // reachable peer that has the problem, and is omitted if this node already pages for the group.
+            let affected = match outage {
+                Outage::NotMoved { master: node, .. } | Outage::Failing { holder: node, .. } => {
+                    *node
+                }
+                Outage::NoMaster { .. } => me,
+            };
+            let pages = |name: &AlarmName| {
+                name.group() == Some(group.id) && name.severity() == Severity::Page
+            };
+            let raises = affected == me && !s.alarms.keys().any(pages);
+            let delay = if raises { OUTAGE_ALARM_DELAY } else { Duration::MAX };
+            trouble.not_serving = Some((self.in_full(group, now), delay));
+        } else if owner
+            && matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
         {
-            trouble.not_serving = Some(self.in_full(group, now));
-        } else if matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
-            // Where the file has no other balancer for the group, nobody is missing.
-            && self.s.config.peers().any(|peer| self.s.config.priority(group.id, peer).is_some())
-        {
-            trouble.no_standby = Some(self.in_full(group, now));
+            // The last heartbeat counts even if it is old: maintenance often includes a reboot.
+            let in_maintenance = |node| {
+                let beat = s.peer(node).and_then(|peer| peer.beat.as_ref());
+                beat.is_some_and(|(beat, ..)| beat.standing == Standing::Maintenance)
+            };
+            let planned = group.standbys(s, Some(me)).all(in_maintenance);
+            let severity = if planned { Severity::Ticket } else { Severity::Page };
+            // A group with a single load balancer has no standby to miss.
+            if group.standbys(s, Some(me)).next().is_some() {
+                trouble.no_standby = Some((self.in_full(group, now), severity));
+            }
         }
         trouble
+    }
+
+    /// The active alarms for a heartbeat: one entry for each name and severity, however many groups have it.
+    pub(super) fn alarm_summaries(&self) -> Vec<AlarmSummary> {
+        let mut all: Vec<AlarmSummary> = Vec::new();
+        for (alarm, (since, _)) in &self.s.alarms {
+            let (name, severity) = (alarm.as_str(), alarm.severity());
+            let age = self.s.now.since(*since);
+            match all.iter_mut().find(|it| *it.name == *name && it.severity == severity) {
+                Some(known) => known.age = known.age.max(age),
+                None => all.push(AlarmSummary { name: name.into(), severity, age }),
+            }
+        }
+        all
     }
 
     /// A verdict as one text: the sentence, the reasons, and what helps.
@@ -155,10 +205,10 @@ impl Node {
         let verdict = self.verdict_on(group, now);
         let mut text = verdict.sentence.to_string();
         if !verdict.why.is_empty() {
-            text += &format!(": {}", verdict.why.join(", "));
+            text += &format!(". Cause: {}", verdict.why.join("; "));
         }
         if !verdict.remedy.is_empty() {
-            text += &format!("; this helps: {}", verdict.remedy.join("; "));
+            text += &format!(". Action: {}", verdict.remedy.join("; "));
         }
         text
     }
@@ -176,7 +226,7 @@ impl Node {
             let sentence = differs.map(|differs| {
                 let name = self.s.config.name(peer);
                 let (why, remedy) = (differs.describe(), self.reconcile(&[peer], differs));
-                format!("{name} and this node refuse each other: {why}; {remedy}")
+                format!("{name} and this node reject each other: {why}; {remedy}")
             });
             let mut cx = Cx { now, s: &mut self.s, out };
             cx.alarm_lasting(AlarmName::Refused(peer), Duration::ZERO, sentence);
@@ -209,8 +259,8 @@ impl Node {
                 let name = self.s.config.name(peer);
                 let which = silent.join(" and link ");
                 format!(
-                    "{name} is heard, and not on link {which}: if the other path breaks, the two are cut off; \
-                     `vipward check --cloud` tries each"
+                    "link {which} to {name} is down, and a further link failure may partition the nodes; \
+                     `vipward check --cloud` tests each link"
                 )
             });
             let mut cx = Cx { now, s: &mut self.s, out };
@@ -228,11 +278,11 @@ impl Node {
         let announced = cx.s.notices.iter().map(|notice| notice.what.to_string());
         let announced = announced.collect::<Vec<_>>().join("; ");
         let follows = match (cx.s.must_leave(), serving) {
-            _ if cx.s.is_witness() => "its vote is missing then, and the next failure is an outage",
-            (true, 1..) if leaving => "what it serves is being handed over",
+            _ if cx.s.is_witness() => "no failover may be possible while this witness is down",
+            (true, 1..) if leaving => "its groups are switching over",
             (true, 1..) => NO_SUCCESSOR_MESSAGE,
-            (true, 0) => "its groups are with another node",
-            (false, _) => "this node comes after all others meanwhile",
+            (true, 0) => "this node is not master of any group",
+            (false, _) => "until then, this node has the lowest rank in elections",
         };
         let sentence = (!announced.is_empty()).then(|| format!("{announced}; {follows}"));
         // Whoever heard of it days ago hears of it again when it becomes urgent.
@@ -252,8 +302,8 @@ impl Node {
         if let Some(followed) = self.followed(now).filter(|it| !learning && lags(it)) {
             let master = self.s.config.name(followed.master);
             lacks.push(format!(
-                "of the {} connections through {master} this node knows {}, and would break others if it took over; \
-                 it learns them as they speak, unless the UDP port of [lvs] is closed between the two",
+                "of the {} connections through {master}, only {} are synchronized to this node, and a failover \
+                 would break the rest; check that the UDP port of [lvs] is open between the two nodes",
                 followed.of, followed.known
             ));
         }
@@ -276,8 +326,8 @@ impl Node {
                 ClockSkew::Behind(by) => (by, "behind"),
             };
             format!(
-                "the clock of {name} is {} s {how} this node's: times in journals do not fit together; see \
-                 `timedatectl` on both",
+                "the clock of {name} is {} s {how} this node's, so their event timestamps are not comparable; \
+                 run `timedatectl` on both",
                 by.as_secs()
             )
         });

@@ -32,17 +32,19 @@ impl Node {
         let stuck = alone.or_else(|| stuck().next());
         let moves = cx.s.senses.reason_to_leave(now).is_some();
         let follows = match (serving, stuck, cx.s.declines()) {
-            (0, ..) => "another node serves".to_owned(),
-            (_, Some(stuck), _) => format!("it serves on: {}", stuck.why()),
-            (_, None, Some(true)) => "its groups move to another node if that is better off".into(),
+            (0, ..) => "a different node is master".to_owned(),
+            (_, Some(stuck), _) => format!("it remains master: {}", stuck.why()),
+            (_, None, Some(true)) => "its groups switch over if a standby is healthier".into(),
             (_, None, _) if moves => {
-                "nothing moves by itself, as [prevention] only watches: `vipward switchover` does it".into()
+                "[prevention] is in watch mode, so nothing moves automatically: use `vipward switchover`".into()
             }
-            (_, None, _) => "nothing moves for it".into(),
+            (_, None, _) => "this signal does not trigger a switchover".into(),
         };
         let who = match stuck {
-            Some(StayReason::Shared(_)) => "this machine and the other",
-            Some(StayReason::Alone(_) | StayReason::Limited(_)) | None => "this machine declines",
+            Some(StayReason::Shared(_)) => "this machine and its peer are degraded",
+            Some(StayReason::Alone(_) | StayReason::Limited(_)) | None => {
+                "this machine is degraded"
+            }
         };
         let sentence = (!what.is_empty()).then(|| format!("{who}: {}; {follows}", what.join(", ")));
         // Where others have the same, a person at night can do no more than the nodes.
@@ -53,8 +55,8 @@ impl Node {
         cx.alarm_as(AlarmName::Declining, severity, sentence);
         let load = cx.s.senses.now(now).map_or(&[][..], |it| &it.overload);
         let followed = cx.s.senses.followed(now).map(|it| {
-            format!("{}: it came along with the traffic, so that a move helps nobody, and none is made for it for a day; \
-                     give the balancers more", it.what)
+            format!("{}: the problem followed the traffic, so this signal triggers no switchover for a day; add \
+             capacity to the load balancers", it.what)
         });
         let load: Vec<String> = load.iter().map(ToString::to_string).chain(followed).collect();
         let sentence = (!load.is_empty()).then(|| load.join("; "));

@@ -93,8 +93,8 @@ impl Node {
             cx.alarm(AlarmName::ConfigDrift(node), alarmed, || {
                 let name = config.name(node);
                 format!(
-                    "the configuration of {name} differs from the reference; see `vipward diff \
-                     {name}`, and make it equal"
+                    "the configuration of {name} differs from the reference; run `vipward diff {name}` and fix \
+                     the differences"
                 )
             });
         }
@@ -144,7 +144,7 @@ impl Node {
         let mut cx = Cx { now, s: &mut self.s, out };
         cx.alarm(AlarmName::ConfigUnapplied, lasts && !stopped, || {
             let unapplied = unapplied.unwrap_or_default();
-            format!("on disk, but not loaded by the balancer: {unapplied}; reload it")
+            format!("changed on disk, but not loaded by the load balancer: {unapplied}; reload it")
         });
         cx.alarm(AlarmName::ConfigUnreadable, !problems.is_empty(), || problems);
     }

@@ -59,17 +59,17 @@ impl Node {
                 "it keeps the VIPs; if it has to claim them again and fails {FAILURES_BEFORE_HANDOVER} times"
             );
             let then = match self.is_refused_calls(group, master) {
-                true => (Prediction::AlreadyFailed, "they fail already".into()),
+                true => (Prediction::AlreadyFailed, "the calls are already failing".into()),
                 false => self.after_service_failure(group, master, &when),
             };
-            add(Failure::Claims, format!("the cloud calls of {name}"), then);
+            add(Failure::Claims, format!("cloud API calls on {name}"), then);
         }
         let failing = self.failing(group.id, master).filter(|_| self.fails(group, master));
         let fails = |check: &str| failing.as_ref().is_some_and(|it| it.contains(check));
         if group.permitted.is_used() {
             let when = "on loss of carrier or a refused nftables rule";
             let then = match fails(VIP_INTERFACE) {
-                true => (Prediction::AlreadyFailed, "it fails already".into()),
+                true => (Prediction::AlreadyFailed, "it is already failing".into()),
                 false => self.after_service_failure(group, master, when),
             };
             add(Failure::Interface, format!("the VIP's interface on {name}"), then);
@@ -82,22 +82,22 @@ impl Node {
         for (id, check) in
             checks.filter(|(_, it)| it.effect == CheckEffect::Fatal && it.concerns(group.id))
         {
-            let times = if check.fall == 1 { "failure" } else { "failures in a row" };
+            let times = if check.fall == 1 { "failure" } else { "consecutive failures" };
             let then = match fails(&check.name) {
-                true => (Prediction::AlreadyFailed, "it fails already".into()),
+                true => (Prediction::AlreadyFailed, "it is already failing".into()),
                 false => self.after_service_failure(
                     group,
                     master,
                     &format!("after {} {times}", check.fall),
                 ),
             };
-            add(Failure::Check(id), format!("the check {} on {name}", check.name), then);
+            add(Failure::Check(id), format!("check {} on {name}", check.name), then);
         }
         if s.fatal_checks(group.id).next().is_none() {
-            let then = "nobody notices: no check with `fatal = true` looks at it";
+            let then = "the failure is NOT detected: no check has `fatal = true`";
             add(
                 Failure::Unchecked,
-                format!("the balancer on {name}"),
+                format!("the load balancer on {name}"),
                 (Prediction::Outage, then.into()),
             );
         }
@@ -115,23 +115,19 @@ impl Node {
     fn after_master(&self, group: &Group, master: NodeId) -> (Prediction, String) {
         let s = &self.s;
         let Some(next) = group.successor(s, Some(master), Some(master)) else {
-            let master = s.config.name(master);
-            return (
-                Prediction::Outage,
-                format!(
-                    "NOBODY takes over. Clients get nothing until {master} is back, or one of those below may lead"
-                ),
-            );
+            return (Prediction::Outage, format!("OUTAGE expected: {}", self.no_successor(group)));
         };
         let timing = &s.config.timing;
         let silent = seconds(self.silence_timeout(group, next));
         let noticed = match timing.crash_detection {
-            true => format!("if its process dies, at once; if it is silent, after {silent}"),
+            true => format!(
+                "immediately if the daemon crashes, or after {silent} if the node stops responding"
+            ),
             false => format!("after {silent}"),
         };
         let calls = match s.config.calls(group.id) {
             0 if group.permitted.is_used() => "; then it announces the VIPs".into(),
-            0 => "; no address has to move".into(),
+            0 => "; no VIP has to move".into(),
             calls => {
                 let plural = if calls == 1 { "" } else { "s" };
                 let took = s.call_took.map_or_else(String::new, |took| {
@@ -156,7 +152,7 @@ impl Node {
         let Some(next) = group.successor(&self.s, Some(master), None) else {
             return (
                 Prediction::Outage,
-                format!("{when}, clients are not served: NOBODY can take over"),
+                format!("{when}, OUTAGE expected: {}", self.no_successor(group)),
             );
         };
         let delay = match self.damping_left(group) {
@@ -178,7 +174,7 @@ impl Node {
         let s = &self.s;
         let lives = |node: NodeId| node == s.config.me || s.is_live(s.now, node);
         if !lives(voter) {
-            return (Prediction::AlreadyFailed, "it is not heard already".into());
+            return (Prediction::AlreadyFailed, "it is already unreachable".into());
         }
         if !self.has_quorum_without(master, &[voter]) {
             return self.after_quorum_loss(group, master);
@@ -189,10 +185,10 @@ impl Node {
         let mut standbys = group.standbys(s, Some(master)).filter(|node| *node != voter);
         let successor = standbys.any(|node| group.obstacle(s, node, Some(master)).is_none());
         let then = match (needed.is_empty(), successor) {
-            (true, true) => "nothing moves, and another may fail".into(),
-            (false, true) => format!("nothing moves; after that {} must stay", self.names(&needed)),
+            (true, true) => "no failover; the cluster tolerates a further failure".into(),
+            (false, true) => format!("no failover; quorum then depends on {}", self.names(&needed)),
             (_, false) => format!(
-                "nothing moves; after that nobody could take over from {}",
+                "no failover; no standby could then take over from {}",
                 s.config.name(master)
             ),
         };
@@ -204,8 +200,7 @@ impl Node {
         if !self.s.electorate_of(master).is_majority(votes, false) {
             return self.after_quorum_loss(group, master);
         }
-        let then =
-            "nothing moves while the balancers hear each other; after that they need each other";
+        let then = "no failover; quorum then depends on both load balancers";
         (Prediction::Stays, then.into())
     }
 
@@ -214,7 +209,7 @@ impl Node {
         match group.releases(&self.s) {
             true => (
                 Prediction::Outage,
-                format!("quorum is lost: {master} releases the VIPs, and clients are NOT served"),
+                format!("OUTAGE expected: quorum is lost, and {master} releases the VIPs"),
             ),
             false => (
                 Prediction::Stays,
@@ -258,15 +253,16 @@ impl Node {
         };
         // While it leads, what follows is about the time after a failover.
         let leads = self.master(group, self.s.now) == Some(best);
-        let when = if leads { "after a failover " } else { "" };
+        let when = if leads { "after a failover, " } else { "" };
         let best = config.name(best);
         match of_group.preempt {
             true => format!(
-                "{when}back to {best} by itself, when it has been better for {} (preempt = true)",
+                "{when}the group fails back to {best} automatically, once that node has ranked highest for {} \
+                 (preempt = true)",
                 seconds(of_group.preempt_delay)
             ),
             false => format!(
-                "{when}back to {best} not by itself (preempt = false): `sudo vipward switchover {} --to {best}`",
+                "{when}failback to {best} is manual (preempt = false): `sudo vipward switchover {} --to {best}`",
                 of_group.name
             ),
         }

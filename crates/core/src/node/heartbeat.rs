@@ -30,7 +30,7 @@ impl Node {
                     if let Some(peer) = cx.s.peers.get_mut(index) {
                         peer.up = false;
                     }
-                    let reason = "its process is dead: connections are refused";
+                    let reason = "its daemon is not running: connections are refused";
                     cx.event(Event::node(EventKind::PeerDown { peer: node, reason }));
                 }
                 for group in &mut self.groups {
@@ -54,7 +54,7 @@ impl Node {
             }
             if peer.up && peer.heard_at.is_none_or(|at| now.since(at) > patience) {
                 peer.up = false;
-                let reason = "silent on every link";
+                let reason = "heartbeat timeout on every link";
                 events.push(EventKind::PeerDown { peer: node, reason });
             }
         }
@@ -136,6 +136,7 @@ impl Node {
             director: self.s.director_beat(),
             leaves_in: self.s.leaves_in(),
             declining: self.s.declines(),
+            alarms: self.alarm_summaries(),
         });
         for to in self.s.config.peers() {
             out.push(Output::Send { to, request: Request::Heartbeat(Arc::clone(&beat)) });

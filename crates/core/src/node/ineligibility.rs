@@ -40,13 +40,13 @@ impl Node {
             Standing::Joining => Some(self.why_joining(now).in_full()),
             Standing::Quarantined => Some(self.why_quarantined()),
             Standing::Maintenance => {
-                Some("an operator took it out; `vipward maintenance off` brings it back".into())
+                Some("maintenance mode is enabled; `vipward maintenance off` disables it".into())
             }
             Standing::Probation => Some(self.why_on_probation()),
             Standing::Ready if self.s.is_witness() || self.s.is_as_reference() => None,
             Standing::Ready => Some(
-                "its configuration is not the reference's: it leads only when no node with the \
-                 reference's is left; see `vipward diff`"
+                "its configuration differs from the reference, so it becomes master only if no node in sync is \
+                 available; see `vipward diff`"
                     .into(),
             ),
         }
@@ -56,14 +56,14 @@ impl Node {
         let probation = self.s.config.probation.as_secs_f64();
         if self.is_fit() {
             return format!(
-                "on probation: it stands behind every other until it was healthy for {probation}s"
+                "on probation: it ranks last in elections until it has been healthy for {probation}s"
             );
         }
         let me = self.s.config.name(self.s.config.me);
         format!(
-            "on probation, and its configuration is not the reference's any more: it stands behind \
-             every other until it was equal and healthy for {probation}s; see `vipward diff`, or \
-             override with `vipward admit {me}`"
+            "on probation, and its configuration differs from the reference: it ranks last in elections until \
+             it has been in sync and healthy for {probation}s; see `vipward diff`, or override with `vipward \
+             admit {me}`"
         )
     }
 
@@ -72,11 +72,7 @@ impl Node {
         let mut refusals = self.s.refusals(Duration::ZERO);
         if let Some((node, differs)) = refusals.find(|(_, differs)| *differs != Mismatch::List) {
             return PendingCondition::until(
-                format!(
-                    "{} answers, and refuses this node: {}",
-                    self.s.config.name(node),
-                    differs.describe()
-                ),
+                format!("{} rejects this node: {}", self.s.config.name(node), differs.describe()),
                 self.reconcile(&[node], differs),
             );
         }
@@ -84,8 +80,8 @@ impl Node {
             return self.why_unfounded(&self.doubt().unwrap_or(BootstrapBlocker::Arbiter));
         }
         let alone = PendingCondition::until(
-            "no majority of voters is heard yet",
-            "look at the links and the other daemons; if those are gone for good, run `vipward bootstrap`",
+            "it has no quorum yet",
+            "check the links and the other daemons; if those nodes are permanently gone, run `vipward bootstrap`",
         );
         if self.s.is_witness() {
             return alone;
@@ -96,18 +92,19 @@ impl Node {
                     "its state directory was empty, and {unfit}"
                 )),
                 None => PendingCondition::until(
-                    "its state directory was empty, and it learns from the others first",
-                    "start those that are down",
+                    "its state directory was empty, so it needs the current term from its peers",
+                    "start the nodes that are down",
                 ),
             },
             ComparisonResult::Wait(MissingInput::Agreement) => {
-                PendingCondition::a_moment("it takes the list of voters over")
+                PendingCondition::a_moment("it is adopting the cluster membership")
             }
-            ComparisonResult::Wait(MissingInput::Scan) => PendingCondition::a_moment(
-                "its configuration is being scanned, and compared when that is done",
-            ),
+            ComparisonResult::Wait(MissingInput::Scan) => {
+                PendingCondition::a_moment("its configuration is still being scanned")
+            }
             ComparisonResult::Wait(MissingInput::Balancers) => PendingCondition::a_moment(
-                "its configuration is not the reference's, and there is no master: it waits for the other balancers",
+                "its configuration differs from the reference and there is no master, so it is waiting for the \
+                 other load balancers",
             ),
             ComparisonResult::Wait(MissingInput::Majority)
             | ComparisonResult::New
@@ -129,48 +126,47 @@ impl Node {
                 let name = s.config.name(*node);
                 let lives = s.peer(*node).is_some_and(|it| it.is_elsewhere(s.now, s.lease()));
                 let at = if lives {
-                    format!("at {name}, with this list in its file")
+                    format!("on {name}, with this [[nodes]] in its file")
                 } else {
                     "here".into()
                 };
                 PendingCondition::until(
-                    format!("{name} does not have this node in its list of nodes"),
+                    format!("{name} does not list this node in [[nodes]]"),
                     format!(
-                        "put it in, one node at a time, and reload {name}; only if the other nodes of that list are \
-                         gone for good, run `vipward bootstrap` {at}"
+                        "add this node and reload {name}; only if the other members are permanently gone, run \
+                         `vipward bootstrap` {at}"
                     ),
                 )
             }
             BootstrapBlocker::Departed(name) => PendingCondition::until(
                 format!(
-                    "{name}, which is not in this file any more, belongs to a cluster with another list of nodes"
+                    "{name}, which is no longer in this file, belongs to a cluster with a different membership"
                 ),
-                "change that list one node at a time until it is this one; only if its nodes are gone for good, run \
-                 `vipward bootstrap` here",
+                "change that cluster's [[nodes]] one node at a time until it matches this file; only if its \
+                 nodes are permanently gone, run `vipward bootstrap` here",
             ),
             BootstrapBlocker::Unheard(nodes) => PendingCondition::until(
-                "it starts for the first time, or lost its disk, and waits until every node has told the same list of \
-                 nodes",
+                "it has no stored state, and is waiting for every node to confirm the cluster membership",
                 format!(
-                    "start or reload {}; if that is gone for good, run `vipward bootstrap`",
+                    "start or reload {}; if that is impossible, run `vipward bootstrap`",
                     names(nodes)
                 ),
             ),
             BootstrapBlocker::Unseen(nodes) => PendingCondition::until(
                 format!(
-                    "{} does not run, and no address shows whether it serves elsewhere",
+                    "{} is not running, and no cloud API can show whether a different cluster owns the VIPs",
                     names(nodes)
                 ),
-                "start it, or run `vipward bootstrap` if it is gone for good",
+                "start it, or run `vipward bootstrap` if it is permanently gone",
             ),
             BootstrapBlocker::Served(holder) => {
                 let holder = match holder {
-                    Holder::Node(node) => format!("{}, which is not heard", s.config.name(*node)),
-                    Holder::Outside(id) => format!("{id}, which is not in the list of nodes"),
+                    Holder::Node(node) => format!("{}, which is unreachable", s.config.name(*node)),
+                    Holder::Outside(id) => format!("{id}, which is not a cluster member"),
                 };
                 PendingCondition::until(
                     format!(
-                        "an address is held by {holder}, and another cluster of this name may serve"
+                        "a VIP is held by {holder}, so a different cluster with this name may be serving"
                     ),
                     "to take the VIP over, as when migrating, first stop any vipward or keepalived that manages it on other \
                      machines, then run `sudo vipward bootstrap` here",
@@ -178,8 +174,8 @@ impl Node {
             }
             BootstrapBlocker::Stranger(name) => PendingCondition::until(
                 format!(
-                    "{name} speaks to this node as to a voter, and is not in its list, so another cluster of this \
-                     name lives"
+                    "{name} treats this node as a voter but is not in [[nodes]], so a different cluster with \
+                     this name is running"
                 ),
                 format!(
                     "if this node's [[nodes]] is outdated, correct it and reload; if that {name} has been retired, stop \
@@ -187,14 +183,15 @@ impl Node {
                 ),
             ),
             BootstrapBlocker::Listening { .. } => PendingCondition::a_moment(
-                "it listens for a moment whether another cluster knows it",
+                "it is checking whether a different cluster lists it as a member",
             ),
             BootstrapBlocker::Unread => PendingCondition::until(
-                "the cloud has not shown yet who holds the addresses, and another cluster of this name may serve",
+                "the cloud has not reported the owner of the VIPs yet, so a different cluster with this name \
+                 may be serving",
                 "see `vipward check --cloud`",
             ),
             BootstrapBlocker::Watched { .. } => PendingCondition::a_moment(
-                "it looks for a moment whether another cluster of this name serves",
+                "it is checking whether a different cluster with this name is serving",
             ),
             BootstrapBlocker::Unconfirmed => {
                 let reporting: Vec<NodeId> = s.reporting_peers().collect();
@@ -238,7 +235,7 @@ impl Node {
                 PendingCondition::a_moment(s.why_arbiter_untold().to_string())
             }
             BootstrapBlocker::Other => PendingCondition::a_moment(
-                "it waits until a balancer that sees every address has founded the cluster",
+                "it is waiting for a load balancer that can read every VIP to bootstrap the cluster",
             ),
         }
     }
@@ -252,7 +249,9 @@ impl Node {
             Some(holder) => {
                 format!("its configuration differs from the reference, which {holder} has")
             }
-            None => "its configuration differs from the reference, which no node heard has".into(),
+            None => {
+                "its configuration differs from the reference, which no reachable node has".into()
+            }
         };
         if let Some((with, found)) = found {
             let with = self.s.config.name(with);
@@ -265,8 +264,8 @@ impl Node {
             sentence += &format!("; the last repair failed: {}", failed.what);
         }
         let look = match holder.or(compared.map(|it| self.s.config.name(it.with))) {
-            Some(name) => format!("; see `vipward diff {name}` and make it equal"),
-            None => "; make it equal".into(),
+            Some(name) => format!("; run `vipward diff {name}` and fix the differences"),
+            None => "; fix the differences".into(),
         };
         sentence + &look + &format!(", or override with `vipward admit {me}`")
     }
@@ -280,7 +279,7 @@ impl Node {
         if !s.members.agreed {
             let doubt = self.doubt()?;
             let waits = self.why_unfounded(&doubt).in_full();
-            return Some(format!("nobody may lead here yet: {waits}"));
+            return Some(format!("this node cannot elect a master yet: {waits}"));
         }
         let (mut reasons, mut remedies) = (Vec::new(), Vec::new());
         for index in 0..s.config.nodes.len() {
@@ -297,7 +296,7 @@ impl Node {
             return None;
         }
         Some(format!(
-            "nobody may lead, the addresses stay where they are: {}; one of these helps: {}",
+            "no node is eligible to become master: {}. Action (any one): {}",
             reasons.join(", "),
             remedies.join("; ")
         ))

@@ -47,7 +47,7 @@ impl Node {
             self.advance_leaving(now, out);
         } else {
             let gap = now.since(self.s.gate.since);
-            let reason = "an operator brought it back";
+            let reason = "an operator disabled maintenance mode";
             self.rejoin(now, Absence::Gap(gap), reason, out);
             self.s.gate.untold.push((answer_to, on));
         }
@@ -89,7 +89,7 @@ impl Node {
             return;
         }
         self.s.gate.leaving = None;
-        let reason = "an operator took it out of candidacy";
+        let reason = "an operator enabled maintenance mode";
         self.change_standing(now, Standing::Maintenance, reason, out);
         self.s.gate.untold.push((leaving.reply, true));
     }

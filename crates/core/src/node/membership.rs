@@ -75,8 +75,8 @@ impl Node {
             let name = s.config.name(master);
             let of_group = s.config.group(group.id).map_or("?", |group| group.name.as_str());
             refusals.push(format!(
-                "[[nodes]]: {name} leads {of_group} and cannot be taken out before it has handed over: \
-                 stop its daemon, or `vipward switchover {of_group}`, and reload again"
+                "[[nodes]]: cannot remove {name}, the master of {of_group}: run `vipward switchover {of_group}` \
+                 or stop its daemon, then reload again"
             ));
         }
         refusals
@@ -93,11 +93,10 @@ impl Node {
         }
         let silent = s.config.peers().filter(|node| new.is_member(*node) && !heard(*node));
         let silent: Vec<&str> = silent.map(|node| s.config.name(node)).collect();
-        let silent =
-            if silent.is_empty() { "a voter that is needed".into() } else { silent.join(", ") };
+        let silent = if silent.is_empty() { "a required voter".into() } else { silent.join(", ") };
         Some(format!(
-            "[[nodes]]: no majority would be left, since {silent} is not heard: bring it back first, or \
-             put the new node in its place"
+            "[[nodes]]: the change would lose quorum, because {silent} is unreachable: restore that node first, \
+             or replace it with the new node"
         ))
     }
 
@@ -125,7 +124,7 @@ impl Node {
                 if let Some(peer) = cx.s.peers.get_mut(id.index())
                     && peer.leave()
                 {
-                    let reason = "it is not in the list of nodes any more";
+                    let reason = "this node was removed from the cluster";
                     cx.event(Event::node(EventKind::PeerDown { peer: id, reason }));
                 }
             } else if id.index() >= cx.s.peers.len() {
@@ -153,8 +152,7 @@ impl Node {
         let Members { wanted, in_force, since_time, wanted_since, waits, .. } = &self.s.members;
         let alone = *waits && now.since(*wanted_since) >= settling;
         let alone = alone.then(|| {
-            "this node leads, and without the voter that goes it needs the arbiter's vote, which it \
-             does not get"
+            "this node is master, and needs the arbiter's vote to replace the removed voter, but cannot get it"
                 .to_owned()
         });
         let refusal = in_force
@@ -171,17 +169,17 @@ impl Node {
         let refused_by = refused_by.collect::<Vec<_>>().join(", ");
         let mut cx = Cx { now, s: &mut self.s, out };
         cx.alarm(AlarmName::VotersChanging, changing, || match refusal {
-            Some(refusal) => format!("the list in the file is not in force: {refusal}"),
+            Some(refusal) => format!("the [[nodes]] of the configuration file is not active: {refusal}"),
             None => format!(
-                "the list of voters is being changed, and {}; until then a majority of both lists is \
-                 needed",
+                "a membership change is in progress, and {}; until then, quorum requires a majority of both the \
+                 old and the new members",
                 missing.unwrap_or_default()
             ),
         });
         cx.alarm(AlarmName::Unlisted, !refused_by.is_empty(), || {
             format!(
-                "{refused_by} does not have this node, at its links, in the list of nodes: if it was \
-                 taken out, stop this daemon; if it is new, reload the others"
+                "[[nodes]] on {refused_by} does not list this node with these links: if this node was removed, \
+                 stop its daemon; if it is new, update and reload the other nodes"
             )
         });
     }
@@ -214,7 +212,7 @@ pub fn reload_refusals(current: &Config, new: &Config) -> Vec<String> {
         refuse("[[nodes]]", "the role of a node");
     }
     if current.arbiter.is_some() != new.arbiter.is_some() {
-        refuse("[arbiter]", "whether there is one");
+        refuse("[arbiter]", "whether an arbiter is configured");
     }
     let names = |config: &Config| -> Vec<(String, usize)> {
         config.groups.iter().map(|group| (group.name.clone(), group.addresses.len())).collect()

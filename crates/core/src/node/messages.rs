@@ -52,8 +52,8 @@ impl Node {
         let name = self.s.config.name(from).to_owned();
         Cx { now, s: &mut self.s, out }.raise(AlarmName::ImplausibleNode(from), || {
             format!(
-                "{name} names {what}, which no election can have reached: such messages are not listened to; stop \
-                 its daemon, empty its state directory, and start it"
+                "{name} sent the implausible {what}, so its messages are ignored; stop its daemon, empty its \
+                 state directory, and start it"
             )
         });
     }
@@ -82,7 +82,7 @@ impl Node {
             if peer.strays >= DUPLICATE_NODE_THRESHOLD {
                 let name = self.s.config.name(from).to_owned();
                 Cx { now, s: &mut self.s, out }.raise(AlarmName::DuplicateNode(from), || {
-                    format!("two processes speak under the name {name}: stop one of them")
+                    format!("two processes use the node name {name}: stop one of them")
                 });
             }
             return false;

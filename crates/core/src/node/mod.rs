@@ -198,8 +198,8 @@ impl Node {
             Input::PersistFailed => {
                 self.s.write_ended = true;
                 Cx { now, s: &mut self.s, out }.raise(AlarmName::StateNotWritable, || {
-                    "the state directory cannot be written: this node goes on without it, and is not to be \
-                     restarted until it can be; free space, or make it writable"
+                    "cannot write to the state directory; free disk space or fix its permissions, and do not \
+                     restart this node until then"
                         .into()
                 });
             }

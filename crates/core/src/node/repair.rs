@@ -133,7 +133,7 @@ impl Node {
     fn give_up_pull(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let over = |(_, since): (NodeId, Timestamp)| now.since(since) >= REPAIR_TIMEOUT;
         if self.s.gate.pull.running.is_some_and(over) {
-            let what = "it did not end within ten minutes".into();
+            let what = "it timed out after ten minutes".into();
             self.on_pull_finished(now, PullOutcome::Failed { what }, out);
         }
     }
@@ -155,8 +155,8 @@ impl Node {
             cx.clear(AlarmName::ConfigPulled);
             cx.raise(AlarmName::ConfigPulled, || {
                 format!(
-                    "this node has fetched its files from {name} and loaded them ({files} changed); those of before are in \
-                     pull/previous of the state directory"
+                    "this node fetched and loaded the configuration of {name} ({files} changed); the previous \
+                     files are in pull/previous in the state directory"
                 )
             });
         }
@@ -167,7 +167,7 @@ impl Node {
                 return;
             }
             PullOutcome::Applied { .. } => {
-                "what was fetched is applied, and the configuration still differs".into()
+                "the configuration still differs after applying the fetched files".into()
             }
             PullOutcome::Failed { what } => what,
         };
@@ -189,8 +189,7 @@ impl Node {
         });
         cx.raise(AlarmName::PullFailed, || {
             format!(
-                "the repair from {name} failed: {what}; it is tried again, or make the \
-                 configuration equal by hand"
+                "the repair from {name} failed: {what}; wait for the next attempt, or fix the differences by hand"
             )
         });
         if applied {
@@ -205,8 +204,7 @@ impl Node {
     fn undo_return(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let leads = self.groups.iter().any(|group| matches!(group.role, Role::Master(_)));
         if self.s.standing.may_lead() && !leads {
-            let reason =
-                "a repair from an outdated configuration was under way, and made it differ";
+            let reason = "a repair in progress applied an outdated configuration";
             self.change_standing(now, Standing::Quarantined, reason, out);
             self.raise_quarantined(now, out);
         }

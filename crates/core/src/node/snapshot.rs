@@ -66,7 +66,7 @@ impl Node {
     fn is_explained(&self, name: AlarmName) -> bool {
         // A witness does not know what the balancers of a new cluster wait for.
         let founded = self.s.members.agreed || !self.s.is_witness();
-        matches!(name, AlarmName::NotServing(_) | AlarmName::NoStandby(_))
+        matches!(name, AlarmName::NotServing(_) | AlarmName::NoStandby(..))
             || founded && matches!(name, AlarmName::NoCandidate(_))
             || name == AlarmName::RedundancyLost && self.s.arbiter_unfit().is_none()
     }
@@ -148,6 +148,7 @@ fn peer_status(s: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> PeerSta
         failing: beat.and_then(|beat| beat.groups.iter().find_map(|group| group.failing.clone())),
         preflight_ok: beat.map(|beat| beat.preflight_ok),
         preflight_reason: beat.and_then(|beat| beat.preflight_reason.clone()),
+        alarms: beat.map(|beat| beat.alarms.clone()).unwrap_or_default(),
         up,
         links: peer
             .links

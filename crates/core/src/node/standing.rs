@@ -57,7 +57,7 @@ impl Node {
         };
         let gap = now.since(self.s.answered_at());
         if judged && gap > self.s.grace() {
-            let reason = "no majority of voters answered for longer than restart_grace";
+            let reason = "this node had no quorum for longer than restart_grace";
             self.rejoin(now, Absence::Gap(gap), reason, out);
         }
     }
@@ -136,7 +136,7 @@ impl Node {
         if !to.may_lead() {
             cx.s.gate.admitted = None;
             for group in &mut self.groups {
-                group.give_up(&mut cx, "it may not lead any more");
+                group.give_up(&mut cx, "this node is no longer eligible to be master");
             }
         }
     }
@@ -156,7 +156,7 @@ impl Node {
                 Absence::Gap(before) => before,
                 Absence::Restart => Duration::ZERO,
             };
-            let reason = "another was elected while this node was away as a master";
+            let reason = "a different master was elected while this node was unreachable";
             self.rejoin(now, Absence::Gap(gap.max(known)), reason, out);
         }
         match self.s.standing {
@@ -178,7 +178,7 @@ impl Node {
             && self.s.members.agreed
             && self.s.terms_lost.is_none()
         {
-            self.change_standing(now, Standing::Ready, "heard by a majority", out);
+            self.change_standing(now, Standing::Ready, "a majority of voters is reachable", out);
         }
     }
 
@@ -186,13 +186,13 @@ impl Node {
         match self.compared(now) {
             ComparisonResult::Wait(_) => {}
             ComparisonResult::New => {
-                let reason = "the cluster is new: no configuration is the reference yet";
+                let reason = "the cluster is new and has no reference configuration yet";
                 self.change_standing(now, Standing::Ready, reason, out);
             }
             ComparisonResult::Equal => self.return_to_service(now, out),
             ComparisonResult::Admitted => self.enter_by_admission(now, out),
             ComparisonResult::ColdStart if self.s.all_restarted() => {
-                let reason = "all balancers started with the same new configuration";
+                let reason = "all load balancers started with the same new configuration";
                 self.change_standing(now, Standing::Ready, reason, out);
             }
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
@@ -210,7 +210,7 @@ impl Node {
             self.change_standing(now, Standing::Ready, reason, out);
             return;
         }
-        let reason = "its configuration is the reference's";
+        let reason = "its configuration matches the reference";
         self.change_standing(now, Standing::Probation, reason, out);
     }
 
@@ -218,11 +218,11 @@ impl Node {
     #[fault(ProbationSkipped = Some("on purpose"))]
     fn skips_probation(&self) -> Option<&'static str> {
         if self.groups.iter().any(is_holding) {
-            Some("its configuration is the reference's, and it serves on")
+            Some("its configuration matches the reference, and it is still serving")
         } else if self.s.was_away_briefly() {
-            Some("its configuration is the reference's, and it was away only briefly")
+            Some("its configuration matches the reference, and it was down only briefly")
         } else if self.s.all_restarted() {
-            Some("its configuration is the reference's, and all balancers started together")
+            Some("its configuration matches the reference, and all load balancers started together")
         } else {
             None
         }
@@ -236,7 +236,7 @@ impl Node {
     }
 
     fn enter_by_cold_start(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let reason = "there is no master, and all balancers have the same new configuration";
+        let reason = "there is no master, and all load balancers have the same new configuration";
         self.change_standing(now, Standing::Probation, reason, out);
         self.s.gate.skippable = false;
         self.s.gate.cold_under = self.s.gate.reference.map(|reference| reference.version);
@@ -249,7 +249,7 @@ impl Node {
             ComparisonResult::Admitted => self.enter_by_admission(now, out),
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
             ComparisonResult::New | ComparisonResult::Equal => {
-                let reason = "its configuration is the reference's now";
+                let reason = "its configuration now matches the reference";
                 self.change_standing(now, Standing::Probation, reason, out);
                 self.s.gate.skippable = false;
             }
@@ -270,7 +270,7 @@ impl Node {
         if self.s.is_as_reference() {
             self.s.gate.equal_as = Some(self.s.digest());
         } else if self.missed_change(now) {
-            let reason = "the reference changed, and it was not changed with the others";
+            let reason = "the reference changed, but this node's configuration did not";
             self.change_standing(now, Standing::Quarantined, reason, out);
             self.raise_quarantined(now, out);
             return;
@@ -278,7 +278,7 @@ impl Node {
         if !self.is_fit() || !self.is_well(now) {
             self.s.gate.healthy_since = now;
         } else if self.probation_ends_at() <= now {
-            let reason = "equal and healthy for all of its probation";
+            let reason = "in sync and healthy throughout probation";
             self.change_standing(now, Standing::Ready, reason, out);
         }
     }
@@ -340,8 +340,7 @@ impl Node {
         if leads || holds {
             return false;
         }
-        let reason = "its configuration is not the one that an operator admitted, or the \
-                      reference is another since";
+        let reason = "its configuration or the reference has changed since an operator admitted it";
         self.change_standing(now, Standing::Quarantined, reason, out);
         self.raise_quarantined(now, out);
         true

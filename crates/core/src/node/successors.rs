@@ -47,19 +47,19 @@ impl Node {
         let s = &self.s;
         let me = node == s.config.me;
         match obstacle {
-            Obstacle::Dead => "does not run: its connections are refused".into(),
-            Obstacle::Silent => "is not heard".into(),
+            Obstacle::Dead => "is not running: its connections are refused".into(),
+            Obstacle::Silent => "is unreachable".into(),
             Obstacle::Refuses(differs) => {
-                format!("answers, and refuses this node: {}", differs.describe())
+                format!("rejects this node: {}", differs.describe())
             }
             Obstacle::Check => match self.failing(group, node) {
-                Some(failing) => format!("fails its check {failing}"),
+                Some(failing) => format!("is failing check {failing}"),
                 // A version that does not tell more says the same.
-                None => "fails a fatal check or stops".into(),
+                None => "is failing a fatal check, or is stopping".into(),
             },
             Obstacle::Standing(Standing::Maintenance) => "is in maintenance".into(),
             Obstacle::Standing(Standing::Joining) if me => {
-                format!("may not lead yet: {}", self.why_joining(s.now).why)
+                format!("is still joining: {}", self.why_joining(s.now).why)
             }
             Obstacle::Standing(standing) if me => {
                 let found = s.gate.comparison.as_ref().and_then(|it| it.found.as_ref());
@@ -68,29 +68,32 @@ impl Node {
                 format!("is {}{named}", standing.as_str())
             }
             Obstacle::Standing(standing) => format!("is {}", standing.as_str()),
-            Obstacle::Stops => "stops".into(),
+            Obstacle::Stops => "is stopping".into(),
             Obstacle::MembershipChange => {
                 "cannot be elected until the membership change has finished".into()
             }
             Obstacle::Keeps(node) => {
-                format!("keeps the place of {}, which restarts", s.config.name(*node))
+                format!(
+                    "is reserving the master role for {}, which is restarting",
+                    s.config.name(*node)
+                )
             }
             Obstacle::Preflight if me => {
                 let problems: Vec<&str> = s.preflight.iter().map(|it| clause(it)).collect();
-                format!("could not move the addresses: {}", problems.join("; "))
+                format!("is failing its preflight: {}", problems.join("; "))
             }
             Obstacle::Preflight => {
                 let beat = s.live_beat(node);
                 let reason = beat.and_then(|beat| beat.preflight_reason.as_deref());
-                let reason = reason.unwrap_or("its preflight fails");
-                format!("could not move the addresses: {}", clause(reason))
+                let reason = reason.unwrap_or("no reason reported");
+                format!("is failing its preflight: {}", clause(reason))
             }
             Obstacle::NoMajority { missing } => match (self.names(missing), s.arbiter_unfit()) {
                 (names, _) if !names.is_empty() => {
-                    format!("would have no majority without {names}")
+                    format!("would have no quorum without {names}")
                 }
-                (_, Some(unfit)) => format!("would have no majority: {unfit}"),
-                (_, None) => "would have no majority".into(),
+                (_, Some(unfit)) => format!("would have no quorum: {unfit}"),
+                (_, None) => "would have no quorum".into(),
             },
         }
     }
@@ -105,15 +108,16 @@ impl Node {
             Obstacle::Silent => {
                 let at = self.s.config.at(node);
                 format!(
-                    "on {name}: `sudo vipward status`; if no daemon answers, `sudo systemctl start vipward`; \
-                     from here it must be reached at {at}"
+                    "on {name}: `sudo systemctl start vipward`; if it is already running, check the network \
+                     path to {at}"
                 )
             }
             Obstacle::Refuses(differs) => self.reconcile(&[node], *differs),
             Obstacle::Check => {
                 let remedy = match self.failing(group, node) {
-                    Some(it) => built_in_remedy(&it).unwrap_or("repair what the check looks at"),
-                    None => "`sudo vipward status --long` has what the check says",
+                    Some(it) => built_in_remedy(&it).unwrap_or("fix the service or the check; `sudo vipward status` there shows the check's target and \
+                     since when it fails"),
+                    None => "`sudo vipward status --long` shows the check's result",
                 };
                 format!("on {name}: {remedy}")
             }
@@ -125,22 +129,26 @@ impl Node {
             }
             Obstacle::Standing(Standing::Joining) if node == self.s.config.me => {
                 let remedy = self.why_joining(self.s.now).remedy;
-                remedy.unwrap_or_else(|| "wait: it ends by itself".into())
+                remedy.unwrap_or_else(|| "wait: the node joins automatically".into())
             }
             Obstacle::Keeps(node) => {
-                format!("wait until vipward on {} is back", self.s.config.name(*node))
+                format!("wait for vipward on {} to restart", self.s.config.name(*node))
             }
             Obstacle::Standing(Standing::Joining) => {
-                format!("on {name}: `sudo vipward status` has what it waits for")
+                format!("on {name}: `sudo vipward status` shows what the node is waiting for")
             }
             Obstacle::Standing(Standing::Probation | Standing::Ready) => {
-                format!("on {name}: `sudo vipward status --long` has what it waits for")
+                format!(
+                    "on {name}: `sudo vipward status --long` shows what the node is waiting for"
+                )
             }
             Obstacle::MembershipChange => {
                 "give every node the new [[nodes]] and run `sudo systemctl reload vipward`".into()
             }
             Obstacle::Preflight => {
-                format!("on {name}: `sudo vipward check --cloud` has it in full")
+                format!(
+                    "on {name}: `sudo vipward check --cloud` repeats the failing calls and shows how to fix them"
+                )
             }
             Obstacle::NoMajority { missing } if missing.is_empty() => match self.s.arbiter_unfit() {
                 Some(_) => {
@@ -148,7 +156,9 @@ impl Node {
                         .into()
                 }
                 None => {
-                    format!("on {name}: `sudo vipward status --long` has the votes that it lacks")
+                    format!(
+                        "on {name}: `sudo vipward status --long` shows which voters are unreachable"
+                    )
                 }
             },
             Obstacle::NoMajority { missing } => {
@@ -160,7 +170,10 @@ impl Node {
                         self.remedy(group, *node, &Obstacle::Standing(Standing::Joining))
                     }
                     (None, None) => {
-                        format!("{}; restart nothing else before", self.revive(missing))
+                        format!(
+                            "{}; do not restart any other node until then",
+                            self.revive(missing)
+                        )
                     }
                 }
             }
@@ -173,11 +186,11 @@ impl Node {
             |node: &&NodeId| self.s.alarms.contains_key(&AlarmName::ImplausibleNode(**node));
         match silent.iter().find(is_implausible) {
             Some(node) => format!(
-                "on {}: stop vipward, give it an empty state directory, and start it",
+                "on {}: stop vipward, empty its state directory, and start it",
                 self.s.config.name(*node)
             ),
             None => format!(
-                "on {}: `sudo systemctl start vipward`, or mend the network",
+                "on {}: `sudo systemctl start vipward`, or restore the network connection",
                 self.names(silent)
             ),
         }
@@ -191,7 +204,7 @@ impl Node {
         // A witness has no files to compare with.
         let on = self.reference_holder().filter(|_| self.s.is_witness());
         let on = on.map_or_else(String::new, |on| format!("on {}: ", self.s.config.name(on)));
-        format!("{on}`sudo vipward diff {with}`, and make it equal")
+        format!("{on}run `sudo vipward diff {with}` and fix the differences")
     }
 
     /// What makes two that refuse each other speak again.
@@ -199,18 +212,19 @@ impl Node {
         let name = self.names(nodes);
         match differs {
             Mismatch::List => format!(
-                "put this node into the list of nodes of {name}, or stop its daemon if it was taken out"
+                "add this node to [[nodes]] on {name}, or stop its daemon if it was removed"
             ),
             Mismatch::Key => format!(
-                "on {name}, and here: `sudo sha256sum /etc/vipward/cluster.key` (or what `key_file` names); copy the \
-                 right one, and `sudo systemctl reload vipward`"
+                "on {name} and on this node: compare `sudo sha256sum /etc/vipward/cluster.key` \
+                 (`security.key_file`), copy the correct key, and run `sudo systemctl reload vipward`"
             ),
             Mismatch::Cluster => format!(
-                "compare `cluster` in the configuration of {name} and of this node; if they belong together, it \
-                 has to be the same"
+                "set the same `cluster` name on {name} and on this node, if they belong to one cluster"
             ),
             Mismatch::Version => {
-                format!("on {name}, and here: `vipward --version`; bring the older one up to date")
+                format!(
+                    "on {name} and on this node: compare `vipward --version`, and upgrade the older one"
+                )
             }
         }
     }

@@ -164,89 +164,87 @@ impl Refusal {
     #[must_use]
     pub fn describe(&self, name: impl Fn(NodeId) -> String) -> String {
         match self {
-            Self::NoMaster => "no master is known; nothing to hand over".into(),
-            Self::NotMaster => "this node is not the master any more; ask again".into(),
+            Self::NoMaster => "the group has no master to switch over from".into(),
+            Self::NotMaster => "this node is no longer the master; try again".into(),
             Self::NotAMember(n) => {
-                format!("{} cannot hold this group: it has no priority in it", name(*n))
+                format!("{} cannot be master of this group: it has no priority in it", name(*n))
             }
-            Self::NoSuccessor => "no other node is ready, healthy, equal in configuration and \
-                                  able to make the cloud calls; see `vipward status`"
+            Self::NoSuccessor => "no standby is ready, healthy, in sync and passing its preflight; see `vipward status`"
                 .into(),
-            Self::Silent(n) => format!("{} is not heard; check its daemon and links", name(*n)),
+            Self::Silent(n) => format!("{} is unreachable; check its daemon and links", name(*n)),
             Self::Standing(n, standing) => {
-                format!("{} is {}, not ready", name(*n), standing.as_str())
+                format!("{} is not ready: its state is {}", name(*n), standing.as_str())
             }
-            Self::Unhealthy(n) => format!("a fatal check of {} fails", name(*n)),
+            Self::Unhealthy(n) => format!("a fatal check is failing on {}", name(*n)),
             Self::Drift(n) => {
-                format!("{} has another configuration; make it equal, or use --force", name(*n))
+                format!("{} has a different configuration; fix the differences, or use --force", name(*n))
             }
             Self::Preflight(n) => format!(
-                "the preflight of {} fails; see its `vipward status`, or use --force",
+                "the preflight is failing on {}; see `vipward status` on that node, or use --force",
                 name(*n)
             ),
-            Self::MovesExhausted => "the group has moved as often as moves_per_hour allows; wait, \
-                                     or use --force"
+            Self::MovesExhausted => "the group has reached moves_per_hour; wait, or use --force"
                 .into(),
-            Self::Busy => "another handover of this group is under way".into(),
+            Self::Busy => "a switchover of this group is already in progress".into(),
             Self::Stopping => "the daemon is stopping".into(),
             Self::CallsPending => {
                 "the master's cloud calls did not finish within call_timeout; try again".into()
             }
             Self::NotElected(n) => {
-                format!("{} was not elected in time; the old master stands again", name(*n))
+                format!("{} was not elected in time; the old master is starting a new election", name(*n))
             }
-            Self::OtherElected(n) => format!("another node than {} was elected", name(*n)),
+            Self::OtherElected(n) => format!("a node other than {} was elected", name(*n)),
             Self::RolledBack(n) => format!(
-                "{} was elected and lost it again; the old master leads as before: see the events of {}",
+                "{} was elected but lost the role, and the old master has resumed; see `vipward events` on {}",
                 name(*n),
                 name(*n)
             ),
             Self::NotClaimed(n) => format!(
-                "{} leads, but the cloud has not given it the addresses yet; see its events",
+                "{} is master, but has not claimed the VIPs yet; see `vipward events` on that node",
                 name(*n)
             ),
-            Self::NoAnswer(n) => format!("{} did not answer in time", name(*n)),
+            Self::NoAnswer(n) => format!("{} did not respond in time", name(*n)),
             Self::NotABalancer(n) => {
-                format!("{} is not a balancer of this cluster: it never leads", name(*n))
+                format!("{} is not a load balancer of this cluster, so it cannot become master", name(*n))
             }
             Self::NotScanned(n) => {
                 format!("the configuration of {} is not known yet; try again", name(*n))
             }
             Self::Held(n) => format!(
-                "{} restarts, and the group is kept for it; wait, or take it now with --force",
+                "{} is restarting, and the master role is reserved for it; wait, or use --force",
                 name(*n)
             ),
             Self::Restarted(n) => {
                 format!("the daemon of {} has just restarted; try again", name(*n))
             }
             Self::ClusterLives => {
-                "a majority of the cluster's voters is heard: nothing is lost; change \
-                                   one node of the list at a time, and reload"
+                "the cluster has quorum, so bootstrap is not needed; change [[nodes]] one node at a time, and \
+                 reload"
                     .into()
             }
             Self::Refuses(n, differs) => format!(
-                "{} answers, and refuses this node: {}; put that right first, or stop its daemon if it is of another \
+                "{} rejects this node: {}; fix that first, or stop its daemon if it belongs to a different \
                  cluster",
                 name(*n),
                 differs.describe()
             ),
             Self::BelongsElsewhere(n) => format!(
-                "{} is heard, and belongs to a cluster with another list of nodes: change that list one \
-                 node at a time, or run this command at {}",
+                "{} is running with a different membership: change [[nodes]] one node at a time, or run this \
+                 command on {}",
                 name(*n),
                 name(*n)
             ),
             Self::OtherSpeaks(machine) => format!(
-                "a machine that says it is {machine} is not in this node's list, and speaks to it as to a \
-                 voter: stop its daemon and run this command again, or put it into the list"
+                "a machine named {machine} treats this node as a voter, but is not in [[nodes]]: add it, or \
+                 stop its daemon and run this command again"
             ),
             Self::NoBetter(n, Some(value)) => {
-                format!("{} has {value}, and is no better off", name(*n))
+                format!("{} has {value}, and is no healthier", name(*n))
             }
             Self::Drill(obstacles) => obstacles.to_string(),
-            Self::NoBetter(n, None) => format!("{} is not well either", name(*n)),
+            Self::NoBetter(n, None) => format!("{} is degraded too", name(*n)),
             Self::NoMajority => {
-                "no majority of voters answered in time; see `vipward status`, and try again".into()
+                "a majority of voters did not respond in time; see `vipward status`, and try again".into()
             }
         }
     }

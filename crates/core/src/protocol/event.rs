@@ -386,10 +386,10 @@ pub enum AlarmName {
     VotersChanging,
     /// This node is missing from its peers' memberships.
     Unlisted,
-    /// The load balancer that owns the addresses is failing, and no healthier one takes over.
+    /// Clients are not served: the owner of the addresses is failing, or an outage has persisted for any other reason.
     NotServing(GroupId),
-    /// No standby can take over from this master.
-    NoStandby(GroupId),
+    /// No standby can take over from this master. It does not page if all standbys are in maintenance.
+    NoStandby(GroupId, Severity),
     /// This node and a peer reject each other's messages.
     Refused(NodeId),
     /// The configuration file on disk was rejected, and is not the active one.
@@ -466,7 +466,7 @@ impl AlarmName {
             Self::ClaimFailing(group, address),
             Self::AddressFight(group, address),
             Self::NoMajority(group),
-            Self::NoStandby(group),
+            Self::NoStandby(group, Severity::Page),
             Self::RedundancyLost,
             Self::LinkAddress,
             Self::LinkDown(node),
@@ -507,8 +507,7 @@ impl AlarmName {
             | Self::NoCandidate(_)
             | Self::ClaimFailing(..)
             | Self::AddressFight(..)
-            | Self::NoMajority(_)
-            | Self::NoStandby(_) => Severity::Page,
+            | Self::NoMajority(_) => Severity::Page,
             Self::RedundancyLost
             | Self::LinkAddress
             | Self::LinkDown(_)
@@ -530,7 +529,9 @@ impl AlarmName {
             | Self::Lvs
             | Self::Seamless
             | Self::Capacity => Severity::Ticket,
-            Self::InstanceEvent(severity) | Self::Declining(severity) => severity,
+            Self::NoStandby(_, severity)
+            | Self::InstanceEvent(severity)
+            | Self::Declining(severity) => severity,
             Self::ConfigPulled
             | Self::ConfigUnapplied
             | Self::VotersChanging
@@ -552,7 +553,7 @@ impl AlarmName {
             | Self::MovesExhausted(group)
             | Self::NoCandidate(group)
             | Self::NotServing(group)
-            | Self::NoStandby(group) => Some(group),
+            | Self::NoStandby(group, _) => Some(group),
             Self::RedundancyLost
             | Self::Preflight
             | Self::StateNotWritable
@@ -608,7 +609,7 @@ impl AlarmName {
             Self::VotersChanging => "voters-changing",
             Self::Unlisted => "unlisted",
             Self::NotServing(_) => "not-serving",
-            Self::NoStandby(_) => "no-standby",
+            Self::NoStandby(..) => "no-standby",
             Self::Refused(_) => "refused",
             Self::ReloadRefused => "reload-refused",
             Self::Clock(_) => "clock",

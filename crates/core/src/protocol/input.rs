@@ -463,6 +463,14 @@ pub enum CallOutcome {
     },
 }
 
+/// The class of a failed cloud call, which determines the advice for the operator.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) enum CallFailure {
+    Denied,
+    Throttled,
+    Unreachable,
+}
+
 impl CallOutcome {
     /// A throttled call for which the cloud named no waiting time.
     pub const THROTTLED: Self = Self::Throttled { retry_after: None };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
+use crate::protocol::event::Severity;
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
     BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber, Standing,
@@ -93,6 +94,19 @@ pub struct Heartbeat {
     /// Whether the sender ranks behind other candidates because its machine is degraded; `None` if it does not
     /// monitor that.
     pub declining: Option<bool>,
+    /// The sender's active alarms, for display only.
+    pub alarms: Vec<AlarmSummary>,
+}
+
+/// An active alarm, as reported to peers.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct AlarmSummary {
+    /// The alarm's name. It is text because a newer version may have more alarms.
+    pub name: Arc<str>,
+    /// The alarm's urgency.
+    pub severity: Severity,
+    /// How long the alarm has been active.
+    pub age: Duration,
 }
 
 /// The LVS state in a heartbeat.

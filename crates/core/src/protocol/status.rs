@@ -8,6 +8,7 @@ use crate::protocol::arbiter::ArbiterStatus;
 use crate::protocol::config::OnIsolation;
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{AlarmName, CheckState, OwnershipName, RoleName};
+use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Presence;
 use crate::protocol::reference::Reference;
 use crate::protocol::timing::Timing;
@@ -147,6 +148,8 @@ pub struct PeerStatus {
     pub preflight_ok: Option<bool>,
     /// A short reason, if the preflight failed.
     pub preflight_reason: Option<Arc<str>>,
+    /// The peer's active alarms, while it is reachable.
+    pub alarms: Vec<AlarmSummary>,
     /// Whether the peer is reachable.
     pub up: bool,
     /// For each link: whether it is up, and the time since the last message.

@@ -296,6 +296,19 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Every cause.
+    pub const ALL: [Self; 9] = [
+        Self::MasterSilent,
+        Self::MasterCrashed,
+        Self::Resigned,
+        Self::CheckFailed,
+        Self::Switchover,
+        Self::Preempt,
+        Self::Preventive,
+        Self::Startup,
+        Self::MajorityRegained,
+    ];
+
     /// Whether the previous master resigned voluntarily.
     #[must_use]
     pub fn is_given_up(self) -> bool {

@@ -181,7 +181,7 @@ pub struct StandbyReadiness {
     pub node: NodeId,
     /// What prevents the node from taking over; `None` if it can.
     pub obstacle: Option<Obstacle>,
-    /// The obstacle as a phrase that follows the node's name, such as "is not heard".
+    /// The obstacle as a phrase that follows the node's name, such as "is unreachable".
     pub why: Option<Arc<str>>,
     /// The remedy for the obstacle.
     pub remedy: Option<Arc<str>>,
@@ -286,14 +286,33 @@ pub enum Obstacle {
     },
 }
 
+impl Obstacle {
+    /// The name used in JSON documents.
+    #[must_use]
+    pub fn as_str(&self) -> &'static str {
+        match self {
+            Self::Dead => "not-running",
+            Self::Silent => "unreachable",
+            Self::Refuses(_) => "refused",
+            Self::Check => "check",
+            Self::Standing(standing) => standing.as_str(),
+            Self::MembershipChange => "membership-change",
+            Self::Stops => "stopping",
+            Self::Keeps(_) => "reserved",
+            Self::Preflight => "preflight",
+            Self::NoMajority { .. } => "no-quorum",
+        }
+    }
+}
+
 impl Mismatch {
-    /// The difference in words that go on after "they refuse each other: ".
+    /// The mismatch, as the reason for a rejection.
     pub(crate) fn describe(self) -> &'static str {
         match self {
-            Self::List => "one does not have the other in its list of nodes",
-            Self::Key => "their cluster keys differ",
-            Self::Cluster => "their files name different clusters",
-            Self::Version => "their versions are too far apart",
+            Self::List => "one is missing from the other's [[nodes]]",
+            Self::Key => "cluster key mismatch",
+            Self::Cluster => "cluster name mismatch",
+            Self::Version => "incompatible versions",
         }
     }
 }

@@ -133,6 +133,9 @@ pub enum PreventionOutcome {
 }
 
 impl PreventionOutcome {
+    /// Every outcome.
+    pub const ALL: [Self; 3] = [Self::Moved, Self::WouldMove, Self::Stayed];
+
     /// The name used in the event log and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {

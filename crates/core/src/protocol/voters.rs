@@ -13,8 +13,8 @@ use std::sync::Arc;
 /// What the storage arbiter is called in a list. No node's name can be that.
 pub(crate) const ARBITER: &str = "#arbiter";
 /// The remedy for a node that missed several changes which its peers have completed.
-const MISSED_CHANGES_REMEDY: &str = "if every other node has this file, and its list in force, stop this daemon, \
-                      empty its state directory, and start it with this file";
+const MISSED_CHANGES_REMEDY: &str = "if this membership is already active on every other node, stop this daemon, empty its state directory, and \
+ start it with this file";
 /// Maximum number of former lists that may be active in addition to the newest.
 const MAX_FORMER_LISTS: usize = 8;
 
@@ -80,7 +80,7 @@ impl Voters {
         let mut words: Vec<String> =
             removed.map(|(name, _)| format!("{name} is removed")).collect();
         words.extend(come().map(|(name, _)| match self.0.contains_key(name) {
-            true => format!("{name} has other links"),
+            true => format!("{name} has different links"),
             false => format!("{name} is added"),
         }));
         (words, left().count() <= 1 && come().count() <= 1)
@@ -138,9 +138,9 @@ impl Membership {
         let (changes, one) = self.voters.changes(new);
         if !one && !self.former.contains(new) {
             return Err(format!(
-                "[[nodes]]: one voter is added, removed or replaced at a time, and here {}; change one, \
-                 and reload every node, before the next; {MISSED_CHANGES_REMEDY}; if the old ones are gone \
-                 for good, restart this daemon with this file, and run `vipward bootstrap`",
+                "[[nodes]]: only one voter can be added, removed or replaced at a time, but {}; reload every \
+                 node after each change; {MISSED_CHANGES_REMEDY}; if the old nodes are permanently gone, \
+                 restart this daemon with this file and run `vipward bootstrap`",
                 changes.join(", ")
             ));
         }
@@ -148,16 +148,16 @@ impl Membership {
         let lost = former.iter().any(|list| list.is_left_by(new));
         if lost {
             return Err(format!(
-                "[[nodes]]: {} while earlier changes are not over, and no majority of a former list would be \
-                 left: every node of the present one has to be up and reloaded first; {MISSED_CHANGES_REMEDY}; \
-                 if one is gone for good, restart this daemon with this file, and run `vipward bootstrap`",
+                "[[nodes]]: {} while an earlier change is unfinished, which would lose quorum: start and reload \
+                 every current member first; {MISSED_CHANGES_REMEDY}; if a member is permanently gone, restart \
+                 this daemon with this file and run `vipward bootstrap`",
                 changes.join(", ")
             ));
         }
         if former.len() > MAX_FORMER_LISTS {
             return Err(format!(
-                "[[nodes]]: {MAX_FORMER_LISTS} changes of the voters are not over: every node of the list has \
-                 to be up and reloaded first; or put a former list back, and reload"
+                "[[nodes]]: {MAX_FORMER_LISTS} membership changes are unfinished: start and reload every member \
+                 first, or restore an earlier [[nodes]] and reload"
             ));
         }
         Ok(Self { voters: new.clone(), former })

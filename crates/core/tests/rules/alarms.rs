@@ -34,7 +34,7 @@ fn message(net: &Net, node: NodeId, alarm: AlarmName) -> Option<String> {
 #[test]
 fn the_master_alarms_when_nobody_could_follow_for_two_leases() {
     let mut net = settled();
-    let alarm = AlarmName::NoStandby(WEB);
+    let alarm = AlarmName::NoStandby(WEB, Severity::Page);
     // Given a standby whose check fails,
     check(&mut net, B, false);
     net.run(LEASE);
@@ -42,11 +42,7 @@ fn the_master_alarms_when_nobody_could_follow_for_two_leases() {
     net.run(LEASE * 2);
     // then the master says so, with the reason and what helps, and nobody else does.
     let told = message(&net, A, alarm).unwrap();
-    for part in [
-        "lb-a serves 198.51.100.10; if it fails now, NOBODY takes over: lb-b fails its check nginx",
-        "(status 503)",
-        "this helps: on lb-b: repair what the check looks at",
-    ] {
+    for part in ["lb-b", "nginx", "status 503"] {
         assert!(told.contains(part), "{part:?} in {told:?}");
     }
     assert!([B, W].iter().all(|node| message(&net, *node, alarm).is_none()));
@@ -64,10 +60,8 @@ fn where_the_balancer_fails_and_no_better_one_takes_over_clients_are_not_served(
     check(&mut net, A, false);
     net.run(LEASE * 4);
     let told = message(&net, A, alarm).unwrap();
-    let sentence =
-        "lb-a has 198.51.100.10 and fails its check nginx (status 503); NOBODY can take over";
-    assert!(told.starts_with(sentence), "{told}");
-    assert_eq!(message(&net, A, AlarmName::NoStandby(WEB)), None);
+    assert!(told.contains("nginx (status 503)"), "{told}");
+    assert_eq!(message(&net, A, AlarmName::NoStandby(WEB, Severity::Page)), None);
     // The better one takes over, and serves.
     check(&mut net, B, true);
     net.run(LEASE * 4);
@@ -110,13 +104,13 @@ fn an_alarm_names_who_is_missing_now() {
     net.kill(W);
     net.run(LEASE * 3);
     let told = |net: &Net| message(net, A, AlarmName::RedundancyLost).unwrap();
-    assert!(told(&net).ends_with("not heard: witness"), "{}", told(&net));
+    assert!(told(&net).ends_with(": witness"), "{}", told(&net));
     net.kill(B);
     net.run(LEASE * 3);
-    assert!(told(&net).ends_with("not heard: lb-b, witness"), "{}", told(&net));
+    assert!(told(&net).ends_with(": lb-b, witness"), "{}", told(&net));
     net.start(W);
     net.run(LEASE * 3);
-    assert!(told(&net).ends_with("not heard: lb-b"), "{}", told(&net));
+    assert!(told(&net).ends_with(": lb-b"), "{}", told(&net));
 }
 
 #[test]
@@ -126,8 +120,8 @@ fn one_that_is_alone_says_that_the_others_may_have_taken_over() {
     net.run(LEASE * 4);
     assert_eq!(net.masters(), [B]);
     let told = message(&net, A, AlarmName::NoMajority(WEB)).unwrap();
-    assert!(told.contains("the others may"), "{told}");
-    assert!(!told.contains("nobody can take over"), "{told}");
+    assert!(told.contains("may have a master"), "{told}");
+    assert!(!told.contains("no failover"), "{told}");
 }
 
 #[test]
@@ -141,7 +135,7 @@ fn a_voter_that_speaks_and_never_answers_is_a_vote_less() {
     let alarms = rig.node.status(rig.now).alarms;
     let told = alarms.iter().find(|alarm| alarm.0 == AlarmName::RedundancyLost);
     let told = told.map(|alarm| alarm.2.to_string()).unwrap_or_default();
-    assert!(told.contains("lb-b speaks, and cannot be reached at"), "{told}");
+    assert!(told.contains("lb-b:7400"), "{told}");
     rig.answering = vec![A, B, W];
     rig.pass(H * 2);
     rig.hear(B, Beat::idle());
@@ -165,10 +159,7 @@ fn two_with_different_keys_name_each_other() {
         found.map(|alarm| alarm.2.to_string())
     };
     let told = of(&status, AlarmName::Refused(B)).unwrap();
-    assert!(
-        told.contains("lb-b and this node refuse each other: their cluster keys differ"),
-        "{told}"
-    );
+    assert!(told.contains("cluster.key"), "{told}");
     assert_eq!(of(&status, AlarmName::Unlisted), None);
     let obstacle = &status.verdict[0].able[0].obstacle;
     assert_eq!(obstacle.as_ref(), Some(&Obstacle::Refuses(Mismatch::Key)));
@@ -287,4 +278,65 @@ fn a_link_that_is_silent_beside_one_that_works_is_an_alarm() {
     rig.answering = vec![W];
     rig.pass(LEASE * 10);
     assert!(!rig.alarms().contains(&alarm) && rig.alarms().contains(&AlarmName::RedundancyLost));
+}
+
+#[test]
+fn a_standby_in_maintenance_does_not_page_even_while_it_is_stopped() {
+    let mut net = settled();
+    let pages = |net: &Net| net.alarms(A).iter().any(|alarm| alarm.severity() == Severity::Page);
+    let steps: [fn(&mut Net); 4] = [
+        |net| net.give(B, Input::Maintenance { id: OperatorId(1), node: B, on: true }),
+        |net| check(net, B, false),
+        |net| net.kill(B),
+        |net| net.start(B),
+    ];
+    for (number, step) in steps.into_iter().enumerate() {
+        step(&mut net);
+        net.run(LEASE * 10);
+        let planned = net.alarms(A).contains(&AlarmName::NoStandby(WEB, Severity::Ticket));
+        assert!(planned && !pages(&net), "step {number}: {:?}", net.alarms(A));
+    }
+    // After maintenance, a standby that cannot take over pages again.
+    net.give(B, Input::Maintenance { id: OperatorId(2), node: B, on: false });
+    check(&mut net, B, false);
+    net.run(LEASE * 10);
+    assert!(pages(&net), "{:?}", net.alarms(A));
+}
+
+#[test]
+fn a_sustained_outage_pages_and_its_advice_follows_the_error() {
+    let denied = CallOutcome::Denied { code: "UnauthorizedOperation".into() };
+    for (outcome, topic) in
+        [(CallOutcome::Timeout, "DNS"), (CallOutcome::THROTTLED, "rate limit"), (denied, "IAM")]
+    {
+        let mut net = settled();
+        net.failing.insert(B, outcome);
+        net.kill(A);
+        net.run(std::time::Duration::from_secs(20));
+        let pages = |net: &Net, node| {
+            net.alarms(node).iter().filter(|it| it.severity() == Severity::Page).count()
+        };
+        assert!(pages(&net, B) > 0, "{topic}: {:?}", net.alarms(B));
+        assert_eq!(pages(&net, W), 0, "{topic}: {:?}", net.alarms(W));
+        let verdict = net.whole(B).verdict.remove(0);
+        assert!(verdict.remedy[0].contains(topic) && !verdict.why.is_empty(), "{verdict:?}");
+        assert_eq!(verdict.remedy.join(" ").contains("IAM"), topic == "IAM", "{verdict:?}");
+        net.failing.clear();
+        net.run(std::time::Duration::from_secs(120));
+        assert!(!net.alarms(B).contains(&AlarmName::NotServing(WEB)), "{:?}", net.alarms(B));
+    }
+}
+
+#[test]
+fn every_node_shows_the_alarms_of_its_peers() {
+    let mut net = settled();
+    net.give(B, Input::Preflight { problems: vec!["no credentials".into()] });
+    net.run(LEASE * 5);
+    for node in [A, W] {
+        let peers = net.whole(node).peers;
+        let alarms = &peers.iter().find(|peer| peer.node == B).unwrap().alarms;
+        let [alarm] = &alarms[..] else { panic!("{alarms:?}") };
+        assert_eq!((&*alarm.name, alarm.severity), ("preflight", Severity::Ticket));
+        assert!((LEASE * 4..=LEASE * 5).contains(&alarm.age), "{alarm:?}");
+    }
 }

@@ -59,7 +59,7 @@ fn a_new_pair_takes_no_record_from_one_that_serves() {
     // then those lead nothing, and say why.
     assert_eq!(net.masters(), [A]);
     let reason = net.whole(ids[2]).standing_reason.unwrap_or_default();
-    assert!(reason.contains("votes for other machines"), "{reason}");
+    assert!(reason.contains("docs/arbiter.md"), "{reason}");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn the_arbiter_votes_for_no_machine_that_was_taken_out() {
     net.kill(new);
     net.run(H * 200);
     assert_eq!(net.masters(), []);
-    assert!(arbiter(&net, B).reason.contains("votes for others only"), "{:?}", arbiter(&net, B));
+    assert!(arbiter(&net, B).reason.contains("does not list this node"), "{:?}", arbiter(&net, B));
     // and the new one does.
     net.start(new);
     net.run(H * 200);

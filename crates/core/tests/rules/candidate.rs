@@ -272,7 +272,7 @@ fn stands_only_when_a_majority_is_heard_once() {
     // when it hears one peer, then it is Ready, journaled, and stands.
     let out = rig.beat(W, Beat::idle());
     let (from, to) = (Standing::Joining, Standing::Ready);
-    let reason = "the cluster is new: no configuration is the reference yet".into();
+    let reason = "the cluster is new and has no reference configuration yet".into();
     let changed = EventKind::StandingChanged { from, to, reason };
     assert!(events(&out).iter().any(|event| event.kind == changed));
     assert_eq!(stand(&mut rig).cause, Cause::Startup);

@@ -90,7 +90,7 @@ fn a_standby_that_never_learns_says_so_and_not_right_after_its_start() {
     assert_eq!(alarm(&net, B), None);
     net.run(Duration::from_secs(60));
     let told = alarm(&net, B).unwrap();
-    assert!(told.contains("of the 200 connections through lb-a this node knows 10"), "{told}");
+    assert!(["200", "lb-a", "10 "].iter().all(|it| told.contains(it)), "{told}");
     // It does not end and begin again where the count is near the limit.
     net.give(B, knows(165));
     net.run(Duration::from_secs(20));

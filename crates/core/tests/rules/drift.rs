@@ -61,7 +61,7 @@ fn the_own_is_shown_too_and_takes_no_standing_away() {
     hear_master_to(&mut rig, since + H * 6);
     assert_eq!(rig.alarms(), [AlarmName::ConfigDrift(B)]);
     assert_eq!(standing(&rig), Standing::Ready);
-    assert!(reason(&rig).contains("not the reference's"), "{}", reason(&rig));
+    assert!(reason(&rig).contains("vipward diff"), "{}", reason(&rig));
     reload(&mut rig, OURS);
     assert_eq!((rig.alarms(), reason(&rig).as_str()), (vec![], ""));
 }
@@ -112,10 +112,13 @@ fn one_that_joins_is_not_judged_and_a_quarantined_one_is() {
         rig.beat(B, quarantined.clone());
         rig.pass(H);
     }
-    assert_eq!(rig.alarms(), [AlarmName::ConfigDrift(B), AlarmName::NoStandby(WEB)]);
+    assert_eq!(
+        rig.alarms(),
+        [AlarmName::ConfigDrift(B), AlarmName::NoStandby(WEB, Severity::Page)]
+    );
     // One that was taken out is an operator's business.
     rig.beat(B, Beat { digest: OTHER, standing: Standing::Maintenance, ..Beat::idle() });
-    assert_eq!(rig.alarms(), [AlarmName::NoStandby(WEB)]);
+    assert_eq!(rig.alarms(), [AlarmName::NoStandby(WEB, Severity::Page)]);
 }
 
 #[test]

@@ -9,29 +9,24 @@ fn explain(net: &Net, node: NodeId) -> Explanation {
     net.explain(node, WEB).unwrap()
 }
 
-fn then<'a>(explanation: &'a Explanation, fails: &str) -> &'a str {
-    let case = explanation.cases.iter().find(|it| it.fails == fails);
-    case.map_or_else(|| panic!("{fails} in {explanation:?}"), |it| &it.then)
+fn outcome(explanation: &Explanation, failure: Failure) -> Prediction {
+    let case = explanation.cases.iter().find(|it| it.failure == failure);
+    case.map_or_else(|| panic!("{failure:?} in {explanation:?}"), |it| it.outcome)
 }
 
 #[test]
 fn in_peace_the_standby_takes_over_and_each_other_loss_moves_nothing() {
     let net = Net::settled();
     let told = explain(&net, A);
-    assert_eq!(
-        &*told.sentence,
-        "lb-a holds 198.51.100.10; nothing checks the balancer; lb-b can take over"
-    );
-    let master = then(&told, "lb-a");
-    assert!(
-        master.starts_with("lb-b takes over: if its process dies, at once; if it is silent, after"),
-        "{master}"
-    );
-    assert!(master.contains("; then 1 cloud call"), "{master}");
-    assert_eq!(then(&told, "lb-b"), "nothing moves; after that nobody could take over from lb-a");
-    assert_eq!(then(&told, "witness"), "nothing moves; after that lb-a and lb-b must stay");
-    assert!(then(&told, "the balancer on lb-a").contains("nobody notices"));
-    assert!(then(&told, "the cloud calls of lb-a").contains("lb-b takes over"));
+    for (failure, expected) in [
+        (Failure::Node(A), Prediction::TakesOver(B)),
+        (Failure::Node(B), Prediction::Stays),
+        (Failure::Node(W), Prediction::Stays),
+        (Failure::Unchecked, Prediction::Outage),
+        (Failure::Claims, Prediction::TakesOver(B)),
+    ] {
+        assert_eq!(outcome(&told, failure), expected, "{failure:?}");
+    }
     let says: Vec<&str> = told.candidates.iter().map(|it| &*it.says).collect();
     assert_eq!(says, ["master", "yes, next"]);
     assert!(told.back.ends_with("`sudo vipward switchover web --to lb-a`"), "{}", told.back);
@@ -50,7 +45,7 @@ fn without_a_standby_the_first_line_is_a_warning_and_the_last_ones_a_way_out() {
     net.give(B, Input::Maintenance { id: OperatorId(1), node: B, on: true });
     net.run(H * 4);
     let told = explain(&net, A);
-    assert!(then(&told, "lb-a").starts_with("NOBODY takes over"));
+    assert_eq!(outcome(&told, Failure::Node(A)), Prediction::Outage);
     let says = &told.candidates[1].says;
     assert_eq!(&**says, "no: it is in maintenance; `sudo vipward maintenance off --node lb-b`");
     // With a dead witness the others need each other.
@@ -58,11 +53,8 @@ fn without_a_standby_the_first_line_is_a_warning_and_the_last_ones_a_way_out() {
     net.kill(W);
     net.run(H * 40);
     let told = explain(&net, A);
-    assert_eq!(then(&told, "witness"), "it is not heard already");
-    assert_eq!(
-        then(&told, "lb-b"),
-        "quorum is lost: lb-a keeps the VIPs, and no failover is possible"
-    );
+    assert_eq!(outcome(&told, Failure::Node(W)), Prediction::AlreadyFailed);
+    assert_eq!(outcome(&told, Failure::Node(B)), Prediction::Stays);
 }
 
 #[test]

@@ -145,6 +145,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                         .then(|| u32::try_from(dice.n(1 << 20)).unwrap_or(u32::MAX)),
                     complete: dice.b(),
                 }),
+                alarms: Vec::new(),
                 leaves_in: dice.b().then(|| dice.d()),
                 declining: dice.b().then(|| dice.b()),
             })))

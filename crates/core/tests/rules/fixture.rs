@@ -398,6 +398,7 @@ impl Rig {
             groups: groups.collect(),
             take_backs: beat.take_backs,
             director: None,
+            alarms: Vec::new(),
             leaves_in: None,
             declining: None,
         })

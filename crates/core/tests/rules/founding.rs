@@ -135,7 +135,7 @@ fn a_member_of_another_cluster_is_no_other_one_when_the_file_names_it_no_more() 
         // then they found nothing either, and say beside whom.
         assert_eq!(net.masters(), [], "{told:?} {restarts}");
         let reason = joining_reason(&net, B2);
-        assert!(reason.contains("lb-a, which is not in this file any more"), "{reason}");
+        assert!(reason.contains("lb-a, which is no longer in this file"), "{reason}");
         // An operator who knows better says so.
         net.give(B2, Input::Bootstrap { id: OperatorId(1) });
         net.run(Duration::from_secs(30));
@@ -371,7 +371,7 @@ fn two_machines_of_one_name_are_an_alarm_until_one_falls_silent() {
     let alarms = rig.node.status(rig.now).alarms;
     let told = alarms.iter().find(|(name, _, _)| *name == AlarmName::DuplicateNode(B));
     let (_, _, sentence) = told.expect("an alarm");
-    assert!(sentence.contains("two machines say that they are lb-b"), "{sentence}");
+    assert!(sentence.contains("name lb-b"), "{sentence}");
     assert!(sentence.contains("10.0.2.77:7400"), "{sentence}");
     rig.pass(LEASE * 4);
     assert!(!rig.alarms().contains(&AlarmName::DuplicateNode(B)));

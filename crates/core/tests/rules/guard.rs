@@ -329,8 +329,11 @@ fn an_address_that_is_taken_away_every_now_and_then_is_an_alarm_for_the_hour() {
         let message = told(&rig);
         assert_eq!(message.is_some(), theft > 1);
         if let Some(message) = message {
-            let times = format!("taken away {theft} times within the hour, last for lb-b");
-            assert!(message.contains(&times) && message.contains("ignore_changes"), "{message}");
+            let times = format!("{theft} times");
+            assert!(
+                [&*times, "lb-b", "ignore_changes"].iter().all(|it| message.contains(it)),
+                "{message}"
+            );
         }
     }
     assert!(!rig.alarms().contains(&AlarmName::AddressFight(WEB, EIP)));

@@ -102,7 +102,7 @@ fn without_a_majority_that_keeps_its_place_it_hands_over() {
         beat_all(&mut rig);
     }
     assert!(rig.now.since(asked_at) >= LEASE);
-    assert_eq!(refusals(&out), ["no majority of voters answered in time"]);
+    assert_eq!(refusals(&out), ["a majority of voters did not respond in time"]);
     let (to, request) = offer(&out);
     assert_eq!(to, B);
     answer_offer(&mut rig, B, request.send, Ok(Done::Accepted));
@@ -115,7 +115,7 @@ fn when_the_machine_shuts_down_it_hands_over() {
     let mut rig = master_of(holds(A));
     rig.give(Input::ShutsDown);
     let out = rig.give(Input::Stop);
-    assert_eq!(refusals(&out), ["the machine shuts down"]);
+    assert_eq!(refusals(&out), ["the machine is shutting down"]);
     assert_eq!(offer(&out).0, B);
     // or while it waits for answers.
     let mut rig = master_of(holds(A));
@@ -136,7 +136,7 @@ fn one_that_is_not_fit_to_lead_does_not_keep_its_place() {
     rig.beat(B, Beat { healthy: false, ..Beat::idle() }); // Or it would have handed over before.
     rig.give(Input::CheckResult { check: CheckId(0), passed: false });
     let out = rig.give(Input::Stop);
-    assert_eq!(refusals(&out), ["this node is not fit to lead"]);
+    assert_eq!(refusals(&out), ["this node is not eligible to be master"]);
     assert_eq!(take_backs(&out).len(), 2);
 }
 
@@ -166,7 +166,7 @@ fn a_master_whose_claim_fails_hands_over() {
         out = rig.run_to(rig.node.next_deadline());
         beat_all(&mut rig);
     }
-    assert_eq!(refusals(&out), ["its addresses are not all claimed"]);
+    assert_eq!(refusals(&out), ["not all of its VIPs are claimed"]);
 }
 
 #[test]

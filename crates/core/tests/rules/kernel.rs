@@ -131,7 +131,7 @@ fn when_another_has_claimed_it_it_goes() {
         let out = rig.beat(B, Beat::owner(900));
         assert_eq!(kernel_orders(&out), [(SIP, Absent)]);
         let mut out = rig.give(is(Absent));
-        assert_eq!(changes(&out), [(Absent, "as this node's role wants it")]);
+        assert_eq!(changes(&out), [(Absent, "required by this node's role")]);
         for _ in 0..20 {
             out.extend(rig.pass(H));
             out.extend(rig.beat(B, Beat::master(900)));
@@ -307,14 +307,14 @@ fn what_something_else_does_to_the_kernel_is_journaled() {
     claim(&mut rig, &out);
     // That it was never here is no news.
     assert_eq!(changes(&rig.give(is(Absent))), []);
-    assert_eq!(changes(&rig.give(is(Present))), [(Present, "as this node's role wants it")]);
+    assert_eq!(changes(&rig.give(is(Present))), [(Present, "required by this node's role")]);
     assert_eq!(changes(&rig.give(is(Present))), [], "once");
-    let put_back = "something else removed it; it is put back";
+    let put_back = "restored after something else removed it";
     assert_eq!(changes(&rig.give(is(Absent))), [(Absent, put_back)]);
-    assert_eq!(changes(&rig.give(is(Present))), [(Present, "as this node's role wants it")]);
+    assert_eq!(changes(&rig.give(is(Present))), [(Present, "required by this node's role")]);
     // And what a life before left there.
     let mut rig = Rig::new(secondary(A));
-    assert_eq!(changes(&rig.give(is(Present))), [(Present, "it was here already")]);
+    assert_eq!(changes(&rig.give(is(Present))), [(Present, "already configured on the interface")]);
 }
 
 #[test]
@@ -435,6 +435,9 @@ fn a_standby_to_which_an_elastic_ip_would_lead_in_vain_says_so() {
     rig.give(failed("10.0.1.20 has no place"));
     assert!(rig.alarms().contains(&alarm));
     // and over when it has, whoever leads.
-    assert_eq!(changes(&rig.give(is(Present))), [(Present, "this node's own, whoever leads")]);
+    assert_eq!(
+        changes(&rig.give(is(Present))),
+        [(Present, "this node keeps the address in every role")]
+    );
     assert!(!rig.alarms().contains(&alarm));
 }

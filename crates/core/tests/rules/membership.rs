@@ -80,7 +80,7 @@ fn one_voter_is_added_removed_or_replaced_at_a_time() {
     assert_eq!(rig.node.reload_refusals(&renamed), Vec::<String>::new(), "a rename replaces one");
     let two = with(added(replaced(config(A))), |config| config.nodes.swap(3, 4));
     let [refusal] = &rig.node.reload_refusals(&two)[..] else { panic!("one refusal") };
-    assert!(refusal.contains("lb-0 is added, witness has other links"), "{refusal}");
+    assert!(refusal.contains("lb-0 is added, witness has different links"), "{refusal}");
     let both = removed(removed(config(A), B), W);
     let [refusal] = &rig.node.reload_refusals(&both)[..] else { panic!("one refusal") };
     assert!(refusal.contains("lb-b is removed, witness is removed"), "{refusal}");
@@ -113,7 +113,7 @@ fn from_then_on_a_majority_of_both_lists_is_needed() {
     assert_eq!(rig.role(), RoleName::Master);
     // but two of four are not: so nobody is added while one is silent.
     let [refusal] = &rig.node.reload_refusals(&added(config(A)))[..] else { panic!("one") };
-    assert!(refusal.contains("witness is not heard"), "{refusal}");
+    assert!(refusal.contains("witness"), "{refusal}");
     rig.answering = vec![B, W];
     rig.pass(H * 2);
     reload(&mut rig, added(config(A)));
@@ -301,7 +301,7 @@ fn a_master_is_not_taken_out_before_it_has_handed_over() {
     let [refusal] = &rig.node.reload_refusals(&removed(config(B), A))[..] else {
         panic!("one refusal")
     };
-    assert!(refusal.contains("lb-a leads web"), "{refusal}");
+    assert!(refusal.contains("vipward switchover web"), "{refusal}");
     // One that is silent leads no more.
     rig.pass(LEASE * 2);
     assert_eq!(rig.node.reload_refusals(&removed(config(B), A)), Vec::<String>::new());
@@ -340,7 +340,7 @@ fn a_restart_with_two_changes_stays_with_the_list_of_before() {
     let alarms = rig.node.status(rig.now).alarms;
     let (_, _, sentence) =
         alarms.iter().find(|(name, _, _)| *name == AlarmName::VotersChanging).expect("an alarm");
-    assert!(sentence.contains("one voter is added, removed or replaced at a time"), "{sentence}");
+    assert!(sentence.contains("only one voter"), "{sentence}");
 }
 
 #[test]
@@ -459,7 +459,7 @@ fn a_node_that_others_do_not_have_says_so() {
     let mut rig = Rig::start(config(A), 1, None, at(0));
     rig.give(Input::Refused { peer: B, differs: Mismatch::List });
     let reason = rig.node.status(rig.now).standing_reason.unwrap();
-    assert!(reason.contains("lb-b does not have this node"), "{reason}");
+    assert!(reason.contains("lb-b does not list this node"), "{reason}");
     rig.pass(H * 6);
     assert!(rig.alarms().contains(&AlarmName::Unlisted));
     rig.answering = vec![B];

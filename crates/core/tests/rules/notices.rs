@@ -43,7 +43,7 @@ fn a_machine_that_ends_gives_its_groups_away_at_once_and_does_not_get_them_back(
     assert_eq!((net.masters(), causes(&net)), (vec![B], vec![Cause::Preventive]));
     assert_eq!(
         alarm(&net, A).as_deref(),
-        Some("EC2 stops this instance; its groups are with another node")
+        Some("EC2 stops this instance; this node is not master of any group")
     );
     net.run(MINUTE * 10);
     assert_eq!((net.masters(), net.moves.clone()), (vec![B], vec![B]));
@@ -69,7 +69,7 @@ fn a_mere_risk_moves_nothing_and_puts_the_node_last() {
     net.give(A, announced(&net, NoticeKind::Doubtful, Duration::ZERO));
     net.run(MINUTE * 60);
     assert_eq!((net.masters(), net.moves.clone()), (vec![A], vec![]));
-    assert!(alarm(&net, A).unwrap().ends_with("this node comes after all others meanwhile"));
+    assert!(alarm(&net, A).unwrap().contains("lowest rank"));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn where_nobody_can_take_over_it_says_so_and_serves_on() {
     net.give(A, announced(&net, NoticeKind::Ends, MINUTE * 2));
     net.run(MINUTE);
     assert_eq!(net.masters(), [A]);
-    assert!(alarm(&net, A).unwrap().contains("it serves on, and goes down with it"));
+    assert!(alarm(&net, A).unwrap().contains("no standby"));
     // As soon as one is back and fit, it gets the group.
     net.start(B);
     net.run(MINUTE);

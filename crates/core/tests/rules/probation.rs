@@ -94,7 +94,7 @@ fn whoever_comes_to_differ_meanwhile_serves_it_anew_when_it_is_equal_again() {
         let later = rig.now + millis(90_000);
         hear_to(&mut rig, later, leaders);
         assert_eq!(standing(&rig), Standing::Probation);
-        assert!(reason(&rig).contains("not the reference's any more"), "{}", reason(&rig));
+        assert!(reason(&rig).contains("vipward diff"), "{}", reason(&rig));
         assert!(reason(&rig).contains("vipward admit lb-b"), "{}", reason(&rig));
         // and is ready when it was equal for all of its probation.
         reload(&mut rig, leaders);

@@ -52,7 +52,7 @@ fn from_the_master_that_has_the_references_one_at_a_time() {
     // For some minutes everybody can see that these files are another's.
     let told = rig.node.status(rig.now).alarms;
     let [(AlarmName::ConfigPulled, _, message)] = &told[..] else { panic!("{told:?}") };
-    assert!(message.contains("from lb-a") && message.contains("(1 changed)"), "{message}");
+    assert!(message.contains("lb-a") && message.contains("(1 changed)"), "{message}");
     let later = rig.now + Duration::from_secs(601);
     hear_to(&mut rig, later, OTHER);
     assert_eq!(rig.alarms(), []);

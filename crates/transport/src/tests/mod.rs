@@ -156,6 +156,7 @@ fn heartbeat(send: u64) -> Request {
         preflight_ok: true,
         preflight_reason: None,
         director: None,
+        alarms: Vec::new(),
         leaves_in: None,
         declining: None,
         hears: vec![A, B],

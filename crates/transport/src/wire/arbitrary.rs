@@ -150,6 +150,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
             option::of((option::of(any::<u32>()), any::<bool>())),
             option::of(duration()),
             option::of(any::<bool>()),
+            prop::collection::vec(alarm(), 0..3),
         ),
     )
         .prop_map(
@@ -180,12 +181,18 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     take_backs: back,
                     leaves_in: lvs.1,
                     declining: lvs.2,
+                    alarms: lvs.3,
                     director: lvs
                         .0
                         .map(|(connections, complete)| DirectorBeat { connections, complete }),
                 }
             },
         )
+}
+
+fn alarm() -> impl Strategy<Value = AlarmSummary> {
+    (words(), prop::sample::select(Severity::ALL.to_vec()), duration())
+        .prop_map(|(name, severity, age)| AlarmSummary { name, severity, age })
 }
 
 fn version() -> impl Strategy<Value = ReferenceVersion> {

@@ -6,8 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, MasterLease,
-    Membership, Promised, Renewal, RestartReservation, SendNumber, Timestamp, Voters,
+    AlarmSummary, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat, HeartbeatAnswer,
+    MasterLease, Membership, Promised, Renewal, RestartReservation, SendNumber, Severity,
+    Timestamp, Voters,
 };
 
 use super::consistency::{WireAdmission, WireReference};
@@ -16,6 +17,9 @@ use super::json_cache::Json;
 use super::{
     FromPeer, Names, WireError, WireStanding, bounds, digest, micros, priority, sanitize_text,
 };
+
+/// The number of alarms that are kept from one heartbeat.
+const MAX_ALARMS: usize = 64;
 
 /// The body of a heartbeat request.
 #[derive(Debug, Deserialize, Serialize)]
@@ -57,6 +61,31 @@ pub(super) struct WireHeartbeat<'a> {
     /// Of a node that looks at its machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     declining: Option<bool>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    alarms: Vec<WireAlarm>,
+}
+
+/// An active alarm of the sender.
+#[derive(Debug, Deserialize, Serialize)]
+struct WireAlarm {
+    name: String,
+    severity: String,
+    age_us: u64,
+}
+
+impl WireAlarm {
+    fn encode(AlarmSummary { name, severity, age }: &AlarmSummary) -> Self {
+        Self { name: name.to_string(), severity: severity.as_str().into(), age_us: micros(*age) }
+    }
+
+    fn decode(&self) -> AlarmSummary {
+        let known = Severity::ALL.into_iter().find(|it| it.as_str() == self.severity);
+        AlarmSummary {
+            name: sanitize_text(&self.name),
+            severity: known.unwrap_or(Severity::Ticket),
+            age: Duration::from_micros(self.age_us),
+        }
+    }
 }
 
 /// The state that an LVS director reports.
@@ -177,6 +206,7 @@ impl<'a> WireHeartbeat<'a> {
                 .collect::<Result<_, _>>()?,
             leaves_in_us: beat.leaves_in.map(micros),
             declining: beat.declining,
+            alarms: beat.alarms.iter().map(WireAlarm::encode).collect(),
             director: beat.director.map(|DirectorBeat { connections, complete }| WireDirector {
                 connections,
                 complete,
@@ -209,6 +239,7 @@ impl<'a> WireHeartbeat<'a> {
             take_backs: WireWithdrawal::decode_known(self.take_backs, names)?,
             leaves_in: self.leaves_in_us.map(Duration::from_micros),
             declining: self.declining,
+            alarms: self.alarms.iter().take(MAX_ALARMS).map(WireAlarm::decode).collect(),
             director: self.director.map(|WireDirector { connections, complete }| DirectorBeat {
                 connections,
                 complete,

@@ -73,6 +73,11 @@ pub(in crate::api) fn status() -> Status {
                 failing: Some("nginx (status 503)".into()),
                 preflight_ok: Some(false),
                 preflight_reason: Some("no credentials".into()),
+                alarms: vec![vipward_core::AlarmSummary {
+                    name: "preflight".into(),
+                    severity: vipward_core::Severity::Ticket,
+                    age: Duration::from_secs(60),
+                }],
                 up: true,
                 links: vec![(true, Some(Duration::from_millis(90))), (false, None)],
             },
@@ -86,6 +91,7 @@ pub(in crate::api) fn status() -> Status {
                 failing: None,
                 preflight_ok: None,
                 preflight_reason: None,
+                alarms: Vec::new(),
                 up: false,
                 links: vec![(false, None), (false, None)],
             },
@@ -116,7 +122,7 @@ pub(in crate::api) fn status() -> Status {
                 service: ServiceHealth::Passes,
                 risk: Risk::NoStandby,
             },
-            sentence: "if it fails now, NOBODY takes over".into(),
+            sentence: "no standby can take over".into(),
             why: vec!["lb-b is in maintenance".into()],
             remedy: vec!["vipward maintenance off --node lb-b".into()],
             safe: Some("do not stop lb-a".into()),
@@ -175,10 +181,10 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
 #[test]
 fn the_document_is_the_contracts() {
     let digest = format!("sha256:{}", "ab".repeat(32));
-    let verdict = json!({"group":"web","level":"at-risk","sentence":"if it fails now, NOBODY takes over",
+    let verdict = json!({"group":"web","level":"at-risk","sentence":"no standby can take over",
         "why":["lb-b is in maintenance"],"do":["vipward maintenance off --node lb-b"],
         "safe":"do not stop lb-a",
-        "able":[{"node":"lb-b","able":false,"why":"is in maintenance","do":null}]});
+        "able":[{"node":"lb-b","able":false,"obstacle":"maintenance","why":"is in maintenance","do":null}]});
     let expected = json!({
         "cluster":"web-prod","node":"lb-a","version":"0.1.0","verdict":verdict,
         "boot":"00000000000000000000000000000007","standing":"ready",
@@ -193,14 +199,15 @@ fn the_document_is_the_contracts() {
                 "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}],
         "peers":[
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,
-                "failing":"nginx (status 503)","preflight_ok":false,"preflight_reason":"no credentials","links":[
+                "failing":"nginx (status 503)","preflight_ok":false,"preflight_reason":"no credentials",
+                "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"links":[
                 {"address":"10.0.1.11:7400","up":true,"rtt_us":310,"last_heard_ms":90},
                 {"address":"10.0.9.11:7400","up":false,"rtt_us":null,"last_heard_ms":null}]},
             {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,
-                "failing":null,"preflight_ok":null,"preflight_reason":null,"links":[
+                "failing":null,"preflight_ok":null,"preflight_reason":null,"alarms":[],"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
-        "checks":[{"name":"nginx","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true}],"failing":null,
+        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true}],"failing":null,
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],

@@ -40,7 +40,7 @@ pub(in crate::ec2) fn problem(
         CallOutcome::Denied { code } if &**code == "AuthFailure" => {
             format!(
                 "EC2 refuses {operation}{of} (AuthFailure): the credentials are not valid, or what it names belongs to \
-                 another account; `vipward check --cloud` says as whom this node speaks"
+                 another account; `vipward check --cloud` shows this node's IAM identity"
             )
         }
         CallOutcome::Denied { code } => {

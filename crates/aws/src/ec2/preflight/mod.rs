@@ -84,13 +84,15 @@ async fn run(context: &Context, purpose: Purpose) -> Vec<String> {
     if groups.is_empty() {
         return Vec::new();
     }
-    let mut problems = credential_problems(context).await;
+    let connections = context.connections();
+    // Credentials are not loaded until the region is known.
+    let mut problems =
+        if connections.is_some() { credential_problems(context).await } else { Vec::new() };
     let own = context.own();
     let interface = own.interface_id.clone();
     if interface.is_none() {
         problems.push(sentence(&own.missing()));
     }
-    let connections = context.connections();
     if connections.is_none() {
         problems.push(sentence(NO_CLIENT));
     }

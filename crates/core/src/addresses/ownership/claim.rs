@@ -17,7 +17,7 @@ use crate::cluster::shared::Cx;
 use crate::protocol::address_kind::Fencing;
 use crate::protocol::config::ClaimMode;
 use crate::protocol::event::{AlarmName, Event, EventKind};
-use crate::protocol::input::{Association, CallOutcome, CallReply};
+use crate::protocol::input::{Association, CallFailure, CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Condition, Operation, Output};
 use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Timestamp};
 
@@ -213,6 +213,8 @@ impl Ownership {
     ) -> bool {
         if matches!(outcome, CallOutcome::Ok(_)) {
             cx.s.call_took = Some(took);
+        } else if let Some(failure) = outcome.failure() {
+            cx.s.call_failure = Some((cx.now, failure));
         }
         if self.on_read(cx, of, call, outcome, request_id, took) {
             return true;
@@ -319,7 +321,7 @@ impl Ownership {
             address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why: "takeover" };
         }
         let failures = address.failures;
-        self.changed(cx, of, id, before, "a call ended");
+        self.changed(cx, of, id, before, "a cloud API call finished");
         Self::judge_failures(cx, of, id, failures, outcome);
     }
 
@@ -333,7 +335,9 @@ impl Ownership {
         if failures >= FAILURES_BEFORE_ALARM {
             let what = last.detail().unwrap_or_else(|| last.as_str().into());
             cx.raise(AlarmName::ClaimFailing(of.group, id), || {
-                format!("calls for the address keep failing ({what}); see `vipward events`")
+                format!(
+                    "cloud API calls to claim the VIP keep failing ({what}); see `vipward events`"
+                )
             });
         }
     }
@@ -429,12 +433,21 @@ impl Operation {
 }
 
 impl CallOutcome {
+    fn failure(&self) -> Option<CallFailure> {
+        match self {
+            Self::Denied { .. } => Some(CallFailure::Denied),
+            Self::Throttled { .. } => Some(CallFailure::Throttled),
+            Self::Timeout | Self::Error { .. } => Some(CallFailure::Unreachable),
+            Self::Ok(_) | Self::NotStarted | Self::Refused { .. } | Self::Busy => None,
+        }
+    }
+
     /// The error's code or text, where there is one.
     pub(crate) fn detail(&self) -> Option<Arc<str>> {
         match self {
             Self::Ok(_) | Self::Timeout | Self::Throttled { .. } => None,
             Self::Busy => Some("a different operation on the address is in progress".into()),
-            Self::NotStarted => Some("not sent: the lease had too little left".into()),
+            Self::NotStarted => Some("not sent: the lease was about to expire".into()),
             Self::Refused { code } | Self::Denied { code } => Some(Arc::clone(code)),
             Self::Error { what } => Some(Arc::clone(what)),
         }

@@ -162,7 +162,7 @@ impl Ownership {
                 address.denied = false;
                 cx.clear(AlarmName::ClaimFailing(of.group, id));
                 cx.clear(AlarmName::AddressFight(of.group, id));
-                self.changed(cx, of, id, before, "the cloud shows it here");
+                self.changed(cx, of, id, before, "the cloud reports this node as the owner");
                 self.account_claim(cx);
             }
             ReadConclusion::Stale => {}
@@ -182,7 +182,7 @@ impl Ownership {
                     let again = address.note_elsewhere(cx.now);
                     self.read_at = self.read_at.min(again);
                 }
-                self.changed(cx, of, id, before, "the cloud shows it elsewhere");
+                self.changed(cx, of, id, before, "the cloud reports a different owner");
                 if master {
                     self.repair(cx, of, id);
                 }
@@ -209,17 +209,15 @@ impl Ownership {
                 let until = address.repairs.front().map_or(now, |at| *at + MINUTE);
                 self.read_at = self.read_at.max(until);
                 let record = match address.kind {
-                    AddressKind::Command { .. } | AddressKind::Announced => {
-                        "the cloud's own record"
-                    }
+                    AddressKind::Command { .. } | AddressKind::Announced => "the cloud's audit log",
                     AddressKind::ElasticIp
                     | AddressKind::SecondaryIp
                     | AddressKind::Route { .. } => "CloudTrail",
                 };
                 cx.raise(AlarmName::AddressFight(of.group, id), || {
                     format!(
-                        "something takes the address away again and again; find it in {record}, or stop this \
-                         daemon if it is meant"
+                        "ownership conflict: something keeps reassigning the VIP; find the caller in {record}, \
+                         or stop this daemon if the change is intended"
                     )
                 });
                 return;
@@ -257,12 +255,12 @@ impl Address {
             return None;
         }
         let by = match &self.taker {
-            Some(Holder::Node(node)) => format!("last for {}", s.config.name(*node)),
-            Some(Holder::Outside(id)) => format!("last for {id}"),
-            None => "last for nobody".to_owned(),
+            Some(Holder::Node(node)) => format!("most recently to {}", s.config.name(*node)),
+            Some(Holder::Outside(id)) => format!("most recently to {id}"),
+            None => "most recently to no owner".to_owned(),
         };
         let told = format!(
-            "it was taken away {} times within the hour, {by}, and claimed back each time",
+            "the VIP was reassigned {} times within an hour, {by}, and reclaimed each time",
             self.taken.len()
         );
         let (resource, attribute) = match self.kind {
@@ -271,15 +269,15 @@ impl Address {
             AddressKind::Route { .. } => ("aws_route", "network_interface_id"),
             AddressKind::Command { .. } => {
                 return Some(format!(
-                    "{told}: the cloud's own record may name who does that; if it is Terraform, let it ignore the \
-                     address (lifecycle {{ ignore_changes = [...] }})"
+                    "{told}; find the caller in the cloud's audit log. If it is Terraform, ignore the address \
+                     with lifecycle {{ ignore_changes = [...] }}"
                 ));
             }
             AddressKind::Announced => return None, // Nobody else is asked for one.
         };
         Some(format!(
-            "{told}: CloudTrail names who does that; if it is Terraform, let it ignore the address (in {resource}: \
-             lifecycle {{ ignore_changes = [{attribute}] }})"
+            "{told}; find the caller in CloudTrail. If it is Terraform, ignore the address in {resource} with \
+             lifecycle {{ ignore_changes = [{attribute}] }}"
         ))
     }
 

@@ -19,23 +19,23 @@ impl Group {
         let vote = self.record.vote();
         let reason = match (&problem, &vote) {
             (Some(what), _) => format!("it cannot be used: {what}"),
-            (None, None) => "its record was not read yet".into(),
+            (None, None) => "its record has not been read yet".into(),
             (None, Some(_)) if self.record.excludes(s) => {
-                "it votes for others only: its record has another list of voters, so this node was taken \
-                 out, or the others were not told of it yet"
+                "its record does not list this node: the node was removed, or has not been added on the other \
+                 nodes yet"
                     .into()
             }
             (None, Some(ArbiterVote::Free)) => {
-                "its vote is free, and counts only while a voter is not heard".into()
+                "its vote is free, and is used only while a voter is unreachable".into()
             }
             (None, Some(ArbiterVote::Held { node, .. })) if self.record.is_anothers(s) => {
                 self.why_anothers(s, now, node)
             }
             (None, Some(_)) if counts.is_zero() => {
-                "its vote is this node's, and is about to be given back".into()
+                "this node holds its vote, and is about to release it".into()
             }
             (None, Some(_)) => {
-                "its vote counts for this node, because another voter is not heard".into()
+                "this node holds its vote, because a voter is unreachable".into()
             }
         };
         Some(ArbiterStatus { vote, counts, problem, reason: reason.into() })
@@ -44,12 +44,14 @@ impl Group {
     fn why_anothers(&self, s: &Shared, now: Timestamp, node: &Arc<str>) -> String {
         let heard = s.config.peers().any(|it| s.config.name(it) == &**node && s.is_live(now, it));
         if heard {
-            return format!("its vote is {node}'s, until {node} has heard the others for a lease");
+            return format!(
+                "{node} holds its vote until the other voters have been reachable from {node} for one lease"
+            );
         }
         let left = self.record.is_open_at(s).unwrap_or(now).left(now).as_secs_f64();
         format!(
-            "its vote is {node}'s, which is not heard here: if {node} does not renew it, this node \
-             may take it in {left:.1}s"
+            "{node} holds its vote and is unreachable: unless {node} renews it, this node can take it in \
+             {left:.1}s"
         )
     }
 }

@@ -45,7 +45,7 @@ impl Group {
         };
         let PendingRequest { sent_at, until, write, .. } = calling;
         // What comes later than any answer should is looked up instead.
-        let late = || ArbiterOutcome::Unknown { what: "no answer in time".into() };
+        let late = || ArbiterOutcome::Unknown { what: "the request timed out".into() };
         let outcome = if until <= cx.now { late() } else { outcome };
         let taken = write.as_ref().and_then(|(record, promise)| {
             Some(AcquiredVote { nonce: record.nonce, term: record.term, promise: (*promise)? })
@@ -53,8 +53,8 @@ impl Group {
         match (outcome, write) {
             (ArbiterOutcome::Read(Some((record, _))), _) if !self.believes(cx.s, &record) => {
                 let what = format!(
-                    "its record names term {}, which no election can have reached: stop both daemons, delete it, \
-                     and start them",
+                    "its record contains the implausible term {}: stop both daemons, delete the record, and \
+                     start them",
                     record.highest_term().0
                 );
                 self.arbiter_failed(cx, what.into(), false);
@@ -75,7 +75,7 @@ impl Group {
             (ArbiterOutcome::NotStarted, _) => self.pause(cx),
             (ArbiterOutcome::Refused { what }, _) => self.arbiter_failed(cx, what, false),
             (ArbiterOutcome::Written(_), None) => {
-                self.arbiter_failed(cx, "its answer does not fit the request".into(), false);
+                self.arbiter_failed(cx, "its response does not match the request".into(), false);
             }
             (ArbiterOutcome::Unknown { what }, write) => {
                 // Perhaps it was applied, or will be: that is seen by reading.
@@ -107,9 +107,9 @@ impl Group {
         let reason = match taken {
             Some(taken) => {
                 self.count_arbiter(taken);
-                "too few other voters answer"
+                "too few other voters are reachable"
             }
-            None => "it is not needed any more",
+            None => "the vote is no longer needed",
         };
         self.note_listed(cx);
         self.journal_vote(cx, before, reason);
@@ -150,7 +150,7 @@ impl Group {
             }
         }
         self.note_listed(cx);
-        self.journal_vote(cx, before, "as it was read");
+        self.journal_vote(cx, before, "read from storage");
     }
 
     /// The vote is this node's: for the mastership that asked for it, or for the candidacy to come.

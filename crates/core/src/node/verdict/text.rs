@@ -1,17 +1,21 @@
 //! The text of a verdict: a one-sentence summary, and advice for the operator.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::election::group::{Group, Role};
 use crate::election::vip_checks::built_in_remedy;
 use crate::node::Node;
 use crate::node::successors::clause;
 use crate::protocol::event::AlarmName;
-use crate::protocol::input::{CHECK_NOT_RUNNABLE, Mismatch};
+use crate::protocol::input::{CHECK_NOT_RUNNABLE, CallFailure, Mismatch};
 use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, StandbyReadiness};
 
-/// What goes with the sentence.
+/// How long a failed cloud call determines the advice.
+const CALL_FAILURE_RELEVANCE: Duration = Duration::from_secs(60);
+
+/// The causes, actions and caution that accompany the summary.
 #[derive(Default)]
 pub(super) struct Advice {
     pub(super) why: Vec<Arc<str>>,
@@ -46,7 +50,7 @@ impl Node {
             Finding::AtRisk { holder, service, risk } => {
                 let serves = self.serves(&what, *holder, *service);
                 match risk {
-                    Risk::NoStandby => format!("{serves}; if it fails now, NOBODY takes over"),
+                    Risk::NoStandby => format!("{serves}; {}", self.no_successor(group)),
                     Risk::Damped => format!(
                         "{serves}; flap damping would delay a failover by up to {} s",
                         self.damping_left(group)
@@ -55,10 +59,10 @@ impl Node {
                         "{serves}; its cloud calls fail, so it cannot verify or reclaim a VIP"
                     ),
                     Risk::NoMaster => {
-                        format!("{serves}; nobody leads {} yet", self.group_name(group))
+                        format!("{serves}; {} has no master yet", self.group_name(group))
                     }
                     Risk::Restarts => format!(
-                        "{serves}; its daemon restarts, and nobody takes over until it is back"
+                        "{serves}; its daemon is restarting, and failover is suspended until it returns"
                     ),
                 }
             }
@@ -67,29 +71,29 @@ impl Node {
                 let heard = s.heard(now);
                 let hears = match heard.is_empty() {
                     true if self.is_new(now) => {
-                        return format!("{me} started just now, and hears no other node yet");
+                        return format!("{me} has just started, and has not reached any peer yet");
                     }
-                    true => format!("{me} hears no other node"),
-                    false => format!("{me} hears only {}, no majority", self.names(&heard)),
+                    true => format!("{me} cannot reach any peer"),
+                    false => {
+                        format!("{me} has no quorum: it can reach only {}", self.names(&heard))
+                    }
                 };
                 format!("{hears}{}", self.shown_at(group, &what, holder.as_ref()))
             }
             Finding::Refused { by, differs } => {
-                let refusing = by;
-                let (by, me) = (self.names(by), name(&s.config.me));
-                let why = match differs {
-                    // Of two it may be either.
-                    Mismatch::Key | Mismatch::Cluster | Mismatch::Version
-                        if refusing.len() == 1 =>
-                    {
-                        return format!("{me} and {by} refuse each other: {}", differs.describe());
+                let (peers, me) = (self.names(by), name(&s.config.me));
+                match differs {
+                    Mismatch::List => {
+                        format!("{me} is rejected by {peers}: it is missing from [[nodes]] there")
                     }
-                    Mismatch::List => "it is not in the list of nodes there",
-                    Mismatch::Key => "its cluster key is another",
-                    Mismatch::Cluster => "its file names another cluster",
-                    Mismatch::Version => "its version is too far from theirs",
-                };
-                format!("{me} is refused by {by}: {why}")
+                    // With a single peer, either side may be wrong.
+                    Mismatch::Key | Mismatch::Cluster | Mismatch::Version if by.len() == 1 => {
+                        format!("{me} and {peers} reject each other: {}", differs.describe())
+                    }
+                    Mismatch::Key | Mismatch::Cluster | Mismatch::Version => {
+                        format!("{me} is rejected by {peers}: {}", differs.describe())
+                    }
+                }
             }
             Finding::Ok { holder, service, next } => {
                 let serves = self.serves(&what, *holder, *service);
@@ -104,13 +108,13 @@ impl Node {
         match outage {
             Outage::NotMoved { master, holder } => {
                 let does = match self.is_refused_calls(group, *master) {
-                    true => "cannot move",
-                    false => "moves",
+                    true => "cannot claim",
+                    false => "is claiming",
                 };
-                let leads = format!("{} leads and {does}", name(master));
+                let leads = format!("the new master {} {does}", name(master));
                 match holder {
                     Some(holder) => {
-                        format!("{what} is still at {}; {leads} it", self.place(holder))
+                        format!("{what} is still on {}; {leads} it", self.place(holder))
                     }
                     None => format!("{leads} {what}"),
                 }
@@ -118,23 +122,23 @@ impl Node {
             Outage::Failing { holder, next } => {
                 let bar = group.ineligibility(&self.s, *holder);
                 let why = bar.map(|bar| self.why_unable(group.id, *holder, &bar));
-                let why = why.unwrap_or_else(|| "fails a fatal check".into());
+                let why = why.unwrap_or_else(|| "is failing a fatal check".into());
                 let unknown = self.is_untested(group, *holder);
-                let unknown = if unknown { ", so nobody knows whether it serves" } else { "" };
+                let unknown = if unknown { ", so its health is unknown" } else { "" };
                 let follows = match (next, self.damping_left(group)) {
                     (Some(next), left @ 1..) if self.master(group, self.s.now).is_some() => {
                         format!("{} takes over in {left} s", name(next))
                     }
-                    _ => self.follows(*next),
+                    _ => self.follows(group, *next),
                 };
-                format!("{} has {what} and {why}{unknown}; {follows}", name(holder))
+                format!("{} holds {what} but {why}{unknown}; {follows}", name(holder))
             }
             Outage::NoMaster { holder, next } => {
                 let place = match holder {
-                    Some(holder) => format!("{what} is still at {}", self.place(holder)),
-                    None => format!("nobody leads {}", self.group_name(group)),
+                    Some(holder) => format!("{what} is still on {}", self.place(holder)),
+                    None => format!("{} has no master", self.group_name(group)),
                 };
-                format!("{place}; {}", self.follows(*next))
+                format!("{place}; {}", self.follows(group, *next))
             }
         }
     }
@@ -156,10 +160,23 @@ impl Node {
         )
     }
 
-    fn follows(&self, next: Option<NodeId>) -> String {
-        next.map_or("NOBODY can take over".into(), |next| {
-            format!("{} is about to take over", self.s.config.name(next))
-        })
+    fn follows(&self, group: &Group, next: Option<NodeId>) -> String {
+        match next {
+            Some(next) => format!("{} is about to take over", self.s.config.name(next)),
+            None => self.no_successor(group),
+        }
+    }
+
+    /// Describes a group in which no standby is expected to serve. One that fails only its preflight is still elected.
+    pub(in crate::node) fn no_successor(&self, group: &Group) -> String {
+        let able = self.able(group, self.master(group, self.s.now));
+        match able.iter().find(|it| it.obstacle == Some(Obstacle::Preflight)) {
+            Some(standby) => format!(
+                "{} would be elected, but may be unable to claim the VIPs",
+                self.s.config.name(standby.node)
+            ),
+            None => "no standby can take over".into(),
+        }
     }
 
     /// Why, what helps, and what to leave alone.
@@ -189,7 +206,7 @@ impl Node {
                 }
                 if *risk == Risk::Damped {
                     advice.because(self.why_damped(group));
-                    advice.try_this("find out why the checks failed: `sudo vipward events --all`");
+                    advice.try_this("find the cause of the failovers: `sudo vipward events --all`");
                 }
                 // Without quorum the master releases these VIPs, so service depends on other voters too.
                 let mut needed = vec![*holder];
@@ -206,27 +223,31 @@ impl Node {
                 on_unchecked(*service, &mut advice);
                 if *risk == Risk::Restarts {
                     advice.remedy.clear();
-                    advice.try_this(format!("wait until vipward on {holder} is back"));
+                    advice.try_this(format!("wait for vipward on {holder} to restart"));
                 }
                 advice.leave(format!(
-                    "nothing has to be done for clients now; do not restart or stop {}",
+                    "clients are not affected yet; do not restart or stop {}",
                     needed.join(" or ")
                 ));
             }
             Finding::CutOff { .. } => self.on_cut_off(&mut advice, now),
             Finding::Refused { by, differs } if *differs != Mismatch::List => {
                 advice.try_this(self.reconcile(by, *differs));
-                advice.leave("the other nodes go on without it");
+                advice.leave(
+                    "the other nodes continue without this node, so do not move the VIPs by hand",
+                );
             }
             Finding::Refused { by, .. } => {
                 let (by, me) = (self.names(by), self.s.config.name(self.s.config.me));
                 advice.try_this(format!(
-                    "if {me} is new: put it into the list of nodes of {by}, `sudo systemctl reload vipward`"
+                    "if {me} is new: add it to [[nodes]] on {by}, and run `sudo systemctl reload vipward` there"
                 ));
                 advice.try_this(format!(
-                    "if it was taken out: `sudo systemctl stop vipward` on {me}"
+                    "if {me} was removed: run `sudo systemctl stop vipward` on it"
                 ));
-                advice.leave("the other nodes go on without it");
+                advice.leave(
+                    "the other nodes continue without this node, so do not move the VIPs by hand",
+                );
             }
             Finding::Ok { service, next, .. } => {
                 on_unchecked(*service, &mut advice);
@@ -235,7 +256,9 @@ impl Node {
                 }
                 if self.s.is_consistent(*next) == Some(false) {
                     let next_name = self.s.config.name(*next);
-                    advice.because(format!("{next_name} would serve with another configuration"));
+                    advice.because(format!(
+                        "{next_name} would take over with a different configuration"
+                    ));
                     advice.try_this(self.equalise(*next));
                 }
             }
@@ -259,22 +282,22 @@ impl Node {
                 if self.damping_left(group) > 0 {
                     advice.because(self.why_damped(group));
                 }
-                if self.is_refused_calls(group, *master) {
-                    self.on_refused_calls(group, *master, advice);
+                if group.ownership.cloud_addresses() > 0 {
+                    self.on_pending_claim(group, *master, advice);
                 }
                 // One that is dead may still have it, and what the other lacks.
                 for able in able.iter().filter(|it| it.obstacle == Some(Obstacle::Dead)) {
                     let name = name(&able.node);
-                    advice.try_this(format!("or on {name}: `sudo systemctl start vipward`"));
+                    advice.try_this(format!("on {name}: `sudo systemctl start vipward`"));
                 }
-                advice.leave(format!("{} goes on trying by itself", name(master)));
+                advice.leave(format!("{} retries automatically; do not restart it", name(master)));
             }
             Outage::Failing { holder, .. } => {
                 let untested = self.is_untested(group, *holder);
                 let built_in = self.failing(group.id, *holder).and_then(|it| built_in_remedy(&it));
                 let remedy = built_in.unwrap_or(match untested {
-                    true => "repair the check, which cannot be run",
-                    false => "repair the balancer",
+                    true => "fix the check, which cannot be run",
+                    false => "fix or restart the load balancer; `sudo vipward status` there shows the check's target",
                 });
                 advice.try_this(format!("on {}: {remedy}", name(holder)));
                 self.on_unable(able, Some(*holder), advice);
@@ -293,17 +316,17 @@ impl Node {
                 let holder = name(holder);
                 advice.leave(match serves.is_empty() {
                     true if untested => {
-                        format!("do not restart the balancer on {holder}: clients may be served")
+                        format!("do not restart the load balancer on {holder}: it may be serving clients")
                     }
-                    true => format!("the balancer on {holder} may be restarted: it serves nobody"),
+                    true => format!("the load balancer on {holder} serves no other group, so it can be restarted"),
                     false => format!(
-                        "do not stop the balancer on {holder}: it serves {}",
+                        "do not stop the load balancer on {holder}: it serves {}",
                         serves.join(", ")
                     ),
                 });
             }
             Outage::NoMaster { next: Some(_), .. } => {
-                advice.leave("nothing has to be done: it takes a moment")
+                advice.leave("no action is needed unless this state persists")
             }
             Outage::NoMaster { next: None, .. } => self.on_unable(able, None, advice),
         }
@@ -329,55 +352,81 @@ impl Node {
         let silent: Vec<NodeId> = silent.collect();
         let names = self.names(&silent);
         if !silent.is_empty() && !advice.why.iter().any(|why| why.contains(&names)) {
-            advice.because(format!("not heard: {names}"));
+            advice.because(format!("unreachable: {names}"));
             advice.try_this(self.revive(&silent));
         }
     }
 
-    fn on_refused_calls(&self, group: &Group, master: NodeId, advice: &mut Advice) {
-        let name = self.s.config.name(master);
-        if master == self.s.config.me {
-            self.s.preflight.iter().for_each(|problem| advice.because(clause(problem)));
+    /// Explains why the cloud has not moved the VIPs to `master`. The remedy depends on the provider and the error.
+    fn on_pending_claim(&self, group: &Group, master: NodeId, advice: &mut Advice) {
+        let s = &self.s;
+        let name = s.config.name(master);
+        let recent = |(at, _): &(Timestamp, CallFailure)| {
+            master == s.config.me && s.now.since(*at) < CALL_FAILURE_RELEVANCE
+        };
+        let failure = s.call_failure.filter(recent).map(|(_, failure)| failure);
+        if master == s.config.me {
+            s.preflight.iter().for_each(|problem| advice.because(clause(problem)));
             self.claims_failing(group).for_each(|message| advice.because(message));
-        } else {
-            let beat = self.s.live_beat(master);
-            match beat.and_then(|beat| beat.preflight_reason.as_ref()) {
-                Some(reason) => advice.because(format!("{name}: {}", clause(reason))),
-                None => advice.because(format!("the preflight of {name} fails")),
-            }
+        } else if let Some(beat) = s.live_beat(master).filter(|beat| !beat.preflight_ok) {
+            let reason =
+                beat.preflight_reason.as_deref().map_or("its preflight is failing", clause);
+            advice.because(format!("{name}: {reason}"));
         }
-        let kinds = self.s.config.group(group.id).map_or(&[][..], |group| &group.addresses);
+        if advice.why.is_empty() {
+            advice.because(match failure {
+                Some(CallFailure::Denied) => "the cloud API denied a call",
+                Some(CallFailure::Throttled) => "the cloud API is throttling calls",
+                Some(CallFailure::Unreachable) => "a cloud API call timed out or failed",
+                None => "the cloud has not confirmed the claim yet",
+            });
+        }
+        let kinds = s.config.group(group.id).map_or(&[][..], |group| &group.addresses);
         if kinds.iter().any(|kind| kind.is_command()) {
             advice.try_this(format!(
-                "on {name}: `sudo vipward events` shows why the program fails; check its credentials, \
+                "on {name}: `sudo vipward events` shows the provider program's errors; check its credentials, \
                  the cloud's limits and cloud.move_timeout"
             ));
             if kinds.iter().all(|kind| kind.is_command()) {
                 return;
             }
         }
-        advice.try_this(match master == self.s.config.me {
-            true => "allow to its role what is refused (config/iam-policy.json has all that it needs)".into(),
-            false => format!(
-                "on {name}: `sudo vipward status` has what the cloud refuses; allow that to its role"
-            ),
-        });
+        let remedy = match failure {
+            Some(CallFailure::Denied) => {
+                "check the credentials, and allow the denied call in the node's IAM role (config/iam-policy.json)"
+            }
+            Some(CallFailure::Throttled) => {
+                "reduce the account's other EC2 API traffic, or request a higher rate limit"
+            }
+            Some(CallFailure::Unreachable) => {
+                "check routes, security groups and DNS between the node and the EC2 API endpoint"
+            }
+            None => {
+                "if this persists, `sudo vipward check --cloud` tests the calls and shows how to fix them"
+            }
+        };
+        advice.try_this(format!("on {name}: {remedy}"));
     }
 
     fn on_cut_off(&self, advice: &mut Advice, now: Timestamp) {
         let s = &self.s;
         if self.is_new(now) {
-            advice.leave("nothing has to be done: it takes a moment");
+            advice.leave("no action is needed unless this state persists");
             return;
         }
         let unheard: Vec<NodeId> = s.config.peers().filter(|it| !s.is_live(now, *it)).collect();
         let places: Vec<&str> = unheard.iter().map(|node| s.config.at(*node)).collect();
         let me = s.config.name(s.config.me);
-        advice.because(format!("not heard: {}", self.names(&unheard)));
-        advice
-            .try_this(format!("mend the network of {me}: it must reach {}", places.join(" and ")));
-        advice.try_this(format!("who serves: `sudo vipward status` on {}", self.names(&unheard)));
-        advice.leave("do not move the address by hand");
+        advice.because(format!("unreachable: {}", self.names(&unheard)));
+        advice.try_this(format!(
+            "restore the network connection from {me} to {}",
+            places.join(" and ")
+        ));
+        advice.try_this(format!(
+            "to find the current master, run `sudo vipward status` on {}",
+            self.names(&unheard)
+        ));
+        advice.leave("do not move the VIPs by hand");
     }
 
     /// Whether the cloud refuses what a master needs.
@@ -414,7 +463,7 @@ impl Node {
         let name = self.s.config.name(holder);
         match service {
             ServiceHealth::Passes => format!("{name} serves {what}"),
-            ServiceHealth::Unchecked => format!("{name} holds {what}; nothing checks the balancer"),
+            ServiceHealth::Unchecked => format!("{name} holds {what} (no health check)"),
             ServiceHealth::Untold => format!("{name} holds {what}"),
         }
     }
@@ -425,45 +474,46 @@ impl Node {
             Holder::Node(node) => {
                 let name = self.s.config.name(*node);
                 if self.s.is_down(*node) {
-                    format!("{name}, which is dead")
+                    format!("{name}, whose daemon is not running")
                 } else if *node != self.s.config.me && !self.s.is_live(self.s.now, *node) {
-                    format!("{name}, which is not heard")
+                    format!("{name}, which is unreachable")
                 } else {
                     name.into()
                 }
             }
-            Holder::Outside(id) => format!("{id}, which is not in the list of nodes"),
+            Holder::Outside(id) => format!("{id}, which is not a cluster member"),
         }
     }
 
     fn shown_at(&self, group: &Group, what: &str, holder: Option<&Holder>) -> String {
         let led = matches!(group.role, Role::Holding(_));
         match holder {
-            None => format!("; who has {what} is not known here"),
+            None => format!("; the owner of {what} is unknown"),
             Some(Holder::Node(node)) if *node == self.s.config.me => {
                 // By then the others may have taken over.
                 let until = self.s.answered_at() + self.s.lease() * 2;
                 let told = group.ownership.addresses.iter().filter_map(|it| it.verified_at).max();
                 match told.is_some_and(|at| at > until) {
-                    true => format!(". The cloud shows {what} here: it serves on"),
+                    true => format!(". The cloud reports that {what} is still on this node"),
                     false => format!(
-                        "; {what} was here when the cloud last told, and the others may have taken it over since"
+                        "; {what} was on this node at the last cloud read, but may have failed over since"
                     ),
                 }
             }
             Some(Holder::Node(node)) => {
-                let taken = if led { ": it has taken over" } else { "" };
-                format!(". The cloud shows {what} at {}{taken}", self.s.config.name(*node))
+                let taken = if led { ", which has taken over" } else { "" };
+                format!(". The cloud reports {what} on {}{taken}", self.s.config.name(*node))
             }
-            Some(Holder::Outside(id)) => format!(". The cloud shows {what} at {id}"),
+            Some(Holder::Outside(id)) => format!(". The cloud reports {what} on {id}"),
         }
     }
 }
 
 fn on_unchecked(service: ServiceHealth, advice: &mut Advice) {
     if service == ServiceHealth::Unchecked {
-        advice
-            .because("no check looks at the balancer, so nobody knows whether clients are served");
+        advice.because(
+            "no health check monitors the load balancer, so its failure would go undetected",
+        );
         advice.try_this("add a check with `fatal = true` to the configuration (`[[checks]]`)");
     }
 }
