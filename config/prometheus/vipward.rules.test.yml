@@ -64,7 +64,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
-              summary: "web-prod: clients of the group web are not served; run `sudo vipward status` on any node, and do what it says"
+              summary: "web-prod: clients of group web are not served; run `sudo vipward status` on any node"
+              runbook_url: "http://mail-a/runbook#status-down"
 
   - name: nobody could take over
     interval: 15s
@@ -80,7 +81,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
-              summary: "web-prod: the next failure may cause an outage of the group web; run `sudo vipward status` on any node, and do what it says"
+              summary: "web-prod: the next failure may cause an outage of group web; run `sudo vipward status` on any node"
+              runbook_url: "http://mail-a/runbook#status-at-risk"
 
   - name: a master is cut off and another one leads, so its own page alarm wakes nobody
     interval: 15s
@@ -101,7 +103,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: ticket}
             exp_annotations:
-              summary: "web-prod: lb-a hears no majority of the nodes; run `sudo vipward status` there for the links that are down"
+              summary: "web-prod: lb-a has no quorum; run `sudo vipward status` there to see which links are down"
+              runbook_url: "http://web-a/runbook#status-cut-off"
 
   - name: a node has another key
     interval: 15s
@@ -118,7 +121,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-b, cluster: web-prod, node: lb-b, severity: ticket}
             exp_annotations:
-              summary: "web-prod: the other nodes refuse lb-b; run `sudo vipward status` there for what differs"
+              summary: "web-prod: lb-b is rejected by its peers; run `sudo vipward status` there to see the mismatch"
+              runbook_url: "http://web-b/runbook#status-refused"
 
   - name: a group has no master, though another cluster's group of that name has one
     interval: 15s
@@ -137,7 +141,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
-              summary: "web-prod: the group web has no master, and nobody can move its addresses; run `sudo vipward status` on any node, and do what it says"
+              summary: "web-prod: group web has no master, so its VIPs cannot move; run `sudo vipward status` on any node"
+              runbook_url: "http://mail-a/runbook#the-group-has-no-master"
 
   - name: Prometheus does not reach the master, and a standby hears it
     interval: 15s
@@ -156,7 +161,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-a, severity: ticket}
             exp_annotations:
-              summary: "the daemon at web-a does not answer Prometheus; run `systemctl status vipward` there, and `sudo vipward status` on another node"
+              summary: "Prometheus cannot scrape web-a; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
+              runbook_url: "http://web-b/runbook#the-daemon-is-not-running"
 
   - name: two nodes of one cluster lead
     interval: 15s
@@ -172,7 +178,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
-              summary: "web-prod: 2 nodes say that they lead the group web; run `sudo vipward status` on each of them, and compare their lists of nodes"
+              summary: "web-prod: split brain: 2 nodes are master of group web; compare [[nodes]] in their configuration files"
+              runbook_url: "http://web-a/runbook#two-nodes-are-master-split-brain"
 
   - name: alarms, with their names
     interval: 15s
@@ -191,13 +198,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: page}
             exp_annotations:
-              summary: "web-prod: lb-a raises an alarm that cannot wait (claim-failing); run `sudo vipward status` there, and do what it says"
+              summary: "web-prod: lb-a has an urgent alarm (claim-failing); run `sudo vipward status` there"
+              runbook_url: "http://web-a/runbook#alarms"
       - eval_time: 15m
         alertname: VipwardTicketAlarm
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-b, cluster: web-prod, node: lb-b, severity: ticket}
             exp_annotations:
-              summary: "web-prod: lb-b raises an alarm (preflight); run `sudo vipward status` there, and do what it says"
+              summary: "web-prod: lb-b has an alarm (preflight); run `sudo vipward status` there"
+              runbook_url: "http://web-a/runbook#alarms"
 
   - name: all daemons of a cluster go silent after an upgrade, and another cluster answers
     interval: 15s
@@ -215,13 +224,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: ticket}
             exp_annotations:
-              summary: "web-prod: the daemon at web-a does not answer Prometheus; run `systemctl status vipward` there, and `sudo vipward status` on another node"
+              summary: "web-prod: Prometheus cannot scrape web-a; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
+              runbook_url: "http://mail-a/runbook#the-daemon-is-not-running"
       - eval_time: 15m
         alertname: VipwardUnwatched
         exp_alerts:
           - exp_labels: {job: vipward, cluster: web-prod, severity: page}
             exp_annotations:
-              summary: "web-prod: no daemon answers Prometheus, so nothing would tell of an outage; run `sudo vipward status` on any node"
+              summary: "web-prod: no daemon can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
+              runbook_url: "http://mail-a/runbook#the-daemon-is-not-running"
 
   - name: nothing was ever scraped
     interval: 15s
@@ -232,7 +243,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: "No vipward daemon at all answers Prometheus, so nothing would tell of an outage; run `sudo vipward status` on any node"
+              summary: "No vipward daemon can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
+              runbook_url: "http://localhost:7401/runbook#the-daemon-is-not-running"
 
   - name: a stranger sends messages, and the cloud denies calls
     interval: 15s
@@ -246,10 +258,62 @@ tests:
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, reason: stranger, severity: ticket}
             exp_annotations:
-              summary: "web-prod: lb-a refuses messages (stranger); run `sudo vipward status` there, and if it names no node, look for a machine that does not belong to the cluster"
+              summary: "web-prod: lb-a is rejecting messages (stranger); if `sudo vipward status` there names no peer, look for a sender outside the cluster"
+              runbook_url: "http://web-a/runbook#refused"
       - eval_time: 15m
         alertname: VipwardCallsFail
         exp_alerts:
           - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, operation: DescribeAddresses, outcome: denied, severity: ticket}
             exp_annotations:
-              summary: "web-prod: calls of lb-a to the cloud fail (DescribeAddresses: denied); run `sudo vipward status` there, and do what it says"
+              summary: "web-prod: cloud API calls are failing on lb-a (DescribeAddresses: denied); run `sudo vipward status` there"
+              runbook_url: "http://web-a/runbook#claim-failing"
+
+  - name: planned maintenance does not page, until the master pages
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x80'}
+      - {series: 'vipward_info{job="vipward",instance="web-b",cluster="web-prod",node="lb-b",version="1"}', values: '1x80'}
+      - {series: 'vipward_verdict{job="vipward",instance="web-a",group="web",level="at-risk"}', values: '1x80'}
+      - {series: 'vipward_verdict{job="vipward",instance="web-b",group="web",level="at-risk"}', values: '1x80'}
+      - {series: 'vipward_role{job="vipward",instance="web-a",group="web",role="master"}', values: '1x80'}
+      - {series: 'vipward_standby_able{job="vipward",instance="web-a",group="web"}', values: '0x80'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="no-standby"}', values: '1x80'}
+      - {series: 'vipward_alarms{job="vipward",instance="web-a",severity="page"}', values: '0x40 1x40'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: VipwardAtRisk, exp_alerts: []}
+      - eval_time: 15m
+        alertname: VipwardAtRisk
+        exp_alerts:
+          - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
+            exp_annotations:
+              summary: "web-prod: the next failure may cause an outage of group web; run `sudo vipward status` on any node"
+              runbook_url: "http://web-a/runbook#status-at-risk"
+
+  - name: no alert follows after a wrong key has been fixed
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x80'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="refused"}', values: '1x20 0x60'}
+      - {series: 'vipward_messages_rejected_total{job="vipward",instance="web-a",reason="bad-mac"}', values: '0+75x20 1500x60'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: VipwardMessagesRefused, exp_alerts: []}
+      - {eval_time: 12m, alertname: VipwardMessagesRefused, exp_alerts: []}
+
+  - name: the first crash is reported, but a switchover and a drill are not
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x80'}
+      - {series: 'vipward_info{job="vipward",instance="mail-a",cluster="mail-prod",node="lb-a",version="1"}', values: '1x80'}
+      - {series: 'vipward_failovers_total{job="vipward",instance="web-a",group="web",cause="master-crashed"}', values: '0x8 1x72'}
+      - {series: 'vipward_failovers_total{job="vipward",instance="web-a",group="web",cause="switchover"}', values: '0x8 1x72'}
+      - {series: 'vipward_failovers_total{job="vipward",instance="mail-a",group="web",cause="master-crashed"}', values: '0x8 1x72'}
+      - {series: 'vipward_drill_running{job="vipward",instance="mail-a"}', values: '0x6 1x4 0x70'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: VipwardFailover
+        exp_alerts:
+          - exp_labels: {job: vipward, cluster: web-prod, group: web, cause: master-crashed, severity: ticket}
+            exp_annotations:
+              summary: "web-prod: group web failed over (master-crashed); run `sudo vipward explain --last` on any node"
+              runbook_url: "http://mail-a/runbook#an-unplanned-failover-happened"
+      - {eval_time: 15m, alertname: VipwardFailover, exp_alerts: []}

@@ -1,11 +1,10 @@
-# vipward: alert rules for Prometheus. docs/monitoring.md tells how to scrape, and what to do for each alert.
+# Prometheus alert rules for vipward. See docs/monitoring.md.
 #
-# Every alert has the cluster's name, joined on from `vipward_info`. One job scrapes all nodes of a cluster, and may
-# scrape several clusters. Its name contains "vipward".
+# Each alert gets its `cluster` label from `vipward_info`. One job, whose name contains "vipward", must scrape all nodes
+# of a cluster. Each `runbook_url` points to the runbook that a running daemon serves.
 #
-# Every node judges every group, witnesses too, and tells it in `vipward_verdict`. A node that is cut off or refused
-# knows nothing of the others, so these two levels are about the node. They make a ticket: if the group suffers, another
-# node says so, or VipwardNoMaster fires.
+# Every node reports every group's health in `vipward_verdict`. The levels cut-off and refused describe the reporting
+# node, so they are tickets: if the group is affected, a different node reports it, or VipwardNoMaster fires.
 groups:
   - name: vipward
     rules:
@@ -18,19 +17,30 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: clients of the group {{ $labels.group }} are not served; run `sudo vipward status` on any node, and do what it says"
+          summary: "{{ $labels.cluster }}: clients of group {{ $labels.group }} are not served; run `sudo vipward status` on any node"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-down'
 
+      # Suppressed during planned maintenance, when the master's no-standby alarm does not page.
       - alert: VipwardAtRisk
         expr: |
           max by (job, cluster, group) (
             (vipward_verdict{level="at-risk"} == 1) * on (job, instance) group_left (cluster) vipward_info
           )
-        # A standby may restart in that time.
+          unless on (job, cluster, group) (
+            (
+              vipward_role{role="master"} == 1
+              and on (job, instance, group) vipward_standby_able == 0
+              and on (job, instance) vipward_alarm{name="no-standby"} == 1
+              and on (job, instance) vipward_alarms{severity="page"} == 0
+            ) * on (job, instance) group_left (cluster) vipward_info
+          )
+        # The delay allows a standby to restart.
         for: 2m
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: the next failure may cause an outage of the group {{ $labels.group }}; run `sudo vipward status` on any node, and do what it says"
+          summary: "{{ $labels.cluster }}: the next failure may cause an outage of group {{ $labels.group }}; run `sudo vipward status` on any node"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-at-risk'
 
       - alert: VipwardCutOff
         expr: |
@@ -41,7 +51,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} hears no majority of the nodes; run `sudo vipward status` there for the links that are down"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has no quorum; run `sudo vipward status` there to see which links are down"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-cut-off'
 
       - alert: VipwardRefused
         expr: |
@@ -52,9 +63,10 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.cluster }}: the other nodes refuse {{ $labels.node }}; run `sudo vipward status` there for what differs"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is rejected by its peers; run `sudo vipward status` there to see the mismatch"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-refused'
 
-      # Nobody says that it leads, and nobody hears a master either: one that only Prometheus does not reach is there.
+      # Does not fire if only Prometheus cannot reach the master.
       - alert: VipwardNoMaster
         expr: |
           sum by (job, cluster, group) (
@@ -68,9 +80,10 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: the group {{ $labels.group }} has no master, and nobody can move its addresses; run `sudo vipward status` on any node, and do what it says"
+          summary: "{{ $labels.cluster }}: group {{ $labels.group }} has no master, so its VIPs cannot move; run `sudo vipward status` on any node"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-group-has-no-master'
 
-      # During a handover there may be two for a moment.
+      # Scrapes during a switchover can briefly show two masters.
       - alert: VipwardTwoMasters
         expr: |
           sum by (job, cluster, group) (
@@ -80,9 +93,10 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $value }} nodes say that they lead the group {{ $labels.group }}; run `sudo vipward status` on each of them, and compare their lists of nodes"
+          summary: "{{ $labels.cluster }}: split brain: {{ $value }} nodes are master of group {{ $labels.group }}; compare [[nodes]] in their configuration files"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#two-nodes-are-master-split-brain'
 
-      # Of a node that is cut off or refused VipwardCutOff and VipwardRefused tell.
+      # VipwardCutOff and VipwardRefused cover nodes without quorum.
       - alert: VipwardPageAlarm
         expr: |
           vipward_alarms{severity="page"} * on (job, instance) group_left (cluster, node) vipward_info > 0
@@ -91,9 +105,10 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} raises an alarm that cannot wait ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there, and do what it says"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an urgent alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
 
-      # A roll-out of a new configuration raises some of them, until it is over.
+      # The delay allows a configuration rollout to finish.
       - alert: VipwardTicketAlarm
         expr: |
           vipward_alarms{severity="ticket"} * on (job, instance) group_left (cluster, node) vipward_info > 0
@@ -101,10 +116,10 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} raises an alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there, and do what it says"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has an alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
 
-      # A daemon that is silent does not tell its cluster's name: it is the one of its last day. One that never answered
-      # has none.
+      # The cluster name comes from the last successful scrape within a day, if there was one.
       - alert: VipwardSilent
         expr: |
           max by (job, instance, cluster, node) (last_over_time(vipward_info[1d]))
@@ -115,9 +130,10 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}the daemon at {{ $labels.instance }} does not answer Prometheus; run `systemctl status vipward` there, and `sudo vipward status` on another node"
+          summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Prometheus cannot scrape {{ $labels.instance }}; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
 
-      # Without an answer no other rule can fire. The second half: Prometheus never had one, or for a day.
+      # The second condition covers a day without any successful scrape.
       - alert: VipwardUnwatched
         expr: |
           max by (job, cluster) (
@@ -129,22 +145,24 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "{{ with $labels.cluster }}{{ . }}: no daemon{{ else }}No vipward daemon at all{{ end }} answers Prometheus, so nothing would tell of an outage; run `sudo vipward status` on any node"
+          summary: "{{ with $labels.cluster }}{{ . }}: no daemon{{ else }}No vipward daemon{{ end }} can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
 
-      # Reasons that a person ends. If a node of the cluster is the other side, the alarm `refused` tells of it.
+      # The alarm `refused` covers known peers. It suppresses this alert until its rejections have left the window.
       - alert: VipwardMessagesRefused
         expr: |
           sum by (job, instance, reason) (
             increase(vipward_messages_rejected_total{reason=~"bad-mac|stranger|tls|version|wrong-cluster"}[5m])
           ) * on (job, instance) group_left (cluster, node) vipward_info > 10
-          unless on (job, instance) vipward_alarm{name="refused"} == 1
+          unless on (job, instance) max_over_time(vipward_alarm{name="refused"}[6m]) == 1
         for: 1m
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.cluster }}: {{ $labels.node }} refuses messages ({{ $labels.reason }}); run `sudo vipward status` there, and if it names no node, look for a machine that does not belong to the cluster"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} is rejecting messages ({{ $labels.reason }}); if `sudo vipward status` there names no peer, look for a sender outside the cluster"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#refused'
 
-      # Not the outcome "refused": it is also what the slower of two writers is told.
+      # The outcome "refused" is excluded, because a conditional write that loses a race has it too.
       - alert: VipwardCallsFail
         expr: |
           sum by (job, instance, operation, outcome) (
@@ -154,4 +172,20 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $labels.cluster }}: calls of {{ $labels.node }} to the cloud fail ({{ $labels.operation }}: {{ $labels.outcome }}); run `sudo vipward status` there, and do what it says"
+          summary: "{{ $labels.cluster }}: cloud API calls are failing on {{ $labels.node }} ({{ $labels.operation }}: {{ $labels.outcome }}); run `sudo vipward status` there"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#claim-failing'
+
+      - alert: VipwardFailover
+        expr: |
+          sum by (job, cluster, group, cause) (
+            increase(vipward_failovers_total{cause=~"master-silent|master-crashed|check-failed|preventive"}[10m])
+              * on (job, instance) group_left (cluster) vipward_info
+          ) > 0
+          unless on (job, cluster) (
+            (max_over_time(vipward_drill_running[11m]) == 1) * on (job, instance) group_left (cluster) vipward_info
+          )
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.cluster }}: group {{ $labels.group }} failed over ({{ $labels.cause }}); run `sudo vipward explain --last` on any node"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#an-unplanned-failover-happened'
