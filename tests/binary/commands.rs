@@ -179,3 +179,12 @@ fn a_result_that_cannot_be_written_is_a_failure_and_no_panic() {
         assert_eq!(ended.code(), Some(0), "{args:?}");
     }
 }
+
+#[test]
+fn a_long_list_of_errors_is_truncated() {
+    let mut plan = Plan::new();
+    let unknown: Vec<String> = (0..500).map(|number| format!("unknown_{number} = 1\n")).collect();
+    plan.config = unknown.concat() + &plan.config;
+    let ran = plan.check(0, &[]).exits(2);
+    assert_eq!(ran.stderr.lines().count(), 51, "{ran:?}");
+}

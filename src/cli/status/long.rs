@@ -339,7 +339,7 @@ mod tests {
         for present in [
             "master, master lb-a, term 42, priority 150 of 200, lowered by its checks, lease 512 ms",
             "198.51.100.10 eipalloc-0abc held by lb-a (owned) verified 812 ms ago",
-            "preflight good, tried 20 s ago",
+            "preflight passed 20 s ago",
             "lb-b to lb-a in term 42 (master-silent): detect 640.2 ms, elect 1.4 ms, claim 212.0 ms\n",
         ] {
             assert!(page.contains(present), "{present}: {page}");

@@ -188,7 +188,8 @@ pub(super) fn write_verdicts(page: &mut String, groups: &[GroupDocument]) -> fmt
         let group = if verdicts.len() > 1 { format!("{group} ") } else { String::new() };
         let sentence = &verdict.sentence;
         writeln!(page, "{group}{style}{}{style:#}: {STRONG}{sentence}{STRONG:#}", level.title())?;
-        let why = verdict.why.iter().map(|it| ("Cause:", it));
+        let label = if *level == Level::Ok { "Warning:" } else { "Cause:" };
+        let why = verdict.why.iter().map(|it| (label, it));
         let remedy = verdict.remedy.iter().map(|it| ("Action:", it));
         for (word, line) in why.chain(remedy).chain(verdict.safe.iter().map(|it| ("Caution:", it)))
         {

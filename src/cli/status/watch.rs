@@ -210,7 +210,7 @@ mod tests {
         shown.update(status("2", "backup"));
         let frame = plain(&shown.frame());
         assert!(frame.starts_with("the daemon restarted at "), "{frame}");
-        assert!(frame.contains("group web: backup"), "{frame}");
+        assert!(frame.contains("group web: standby"), "{frame}");
         for _ in 0..RESTART_NOTICE_REFRESHES {
             shown.update(status("2", "backup"));
         }

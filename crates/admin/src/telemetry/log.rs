@@ -64,7 +64,7 @@ fn write_all(mut sink: impl Write, items: &Receiver<Item>, dropped: &AtomicU64) 
         // A sink that fails (a closed pipe) has nobody to be told to.
         match item {
             Item::Line(line) => {
-                let _ = sink.write_all(&line);
+                let _ = sink.write_all(&with_event_fields(&line).unwrap_or(line));
             }
             Item::Flush(done) => {
                 let _ = sink.flush();
@@ -78,6 +78,16 @@ fn write_all(mut sink: impl Write, items: &Receiver<Item>, dropped: &AtomicU64) 
             reported = lost;
         }
     }
+}
+
+/// Adds an event's fields to its JSON log line as the object `data`. `tracing` cannot log dynamic fields, so the line
+/// has them only as the escaped string `detail`. Returns `None` for any other line.
+fn with_event_fields(line: &[u8]) -> Option<Vec<u8>> {
+    let open = line.strip_suffix(b"}\n")?;
+    let fields: serde_json::Value = serde_json::from_slice(line).ok()?;
+    let detail = fields.get("detail")?.as_str()?;
+    let is_event = fields.get("target")? == "vipward::journal";
+    is_event.then(|| [open, b",\"data\":", detail.as_bytes(), b"}\n"].concat())
 }
 
 impl<'a> MakeWriter<'a> for LogQueue {

@@ -365,6 +365,21 @@ impl Write for Stuck {
 }
 
 #[test]
+fn a_json_log_line_has_its_event_fields_as_an_object() {
+    let written = Arc::new(Mutex::new(Vec::new()));
+    let log = LogQueue::start(Stuck(mpsc::channel().1, Arc::clone(&written))).unwrap();
+    let layer = log_layer(&settings(), false, log.clone()).unwrap();
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+        let detail = r#"{"peer":"lb-b"}"#;
+        tracing::info!(target: "vipward::journal", %detail, "peer-down");
+    });
+    log.flush(Duration::from_secs(30));
+    let line: serde_json::Value = serde_json::from_slice(&written.lock().unwrap()).unwrap();
+    assert_eq!(line["data"]["peer"], "lb-b");
+    assert!(line["detail"].is_string());
+}
+
+#[test]
 fn a_stuck_sink_blocks_nobody_and_lines_are_whole() {
     let (gate, closed) = mpsc::channel();
     let written = Arc::new(Mutex::new(Vec::new()));

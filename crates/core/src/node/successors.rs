@@ -115,8 +115,7 @@ impl Node {
             Obstacle::Refuses(differs) => self.reconcile(&[node], *differs),
             Obstacle::Check => {
                 let remedy = match self.failing(group, node) {
-                    Some(it) => built_in_remedy(&it).unwrap_or("fix the service or the check; `sudo vipward status` there shows the check's target and \
-                     since when it fails"),
+                    Some(it) => built_in_remedy(&it).unwrap_or("fix the service or the check; `sudo vipward status` there shows what the check tests"),
                     None => "`sudo vipward status --long` shows the check's result",
                 };
                 format!("on {name}: {remedy}")

@@ -297,7 +297,7 @@ impl Node {
                 let built_in = self.failing(group.id, *holder).and_then(|it| built_in_remedy(&it));
                 let remedy = built_in.unwrap_or(match untested {
                     true => "fix the check, which cannot be run",
-                    false => "fix or restart the load balancer; `sudo vipward status` there shows the check's target",
+                    false => "fix or restart the load balancer; `sudo vipward status` there shows what the check tests",
                 });
                 advice.try_this(format!("on {}: {remedy}", name(holder)));
                 self.on_unable(able, Some(*holder), advice);
