@@ -1,4 +1,4 @@
-//! The lines of "Who can do what" in docs/security.md, each tried as the one whom it is about, as far as a machine can
+//! The rows of "Threat model" in docs/security.md, each tried as the one whom it is about, as far as a machine can
 //! tell. What others may do with messages of their own making is in `hostile`, certificates are in `tls`.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
