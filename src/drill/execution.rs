@@ -18,8 +18,6 @@ use super::report::{Condition, EarlyEnd, Observation, Report};
 use super::{connections, plan, verdict};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest time between an outage reaching `abort_after` and the observer's record of it.
-const OUTAGE_RECORD_DELAY: Duration = Duration::from_secs(3);
 /// Journals are read from this long before the drill, because each node uses its own clock.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(30);
 
@@ -108,7 +106,8 @@ impl Driver<'_> {
             return Ok(());
         }
         report.for_ms = Some(millis(first));
-        let pause = async { tokio::join!(self.await_recovery(report), sleep(OUTAGE_RECORD_DELAY)) };
+        // The observer needs time to record an outage that has only just reached the limit.
+        let pause = async { tokio::join!(self.await_recovery(report), sleep(RECORD_TIMEOUT)) };
         report.ended_early = tokio::select! {
             _ = pause => None,
             () = self.outage() => Some(EarlyEnd::Outage),

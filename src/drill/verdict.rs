@@ -110,7 +110,9 @@ fn check_moves(report: &Report, failures: &mut Findings) {
     let has_moved = |group: &String| moves.iter().any(|it| it.group == *group);
     let is_as_expected = moves.len() == expected.moves
         && (expected.moves == 0 || report.groups.iter().all(has_moved));
-    if !is_as_expected && !was_stopped {
+    // A drill that was stopped may not have had time for its moves.
+    let is_excused = was_stopped && moves.len() < expected.moves;
+    if !is_as_expected && !is_excused {
         let moved: Vec<&str> = moves.iter().map(|it| it.group.as_str()).collect();
         let moved = if moved.is_empty() { "none".to_owned() } else { moved.join(", ") };
         let reason = format!("expected moves: {}; groups that moved: {moved}", expected.moves);
@@ -259,12 +261,15 @@ mod tests {
     #[test]
     fn each_deviation_has_its_verdict_and_code() {
         type Case = (&'static str, fn(&mut Report));
-        let cases: [Case; 21] = [
+        let cases: [Case; 22] = [
             ("passed", |_| {}),
             ("passed slower", |it| it.trend = vec![100, 110, 90]),
             ("failed move-count", |it| it.moves.clear()),
             ("failed move-count", |it| it.moves[0].group = "mail".into()),
             ("failed move-count", |it| it.expected = expected(DrillKind::Busy, 1, &[])),
+            ("failed move-count", |it| {
+                (it.ended_early, it.expected.moves) = (Some(EarlyEnd::Stopped), 0);
+            }),
             ("failed move-cause", |it| it.moves[0].cause = "check-failed".into()),
             ("failed move-unverified", |it| it.moves[0].verified = Some(false)),
             ("failed outage", |it| it.max_outage_ms = 200),

@@ -44,9 +44,14 @@ def demand_rolled_back(lab: Lab, report: Report, master: Host) -> None:
     lab.users.served_by(master)
 
 
-def report_of(drill: subprocess.Popen[str]) -> Report:
+def stop(drill: subprocess.Popen[str]) -> Report:
+    drill.terminate()
     report: Report = json.loads(drill.communicate(timeout=150)[0])
     return report
+
+
+def await_takeover(standby: Host) -> None:
+    wait_until(f"{standby} takes over", lambda: standby.group()["role"] == "master")
 
 
 @scenario("drill", "a switchover drill on a slow cloud rolls back if the standby serves no clients", **{**ABORTING, **CLOUD_DEFAULTS})
@@ -104,23 +109,24 @@ def harmless_faults_that_move(lab: Lab) -> None:
     lab.start()
     # The second link cannot carry the heartbeats alone.
     master, standby = quiet(lab)
-    drill = struck(master, "link", "--for", "2s")
+    drill = struck(master, "link", "--for", "1min")
     master.cut(1)
-    wait_until("the standby takes over", lambda: standby.group()["role"] == "master")
+    await_takeover(standby)
     master.heal()
-    demand_failed(report_of(drill), "move-count")
+    demand_failed(stop(drill), "move-count")
     # A fatal check depends on the cloud API.
     master, standby = quiet(lab)
-    report, _ = made(master, "api", "--for", "3s")
-    demand_failed(report, "move-count")
+    drill = struck(master, "api", "--for", "1min")
+    await_takeover(standby)
+    demand_failed(stop(drill), "move-count")
     # The daemon gets no CPU time under load.
     master, standby = quiet(lab)
     for _ in range(5):
-        drill = begin(master, "busy", "--for", "2s")
+        drill = begin(master, "busy", "--for", "1min")
         wait_until("the drill starts or is refused", lambda it=drill: it.poll() is not None or is_loading_cpus(it.pid))
         if drill.poll() is None:
             break
     master.daemon.send(signal.SIGSTOP)
-    wait_until("the standby takes over", lambda: standby.group()["role"] == "master")
+    await_takeover(standby)
     master.daemon.send(signal.SIGCONT)
-    demand_failed(report_of(drill), "move-count")
+    demand_failed(stop(drill), "move-count")
