@@ -67,6 +67,8 @@ def value(schema: Schema) -> tuple[str, str]:
         return ", ".join(f"`{json.dumps(one['const'])}`" for one in schema["oneOf"]), ""
     if "anyOf" in schema and [one["type"] for one in schema["anyOf"]] == ["array", "string"]:
         return "command", ""
+    if "anyOf" in schema and [one["type"] for one in schema["anyOf"]] == ["string", "object"]:
+        return "URL or [request](#http-requests)", ""
     if "anyOf" in schema and [one["type"] for one in schema["anyOf"]] == ["object", "string"]:
         return "table or `\"off\"`", ""
     kind = schema.get("type")
@@ -131,6 +133,8 @@ class Tables:
             keys = {name: it for name, it in one["properties"].items() if name != "kind"}
             table = self.table({**one, "properties": keys}, addresses["x-change"])
             self.made[one["properties"]["kind"]["const"]] = paragraph(meaning(one)) + table
+        request = schema["properties"]["checks"]["items"]["properties"]["http"]["anyOf"][1]
+        self.made["request"] = self.table(request, "reload").replace("string by node", "string by name")
         self.made["most"] = most(sections)
 
     def table(self, schema: Schema, inherited: str | None) -> str:

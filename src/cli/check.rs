@@ -23,6 +23,7 @@ use crate::daemon::{self, Certificates, NodeIdentity, RunError};
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 mod machine;
+mod service;
 
 /// What was understood of the file.
 pub(super) fn show(path: &Path, json: bool) -> Exit {
@@ -105,7 +106,9 @@ async fn with_cloud(identified: &NodeIdentity) -> Exit {
     let certificates = check_certificate(config, name, &mut findings);
     let daemon = Client::new(&config.admin.socket);
     machine::check_signals(config, *me, &mut findings).await;
-    if let (Ok(status), Ok(report)) = (daemon.status().await, daemon.check().await) {
+    let status = daemon.status().await;
+    service::check(config, *me, status.as_ref().ok()).await;
+    if let (Ok(status), Ok(report)) = (status, daemon.check().await) {
         if let Ok((_, node)) = config.node(name) {
             machine::check_egress_routes(config, node, &mut findings).await;
         }

@@ -13,8 +13,8 @@ use vipward_admin::names::Names;
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_aws::ec2::Ec2;
 use vipward_cloud::AddressProvider;
-use vipward_core::{NodeId, Status, Timestamp};
-use vipward_host::checks::FailureReasons;
+use vipward_core::{CheckId, NodeId, Status, Timestamp};
+use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::ConsistencyChecker;
 use vipward_host::lvs;
 use vipward_host::seamless::DrainStatus;
@@ -54,6 +54,7 @@ pub(crate) struct AdminHandler {
     pub(super) signals: HostMetrics,
     pub(super) drills: Archive,
     pub(super) member: bool,
+    pub(super) probes: watch::Receiver<super::vip_probe::ProbeResults>,
     /// The state of connection draining.
     pub(super) draining: watch::Receiver<DrainStatus>,
     /// When the last preflight ended.
@@ -98,7 +99,7 @@ impl AdminHandler {
         let preflight_at = *self.preflight_at.lock().unwrap_or_else(PoisonError::into_inner);
         let known = self.consistency.snapshot();
         let notes = self.cloud.provider().preflight_notes();
-        Some(StatusDocument::new(
+        let mut document = StatusDocument::new(
             &status,
             &StatusContext {
                 names: &names,
@@ -114,7 +115,14 @@ impl AdminHandler {
                 lvs: self.lvs.borrow().as_deref().map(lvs_status::document),
                 draining: draining::document(&self.draining),
             },
-        ))
+        );
+        for group in &mut document.groups {
+            group.probe = self.probes.borrow().get(&group.name).cloned();
+        }
+        for (id, check) in (0..=u8::MAX).map(CheckId).zip(&mut document.checks) {
+            check.certificate_expires = self.reasons.certificate(id).map(expiry_time);
+        }
+        Some(document)
     }
 
     async fn explain(&self, group: Option<&str>) -> Result<ExplainDocument, String> {

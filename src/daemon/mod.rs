@@ -36,6 +36,7 @@
 mod admin_handler;
 mod admin_overload;
 mod certificates;
+mod check_watch;
 mod commands;
 mod departure;
 mod draining;
@@ -64,6 +65,7 @@ mod subsystems;
 mod timer;
 mod translate;
 mod tuning;
+mod vip_probe;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use identity::{NodeIdentity, identify};

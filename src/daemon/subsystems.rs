@@ -24,7 +24,8 @@ use super::journals::Journals;
 use super::observers::HookObserver;
 use super::queues::OutputReceivers;
 use super::start::{Daemon, RunError};
-use super::{draining, drills, event_sink, host_metrics, listen_watch, peer_queries};
+use super::vip_probe::{self, GroupProbe, ProbeResults, VipProbes};
+use super::{check_watch, draining, drills, event_sink, host_metrics, listen_watch, peer_queries};
 use crate::drill::{self, Archive};
 
 /// How long the first cloud call waits for the node's IDs and credentials.
@@ -34,6 +35,7 @@ const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Subsystems {
     pub(super) handler: Arc<AdminHandler>,
     checks: checks::Handle,
+    check_watch: watch::Sender<Arc<Config>>,
     consistency: consistency::Handle<peer_queries::LinkPeers>,
     drills: drill::ObserverHandle,
     hooks: hooks::Handle,
@@ -41,6 +43,7 @@ pub(super) struct Subsystems {
     /// Whether EC2's scheduled events are acted on.
     notices: watch::Sender<bool>,
     prevention: prevention::Handle,
+    probes: watch::Sender<Vec<GroupProbe>>,
     pub(super) seamless: seamless::Handle,
 }
 
@@ -91,6 +94,7 @@ impl Subsystems {
         ));
 
         let (drain_updates, drain_view) = watch::channel(seamless::DrainStatus::default());
+        let (probe_updates, probe_view) = watch::channel(ProbeResults::new());
         let handler = Arc::new(AdminHandler {
             core: asks,
             names: names.subscribe(),
@@ -107,6 +111,7 @@ impl Subsystems {
             },
             drills: Archive::of(&config.state.directory),
             member: config.is_candidate(context.me),
+            probes: probe_view,
             draining: drain_view,
             preflight_at: Mutex::default(),
         });
@@ -128,11 +133,27 @@ impl Subsystems {
         context.spawn(peer_queries::serve(consistency.checker.clone(), sources, requests));
         spawn_admin(daemon, &handler).await?;
         spawn_preflight(daemon, &handler);
-        Ok(Self { handler, checks, consistency, drills, hooks, lvs, notices, prevention, seamless })
+        let check_watch = check_watch::spawn(context, config, &handler, metrics);
+        let probes = spawn_probes(daemon, &handler, probe_updates);
+        Ok(Self {
+            handler,
+            checks,
+            check_watch,
+            consistency,
+            drills,
+            hooks,
+            lvs,
+            notices,
+            prevention,
+            probes,
+            seamless,
+        })
     }
 
     pub(super) fn reload(&mut self, config: &Config) {
         self.checks.reload(config);
+        self.check_watch.send_replace(Arc::new(config.clone()));
+        update_if_changed(&self.probes, vip_probe::configured(config));
         self.hooks.reload(config);
         self.consistency.reload(config);
         self.lvs.reload(config);
@@ -209,6 +230,24 @@ fn spawn_drills(daemon: &Daemon) -> (drill::ObserverHandle, mpsc::Sender<EventKi
     // Detached, so that a hung disk delays nothing else.
     drop(tokio::task::spawn_blocking(move || drills::restore_metrics(&archive, &metrics)));
     (drill::spawn_observer(&daemon.context, config, events_rx, observer), events)
+}
+
+/// Starts the VIP probes. The sender takes their reloaded settings.
+fn spawn_probes(
+    daemon: &Daemon,
+    handler: &Arc<AdminHandler>,
+    results: watch::Sender<ProbeResults>,
+) -> watch::Sender<Vec<GroupProbe>> {
+    let (reload, settings) = watch::channel(vip_probe::configured(&daemon.identified.config));
+    let probes = VipProbes {
+        handler: Arc::clone(handler),
+        inputs: daemon.context.inputs.clone(),
+        journal: daemon.journal.clone(),
+        metrics: daemon.telemetry.metrics().clone(),
+        results,
+    };
+    daemon.context.spawn(probes.run(settings));
+    reload
 }
 
 fn spawn_preflight(daemon: &Daemon, handler: &Arc<AdminHandler>) {

@@ -94,7 +94,7 @@ pub(super) async fn of_this_machine(
 fn looks_at(check: &Check, ports: &[u16]) -> bool {
     let port = match &check.kind {
         CheckKind::Tcp { addr } => Some(addr.port()),
-        CheckKind::Http { url } => Some(url.port()),
+        CheckKind::Http { url } => url.host().map(|_| url.port()),
         CheckKind::Command { .. }
         | CheckKind::Process { .. }
         | CheckKind::Interface { .. }

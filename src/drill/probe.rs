@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use vipward_sys::http::{self, HttpError, HttpTarget};
+use vipward_sys::http::{HttpClient, HttpError, HttpTarget};
 
 /// The time between requests.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(50);
@@ -48,7 +48,7 @@ impl Prober {
     #[must_use]
     pub fn start(target: HttpTarget) -> Self {
         let (seen, begun) = (Arc::default(), Instant::now());
-        let running = tokio::spawn(ask(target, begun, Arc::clone(&seen)));
+        let running = tokio::spawn(ask(HttpClient::new(target), begun, Arc::clone(&seen)));
         Self { seen, begun, _running: AbortOnDropHandle::new(running) }
     }
 
@@ -92,39 +92,45 @@ enum ProbeFailure {
     Reset,
     /// No answer in time.
     Timeout,
-    /// Another status than 2xx and 3xx.
+    /// The status, the body or the certificate was not the expected one.
     Status,
 }
 
 /// Asks as a client does, on a connection of its own. `None`: it was served.
-async fn probe(target: &HttpTarget) -> Option<ProbeFailure> {
-    match http::get(target).await.err()? {
-        HttpError::Status(_) => Some(ProbeFailure::Status),
+async fn probe(client: &HttpClient) -> Option<ProbeFailure> {
+    match client.get().await.err()? {
+        HttpError::Status(_) | HttpError::Body | HttpError::Certificate(_) => {
+            Some(ProbeFailure::Status)
+        }
         HttpError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             Some(ProbeFailure::Refused)
         }
         HttpError::Io(error) if error.kind() == io::ErrorKind::TimedOut => {
             Some(ProbeFailure::Timeout)
         }
-        HttpError::Protocol(_) | HttpError::Io(_) => Some(ProbeFailure::Reset),
+        HttpError::Protocol(_)
+        | HttpError::Tls(_)
+        | HttpError::Trust(_)
+        | HttpError::Resolve(_)
+        | HttpError::Io(_) => Some(ProbeFailure::Reset),
     }
 }
 
-async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>) {
+async fn ask(client: HttpClient, begun: Instant, seen: Arc<Mutex<Vec<Request>>>) {
     let mut under_way = JoinSet::new();
     for number in 0_u32.. {
         let due = PROBE_INTERVAL * number;
         sleep_until(begun + due).await;
         let sent = begun.elapsed();
         while under_way.try_join_next().is_some() {}
-        let (target, seen) = (target.clone(), Arc::clone(&seen));
+        let (client, seen) = (client.clone(), Arc::clone(&seen));
         // After a long pause of this machine there would be thousands at once.
         let skipped = sent.saturating_sub(due) > PROBE_TIMEOUT;
         under_way.spawn(async move {
             let missed = if skipped {
                 None
             } else {
-                timeout(PROBE_TIMEOUT, probe(&target)).await.unwrap_or(Some(ProbeFailure::Timeout))
+                timeout(PROBE_TIMEOUT, probe(&client)).await.unwrap_or(Some(ProbeFailure::Timeout))
             };
             let ended = begun.elapsed();
             let request = Request { due, sent, ended, missed };
@@ -139,7 +145,7 @@ async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>)
 pub struct ProbeResults {
     /// The number of requests that were scheduled.
     pub due: usize,
-    /// The number of requests that were sent on time and received a 2xx or 3xx response in time.
+    /// The number of requests that were sent on time and received the expected response in time.
     pub answered: usize,
     /// The number of requests that failed.
     pub lost: usize,
@@ -151,7 +157,7 @@ pub struct ProbeResults {
     pub reset: usize,
     /// The number of requests without a response within one second.
     pub timeout: usize,
-    /// The number of responses with a status other than 2xx or 3xx.
+    /// The number of responses with an unexpected status, body or certificate.
     pub status: usize,
     /// The lower bound of the longest outage, in milliseconds.
     pub at_least_ms: u64,

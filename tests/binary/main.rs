@@ -25,6 +25,7 @@ mod next_start;
 mod preflight;
 mod programs;
 mod secondary;
+mod service;
 mod simulated_cloud;
 mod switchover;
 mod threats;

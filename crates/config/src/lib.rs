@@ -14,6 +14,7 @@
 //! * `core`: conversion to the core's configuration.
 //! * `effective`: the configuration with defaults filled in.
 //! * `digest`: the digest that nodes compare.
+//! * `vips`: the configured VIPs, and checks that connect to one.
 //! * `host`: checks against the local host.
 
 mod core;
@@ -32,6 +33,7 @@ mod shell;
 mod syntax;
 mod typed;
 mod validate;
+mod vips;
 mod window;
 
 #[cfg(test)]

@@ -132,8 +132,23 @@ pub struct Group {
     pub on_isolation: OnIsolation,
     /// The connection draining settings for switchovers, if enabled.
     pub seamless: Option<ConnectionDraining>,
+    /// The end-to-end probe of the group's VIP, if configured.
+    pub probe: Option<VipProbe>,
     /// The group's addresses.
     pub addresses: Vec<Address>,
+}
+
+/// An end-to-end probe of a VIP, run by every node except the master.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct VipProbe {
+    /// The request.
+    pub target: HttpTarget,
+    /// The time between requests.
+    pub interval: Duration,
+    /// The time after which a request counts as failed.
+    pub timeout: Duration,
+    /// How long all requests must fail before the alarm is raised.
+    pub alarm_after: Duration,
 }
 
 /// The settings for keeping established connections alive after a switchover.
@@ -294,9 +309,9 @@ pub struct Check {
 /// The condition that a health check tests.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum CheckKind {
-    /// A GET request returns a 2xx or 3xx status.
+    /// A GET request gets the expected response.
     Http {
-        /// The URL. Only `http://` is supported.
+        /// The URL, with its options.
         url: HttpTarget,
     },
     /// A TCP connection is accepted.

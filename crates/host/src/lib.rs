@@ -10,6 +10,7 @@ pub mod hooks;
 pub mod kernel;
 pub mod lvs;
 pub mod prevention;
+pub mod probe;
 pub mod seamless;
 pub mod state;
 

@@ -37,6 +37,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     for group in &status.groups {
         write_group(text, group)?;
     }
+    short::write_probes(text, &status.groups)?;
     if let Some(lvs) = &status.lvs {
         write_lvs(text, lvs)?;
     }
@@ -63,6 +64,9 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
             check.since,
             check.reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"))
         )?;
+        if let Some(at) = &check.certificate_expires {
+            writeln!(text, "  {:<12} certificate valid until {at}", "")?;
+        }
     }
     // A witness has nothing to try.
     let tries = status.groups.iter().any(|group| group.role != "none");

@@ -78,6 +78,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     if let Some(draining) = &status.draining {
         write_draining(page, draining)?;
     }
+    write_probes(page, groups)?;
     write_reasons(page, &status.checks)?;
     write_alarms(page, &status.alarms, groups.len() > 1)?;
     write_peer_alarms(page, &status.peers)?;
@@ -122,6 +123,22 @@ fn roles(groups: &[GroupDocument]) -> String {
 fn write_draining(page: &mut String, draining: &DrainingDocument) -> fmt::Result {
     let DrainingDocument { node, connections, left_s } = draining;
     writeln!(page, "\n{node}: {connections} connections left, {left_s} s")
+}
+
+/// The result of this node's probe of each VIP.
+pub(super) fn write_probes(page: &mut String, groups: &[GroupDocument]) -> fmt::Result {
+    let probes = groups.iter().filter_map(|group| Some((&group.name, group.probe.as_ref()?)));
+    for (index, (group, probe)) in probes.enumerate() {
+        let style = match probe.state.as_str() {
+            "passing" => GOOD,
+            "failing" => BAD,
+            _ => FAINT,
+        };
+        let gap = if index == 0 { "\n" } else { "" };
+        let reason = probe.reason.as_ref().map_or_else(String::new, |it| format!(" ({it})"));
+        writeln!(page, "{gap}VIP probe of {group}: {style}{}{style:#}{reason}", probe.state)?;
+    }
+    Ok(())
 }
 
 /// This node's failing checks, each with its target, duration and reason.

@@ -195,8 +195,21 @@ pub struct GroupDocument {
     /// The group's health status; null if the daemon is too old to report it.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
+    /// The result of this node's end-to-end probe of the VIP; null if the group has no probe.
+    #[serde(default)]
+    pub probe: Option<ProbeDocument>,
     /// The virtual IPs and routes that follow the master.
     pub addresses: Vec<AddressDocument>,
+}
+
+/// The result of the last request of a VIP probe.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ProbeDocument {
+    /// `passing`, `failing`, or `unknown` if this node cannot probe the VIP.
+    pub state: String,
+    /// Why the probe fails or its state is unknown; null if it passes.
+    pub reason: Option<String>,
 }
 
 /// The arbiter: a tiebreaker in cloud storage for a cluster of two load balancers.
@@ -323,6 +336,9 @@ pub struct CheckDocument {
     /// False if the check's program cannot be started, so that the check never passes.
     #[serde(default = "yes")]
     pub runs: bool,
+    /// When the last certificate that an HTTPS check saw expires; otherwise null.
+    #[serde(default)]
+    pub certificate_expires: Option<String>,
 }
 
 fn yes() -> bool {
@@ -468,6 +484,7 @@ impl StatusDocument {
                     since: time(*since),
                     reason: (around.check_reason)(id),
                     runs: (around.check_runs)(id),
+                    certificate_expires: None,
                 })
                 .collect(),
             preflight: PreflightDocument {
@@ -559,6 +576,7 @@ impl StatusContext<'_> {
                 OnIsolation::Release => RELEASE.to_owned(),
             },
             verdict: None,
+            probe: None,
             addresses: addresses.map(|address| self.address(group, address)).collect(),
         }
     }

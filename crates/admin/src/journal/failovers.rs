@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::Entry;
+use super::outages::{self, MeasuredOutage, PROBE_OUTAGE};
 
 /// A failover or switchover: a group elected a new master, or the same master again.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -29,6 +30,9 @@ pub struct FailoverSummary {
     /// The duration of each stage.
     #[serde(flatten)]
     pub stages: FailoverStages,
+    /// The client outage that the VIP probe measured; null if no node recorded one.
+    #[serde(default)]
+    pub outage: Option<MeasuredOutage>,
     /// A description of the failover in a few sentences.
     pub story: Vec<String>,
 }
@@ -67,20 +71,21 @@ impl FailoverStages {
 /// The longest time between an operator command and an election that is attributed to it.
 const MAX_COMMAND_DELAY: Duration = Duration::from_secs(150);
 
-/// Ends every story that reports the duration of a claim.
-const NOT_AN_OUTAGE: &str =
-    "Traffic may have followed later. To measure the client outage, run `vipward drill`.";
+/// Ends a story that reports the duration of a claim, but no measured outage.
+const NOT_AN_OUTAGE: &str = "Traffic may have followed later. To measure the client outage, set `groups.probe` or run `vipward drill`.";
 
-/// Whether the event records an election or the end of a failover.
+/// Whether the event records an election, the end of a failover, or a measured outage.
 pub(super) fn is_failover_event(event: &str) -> bool {
-    matches!(event, "failover-finished" | "master-elected")
+    matches!(event, "failover-finished" | "master-elected" | PROBE_OUTAGE)
 }
 
 /// Whether [`summarize_failovers`] needs this journal line.
 pub(super) fn is_failover_line(line: &str) -> bool {
     // Within a text its quotes would be escaped.
     let is = |event| line.contains(&format!("\"event\":\"{event}\""));
-    ["failover-finished", "master-elected", "vote-granted", "ordered"].into_iter().any(is)
+    ["failover-finished", "master-elected", "vote-granted", "ordered", PROBE_OUTAGE]
+        .into_iter()
+        .any(is)
 }
 
 /// Returns all failovers and switchovers in `entries`, oldest first.
@@ -106,6 +111,7 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
             cause: None,
             by: None,
             stages: FailoverStages::default(),
+            outage: None,
             story: Vec::new(),
         });
         failover.from = failover.from.take().or(text("from"));
@@ -116,6 +122,11 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
     }
     let mut moves: Vec<FailoverSummary> = moves.into_values().collect();
     moves.sort_by(|a, b| a.at.cmp(&b.at));
+    let mut next_election: BTreeMap<String, Option<jiff::Timestamp>> = BTreeMap::new();
+    for failover in moves.iter_mut().rev() {
+        let next = next_election.insert(failover.group.clone(), failover.at.parse().ok());
+        failover.outage = outages::measured(failover, next.flatten(), &records);
+    }
     // Whether each group's previous master had claimed the addresses.
     let mut had: BTreeMap<String, bool> = BTreeMap::new();
     for failover in &mut moves {
@@ -123,6 +134,7 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
         let has = failover.stages.claim_ms.is_some() || !has_later_records(failover, &records);
         let previous_claimed = had.insert(failover.group.clone(), has);
         failover.story = describe(failover, previous_claimed.unwrap_or(true), &records);
+        failover.story.extend(failover.outage.as_ref().map(describe_outage));
     }
     moves
 }
@@ -159,7 +171,7 @@ fn ordered_by(
     by.map(str::to_owned)
 }
 
-/// Describes a failover in a few sentences. The journals show no client traffic, so it never states a client outage.
+/// Describes a failover in a few sentences. Its times come from the election and the cloud API, not from clients.
 fn describe(
     failover: &FailoverSummary,
     previous_claimed: bool,
@@ -249,8 +261,13 @@ fn describe(
             millis(total)
         ));
     }
-    story.push(NOT_AN_OUTAGE.into());
+    story.extend(failover.outage.is_none().then(|| NOT_AN_OUTAGE.into()));
     story
+}
+
+fn describe_outage(MeasuredOutage { node, at_least_ms, at_most_ms }: &MeasuredOutage) -> String {
+    let (at_least, at_most) = (millis(*at_least_ms), millis(*at_most_ms));
+    format!("The VIP probe on {node} measured a client outage of {at_least} to {at_most}.")
 }
 
 fn millis(ms: f64) -> String {

@@ -12,6 +12,7 @@ mod cursor;
 mod failovers;
 mod follow;
 mod merge;
+mod outages;
 mod read;
 mod record;
 #[cfg(test)]
@@ -27,6 +28,7 @@ pub use cursor::{JournalCursor, JournalCursorError};
 pub use failovers::{FailoverStages, FailoverSummary, summarize_failovers};
 pub use follow::{JournalQuery, StreamedLine};
 pub use merge::{merge_by_time, tail_lines};
+pub use outages::MeasuredOutage;
 pub use read::{Entry, ReadError, Since, SinceError, ends_in_maintenance, parse_since, read};
 pub use record::Record;
 use record::Stamp;

@@ -365,6 +365,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::MovesExhausted(group)
         | AlarmName::NoCandidate(group)
         | AlarmName::NotServing(group)
+        | AlarmName::VipUnreachable(group)
         | AlarmName::NoStandby(group, _) => of(record, group),
         AlarmName::ClaimFailing(group, address)
         | AlarmName::AddressFight(group, address)
@@ -387,6 +388,8 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::ConfigUnapplied
         | AlarmName::ConfigUnreadable
         | AlarmName::Certificate
+        | AlarmName::ServiceCertificate
+        | AlarmName::CheckTarget
         | AlarmName::VotersChanging
         | AlarmName::Unlisted
         | AlarmName::LinkAddress

@@ -36,6 +36,8 @@ pub(super) struct Gauges {
     pub(super) config_drift: Gauge<f64>,
     pub(super) alarm: Gauge<u64>,
     pub(super) check_state: Gauge<i64>,
+    pub(super) check_certificate_expiry: Gauge<f64>,
+    pub(super) probe_state: Gauge<i64>,
     pub(super) alarms: Gauge<u64>,
     pub(super) info: Gauge<u64>,
     pub(super) verdict: Gauge<u64>,
@@ -61,6 +63,7 @@ pub(super) struct Counters {
     pub(super) messages_rejected: Counter<u64>,
     pub(super) messages_refused: Counter<u64>,
     pub(super) admin_crowded: Counter<u64>,
+    pub(super) probe_requests: Counter<u64>,
     pub(super) preventive: Counter<u64>,
 }
 
@@ -167,6 +170,14 @@ impl Gauges {
                 "Upper bound of the longest client outage that the probe measured in the last drill of that fault.",
             ),
             signal_state: gauge("vipward_signal_state", "1 while the signal is raised."),
+            check_certificate_expiry: seconds(
+                "vipward_check_certificate_expiry_seconds",
+                "Time until the certificate that the HTTPS check last saw expires; 0 if it has expired.",
+            ),
+            probe_state: meter
+                .i64_gauge("vipward_probe_state")
+                .with_description("1 if this node's last probe of the group's VIP passed, 0 if it failed, -1 if this node cannot probe.")
+                .build(),
             check_state: meter
                 .i64_gauge("vipward_check_state")
                 .with_description("1 if the check passes, 0 if it fails, -1 if not known yet.")
@@ -207,6 +218,10 @@ impl Counters {
                 "Messages from this node that a peer rejected, by reason.",
             ),
             admin_crowded,
+            probe_requests: counter(
+                "vipward_probe_requests_total",
+                "Requests of the VIP probe, by outcome: `passed` or `failed`.",
+            ),
             preventive: counter(
                 "vipward_preventive_total",
                 "Proactive failover decisions, by signal and outcome.",

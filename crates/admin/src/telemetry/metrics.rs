@@ -349,6 +349,27 @@ impl Metrics {
         }
     }
 
+    /// Records the time until the certificate that an HTTPS check saw expires.
+    pub fn check_certificate_expiry(&self, check: &str, left: Duration) {
+        let gauge = &self.instruments.gauges.check_certificate_expiry;
+        gauge.record(left.as_secs_f64(), &[label("check", check)]);
+    }
+
+    /// Records whether a request of the VIP probe passed; `None` if this node cannot probe.
+    pub fn probe_state(&self, group: &str, passed: Option<bool>) {
+        self.instruments
+            .gauges
+            .probe_state
+            .record(passed.map_or(-1, i64::from), &[label("group", group)]);
+        for (outcome, result) in [("passed", true), ("failed", false)] {
+            let labels = [label("group", group), label("outcome", outcome)];
+            self.instruments
+                .counters
+                .probe_requests
+                .add(u64::from(passed == Some(result)), &labels);
+        }
+    }
+
     /// Records how late the event loop woke up.
     pub fn loop_stall(&self, late: Duration) {
         self.instruments.histograms.loop_stall.record(late.as_secs_f64(), &[]);

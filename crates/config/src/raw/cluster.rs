@@ -186,6 +186,10 @@ pub(crate) struct RawGroup {
     #[schemars(length(min = 1, max = 16))]
     #[schemars(extend("x-change" = "reload"))]
     pub ports: Vec<u16>,
+    /// An end-to-end probe of the VIP, run by every node except the master. It raises an alarm and measures outages,
+    /// but never moves a VIP.
+    #[schemars(extend("x-change" = "reload"))]
+    pub probe: Option<super::RawProbe>,
     /// What moves. A group without addresses still elects a master.
     #[schemars(length(max = 250))]
     #[schemars(extend("x-change" = "restart"))]
@@ -203,6 +207,7 @@ impl Default for RawGroup {
             seamless: false,
             drain: HumanDuration::from_secs(300),
             ports: vec![80, 443],
+            probe: None,
             addresses: Vec::new(),
         }
     }

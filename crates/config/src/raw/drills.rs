@@ -12,8 +12,8 @@ use crate::scalars::{HumanDuration, Kind, Window};
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawDrills {
     /// The URL of the service on its VIP. During a drill, a different node requests it every 50 ms to measure the outage.
-    #[schemars(required, extend("x-kind" = Kind::Url))]
-    pub probe: Option<String>,
+    #[schemars(required)]
+    pub probe: Option<super::RawHttp>,
     /// The load balancer's TCP ports. The `silence` and `balancer` drills block them, and the `link` drill never does.
     #[schemars(length(max = 64))]
     pub ports: Vec<u16>,

@@ -9,6 +9,7 @@ mod cluster;
 mod consistency;
 mod drills;
 mod hooks;
+mod http;
 mod local;
 mod lvs;
 mod prevention;
@@ -20,6 +21,7 @@ pub(super) use cluster::*;
 pub(super) use consistency::*;
 pub(super) use drills::*;
 pub(super) use hooks::*;
+pub(super) use http::*;
 pub(super) use local::*;
 pub(super) use lvs::*;
 pub(super) use prevention::*;
@@ -218,9 +220,8 @@ pub(super) struct RawCheck {
     /// Its name: letters, digits, `.`, `-` and `_`.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     pub name: Option<String>,
-    /// Passes when a GET of this URL answers 2xx or 3xx.
-    #[schemars(extend("x-kind" = Kind::Url))]
-    pub http: Option<String>,
+    /// Passes when this HTTP or HTTPS request gets the expected response, by default any 2xx or 3xx status.
+    pub http: Option<RawHttp>,
     /// Passes when a connection to this `IP:port` is accepted.
     #[schemars(extend("x-kind" = Kind::Socket))]
     pub tcp: Option<SocketAddr>,

@@ -229,7 +229,7 @@ fn checks() {
         (http, "", "28: checks[0]: says nothing to check", "http, tcp, command"),
         (http, "http = \"http://a/\"\ntcp = \"127.0.0.1:80\"\n", "31: checks[0].tcp: http", "two"),
         (http, "http = \"127.0.0.1/x\"\n", "30: checks[0].http: \"127.0.0.1/x\" is no URL", ""),
-        (http, "http = \"https://a/\"\n", "30: checks[0].http: https is not in this version", ""),
+        (http, "http = \"https://user@a/\"\n", "30: checks[0].http: ", ""),
         (http, "tcp = \"localhost:80\"\n", "30: checks[0].tcp: ", "is not IP:port"),
         (http, "command = []\n", "30: checks[0].command: is empty", ""),
         (http, "command = \"a 'b\"\n", "30: checks[0].command: has an unclosed quote", ""),

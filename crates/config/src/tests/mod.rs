@@ -7,6 +7,7 @@ mod earlier;
 mod effective_config;
 mod good;
 mod host_checks;
+mod http;
 mod lvs;
 mod schemas;
 mod typos;

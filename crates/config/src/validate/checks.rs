@@ -1,7 +1,6 @@
 //! Validates `[[checks]]`: each check's kind, timing and effect.
 
 use vipward_core::{CheckEffect, GroupId};
-use vipward_sys::http::HttpTarget;
 
 use super::super::problem::{Diagnostics, did_you_mean, either};
 use super::super::raw::{RawCheck, RawConfig, RawGroup};
@@ -61,6 +60,21 @@ fn read(
     })
 }
 
+/// The unit types of systemd. Any other suffix, as in `php8.2-fpm`, is part of the name.
+const UNIT_TYPES: [&str; 11] = [
+    "service",
+    "socket",
+    "target",
+    "device",
+    "mount",
+    "automount",
+    "swap",
+    "timer",
+    "path",
+    "slice",
+    "scope",
+];
+
 const KINDS: [&str; 6] = ["http", "tcp", "command", "process", "unit", "interface"];
 
 fn kind(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<CheckKind> {
@@ -89,18 +103,9 @@ fn kind(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<Che
 }
 
 fn built(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<CheckKind> {
-    if let Some(url) = &raw.http {
-        let path = format!("{path}.http");
-        let problem = match url.parse::<HttpTarget>() {
-            Ok(url) => return Some(CheckKind::Http { url }),
-            Err(_) if url.starts_with("https:") => {
-                "https is not in this version; take a plain http page on this machine, tcp, or a command"
-                    .to_owned()
-            }
-            Err(error) => format!("{error}; write http://127.0.0.1:80/healthz, without a user"),
-        };
-        diagnostics.error(&path, problem);
-        return None;
+    if let Some(request) = &raw.http {
+        let url = super::http::request(&format!("{path}.http"), request, diagnostics)?;
+        return Some(CheckKind::Http { url });
     }
     if let Some(addr) = raw.tcp {
         return Some(CheckKind::Tcp { addr });
@@ -124,7 +129,8 @@ fn built(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<Ch
     if let Some(name) = &raw.unit {
         // Units have the file's name, and a name without a type is a service, as systemctl does it.
         let name = name.rsplit('/').next().filter(|file| !file.is_empty()).unwrap_or(name);
-        let service = if name.contains('.') { "" } else { ".service" };
+        let has_type = name.rsplit_once('.').is_some_and(|(_, it)| UNIT_TYPES.contains(&it));
+        let service = if has_type { "" } else { ".service" };
         return Some(CheckKind::Unit { name: format!("{name}{service}") });
     }
     let command = raw.command.as_ref()?;

@@ -22,15 +22,13 @@ pub(super) fn drills(
     let mut addresses = groups.iter().flat_map(|group| &group.addresses);
     let in_cloud = addresses.any(|address| !matches!(address, Address::Announced { .. }));
     let default_outage = if in_cloud { MAX_CLOUD_OUTAGE } else { MAX_OUTAGE };
-    let urls = raw.probe.iter().map(|url| ("drills.probe".to_owned(), url));
+    let probe = raw.probe.as_ref();
+    let probe = probe.and_then(|it| super::http::vip_request("drills.probe", it, diagnostics));
     let managers = raw.alertmanager.iter().enumerate();
     let managers = managers.map(|(index, url)| (format!("drills.alertmanager[{index}]"), url));
-    for (path, url) in urls.chain(managers) {
-        if url.parse::<vipward_sys::http::HttpTarget>().is_err() {
-            diagnostics.error(
-                &path,
-                format!("{url:?} is no http:// URL with a host; https is not in this version"),
-            );
+    for (path, url) in managers {
+        if let Err(error) = url.parse::<vipward_sys::http::HttpTarget>() {
+            diagnostics.error(&path, error.to_string());
         }
     }
     let mut alerts = Vec::new();
@@ -47,7 +45,7 @@ pub(super) fn drills(
         }
     }
     Some(Drills {
-        probe: raw.probe.as_ref()?.parse().ok()?,
+        probe: probe?,
         ports: raw.ports.clone(),
         window: raw.window.clone(),
         max_outage: raw.max_outage.map_or(default_outage, |outage| outage.0),

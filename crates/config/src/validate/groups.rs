@@ -63,7 +63,9 @@ pub(super) fn groups(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnost
             );
         }
         entries.push(locations);
-        groups.extend(group(raw_group, nodes, addresses));
+        let probe = raw_group.probe.as_ref();
+        let probe = probe.and_then(|it| super::http::probe(&join(&path, "probe"), it, diagnostics));
+        groups.extend(group(raw_group, nodes, addresses).map(|group| Group { probe, ..group }));
     }
     let named = raw_groups.iter().enumerate();
     unique(
@@ -106,6 +108,7 @@ fn group(raw: &RawGroup, nodes: &[Node], addresses: Vec<Address>) -> Option<Grou
         seamless: raw
             .seamless
             .then(|| ConnectionDraining { drain: raw.drain.0, ports: raw.ports.clone() }),
+        probe: None,
         addresses,
     })
 }

@@ -6,6 +6,7 @@ mod consistency_section;
 mod drills;
 mod groups;
 mod hooks;
+mod http;
 mod lvs;
 mod nodes;
 mod prevention;
@@ -85,6 +86,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         locations: diagnostics.locations.clone(),
     };
     drills::allow_for_slow_moves(raw.drills.as_ref(), &mut config);
+    config.warn_about_checks_of_vips();
     Some(config)
 }
 

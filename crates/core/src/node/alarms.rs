@@ -160,7 +160,7 @@ impl Node {
                 Outage::NotMoved { master: node, .. } | Outage::Failing { holder: node, .. } => {
                     *node
                 }
-                Outage::NoMaster { .. } => me,
+                Outage::NoMaster { .. } | Outage::ProbeFails { .. } => me,
             };
             let pages = |name: &AlarmName| {
                 name.group() == Some(group.id) && name.severity() == Severity::Page

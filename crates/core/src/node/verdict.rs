@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Node;
 use crate::election::group::Group;
-use crate::protocol::event::{CheckState, OwnershipName};
+use crate::protocol::event::{AlarmName, CheckState, OwnershipName};
 use crate::protocol::input::Mismatch;
 use crate::protocol::message::GroupBeat;
 use crate::protocol::types::{Holder, NodeId, Timestamp};
@@ -26,7 +26,12 @@ impl Node {
     pub(super) fn verdict_on(&self, group: &Group, now: Timestamp) -> Verdict {
         let able = self.able(group, self.master(group, now));
         let next = able.first().filter(|it| it.obstacle.is_none()).map(|it| it.node);
-        let finding = self.judge(group, next, now);
+        let mut finding = self.judge(group, next, now);
+        if let Finding::Ok { holder, .. } | Finding::AtRisk { holder, .. } = finding
+            && self.s.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
+        {
+            finding = Finding::Down(Outage::ProbeFails { holder });
+        }
         let advice = self.advice(group, &finding, &able, now);
         let sentence = self.sentence(group, &finding, now).into();
         let (why, remedy, safe) = (advice.why, advice.remedy, advice.safe);

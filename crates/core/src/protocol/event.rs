@@ -414,6 +414,12 @@ pub enum AlarmName {
     LvsServers,
     /// Connection draining is configured but unusable, so a planned move would break connections.
     Seamless,
+    /// This node's end-to-end probe of the group's VIP keeps failing.
+    VipUnreachable(GroupId),
+    /// The load balancer's certificate has expired, or is about to.
+    ServiceCertificate,
+    /// A health check connects to a VIP, and so may test a different node.
+    CheckTarget,
 }
 
 /// The urgency of an alarm. Sorts most urgent first.
@@ -452,16 +458,20 @@ impl ProblemSource {
             Self::ReadOnlyPort => AlarmName::AdminCrowded,
             Self::Servers => AlarmName::LvsServers,
             Self::Draining => AlarmName::Seamless,
+            Self::Probe(group) => AlarmName::VipUnreachable(group),
+            Self::ServiceCertificates => AlarmName::ServiceCertificate,
+            Self::CheckTargets => AlarmName::CheckTarget,
         }
     }
 }
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 35] = {
+    pub const ALL: [Self; 38] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
+            Self::VipUnreachable(group),
             Self::NoCandidate(group),
             Self::ClaimFailing(group, address),
             Self::AddressFight(group, address),
@@ -485,6 +495,8 @@ impl AlarmName {
             Self::DuplicateNode(node),
             Self::ImplausibleNode(node),
             Self::Certificate,
+            Self::ServiceCertificate,
+            Self::CheckTarget,
             Self::Lvs,
             Self::Seamless,
             Self::InstanceEvent(Severity::Ticket),
@@ -504,6 +516,7 @@ impl AlarmName {
     pub fn severity(self) -> Severity {
         match self {
             Self::NotServing(_)
+            | Self::VipUnreachable(_)
             | Self::NoCandidate(_)
             | Self::ClaimFailing(..)
             | Self::AddressFight(..)
@@ -526,6 +539,8 @@ impl AlarmName {
             | Self::DuplicateNode(_)
             | Self::ImplausibleNode(_)
             | Self::Certificate
+            | Self::ServiceCertificate
+            | Self::CheckTarget
             | Self::Lvs
             | Self::Seamless
             | Self::Capacity => Severity::Ticket,
@@ -553,6 +568,7 @@ impl AlarmName {
             | Self::MovesExhausted(group)
             | Self::NoCandidate(group)
             | Self::NotServing(group)
+            | Self::VipUnreachable(group)
             | Self::NoStandby(group, _) => Some(group),
             Self::RedundancyLost
             | Self::Preflight
@@ -566,6 +582,8 @@ impl AlarmName {
             | Self::DuplicateNode(_)
             | Self::ImplausibleNode(_)
             | Self::Certificate
+            | Self::ServiceCertificate
+            | Self::CheckTarget
             | Self::VotersChanging
             | Self::Unlisted
             | Self::Refused(_)
@@ -606,6 +624,9 @@ impl AlarmName {
             Self::DuplicateNode(_) => "duplicate-node",
             Self::ImplausibleNode(_) => "implausible-node",
             Self::Certificate => "certificate",
+            Self::ServiceCertificate => "service-certificate",
+            Self::CheckTarget => "check-target",
+            Self::VipUnreachable(_) => "vip-unreachable",
             Self::VotersChanging => "voters-changing",
             Self::Unlisted => "unlisted",
             Self::NotServing(_) => "not-serving",

@@ -290,6 +290,12 @@ pub enum ProblemSource {
     Servers,
     /// The tunnel and the rules of connection draining.
     Draining,
+    /// The end-to-end probe of a group's VIP.
+    Probe(GroupId),
+    /// The certificates that the load balancer presents to HTTPS checks.
+    ServiceCertificates,
+    /// The addresses that health checks connect to.
+    CheckTargets,
 }
 
 /// The state of an LVS director, the load balancer in the kernel.

@@ -138,6 +138,11 @@ pub enum Outage {
         /// The node that takes over, if any can.
         next: Option<NodeId>,
     },
+    /// The owner of the addresses appears healthy, but this node's probe of the VIP keeps failing.
+    ProbeFails {
+        /// The owner of the addresses.
+        holder: NodeId,
+    },
     /// There is no master, and no reachable node owns the addresses.
     NoMaster {
         /// The owner of the addresses, if known.

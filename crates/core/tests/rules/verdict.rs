@@ -47,6 +47,20 @@ fn said(net: &Net, node: NodeId) -> String {
     format!("{}: {}", verdict.finding.level().title(), verdict.sentence)
 }
 
+#[test]
+fn a_failing_probe_is_an_outage_but_moves_nothing() {
+    let mut net = settled([A, B, W].map(checked));
+    let with = ProblemSource::Probe(GroupId(0));
+    for node in [B, W] {
+        net.give(node, Input::Problems { with, problems: vec!["status 503".into()] });
+    }
+    net.run(H * 200);
+    assert_eq!((net.masters(), net.holder()), (vec![A], Some(A)));
+    assert_eq!(verdict(&net, B).finding, Finding::Down(Outage::ProbeFails { holder: A }));
+    net.give(B, Input::Problems { with, problems: Vec::new() });
+    assert_eq!(verdict(&net, B).finding.level(), Level::Ok);
+}
+
 fn fail_preflight(net: &mut Net, node: NodeId) {
     let problems = vec!["ec2:AssociateAddress is not permitted".into()];
     net.give(node, Input::Preflight { problems });

@@ -4,24 +4,28 @@
 
 mod command;
 mod exit;
+mod expiry;
 mod interface;
 mod process;
 mod reasons;
+mod targets;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 use command::CommandCheck;
+pub use expiry::{expiry_time, expiry_warning};
 use process::ProcessCheck;
 pub use reasons::FailureReasons;
+pub use targets::targeted_vip;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::{CHECK_NOT_RUNNABLE, CheckId, Input, NodeId, Random};
-use vipward_sys::http::{self, HttpError, HttpTarget};
+use vipward_sys::http::{HttpClient, HttpError};
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
 use crate::Context;
@@ -203,6 +207,9 @@ async fn repeat(
             continue;
         }
         reasons.set(id, verdict.as_ref().err());
+        if let Runner::Http(client) = &runner {
+            reasons.set_certificate(id, client.certificate());
+        }
         let reason = reasons.get(id);
         if reported != reason {
             // Others are told it too, so that they can say why this node could not take over.
@@ -229,7 +236,7 @@ async fn repeat(
 
 /// A check and what it keeps from run to run.
 enum Runner {
-    Http(HttpTarget),
+    Http(HttpClient),
     Tcp(std::net::SocketAddr),
     Command(CommandCheck),
     Process(ProcessCheck),
@@ -240,7 +247,7 @@ enum Runner {
 impl Runner {
     fn new(kind: CheckKind) -> Self {
         match kind {
-            CheckKind::Http { url } => Self::Http(url),
+            CheckKind::Http { url } => Self::Http(HttpClient::new(url)),
             CheckKind::Tcp { addr } => Self::Tcp(addr),
             CheckKind::Command { argv, remark } => Self::Command(CommandCheck { argv, remark }),
             CheckKind::Process { name } => Self::Process(ProcessCheck::new(name)),
@@ -252,7 +259,7 @@ impl Runner {
     /// One run. Dropped when its time is over, and then leaves nothing behind.
     async fn attempt(&mut self) -> Result<(), CheckError> {
         match self {
-            Self::Http(target) => Ok(http::get(target).await?),
+            Self::Http(client) => Ok(client.get().await?),
             Self::Tcp(target) => {
                 tokio::net::TcpStream::connect(*target).await?;
                 Ok(())

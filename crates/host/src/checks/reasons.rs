@@ -1,18 +1,23 @@
-//! Human-readable reasons for failing checks. The core counts only passes and failures.
+//! Why checks fail, and which certificates they saw. The core counts only passes and failures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use vipward_core::CheckId;
+use vipward_sys::http::CertificateValidity;
 
 use super::CheckError;
 
 /// Reasons are truncated to this length, because they may quote errors from other programs.
 const MAX_REASON_CHARS: usize = 500;
 
-/// The latest failure reason of each check that is currently failing. Cheap to clone.
+/// The latest failure reason of each check that is currently failing, and the certificate that each HTTPS check last
+/// saw. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct FailureReasons(Arc<Mutex<BTreeMap<u8, FailureReason>>>);
+pub struct FailureReasons {
+    reasons: Arc<Mutex<BTreeMap<u8, FailureReason>>>,
+    certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
+}
 
 #[derive(Clone, Debug)]
 struct FailureReason {
@@ -47,12 +52,27 @@ impl FailureReasons {
         }
     }
 
-    /// The checks are others from now on.
+    /// The validity of the last certificate that the check saw.
+    #[must_use]
+    pub fn certificate(&self, check: CheckId) -> Option<CertificateValidity> {
+        lock(&self.certificates).get(&check.0).copied()
+    }
+
+    pub(super) fn set_certificate(&self, check: CheckId, validity: Option<CertificateValidity>) {
+        lock(&self.certificates).extend(validity.map(|validity| (check.0, validity)));
+    }
+
+    /// Discards everything, because a reload may give the IDs to different checks.
     pub(super) fn forget(&self) {
         self.all().clear();
+        lock(&self.certificates).clear();
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<u8, FailureReason>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.reasons)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,6 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use vipward_sys::http::HttpTarget;
 
 use super::*;
 
@@ -83,7 +84,8 @@ fn urls() {
         ("http://127.0.0.1:80/healthz", Some("http://127.0.0.1:80/healthz")),
         ("http://localhost", Some("http://localhost/")),
         ("http://[::1]:8080/a?b", Some("http://[::1]:8080/a?b")),
-        ("https://localhost/", None),
+        ("https://localhost", Some("https://localhost/")),
+        ("ftp://localhost/", None),
         ("localhost:80", None),
         ("/healthz", None),
         ("http://user@host/", None),

@@ -11,6 +11,7 @@
 //! This module makes no decisions and is not on the failover path; the core receives digests. The crate
 //! `vipward-manifest` reads the files, on threads that may block.
 
+mod certificates;
 mod changes;
 mod command_output;
 mod compare;
@@ -23,6 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use certificates::certificate_warnings;
 pub use handle::{Handle, spawn};
 pub use scan::{ScanSummary, scan_once};
 pub use serve::ContentCache;

@@ -1,6 +1,7 @@
 //! The scan loop. It rescans when a file changes, when the load balancer reloads, and periodically for changes that
 //! cause no notification.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -196,6 +197,8 @@ async fn scan(
 pub struct ScanSummary {
     /// How many entries are compared.
     pub entries: usize,
+    /// The files among them.
+    pub files: Vec<PathBuf>,
     /// Messages about unreadable entries, and warnings.
     pub remarks: Vec<String>,
 }
@@ -212,7 +215,15 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
     let scanned = scan(Some(scanner), outside).await;
     let (scanner, _, manifest) = scanned.ok_or(ConsistencyError::Interrupted)?;
     let remarks = manifest.problems().map(problem).chain(scanner.remarks().iter().cloned());
-    Ok(ScanSummary { entries: manifest.entries.len(), remarks: remarks.collect() })
+    let files = manifest.entries.keys().filter_map(|name| match name {
+        EntryName::File(path) => Some(path.into()),
+        EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
+    });
+    Ok(ScanSummary {
+        entries: manifest.entries.len(),
+        files: files.collect(),
+        remarks: remarks.collect(),
+    })
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {

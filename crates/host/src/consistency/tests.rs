@@ -423,7 +423,7 @@ async fn a_look_without_a_daemon_tells_what_would_not_be_compared() {
         settings.wanted.pid_file = Some(node.path("no.pid"));
     });
     let settings = Arc::clone(&node.settings.borrow());
-    let ScanSummary { entries, remarks } = scan_once(&settings).await.unwrap();
+    let ScanSummary { entries, remarks, .. } = scan_once(&settings).await.unwrap();
     assert_eq!((entries, remarks.len()), (3, 3), "{remarks:?}");
     for (remark, says) in remarks.iter().zip(["unreadable", &absent, "no.pid"]) {
         assert!(remark.contains(says), "{remark}");

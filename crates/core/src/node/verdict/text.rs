@@ -133,6 +133,10 @@ impl Node {
                 };
                 format!("{} holds {what} but {why}{unknown}; {follows}", name(holder))
             }
+            Outage::ProbeFails { holder } => {
+                let me = name(&self.s.config.me);
+                format!("{} has {what}, but the VIP probe from {me} fails", name(holder))
+            }
             Outage::NoMaster { holder, next } => {
                 let place = match holder {
                     Some(holder) => format!("{what} is still on {}", self.place(holder)),
@@ -324,6 +328,19 @@ impl Node {
                         serves.join(", ")
                     ),
                 });
+            }
+            Outage::ProbeFails { holder } => {
+                let alarm = self.s.alarms.get(&AlarmName::VipUnreachable(group.id));
+                advice.why.extend(alarm.map(|(_, message)| Arc::clone(message)));
+                advice.try_this(format!(
+                    "check the firewall, routes, load balancer and backends of {}",
+                    name(holder)
+                ));
+                advice.try_this(format!(
+                    "if only {} is affected: `sudo vipward switchover {}`; the probe never moves a VIP",
+                    name(holder),
+                    self.group_name(group)
+                ));
             }
             Outage::NoMaster { next: Some(_), .. } => {
                 advice.leave("no action is needed unless this state persists")

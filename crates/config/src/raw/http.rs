@@ -1,0 +1,91 @@
+//! An HTTP request, as health checks, the VIP probe and drills configure it; and `groups.probe`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::scalars::{HumanDuration, Kind};
+
+/// An HTTP request.
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(untagged)]
+pub(crate) enum RawHttp {
+    /// The URL.
+    Url(#[schemars(extend("x-kind" = Kind::Url))] String),
+    /// The URL, with options.
+    Request(Box<RawRequest>),
+}
+
+/// The table form of an HTTP request.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RawRequest {
+    /// The `http://` or `https://` URL to request.
+    #[schemars(required, extend("x-kind" = Kind::Url))]
+    pub url: Option<String>,
+    /// The Host header. The default is the URL's host.
+    #[schemars(length(min = 1))]
+    pub host: Option<String>,
+    /// The name for SNI and certificate verification. The default is the name in the Host header.
+    #[schemars(length(min = 1))]
+    pub sni: Option<String>,
+    /// Additional request headers.
+    pub headers: Option<BTreeMap<String, String>>,
+    /// A PEM file with the trusted CA certificates. The default is the system's trust store.
+    #[schemars(extend("x-kind" = Kind::Path))]
+    pub ca_file: Option<PathBuf>,
+    /// Accept any server certificate. A health check still reports its expiry.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub insecure: bool,
+    /// The accepted status codes. The default is any 2xx or 3xx.
+    #[schemars(length(min = 1, max = 32), inner(range(min = 200, max = 599)))]
+    pub status: Option<Vec<u16>>,
+    /// Text that the first 256 KiB of the response body must contain.
+    #[schemars(length(min = 1, max = 1024))]
+    pub body: Option<String>,
+    /// The PROXY protocol header to send before the request.
+    pub proxy_protocol: Option<RawProxyProtocol>,
+    /// A Unix socket to connect to instead of the URL's host and port.
+    #[schemars(extend("x-kind" = Kind::Path))]
+    pub unix_socket: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum RawProxyProtocol {
+    /// Text format.
+    V1,
+    /// Binary format.
+    V2,
+}
+
+/// `groups.probe`
+#[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RawProbe {
+    /// The request that the probe sends. Its URL must lead to the group's VIP.
+    #[schemars(required)]
+    pub http: Option<RawHttp>,
+    /// The time between probe requests, and so the resolution of the measured outage.
+    #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1min"))]
+    pub interval: HumanDuration,
+    /// The timeout of a probe request.
+    #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10s"))]
+    pub timeout: HumanDuration,
+    /// How long all probe requests must fail before the alarm `vip-unreachable` is raised.
+    #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
+    pub alarm_after: HumanDuration,
+}
+
+impl Default for RawProbe {
+    fn default() -> Self {
+        Self {
+            http: None,
+            interval: HumanDuration::from_millis(500),
+            timeout: HumanDuration::from_secs(1),
+            alarm_after: HumanDuration::from_secs(15),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The VIPs that the configuration names, and the hosts that health checks connect to.
+
+use std::net::IpAddr;
+
+use crate::typed::{Address, Check, CheckKind, Config};
+
+impl Config {
+    /// The VIPs whose IP address is in the file. That of an Elastic IP is known only to the cloud.
+    pub fn vips(&self) -> impl Iterator<Item = IpAddr> {
+        let addresses = self.groups.iter().flat_map(|group| &group.addresses);
+        addresses.filter_map(|address| match address {
+            Address::SecondaryIp { ip, .. } => Some(IpAddr::V4(*ip)),
+            Address::Announced { ip, .. } => Some(*ip),
+            Address::Route { destination, .. } => destination.host().map(IpAddr::V4),
+            Address::Command { id, .. } => id.parse().ok(),
+            Address::ElasticIp { .. } => None,
+        })
+    }
+
+    /// Adds a warning for each check whose target is written as one of [`Config::vips`].
+    pub(crate) fn warn_about_checks_of_vips(&mut self) {
+        for (index, check) in self.checks.iter().enumerate() {
+            let ip = check.host().and_then(|host| host.parse::<IpAddr>().ok());
+            if let Some(vip) = ip.filter(|ip| self.vips().any(|vip| vip == *ip)) {
+                let warning = self.problem(&format!("checks[{index}]"), check.vip_warning(vip));
+                self.warnings.push(warning);
+            }
+        }
+    }
+}
+
+impl Check {
+    /// The host name or IP address that the check connects to, if it uses TCP.
+    #[must_use]
+    pub fn host(&self) -> Option<String> {
+        if let CheckKind::Http { url } = &self.kind {
+            url.host().map(str::to_owned)
+        } else if let CheckKind::Tcp { addr } = &self.kind {
+            Some(addr.ip().to_string())
+        } else {
+            None
+        }
+    }
+
+    /// The warning for this check if it connects to `vip`.
+    #[must_use]
+    pub fn vip_warning(&self, vip: IpAddr) -> String {
+        format!(
+            "check {} connects to the VIP {vip}, so a standby tests the master instead of itself; \
+             connect to 127.0.0.1, and put the site's name in `http.host`",
+            self.name
+        )
+    }
+}

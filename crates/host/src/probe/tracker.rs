@@ -1,0 +1,161 @@
+//! Derives the probe's state, its alarm and the measured outages from the results of its requests. Has no I/O.
+
+use std::time::Duration;
+
+use vipward_core::Timestamp;
+
+use super::{Outcome, Sample};
+
+/// What the last probe request showed.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ProbeState {
+    /// The VIP is served.
+    Passing,
+    /// The VIP is not served, for this reason.
+    Failing(String),
+    /// This node cannot tell, for this reason.
+    Unknown(String),
+}
+
+/// A run of failed requests between two that succeeded.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Outage {
+    /// The time from the first failed request to the last.
+    pub at_least: Duration,
+    /// The time from the start of the previous successful request to the end of the next.
+    pub at_most: Duration,
+    /// The number of failed requests.
+    pub lost: u32,
+}
+
+/// The recent history of one probe.
+#[derive(Debug)]
+pub struct Tracker {
+    alarm_after: Duration,
+    state: ProbeState,
+    /// Whether any request has had a response, which proves that this node has a path to the VIP.
+    has_path: bool,
+    /// When the last successful request started, unless the probe has been interrupted since.
+    served_at: Option<Timestamp>,
+    failures: Option<Failures>,
+}
+
+/// Consecutive failed requests.
+#[derive(Debug)]
+struct Failures {
+    first: Timestamp,
+    last: Timestamp,
+    count: u32,
+    /// The reason at the time of the alarm. It stays the same, so that one outage pages once.
+    alarm: Option<String>,
+}
+
+impl Tracker {
+    /// Creates a tracker that raises its alarm when all requests have failed for `alarm_after`.
+    #[must_use]
+    pub fn new(alarm_after: Duration) -> Self {
+        let state = ProbeState::Unknown("no request has finished yet".into());
+        Self { alarm_after, state, has_path: false, served_at: None, failures: None }
+    }
+
+    /// The state after the last request.
+    #[must_use]
+    pub fn state(&self) -> &ProbeState {
+        &self.state
+    }
+
+    /// The failure reason, while the alarm is raised.
+    #[must_use]
+    pub fn alarm(&self) -> Option<&str> {
+        self.failures.as_ref()?.alarm.as_deref()
+    }
+
+    /// Records the next request. Returns the outage that it ends, if the probe saw both ends of it.
+    pub fn record(&mut self, Sample { sent, ended, outcome }: Sample) -> Option<Outage> {
+        match outcome {
+            Outcome::Served => {
+                (self.state, self.has_path) = (ProbeState::Passing, true);
+                let (before, failures) = (self.served_at.replace(sent), self.failures.take());
+                return before.zip(failures).map(|(before, failures)| Outage {
+                    at_least: failures.last.since(failures.first),
+                    at_most: ended.since(before),
+                    lost: failures.count,
+                });
+            }
+            Outcome::Unanswered(reason) if !self.has_path => self.interrupt(format!(
+                "this node has never reached the VIP ({reason}); check its routes and firewall"
+            )),
+            Outcome::Failed(reason) | Outcome::Unanswered(reason) => self.fail(sent, reason),
+            Outcome::NotSent(reason) => self.interrupt(reason),
+        }
+        None
+    }
+
+    fn fail(&mut self, sent: Timestamp, reason: String) {
+        let new = Failures { first: sent, last: sent, count: 0, alarm: None };
+        let failures = self.failures.get_or_insert(new);
+        (failures.last, failures.count) = (sent, failures.count.saturating_add(1));
+        if sent.since(failures.first) >= self.alarm_after {
+            failures.alarm.get_or_insert_with(|| reason.clone());
+        }
+        (self.state, self.has_path) = (ProbeState::Failing(reason), true);
+    }
+
+    fn interrupt(&mut self, reason: String) {
+        (self.state, self.served_at, self.failures) = (ProbeState::Unknown(reason), None, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`) or not sent (`?`).
+    fn track(history: &str) -> (Tracker, Vec<Outage>) {
+        let mut tracker = Tracker::new(Duration::from_secs(3));
+        let outages = (0_u64..).zip(history.chars()).filter_map(|(second, symbol)| {
+            let outcome = match symbol {
+                '+' => Outcome::Served,
+                '-' => Outcome::Failed(second.to_string()),
+                '.' => Outcome::Unanswered(second.to_string()),
+                _ => Outcome::NotSent(second.to_string()),
+            };
+            let sent = Timestamp::from_nanos(second * 1_000_000_000);
+            tracker.record(Sample { sent, ended: sent + Duration::from_millis(10), outcome })
+        });
+        let outages = outages.collect();
+        (tracker, outages)
+    }
+
+    #[test]
+    fn the_alarm_needs_uninterrupted_failures_and_keeps_its_reason() {
+        for (history, alarm) in [
+            ("+---", None),
+            ("+-.-.", Some("4")),
+            ("+-------", Some("4")),
+            ("----", Some("3")),
+            ("+--+--", None),
+            ("+--?--", None),
+            ("+-----+", None),
+            ("+-----?", None),
+        ] {
+            assert_eq!(track(history).0.alarm(), alarm, "{history}");
+        }
+    }
+
+    #[test]
+    fn silence_is_unknown_until_the_vip_has_been_reached() {
+        let (tracker, _) = track("........");
+        assert!(matches!(tracker.state(), ProbeState::Unknown(_)) && tracker.alarm().is_none());
+        assert!(matches!(track("..+?.").0.state(), ProbeState::Failing(_)));
+    }
+
+    #[test]
+    fn an_outage_is_measured_only_between_two_successes() {
+        let (at_least, at_most) = (Duration::from_secs(2), Duration::from_millis(4010));
+        assert_eq!(track("++-.-++").1, [Outage { at_least, at_most, lost: 3 }]);
+        for history in ["--+", "+-?-+", "+--", "+++"] {
+            assert_eq!(track(history).1, [], "{history}");
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The HTTP and HTTPS GET client of health checks, the VIP probe and drills. Each request opens a new connection,
+//! because a reused one would hide that the server has stopped accepting connections.
+
+mod proxy_protocol;
+mod target;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+use std::future::pending;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HOST, USER_AGENT};
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+pub use target::{HttpOptions, HttpTarget, HttpTargetError, ProxyProtocol, Trust};
+pub use tls::CertificateValidity;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::task::spawn_blocking;
+
+use crate::keyed_lock::KeyedLock;
+
+/// Why a GET request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The server responded with an unexpected status.
+    #[error("status {0}")]
+    Status(u16),
+    /// The response body lacks the expected text.
+    #[error("the response body does not contain the expected text")]
+    Body,
+    /// The response was malformed or incomplete.
+    #[error("{0}")]
+    Protocol(#[from] hyper::Error),
+    /// The server's certificate was rejected.
+    #[error("the server's certificate {0}")]
+    Certificate(String),
+    /// The TLS handshake failed for a different reason.
+    #[error("TLS handshake failed: {0}")]
+    Tls(String),
+    /// The trusted CA certificates could not be loaded.
+    #[error("{0}")]
+    Trust(String),
+    /// The host name could not be resolved.
+    #[error("{0}")]
+    Resolve(io::Error),
+    /// The connection could not be established, or broke.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
+/// The maximum size of a response's status line and headers.
+const MAX_HEAD_BYTES: usize = 64 << 10;
+/// How much of a response body is searched for the expected text.
+const MAX_SEARCHED_BYTES: usize = 256 << 10;
+
+/// Allows one lookup per host name at a time: if DNS is down, a lookup outlasts the check that started it.
+static LOOKUP_LOCKS: KeyedLock = KeyedLock::new();
+
+/// Resolves a host name or an IP address.
+///
+/// # Errors
+///
+/// If the lookup fails.
+pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(ip, port)]);
+    }
+    let permit = LOOKUP_LOCKS.lock(host).await;
+    let host = host.to_owned();
+    let looked_up = spawn_blocking(move || {
+        let _permit = permit;
+        (host.as_str(), port).to_socket_addrs().map(Iterator::collect)
+    });
+    looked_up.await.map_err(io::Error::other)?
+}
+
+/// A TCP, Unix or TLS connection.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Sends one request repeatedly. Clones share the loaded CA certificates. The caller applies the timeout.
+#[derive(Clone, Debug)]
+pub struct HttpClient {
+    target: HttpTarget,
+    tls: tls::TlsState,
+}
+
+impl HttpClient {
+    /// Creates a client, without any I/O.
+    #[must_use]
+    pub fn new(target: HttpTarget) -> Self {
+        Self { target, tls: tls::TlsState::default() }
+    }
+
+    /// The validity of the last certificate that the server presented, whether or not it was accepted.
+    #[must_use]
+    pub fn certificate(&self) -> Option<CertificateValidity> {
+        self.tls.certificate()
+    }
+
+    /// Sends the request and checks the response. Reads the body only until the expected text, if any, is found.
+    ///
+    /// # Errors
+    ///
+    /// [`HttpError`] if the request fails, or the response is not the expected one.
+    pub async fn get(&self) -> Result<(), HttpError> {
+        let HttpOptions { status: accepted, body: expected, .. } = &*self.target.options;
+        self.exchange(|response| async move {
+            let status = response.status().as_u16();
+            let by_default = accepted.is_empty() && (200..400).contains(&status);
+            if !by_default && !accepted.contains(&status) {
+                return Err(HttpError::Status(status));
+            }
+            match expected {
+                Some(text) => search(response.into_body(), text.as_bytes()).await,
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    async fn exchange<T, F: Future<Output = Result<T, HttpError>>>(
+        &self,
+        read: impl FnOnce(Response<Incoming>) -> F,
+    ) -> Result<T, HttpError> {
+        let target = &self.target;
+        let mut request = Request::get(&target.path)
+            .header(HOST, target.host_header().as_str())
+            .header(USER_AGENT, "vipward")
+            .header(CONNECTION, "close")
+            .body(Empty::<Bytes>::new())
+            .map_err(io::Error::other)?;
+        for (name, value) in &target.options.headers {
+            request.headers_mut().insert(name, value.clone());
+        }
+        let stream: Box<dyn Stream> = if target.tls {
+            let settings = self.tls.settings(&target.options.trust).await?;
+            Box::new(self.tls.handshake(settings, target, connect(target).await?).await?)
+        } else {
+            connect(target).await?
+        };
+        let mut client = hyper::client::conn::http1::Builder::new();
+        let (mut requests, connection) =
+            client.max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream)).await?;
+        let drive = async {
+            // A connection error also fails the request or its body.
+            let _ = connection.await;
+            pending().await
+        };
+        tokio::select! {
+            result = async { read(requests.send_request(request).await?).await } => result,
+            never = drive => never,
+        }
+    }
+}
+
+async fn connect(target: &HttpTarget) -> Result<Box<dyn Stream>, HttpError> {
+    let (mut stream, ends): (Box<dyn Stream>, _) = match &target.options.unix_socket {
+        Some(path) => (Box::new(UnixStream::connect(path).await?), None),
+        None => {
+            let addresses = resolve(target::bare_host(&target.authority), target.port()).await;
+            let addresses = addresses.map_err(HttpError::Resolve)?;
+            let stream = TcpStream::connect(addresses.as_slice()).await?;
+            // Consecutive small writes would otherwise wait for a delayed ACK.
+            stream.set_nodelay(true)?;
+            let ends = (stream.local_addr()?, stream.peer_addr()?);
+            (Box::new(stream), Some(ends))
+        }
+    };
+    if let Some(version) = target.options.proxy_protocol {
+        stream.write_all(&proxy_protocol::header(version, ends)).await?;
+    }
+    Ok(stream)
+}
+
+async fn search(mut body: Incoming, text: &[u8]) -> Result<(), HttpError> {
+    let mut received = Vec::new();
+    while received.len() < MAX_SEARCHED_BYTES
+        && let Some(frame) = body.frame().await
+    {
+        // The text may start in the previous frame.
+        let start = received.len().saturating_sub(text.len());
+        received.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        received.truncate(MAX_SEARCHED_BYTES);
+        if memchr::memmem::find(received.get(start..).unwrap_or_default(), text).is_some() {
+            return Ok(());
+        }
+    }
+    Err(HttpError::Body)
+}
+
+/// Sends a GET request and returns the response body as text.
+///
+/// # Errors
+///
+/// If the request fails, the status is not 200, or the body is longer than `max_bytes`.
+pub async fn get_text(target: &HttpTarget, max_bytes: usize) -> io::Result<String> {
+    let client = HttpClient::new(target.clone());
+    let text = client.exchange(|response| async move {
+        if response.status() != StatusCode::OK {
+            return Err(HttpError::Status(response.status().as_u16()));
+        }
+        let body = Limited::new(response.into_body(), max_bytes).collect().await;
+        Ok(String::from_utf8_lossy(&body.map_err(io::Error::other)?.to_bytes()).into_owned())
+    });
+    text.await.map_err(io::Error::other)
+}

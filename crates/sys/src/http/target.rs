@@ -1,0 +1,135 @@
+//! What to request, how to connect, and which response to expect.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use hyper::Uri;
+use hyper::header::{HeaderName, HeaderValue};
+use hyper::http::uri::Authority;
+
+/// A GET request: an `http://` or `https://` URL, with options.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct HttpTarget {
+    pub(super) tls: bool,
+    pub(super) authority: Authority,
+    pub(super) path: String,
+    pub(super) options: Arc<HttpOptions>,
+}
+
+/// The options of a request. By default, the URL determines everything.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct HttpOptions {
+    /// The Host header, instead of the URL's host.
+    pub host: Option<Authority>,
+    /// The name for SNI and certificate verification, instead of the name in the Host header.
+    pub sni: Option<String>,
+    /// Additional headers.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    /// The certificates that are trusted.
+    pub trust: Trust,
+    /// The Unix socket to connect to, instead of the URL's host and port.
+    pub unix_socket: Option<PathBuf>,
+    /// The PROXY protocol header to send first.
+    pub proxy_protocol: Option<ProxyProtocol>,
+    /// The accepted status codes. Empty means any 2xx or 3xx.
+    pub status: Vec<u16>,
+    /// Text that the response body must contain.
+    pub body: Option<String>,
+}
+
+/// The server certificates that a request accepts.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub enum Trust {
+    /// Those issued by a CA in the system's trust store.
+    #[default]
+    System,
+    /// Those issued by a CA in this PEM file.
+    File(PathBuf),
+    /// Any certificate.
+    Any,
+}
+
+/// A version of the PROXY protocol.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ProxyProtocol {
+    /// The text format.
+    V1,
+    /// The binary format.
+    V2,
+}
+
+/// The text is not an HTTP or HTTPS URL with a host and without user information.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{0:?} is not an http:// or https:// URL with a host and without a user name")]
+pub struct HttpTargetError(String);
+
+impl HttpTarget {
+    /// Replaces the options.
+    #[must_use]
+    pub fn with_options(self, options: HttpOptions) -> Self {
+        Self { options: Arc::new(options), ..self }
+    }
+
+    /// Whether the URL is an `https://` URL.
+    #[must_use]
+    pub fn is_https(&self) -> bool {
+        self.tls
+    }
+
+    /// The host name or IP address that the request connects to; `None` if it uses a Unix socket.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        self.options.unix_socket.is_none().then(|| bare_host(&self.authority))
+    }
+
+    /// The URL's TCP port.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.authority.port_u16().unwrap_or(if self.tls { 443 } else { 80 })
+    }
+
+    pub(super) fn host_header(&self) -> &Authority {
+        self.options.host.as_ref().unwrap_or(&self.authority)
+    }
+
+    /// The name that is sent as SNI, and that the server's certificate must have.
+    #[must_use]
+    pub fn server_name(&self) -> &str {
+        self.options.sni.as_deref().unwrap_or_else(|| bare_host(self.host_header()))
+    }
+}
+
+/// The host without the brackets of an IPv6 address.
+pub(super) fn bare_host(authority: &Authority) -> &str {
+    authority.host().trim_start_matches('[').trim_end_matches(']')
+}
+
+impl FromStr for HttpTarget {
+    type Err = HttpTargetError;
+
+    fn from_str(text: &str) -> Result<Self, HttpTargetError> {
+        let invalid = || HttpTargetError(text.to_owned());
+        let uri: Uri = text.parse().map_err(|_| invalid())?;
+        let authority = uri.authority().ok_or_else(invalid)?.clone();
+        let tls = match uri.scheme_str() {
+            Some("http") => false,
+            Some("https") => true,
+            _ => return Err(invalid()),
+        };
+        if authority.as_str().contains('@') || bare_host(&authority).is_empty() {
+            return Err(invalid());
+        }
+        let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
+        Ok(Self { tls, authority, path, options: Arc::default() })
+    }
+}
+
+/// Shows only the URL, because headers may contain credentials.
+impl fmt::Display for HttpTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.tls { "https" } else { "http" };
+        write!(f, "{scheme}://{}{}", self.authority, self.path)
+    }
+}

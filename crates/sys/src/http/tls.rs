@@ -1,0 +1,226 @@
+//! TLS for HTTPS requests: the trust store, and the validity period of the server's certificate.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use tokio::task::spawn_blocking;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::{HttpError, HttpTarget, Stream, Trust};
+
+/// How long before its expiry a certificate is overdue for renewal. Capped at a fifth of its validity period.
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+/// The validity period of a certificate, in seconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct CertificateValidity {
+    /// The start of the period.
+    pub not_before: u64,
+    /// The end of the period.
+    pub not_after: u64,
+}
+
+impl CertificateValidity {
+    /// Reads the first certificate of a PEM file. Blocks on disk I/O.
+    #[must_use]
+    pub fn of_file(path: &Path) -> Option<Self> {
+        Self::of(&CertificateDer::from_pem_file(path).ok()?)
+    }
+
+    /// The verifier reports each bound when asked about a time beyond it, so no second X.509 parser is needed.
+    fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let parsed = ParsedCertificate::try_from(certificate).ok()?;
+        let bound = |seconds: u64| {
+            let at = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            let roots = RootCertStore::empty();
+            match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], at, &[]) {
+                Err(rustls::Error::InvalidCertificate(
+                    CertificateError::NotValidYetContext { not_before: bound, .. }
+                    | CertificateError::ExpiredContext { not_after: bound, .. },
+                )) => Some(bound.as_secs()),
+                _ => None,
+            }
+        };
+        Some(Self { not_before: bound(0).unwrap_or(0), not_after: bound(u64::MAX)? })
+    }
+
+    /// The time until the certificate expires by the local clock, or zero if it has expired.
+    #[must_use]
+    pub fn time_to_expiry(&self) -> Duration {
+        Duration::from_secs(self.not_after.saturating_sub(UnixTime::now().as_secs()))
+    }
+
+    /// Whether the certificate has expired, or expires so soon that automatic renewal has probably failed.
+    #[must_use]
+    pub fn needs_renewal(&self) -> bool {
+        let period = Duration::from_secs(self.not_after.saturating_sub(self.not_before));
+        self.time_to_expiry() <= EXPIRY_WARNING_PERIOD.min(period / 5)
+    }
+}
+
+/// The TLS state that a client keeps between requests.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TlsState {
+    /// Loaded on first use. Locked while loading, so that a hung disk occupies only one thread.
+    settings: Arc<tokio::sync::Mutex<Option<Arc<ClientConfig>>>>,
+    certificate: Arc<Mutex<Option<CertificateValidity>>>,
+}
+
+impl TlsState {
+    pub(super) fn certificate(&self) -> Option<CertificateValidity> {
+        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The cached settings. They are stored even if the request that needed them has been cancelled.
+    pub(super) async fn settings(&self, trust: &Trust) -> Result<Arc<ClientConfig>, HttpError> {
+        let mut cached = Arc::clone(&self.settings).lock_owned().await;
+        if let Some(settings) = &*cached {
+            return Ok(Arc::clone(settings));
+        }
+        let (trust, certificate) = (trust.clone(), Arc::clone(&self.certificate));
+        let loading = spawn_blocking(move || {
+            let provider = Arc::new(ring::default_provider());
+            let algorithms = provider.signature_verification_algorithms;
+            let verifier = Verifier { roots: load_roots(&trust)?, algorithms, certificate };
+            let mut settings = ClientConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()
+                .map_err(|error| error.to_string())?
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+                .with_no_client_auth();
+            // A resumed session would hide the server's current certificate.
+            settings.resumption = Resumption::disabled();
+            Ok(Arc::clone(cached.insert(Arc::new(settings))))
+        });
+        loading.await.map_err(io::Error::other)?.map_err(HttpError::Trust)
+    }
+
+    pub(super) async fn handshake(
+        &self,
+        settings: Arc<ClientConfig>,
+        target: &HttpTarget,
+        stream: Box<dyn Stream>,
+    ) -> Result<TlsStream<Box<dyn Stream>>, HttpError> {
+        let name = ServerName::try_from(target.server_name().to_owned())
+            .map_err(|error| HttpError::Tls(error.to_string()))?;
+        let error = match TlsConnector::from(settings).connect(name, stream).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => error,
+        };
+        let Some(cause) = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) else {
+            return Err(error.into());
+        };
+        let rustls::Error::InvalidCertificate(cause) = cause else {
+            return Err(HttpError::Tls(cause.to_string()));
+        };
+        // The CA may have been replaced since it was loaded.
+        if matches!(cause, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
+            *self.settings.lock().await = None;
+        }
+        Err(HttpError::Certificate(describe(cause)))
+    }
+}
+
+/// The text must not contain the current time, because a changed failure reason is sent to all peers.
+#[allow(clippy::wildcard_enum_match_arm, reason = "the list of errors is open")]
+fn describe(error: &CertificateError) -> String {
+    match error {
+        CertificateError::ExpiredContext { .. } => "has expired; renew it".into(),
+        CertificateError::NotValidYetContext { .. } => "is not valid yet; check the clock".into(),
+        CertificateError::UnknownIssuer => {
+            "is not signed by a trusted CA; serve the full chain, or set `ca_file`".into()
+        }
+        CertificateError::NotValidForNameContext { expected, .. } => {
+            format!("is not valid for {}; set `host` to the site's name", expected.to_str())
+        }
+        other => format!("is invalid ({other}); if it is self-signed, set `insecure = true`"),
+    }
+}
+
+fn load_roots(trust: &Trust) -> Result<Option<RootCertStore>, String> {
+    let (certificates, source) = match trust {
+        Trust::Any => return Ok(None),
+        Trust::System => {
+            (rustls_native_certs::load_native_certs().certs, "the system's trust store".into())
+        }
+        Trust::File(path) => {
+            let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+            let path = path.display().to_string();
+            (certificates.map_err(|error| format!("cannot read {path}: {error}"))?, path)
+        }
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates);
+    if roots.is_empty() {
+        return Err(format!("{source} has no CA certificate; set `ca_file` to a PEM file"));
+    }
+    Ok(Some(roots))
+}
+
+/// Standard verification, except that it first records the certificate's validity, even if it then rejects it.
+#[derive(Debug)]
+struct Verifier {
+    /// `None` accepts any certificate.
+    roots: Option<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+    certificate: Arc<Mutex<Option<CertificateValidity>>>,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let validity = CertificateValidity::of(certificate);
+        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) = validity;
+        if let Some(roots) = &self.roots {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            let all = self.algorithms.all;
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.roots.as_ref().map_or(Ok(HandshakeSignatureValid::assertion()), |_| {
+            crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        })
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.roots.as_ref().map_or(Ok(HandshakeSignatureValid::assertion()), |_| {
+            crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        })
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

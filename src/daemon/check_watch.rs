@@ -1,0 +1,95 @@
+//! Raises alarms about health checks that may pass although something is wrong: the load balancer's certificate is
+//! about to expire, or a check connects to a VIP.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use vipward_admin::telemetry::Metrics;
+use vipward_config::Config;
+use vipward_core::{CheckId, Input, ProblemSource};
+use vipward_host::Context;
+use vipward_host::checks::{FailureReasons, expiry_warning, targeted_vip};
+
+use super::admin_handler::AdminHandler;
+
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(2);
+const TARGET_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Starts both watchers. The returned sender takes a reloaded configuration.
+pub(super) fn spawn(
+    context: &Context,
+    config: &Config,
+    handler: &Arc<AdminHandler>,
+    metrics: &Metrics,
+) -> watch::Sender<Arc<Config>> {
+    let (reload, config) = watch::channel(Arc::new(config.clone()));
+    let reasons = handler.reasons.clone();
+    context.spawn(watch_certificates(context.clone(), config.clone(), reasons, metrics.clone()));
+    context.spawn(watch_targets(context.clone(), config, Arc::clone(handler)));
+    reload
+}
+
+async fn watch_certificates(
+    context: Context,
+    config: watch::Receiver<Arc<Config>>,
+    results: FailureReasons,
+    metrics: Metrics,
+) {
+    let mut alarm = Alarm::new(ProblemSource::ServiceCertificates, context.inputs);
+    loop {
+        sleep(CERTIFICATE_INTERVAL).await;
+        let config = Arc::clone(&config.borrow());
+        let mut problems = Vec::new();
+        for (id, check) in (0..=u8::MAX).map(CheckId).zip(config.checks_of(context.me)) {
+            let Some(validity) = results.certificate(id) else { continue };
+            metrics.check_certificate_expiry(&check.name, validity.time_to_expiry());
+            problems.extend(expiry_warning(&format!("seen by check {}", check.name), validity));
+        }
+        alarm.set(problems).await;
+    }
+}
+
+async fn watch_targets(
+    context: Context,
+    config: watch::Receiver<Arc<Config>>,
+    handler: Arc<AdminHandler>,
+) {
+    let mut alarm = Alarm::new(ProblemSource::CheckTargets, context.inputs);
+    loop {
+        sleep(TARGET_INTERVAL).await;
+        let Some(status) = handler.status().await else { continue };
+        let config = Arc::clone(&config.borrow());
+        let addresses = status.groups.iter().flat_map(|group| &group.addresses);
+        let vips: Vec<IpAddr> = addresses.filter_map(|it| it.ip).chain(config.vips()).collect();
+        let mut problems = Vec::new();
+        for check in config.checks_of(context.me) {
+            problems.extend(targeted_vip(check, &vips).await.map(|vip| check.vip_warning(vip)));
+        }
+        alarm.set(problems).await;
+    }
+}
+
+/// Sends the problems of one area to the core when they change.
+struct Alarm {
+    source: ProblemSource,
+    inputs: mpsc::Sender<Input>,
+    reported: Vec<String>,
+}
+
+impl Alarm {
+    fn new(source: ProblemSource, inputs: mpsc::Sender<Input>) -> Self {
+        Self { source, inputs, reported: Vec::new() }
+    }
+
+    async fn set(&mut self, current: Vec<String>) {
+        if current != self.reported {
+            let problems = current.iter().map(|problem| problem.as_str().into()).collect();
+            // This fails only while the daemon is stopping.
+            let _ = self.inputs.send(Input::Problems { with: self.source, problems }).await;
+            self.reported = current;
+        }
+    }
+}

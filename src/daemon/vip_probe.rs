@@ -1,0 +1,150 @@
+//! Runs the probe of each group's VIP, and publishes its results in the status, the alarms, the metrics and the journal.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use vipward_admin::api::ProbeDocument;
+use vipward_admin::journal::{Journal, Record};
+use vipward_admin::telemetry::Metrics;
+use vipward_config::{Config, VipProbe};
+use vipward_core::{GroupId, GroupStatus, Input, Presence, ProblemSource, RoleName, Timestamp};
+use vipward_host::probe::{self, Outage, ProbeState, Tracker};
+
+use super::admin_handler::AdminHandler;
+
+/// How often the core is asked whether this node can probe.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits the journal records of a VIP that fails intermittently.
+const MAX_RECORDS_PER_MINUTE: usize = 10;
+
+/// The current result of each probe, by group name.
+pub(super) type ProbeResults = BTreeMap<String, ProbeDocument>;
+
+/// The probe of one group.
+#[derive(Clone, PartialEq)]
+pub(super) struct GroupProbe {
+    id: GroupId,
+    name: String,
+    settings: VipProbe,
+}
+
+pub(super) fn configured(config: &Config) -> Vec<GroupProbe> {
+    let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
+    let probes = groups.filter_map(|(id, group)| {
+        Some(GroupProbe { id, name: group.name.clone(), settings: group.probe.clone()? })
+    });
+    probes.collect()
+}
+
+/// The probes' connections to the rest of the daemon.
+pub(super) struct VipProbes {
+    pub(super) handler: Arc<AdminHandler>,
+    pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) journal: Journal,
+    pub(super) metrics: Metrics,
+    pub(super) results: watch::Sender<ProbeResults>,
+}
+
+impl VipProbes {
+    /// Runs the configured probes, and restarts them when their settings change.
+    pub(super) async fn run(self, mut settings: watch::Receiver<Vec<GroupProbe>>) {
+        loop {
+            let probes = settings.borrow_and_update().clone();
+            let (publish, groups) = watch::channel(Vec::new());
+            let follow_status = async {
+                while !probes.is_empty() {
+                    if let Some(status) = self.handler.status().await {
+                        publish.send_replace(status.groups);
+                    }
+                    sleep(STATUS_INTERVAL).await;
+                }
+                pending::<()>().await;
+            };
+            let probing = join_all(probes.iter().map(|probe| self.probe(probe, &groups)));
+            tokio::select! {
+                _ = async { tokio::join!(follow_status, probing) } => return,
+                changed = settings.changed() => if changed.is_err() { return },
+            }
+            self.results.send_replace(ProbeResults::new());
+            for probe in &probes {
+                self.metrics.probe_state(&probe.name, None);
+                self.set_alarm(probe, None).await;
+            }
+        }
+    }
+
+    async fn probe(&self, group: &GroupProbe, groups: &watch::Receiver<Vec<GroupStatus>>) {
+        let mut tracker = Tracker::new(group.settings.alarm_after);
+        let mut recorded: Vec<Timestamp> = Vec::new();
+        let (alarm, mut alarm_changes) = watch::channel(None);
+        let can_probe = || obstacle(groups.borrow().get(group.id.index()));
+        let probing = probe::run(&group.settings, can_probe, |sample| {
+            let now = sample.ended;
+            recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
+            if let Some(outage) = tracker.record(sample)
+                && recorded.len() < MAX_RECORDS_PER_MINUTE
+            {
+                recorded.push(now);
+                self.record_outage(&group.name, outage);
+            }
+            self.publish(&group.name, tracker.state());
+            vipward_host::update_if_changed(&alarm, tracker.alarm().map(str::to_owned));
+        });
+        let alarming = async {
+            while alarm_changes.changed().await.is_ok() {
+                let reason = alarm_changes.borrow_and_update().clone();
+                self.set_alarm(group, reason).await;
+            }
+        };
+        tokio::join!(probing, alarming);
+    }
+
+    fn publish(&self, group: &str, state: &ProbeState) {
+        let (state, passed, reason) = match state {
+            ProbeState::Passing => ("passing", Some(true), None),
+            ProbeState::Failing(reason) => ("failing", Some(false), Some(reason.clone())),
+            ProbeState::Unknown(reason) => ("unknown", None, Some(reason.clone())),
+        };
+        self.metrics.probe_state(group, passed);
+        let document = ProbeDocument { state: state.into(), reason };
+        self.results.send_modify(|results| drop(results.insert(group.into(), document)));
+    }
+
+    fn record_outage(&self, group: &str, Outage { at_least, at_most, lost }: Outage) {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        self.journal.write(
+            Record::new("probe-outage")
+                .of_group(group)
+                .with("at_least_ms", millis(at_least))
+                .with("at_most_ms", millis(at_most))
+                .with("lost", lost),
+        );
+    }
+
+    async fn set_alarm(&self, group: &GroupProbe, reason: Option<String>) {
+        let after = humantime::format_duration(group.settings.alarm_after);
+        let message = |reason| format!("the VIP probe has failed for at least {after}: {reason}");
+        let problems = reason.map(message).map(Arc::from).into_iter().collect();
+        let input = Input::Problems { with: ProblemSource::Probe(group.id), problems };
+        // This fails only while the daemon is stopping.
+        let _ = self.inputs.send(input).await;
+    }
+}
+
+/// Why a request from this node would not show what clients see.
+fn obstacle(group: Option<&GroupStatus>) -> Option<&'static str> {
+    let Some(group) = group else { return Some("the probe is starting") };
+    let is_local = group.addresses.iter().any(|it| it.kernel == Some(Presence::Present));
+    if is_local || matches!(group.role, RoleName::Master | RoleName::Holding) {
+        Some("this node serves the VIP, so only the other nodes probe it")
+    } else if !group.quorum {
+        Some("this node has no quorum, so its own network may be at fault")
+    } else {
+        None
+    }
+}
