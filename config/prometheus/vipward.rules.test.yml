@@ -317,3 +317,19 @@ tests:
               summary: "web-prod: group web failed over (master-crashed); run `sudo vipward explain --last` on any node"
               runbook_url: "http://mail-a/runbook#an-unplanned-failover-happened"
       - {eval_time: 15m, alertname: VipwardFailover, exp_alerts: []}
+
+  - name: lasting probe losses are reported, but a short outage is not
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x160'}
+      - {series: 'vipward_probe_requests_total{job="vipward",instance="web-a",group="web",outcome="passed"}', values: '0+20x160'}
+      - {series: 'vipward_probe_requests_total{job="vipward",instance="web-a",group="web",outcome="failed"}', values: '0x3 100x75 100+10x80'}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: VipwardProbeLosses, exp_alerts: []}
+      - eval_time: 38m
+        alertname: VipwardProbeLosses
+        exp_alerts:
+          - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, group: web, severity: ticket}
+            exp_annotations:
+              summary: "web-prod: requests from lb-a to the VIP of group web are failing; run `sudo vipward status` there"
+              runbook_url: "http://web-a/runbook#vip-unreachable"

@@ -189,3 +189,16 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: group {{ $labels.group }} failed over ({{ $labels.cause }}); run `sudo vipward explain --last` on any node"
           runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#an-unplanned-failover-happened'
+
+      # A probe that fails continuously pages through VipwardDown. This alert covers intermittent failures.
+      - alert: VipwardProbeLosses
+        expr: |
+          sum by (job, instance, group) (rate(vipward_probe_requests_total{outcome="failed"}[5m]))
+            / sum by (job, instance, group) (rate(vipward_probe_requests_total[5m]))
+            * on (job, instance) group_left (cluster, node) vipward_info > 0.1
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.cluster }}: requests from {{ $labels.node }} to the VIP of group {{ $labels.group }} are failing; run `sudo vipward status` there"
+          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#vip-unreachable'
