@@ -245,6 +245,8 @@ fn whole() -> String {
     metrics.hook("on_master", "ok");
     metrics.refused_by_peer(&names(), NodeId(1), "bad-mac");
     metrics.certificate_expiry(Duration::from_secs(3600));
+    metrics.check_certificate_expiry("nginx", Duration::from_secs(3600));
+    metrics.probe_state("web", Some(true));
     metrics.signal("memory", 0.5, false);
     metrics.drill_running(false);
     let (kind, verdict) = (vipward_core::DrillKind::Switchover, vipward_core::DrillVerdict::Passed);

@@ -14,6 +14,8 @@ use crate::checks::expiry_warning;
 
 /// Larger files are unlikely to be a load balancer's configuration.
 const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Debian's Nginx package names this placeholder in a snippet, which is usually not included.
+const PLACEHOLDER: &str = "/etc/ssl/certs/ssl-cert-snakeoil.pem";
 
 /// Warns about each certificate that the compared files name if it is overdue for renewal, or if it is not compared
 /// itself and the node has no HTTPS check.
@@ -59,6 +61,7 @@ fn named(text: &str) -> Vec<PathBuf> {
         ["ssl_certificate" | "crt", path] => Some(*path),
         _ => None,
     });
+    let paths = paths.filter(|path| *path != PLACEHOLDER);
     paths.filter(|path| path.starts_with('/') && !path.contains('$')).map(PathBuf::from).collect()
 }
 
