@@ -23,6 +23,11 @@ fn no_key_of_an_earlier_version_is_gone_and_none_takes_less() {
 
 /// Finds what the old schema lets pass and the new one does not.
 fn narrower(path: &str, old: &Value, new: &Value, faults: &mut Vec<String>) {
+    // A key that has gained further types is compared by the type that it had.
+    let mut alternatives = new["anyOf"].as_array().into_iter().flatten();
+    if let Some(same_type) = alternatives.find(|it| old.get("type") == Some(&it["type"])) {
+        return narrower(path, old, same_type, faults);
+    }
     for (word, before) in old.as_object().into_iter().flatten() {
         // What is no longer demanded lets more pass.
         let Some(after) = new.get(word) else {

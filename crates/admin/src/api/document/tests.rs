@@ -194,7 +194,7 @@ fn the_document_is_the_contracts() {
             "priority":200,"effective_priority":150,"quorum":true,"held":null,"on_isolation":"hold",
             "arbiter":{"vote":"held","holder":"lb-b","lease_left_ms":3200,"problem":null,
                 "reason":"its vote is that of lb-b"},
-            "verdict":verdict,
+            "verdict":verdict,"probe":null,
             "addresses":[{"kind":"elastic-ip","id":"eipalloc-0abc","address":"198.51.100.10",
                 "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}],
         "peers":[
@@ -207,7 +207,7 @@ fn the_document_is_the_contracts() {
                 "failing":null,"preflight_ok":null,"preflight_reason":null,"alarms":[],"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
-        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true}],"failing":null,
+        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true,"certificate_expires":null}],"failing":null,
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],
