@@ -31,9 +31,8 @@ pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
     let causes: &[DrillKind] = match alarm {
         "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
         "link-down" | "no-majority" | "no-candidate" | "lvs" => &[Crash, Silence, Link],
-        "not-serving" => &[Silence, Balancer],
-        // `max_outage` limits the outage that this alarm reports.
-        "vip-unreachable" => &[Switchover, Crash, Silence, Balancer],
+        // `max_outage` limits the outage that these alarms report.
+        "not-serving" | "vip-unreachable" => &[Switchover, Crash, Silence, Balancer],
         "preflight" => &[Silence, Api],
         "declining" | "capacity" => &[Silence, Balancer, Busy],
         _ => &[],

@@ -71,7 +71,13 @@ def crash_with_denied_claims(lab: Lab) -> None:
     master, standby = lab.start()
     # The preflight's dry runs still succeed.
     lab.cloud.fault("denied", node=standby, operations="mutating", dry_run=False)
-    threading.Thread(target=restart, args=(master,), daemon=True).start()
+
+    def restart_after_alarm() -> None:
+        """The standby resigns as soon as the old master is back, which may be before the alarm."""
+        wait_until("the standby's claims fail", lambda: "claim-failing" in standby.alarms())
+        restart(master)
+
+    threading.Thread(target=restart_after_alarm, daemon=True).start()
     report, _ = made(master, "crash")
     demand_failed(report, "move-unverified", "unexpected-alarm")
     demand(any(alarm["node"] == standby.name for alarm in report["unexpected_alarms"]), f"the alarms are {report['unexpected_alarms']}")
