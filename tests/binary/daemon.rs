@@ -128,7 +128,7 @@ fn without_a_master_status_exits_4_and_prints_the_whole_document() {
         assert_eq!((&link["rtt_us"], &link["last_heard_ms"]), (&Value::Null, &Value::Null));
     }
     assert_eq!(status["last_failover"], Value::Null);
-    assert!(cluster.ask(0, &["status"]).exits(4).stdout.contains("nobody"));
+    assert!(cluster.ask(0, &["status"]).exits(4).stdout.contains("unreachable"));
     assert_eq!(cluster.cloud.done("AssociateAddress").len(), 0, "one of three has no majority");
 }
 

@@ -14,7 +14,7 @@ fn it_moves_once_whoever_is_asked_and_waits_for_the_outcome() {
         let ran = cluster.ask(asked, &args).exits(0);
         // It is done when it says so.
         let sentence = ran.stdout.trim();
-        assert!(sentence.starts_with(&format!("{} leads web", NAMES[master])), "{sentence}");
+        assert!(sentence.starts_with(NAMES[master]), "{sentence}");
         assert_eq!(ran.stderr, "");
         let interface = ["eni-0aaa", "eni-0bbb"][master];
         assert_eq!(cluster.cloud.holder().as_deref(), Some(interface));

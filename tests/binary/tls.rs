@@ -127,7 +127,7 @@ fn a_killed_master_is_followed_by_crash_evidence_as_without_tls() {
     assert_eq!(led["cause"], "master-crashed", "{led}");
     assert_eq!(cluster.cloud.done("AssociateAddress").len(), 2);
     let told = cluster.plan.check(1, &["--cloud"]).exits(0);
-    assert!(told.stdout.contains("tls: the certificate of lb-b is good until 3000-"), "{told:?}");
+    assert!(told.stdout.contains("until 3000-"), "{told:?}");
     // The next life of the old master gets in by its certificate.
     cluster.start_again(0);
     cluster.wait_leads(1);

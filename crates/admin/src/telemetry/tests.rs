@@ -265,7 +265,11 @@ fn the_reference_is_generated_from_every_instrument() {
 
 #[test]
 fn counters_of_rare_events_start_at_zero() {
-    let text = whole();
+    let (metrics, mut status) = (observed(), status());
+    status.groups[0].priority = vipward_core::Priority::try_from(100_u8).ok();
+    metrics.observe_status(&status, &names());
+    metrics.signal("memory", 0.5, false);
+    let text = metrics.render();
     for line in [
         r#"vipward_failovers_total{cause="master-crashed",group="web"} 0"#,
         r#"vipward_cloud_calls_total{operation="AssociateAddress",outcome="denied"} 0"#,
