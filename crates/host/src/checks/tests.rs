@@ -241,3 +241,12 @@ async fn a_check_runs_ahead_of_its_interval_on_request() {
         request.send_replace(());
     }
 }
+
+#[tokio::test]
+async fn a_name_that_resolves_to_a_vip_is_found() {
+    let url = "http://localhost/".parse().unwrap();
+    let check = new_check(CheckKind::Http { url }, TEST_TIMEOUT, TEST_TIMEOUT);
+    let [other, vip] = [[127, 0, 0, 2], [127, 0, 0, 1]].map(std::net::IpAddr::from);
+    assert_eq!(targeted_vip(&check, &[other, vip]).await, Some(vip));
+    assert_eq!(targeted_vip(&check, &[other]).await, None);
+}
