@@ -64,7 +64,7 @@ variable "existing_nodes" {
 }
 
 variable "groups" {
-  description = "Groups of VIPs that fail over together, by name. `priority` maps each load balancer to 1 (lowest) to 254 (highest), as in VRRP. With `preempt = true`, a higher-priority node takes the group back after being healthy for `preempt_delay`, such as \"5m\". `seamless = true` drains connections to `ports` (default [80, 443]) for up to `drain` (default \"5m\") after a planned move; it requires one Elastic IP and two load balancers. `addresses` maps names to VIPs of these kinds: `elastic-ip`, allocated by the module unless it is in `allocation_ids`; `secondary-ip`, with an `ip` in the load balancers' shared subnet; or `route`, with a `destination` (a prefix outside the VPC, or a managed prefix list) and `route_tables` (a map with names of your choice). A group without addresses still elects a master."
+  description = "Groups of VIPs that fail over together, by name. `priority` maps each load balancer to 1 (lowest) to 254 (highest), as in VRRP. With `preempt = true`, a higher-priority node takes the group back after being healthy for `preempt_delay`, such as \"5m\". `seamless = true` drains connections to `ports` (default [80, 443]) for up to `drain` (default \"5m\") after a planned move; it requires one Elastic IP and two load balancers. `probe` is a URL, or an object with the options of `probe.http`, that the other nodes request to test the VIP; your security groups must allow that. `addresses` maps names to VIPs of these kinds: `elastic-ip`, allocated by the module unless it is in `allocation_ids`; `secondary-ip`, with an `ip` in the load balancers' shared subnet; or `route`, with a `destination` (a prefix outside the VPC, or a managed prefix list) and `route_tables` (a map with names of your choice). A group without addresses still elects a master."
   # An object type would drop a misspelt key without a word. main.tf puts in what is left out.
   type = any
 
@@ -75,16 +75,16 @@ variable "groups" {
   validation {
     condition = length(flatten([
       for group in var.groups : [
-        [for key in keys(group) : key if !contains(["priority", "preempt", "preempt_delay", "seamless", "drain", "ports", "addresses"], key)],
+        [for key in keys(group) : key if !contains(["priority", "preempt", "preempt_delay", "seamless", "drain", "ports", "probe", "addresses"], key)],
         [for address in try(values(group.addresses), []) : [for key in keys(address) : key if !contains(["kind", "ip", "destination", "route_tables"], key)]],
       ]
     ])) == 0
     error_message = "groups has what is no key: ${join(", ", flatten([
       for name, group in var.groups : [
-        [for key in keys(group) : "${key} in ${name}" if !contains(["priority", "preempt", "preempt_delay", "seamless", "drain", "ports", "addresses"], key)],
+        [for key in keys(group) : "${key} in ${name}" if !contains(["priority", "preempt", "preempt_delay", "seamless", "drain", "ports", "probe", "addresses"], key)],
         [for address in try(values(group.addresses), []) : [for key in keys(address) : "${key} in an address of ${name}" if !contains(["kind", "ip", "destination", "route_tables"], key)]],
       ]
-    ]))}. A group has priority, preempt, preempt_delay, seamless, drain, ports and addresses; an address has kind, ip, destination and route_tables."
+    ]))}. A group has priority, preempt, preempt_delay, seamless, drain, ports, probe and addresses; an address has kind, ip, destination and route_tables."
   }
   validation {
     condition     = alltrue([for name in flatten([for name, group in var.groups : concat([name], try(keys(group.addresses), []))]) : can(regex("^[a-zA-Z0-9][a-zA-Z0-9._-]{0,62}$", name))])

@@ -222,3 +222,24 @@ run "connections_of_before_a_move" {
     error_message = "The balancers cannot pass connections on: UDP port 7601 is closed between them."
   }
 }
+
+run "vip_probes" {
+  command = plan
+
+  variables {
+    groups = {
+      plain   = { priority = { lb-a = 200, lb-b = 100 }, probe = "http://192.0.2.1/" }
+      options = { priority = { lb-a = 200, lb-b = 100 }, probe = { url = "https://192.0.2.2/", status = [204], headers = { X-Probe = "a\"b" } } }
+    }
+  }
+
+  assert {
+    condition = [for line in split("\n", local.configuration) : line if startswith(line, "probe.")] == [
+      "probe.http.headers = { \"X-Probe\" = \"a\\\"b\" }",
+      "probe.http.status = [204]",
+      "probe.http.url = \"https://192.0.2.2/\"",
+      "probe.http.url = \"http://192.0.2.1/\"",
+    ]
+    error_message = "Unexpected configuration: ${local.configuration}"
+  }
+}
