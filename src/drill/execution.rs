@@ -14,7 +14,7 @@ use super::alerts::Alerts;
 use super::driver::{Driver, RECORD_TIMEOUT, millis, moment, refusals};
 use super::fault::{self, ActiveFault, PacketBlock};
 use super::records::{self, DrillLog};
-use super::report::{Condition, EarlyEnd, Observation, Report};
+use super::report::{Condition, EarlyEnd, GroupMove, Observation, Report};
 use super::{connections, plan, verdict};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,20 +34,23 @@ impl Driver<'_> {
         self.inject(report, block).await.map_err(|error| vec![error])?;
         report.after.reverted = !fault::is_left().await;
         if report.ended_early != Some(EarlyEnd::Outage) {
+            let running = report.ended_early.is_none();
             tokio::select! {
                 () = self.observe(report) => {}
                 () = self.outage() => report.ended_early = Some(EarlyEnd::Outage),
+                () = self.stop.cancelled(), if running => report.ended_early = Some(EarlyEnd::Stopped),
             }
         }
         // Moves that the drill orders from here on are not effects of the fault.
-        report.moves = self.log().await.moves(&self.status);
+        report.moves = self.moves().await;
         let roll_back =
             report.ended_early == Some(EarlyEnd::Outage) || !records::all_verified(&report.moves);
-        if roll_back || self.options.hand_back && !report.moves.is_empty() {
+        let moved_back = roll_back || self.options.hand_back && !report.moves.is_empty();
+        if moved_back {
             self.move_back(report, roll_back).await;
             self.observe(report).await;
         }
-        self.collect_results(report).await;
+        self.collect_results(report, !moved_back).await;
         if !roll_back && verdict::is_service_down(report) {
             self.move_back(report, true).await;
         }
@@ -113,7 +116,7 @@ impl Driver<'_> {
             () = self.outage() => Some(EarlyEnd::Outage),
             () = self.stop.cancelled() => Some(EarlyEnd::Stopped),
         };
-        let moves = self.log().await.moves(&self.status);
+        let moves = self.moves().await;
         let worked = moves.len() == report.expected.moves && records::all_verified(&moves);
         if report.ended_early.is_some() || !worked {
             return Ok(());
@@ -194,9 +197,11 @@ impl Driver<'_> {
             let (group, to) = (group.clone(), Some(self.status.node.clone()));
             let command = SwitchoverCommand { group: group.clone(), to, force: is_rollback };
             let (order, began) = (OperatorCommand::Switchover(command), Instant::now());
+            // A daemon that restarted slowly has forgotten the drill, and refuses the group until its probation ends.
+            let limit = self.recovery_timeout() + self.config.probation;
             loop {
                 let error = self.client.order(&order).await.err()?;
-                if began.elapsed() >= self.recovery_timeout() {
+                if began.elapsed() >= limit {
                     return Some(format!("{group} could not be moved back: {error}"));
                 }
                 sleep(POLL_INTERVAL).await;
@@ -210,7 +215,7 @@ impl Driver<'_> {
     }
 
     /// Ends the measurement, and copies the results from the journals of all nodes to `report`.
-    async fn collect_results(&self, report: &mut Report) {
+    async fn collect_results(&self, report: &mut Report, update_moves: bool) {
         self.voters().broadcast(DrillStepDocument::End).await;
         let unchecked = |log: &DrillLog| log.nodes_without("drill-ended", &self.status);
         let is_complete = |log: &DrillLog| {
@@ -226,6 +231,9 @@ impl Driver<'_> {
             report.alerts =
                 alerts.filter(|_| self.drills().is_some_and(|it| !it.alertmanagers.is_empty()));
         }
+        if update_moves && unchecked(&log).is_empty() {
+            report.moves = log.moves(&self.status);
+        }
         report.timeline = log.timeline();
         report.unexpected_alarms = log.unexpected_alarms(self.options.kind);
         report.unchecked_nodes = unchecked(&log);
@@ -239,6 +247,13 @@ impl Driver<'_> {
         let since = (moment(self.asked_at) - MAX_CLOCK_SKEW).to_string();
         let text = self.client.journals(Some(&since)).await.unwrap_or_default();
         DrillLog::parse(&text, &drill_id(self.asked_at, self.options.kind))
+    }
+
+    /// The moves so far. Waits for every node's journal, because only the new master records a move.
+    async fn moves(&self) -> Vec<GroupMove> {
+        let is_complete =
+            |log: &DrillLog| log.nodes_without("drill-started", &self.status).is_empty();
+        self.await_log(is_complete).await.moves(&self.status)
     }
 
     /// Reads the journals until `is_complete` or the timeout.

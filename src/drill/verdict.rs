@@ -30,9 +30,13 @@ pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
     use DrillKind::{Api, Balancer, Busy, Crash, Link, Silence, Switchover};
     let causes: &[DrillKind] = match alarm {
         "redundancy-lost" | "no-standby" => &[Crash, Silence, Balancer, Link, Api],
-        "link-down" | "no-majority" | "no-candidate" | "lvs" => &[Crash, Silence, Link],
+        "link-down" | "no-majority" | "no-candidate" | "lvs" | "seamless" => {
+            &[Crash, Silence, Link]
+        }
         // `max_outage` limits the outage that these alarms report.
-        "not-serving" | "vip-unreachable" => &[Switchover, Crash, Silence, Balancer],
+        "not-serving" | "vip-unreachable" | "probe-unanswered" => {
+            &[Switchover, Crash, Silence, Balancer]
+        }
         "preflight" => &[Silence, Api],
         "declining" | "capacity" => &[Silence, Balancer, Busy],
         _ => &[],
