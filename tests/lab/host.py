@@ -132,7 +132,11 @@ class Host:
         with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryFile("w+") as errors:
             process = self.spawn(["sh", "-c", line], stdin=subprocess.DEVNULL, stdout=output, stderr=errors, start_new_session=True)
             prefer(process.pid)
-            code = process.wait(300)
+            try:
+                code = process.wait(300)
+            finally:
+                process.kill()
+                process.wait()
             output.seek(0)
             errors.seek(0)
             demand(code == 0, f"{self.name}: `{line}` failed: {errors.read()}")

@@ -118,7 +118,13 @@ mod tests {
     /// A shell that waits for input.
     fn spawn(program: &std::path::Path) -> Child {
         let mut command = Command::new(program);
-        command.stdin(std::process::Stdio::piped()).kill_on_drop(true).spawn().unwrap()
+        let child = command.stdin(std::process::Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        // `spawn` can return before the kernel has renamed the process.
+        let comm = format!("/proc/{}/comm", child.id().unwrap());
+        while !program.ends_with(std::fs::read_to_string(&comm).unwrap().trim_end()) {
+            std::thread::yield_now();
+        }
+        child
     }
 
     #[tokio::test]
