@@ -41,6 +41,13 @@ pub(super) fn configured(config: &Config) -> Vec<GroupProbe> {
     probes.collect()
 }
 
+/// The conditions of one probe's alarms.
+#[derive(Clone, Default, PartialEq)]
+struct Alarms {
+    failure: Option<String>,
+    unanswered: bool,
+}
+
 /// The probes' connections to the rest of the daemon.
 pub(super) struct VipProbes {
     pub(super) handler: Arc<AdminHandler>,
@@ -73,7 +80,7 @@ impl VipProbes {
             self.results.send_replace(ProbeResults::new());
             for probe in &probes {
                 self.metrics.probe_state(&probe.name, None);
-                self.set_alarm(probe, None).await;
+                self.set_alarms(probe, Alarms::default()).await;
             }
         }
     }
@@ -81,7 +88,7 @@ impl VipProbes {
     async fn probe(&self, group: &GroupProbe, groups: &watch::Receiver<Vec<GroupStatus>>) {
         let mut tracker = Tracker::new(group.settings.alarm_after);
         let mut recorded: Vec<Timestamp> = Vec::new();
-        let (alarm, mut alarm_changes) = watch::channel(None);
+        let (alarm, mut alarm_changes) = watch::channel(Alarms::default());
         let can_probe = || obstacle(groups.borrow().get(group.id.index()));
         let probing = probe::run(&group.settings, can_probe, |sample| {
             let now = sample.ended;
@@ -93,12 +100,14 @@ impl VipProbes {
                 self.record_outage(&group.name, outage);
             }
             self.publish(&group.name, tracker.state());
-            vipward_host::update_if_changed(&alarm, tracker.alarm().map(str::to_owned));
+            let (failure, unanswered) =
+                (tracker.alarm().map(str::to_owned), tracker.is_unanswered());
+            vipward_host::update_if_changed(&alarm, Alarms { failure, unanswered });
         });
         let alarming = async {
             while alarm_changes.changed().await.is_ok() {
-                let reason = alarm_changes.borrow_and_update().clone();
-                self.set_alarm(group, reason).await;
+                let alarms = alarm_changes.borrow_and_update().clone();
+                self.set_alarms(group, alarms).await;
             }
         };
         tokio::join!(probing, alarming);
@@ -126,13 +135,19 @@ impl VipProbes {
         );
     }
 
-    async fn set_alarm(&self, group: &GroupProbe, reason: Option<String>) {
+    async fn set_alarms(&self, group: &GroupProbe, Alarms { failure, unanswered }: Alarms) {
         let after = humantime::format_duration(group.settings.alarm_after);
-        let message = |reason| format!("the VIP probe has failed for at least {after}: {reason}");
-        let problems = reason.map(message).map(Arc::from).into_iter().collect();
-        let input = Input::Problems { with: ProblemSource::Probe(group.id), problems };
-        // This fails only while the daemon is stopping.
-        let _ = self.inputs.send(input).await;
+        let failure =
+            failure.map(|it| format!("the VIP probe has failed for at least {after}: {it}"));
+        let unanswered = unanswered.then(|| {
+            "the VIP has never responded to this node's probe; test the VIP from a client, then check this node's routes and firewall".to_owned()
+        });
+        let sources = [ProblemSource::Probe(group.id), ProblemSource::ProbePath(group.id)];
+        for (with, problem) in sources.into_iter().zip([failure, unanswered]) {
+            let problems = problem.map(Arc::from).into_iter().collect();
+            // This fails only while the daemon is stopping.
+            let _ = self.inputs.send(Input::Problems { with, problems }).await;
+        }
     }
 }
 

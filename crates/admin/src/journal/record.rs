@@ -366,6 +366,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::NoCandidate(group)
         | AlarmName::NotServing(group)
         | AlarmName::VipUnreachable(group)
+        | AlarmName::ProbeUnanswered(group)
         | AlarmName::NoStandby(group, _) => of(record, group),
         AlarmName::ClaimFailing(group, address)
         | AlarmName::AddressFight(group, address)

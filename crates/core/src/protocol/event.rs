@@ -416,6 +416,8 @@ pub enum AlarmName {
     Seamless,
     /// This node's end-to-end probe of the group's VIP keeps failing.
     VipUnreachable(GroupId),
+    /// This node's probe has never had a response from the group's VIP.
+    ProbeUnanswered(GroupId),
     /// The load balancer's certificate has expired, or is about to.
     ServiceCertificate,
     /// A health check connects to a VIP, and so may test a different node.
@@ -459,6 +461,7 @@ impl ProblemSource {
             Self::Servers => AlarmName::LvsServers,
             Self::Draining => AlarmName::Seamless,
             Self::Probe(group) => AlarmName::VipUnreachable(group),
+            Self::ProbePath(group) => AlarmName::ProbeUnanswered(group),
             Self::ServiceCertificates => AlarmName::ServiceCertificate,
             Self::CheckTargets => AlarmName::CheckTarget,
         }
@@ -467,7 +470,7 @@ impl ProblemSource {
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 38] = {
+    pub const ALL: [Self; 39] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -497,6 +500,7 @@ impl AlarmName {
             Self::Certificate,
             Self::ServiceCertificate,
             Self::CheckTarget,
+            Self::ProbeUnanswered(group),
             Self::Lvs,
             Self::Seamless,
             Self::InstanceEvent(Severity::Ticket),
@@ -541,6 +545,7 @@ impl AlarmName {
             | Self::Certificate
             | Self::ServiceCertificate
             | Self::CheckTarget
+            | Self::ProbeUnanswered(_)
             | Self::Lvs
             | Self::Seamless
             | Self::Capacity => Severity::Ticket,
@@ -569,6 +574,7 @@ impl AlarmName {
             | Self::NoCandidate(group)
             | Self::NotServing(group)
             | Self::VipUnreachable(group)
+            | Self::ProbeUnanswered(group)
             | Self::NoStandby(group, _) => Some(group),
             Self::RedundancyLost
             | Self::Preflight
@@ -627,6 +633,7 @@ impl AlarmName {
             Self::ServiceCertificate => "service-certificate",
             Self::CheckTarget => "check-target",
             Self::VipUnreachable(_) => "vip-unreachable",
+            Self::ProbeUnanswered(_) => "probe-unanswered",
             Self::VotersChanging => "voters-changing",
             Self::Unlisted => "unlisted",
             Self::NotServing(_) => "not-serving",

@@ -292,6 +292,8 @@ pub enum ProblemSource {
     Draining,
     /// The end-to-end probe of a group's VIP.
     Probe(GroupId),
+    /// This node's network path to a group's VIP, which the probe needs.
+    ProbePath(GroupId),
     /// The certificates that the load balancer presents to HTTPS checks.
     ServiceCertificates,
     /// The addresses that health checks connect to.

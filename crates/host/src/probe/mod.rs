@@ -45,7 +45,8 @@ pub async fn run(
     obstacle: impl Fn() -> Option<&'static str>,
     mut report: impl FnMut(Sample),
 ) {
-    let (client, obstacle) = (&HttpClient::new(probe.target.clone()), &obstacle);
+    let client = &HttpClient::new(probe.target.clone()).with_resolve_timeout(probe.timeout / 2);
+    let obstacle = &obstacle;
     let request = || async move {
         let sent = clock::now();
         let blocked = || obstacle().map(|reason| Outcome::NotSent(reason.into()));

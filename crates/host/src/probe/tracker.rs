@@ -38,6 +38,8 @@ pub struct Tracker {
     /// When the last successful request started, unless the probe has been interrupted since.
     served_at: Option<Timestamp>,
     failures: Option<Failures>,
+    /// The first and the last of the consecutive unanswered requests, while this node has never reached the VIP.
+    unanswered: Option<(Timestamp, Timestamp)>,
 }
 
 /// Consecutive failed requests.
@@ -55,7 +57,14 @@ impl Tracker {
     #[must_use]
     pub fn new(alarm_after: Duration) -> Self {
         let state = ProbeState::Unknown("no request has finished yet".into());
-        Self { alarm_after, state, has_path: false, served_at: None, failures: None }
+        Self {
+            alarm_after,
+            state,
+            has_path: false,
+            served_at: None,
+            failures: None,
+            unanswered: None,
+        }
     }
 
     /// The state after the last request.
@@ -70,8 +79,15 @@ impl Tracker {
         self.failures.as_ref()?.alarm.as_deref()
     }
 
+    /// Whether this node has never reached the VIP, although it has tried for `alarm_after`.
+    #[must_use]
+    pub fn is_unanswered(&self) -> bool {
+        self.unanswered.is_some_and(|(first, last)| last.since(first) >= self.alarm_after)
+    }
+
     /// Records the next request. Returns the outage that it ends, if the probe saw both ends of it.
     pub fn record(&mut self, Sample { sent, ended, outcome }: Sample) -> Option<Outage> {
+        let first_unanswered = self.unanswered.take().map_or(sent, |(first, _)| first);
         match outcome {
             Outcome::Served => {
                 (self.state, self.has_path) = (ProbeState::Passing, true);
@@ -82,9 +98,10 @@ impl Tracker {
                     lost: failures.count,
                 });
             }
-            Outcome::Unanswered(reason) if !self.has_path => self.interrupt(format!(
-                "this node has never reached the VIP ({reason}); check its routes and firewall"
-            )),
+            Outcome::Unanswered(reason) if !self.has_path => {
+                self.unanswered = Some((first_unanswered, sent));
+                self.interrupt(format!("this node has never reached the VIP ({reason})"));
+            }
             Outcome::Failed(reason) | Outcome::Unanswered(reason) => self.fail(sent, reason),
             Outcome::NotSent(reason) => self.interrupt(reason),
         }
@@ -148,6 +165,15 @@ mod tests {
         let (tracker, _) = track("........");
         assert!(matches!(tracker.state(), ProbeState::Unknown(_)) && tracker.alarm().is_none());
         assert!(matches!(track("..+?.").0.state(), ProbeState::Failing(_)));
+    }
+
+    #[test]
+    fn lasting_silence_from_the_start_is_reported() {
+        for (history, expected) in
+            [("...", false), ("....", true), ("..?..", false), ("....+", false), ("+.....", false)]
+        {
+            assert_eq!(track(history).0.is_unanswered(), expected, "{history}");
+        }
     }
 
     #[test]

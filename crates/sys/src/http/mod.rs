@@ -10,6 +10,7 @@ mod tls;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty, Limited};
@@ -22,6 +23,7 @@ pub use tls::CertificateValidity;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use crate::keyed_lock::KeyedLock;
 
@@ -89,13 +91,20 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 pub struct HttpClient {
     target: HttpTarget,
     tls: tls::TlsState,
+    resolve_timeout: Duration,
 }
 
 impl HttpClient {
     /// Creates a client, without any I/O.
     #[must_use]
     pub fn new(target: HttpTarget) -> Self {
-        Self { target, tls: tls::TlsState::default() }
+        Self { target, tls: tls::TlsState::default(), resolve_timeout: Duration::MAX }
+    }
+
+    /// Reports a slower name lookup as [`HttpError::Resolve`], which tells it apart from a server that does not respond.
+    #[must_use]
+    pub fn with_resolve_timeout(self, resolve_timeout: Duration) -> Self {
+        Self { resolve_timeout, ..self }
     }
 
     /// The validity of the last certificate that the server presented, whether or not it was accepted.
@@ -141,9 +150,13 @@ impl HttpClient {
         }
         let stream: Box<dyn Stream> = if target.tls {
             let settings = self.tls.settings(&target.options.trust).await?;
-            Box::new(self.tls.handshake(settings, target, connect(target).await?).await?)
+            Box::new(
+                self.tls
+                    .handshake(settings, target, connect(target, self.resolve_timeout).await?)
+                    .await?,
+            )
         } else {
-            connect(target).await?
+            connect(target, self.resolve_timeout).await?
         };
         let mut client = hyper::client::conn::http1::Builder::new();
         let (mut requests, connection) =
@@ -160,11 +173,17 @@ impl HttpClient {
     }
 }
 
-async fn connect(target: &HttpTarget) -> Result<Box<dyn Stream>, HttpError> {
+async fn connect(
+    target: &HttpTarget,
+    resolve_timeout: Duration,
+) -> Result<Box<dyn Stream>, HttpError> {
     let (mut stream, ends): (Box<dyn Stream>, _) = match &target.options.unix_socket {
         Some(path) => (Box::new(UnixStream::connect(path).await?), None),
         None => {
-            let addresses = resolve(target::bare_host(&target.authority), target.port()).await;
+            let lookup = resolve(target::bare_host(&target.authority), target.port());
+            let addresses = timeout(resolve_timeout, lookup).await.unwrap_or_else(|_| {
+                Err(io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))
+            });
             let addresses = addresses.map_err(HttpError::Resolve)?;
             let stream = TcpStream::connect(addresses.as_slice()).await?;
             // Consecutive small writes would otherwise wait for a delayed ACK.

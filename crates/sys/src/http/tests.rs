@@ -181,3 +181,11 @@ fn renewal_is_overdue_in_the_last_two_weeks_or_the_last_fifth() {
         assert_eq!(validity.needs_renewal(), overdue, "{left} of {period} days");
     }
 }
+
+#[tokio::test]
+async fn a_stalled_lookup_is_a_dns_error() {
+    let _stalled = LOOKUP_LOCKS.lock("stalled.invalid").await;
+    let client = HttpClient::new("http://stalled.invalid/".parse().unwrap());
+    let result = client.with_resolve_timeout(Duration::from_millis(10)).get().await;
+    assert!(matches!(result, Err(HttpError::Resolve(_))), "{result:?}");
+}
