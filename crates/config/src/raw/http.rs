@@ -22,8 +22,8 @@ pub(crate) enum RawHttp {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawRequest {
-    /// The `http://` or `https://` URL to request.
-    #[schemars(required, extend("x-kind" = Kind::Url))]
+    /// The `http://` or `https://` URL to request. Required.
+    #[schemars(extend("x-kind" = Kind::Url))]
     pub url: Option<String>,
     /// The Host header. The default is the URL's host.
     #[schemars(length(min = 1))]

@@ -20,7 +20,11 @@ pub(super) fn request(
     };
     let mut error = |key: &str, message: &str| diagnostics.error(&format!("{path}.{key}"), message);
     let options = options(raw, &mut error);
-    let target = url(&join(path, "url"), raw.url.as_ref()?, diagnostics)?.with_options(options);
+    let Some(text) = &raw.url else {
+        error("url", "is missing; for example, write \"http://127.0.0.1:80/healthz\"");
+        return None;
+    };
+    let target = url(&join(path, "url"), text, diagnostics)?.with_options(options);
     let tls_keys = [
         ("sni", raw.sni.is_some()),
         ("ca_file", raw.ca_file.is_some()),
