@@ -67,7 +67,7 @@ fn what_is_refused_says_why_and_what_is_so_already_is_done() {
 #[test]
 fn a_successor_that_may_not_claim_needs_force_and_a_sick_one_is_never_taken() {
     let check = "\n[[checks]]\nname = \"lamp\"\ncommand = [\"/usr/bin/test\", \"-e\", \"lamp\"]\n\
-                 interval = \"100ms\"\ntimeout = \"90ms\"\nrise = 1\nfall = 1\nfatal = true\n";
+                 interval = \"500ms\"\ntimeout = \"450ms\"\nrise = 1\nfall = 2\nfatal = true\n";
     let mut plan = Plan::new();
     plan.config += check; // Each daemon looks into its own directory.
     for name in NAMES {

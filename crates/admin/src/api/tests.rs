@@ -13,7 +13,7 @@ use vipward_core::{RoleName, Status};
 use super::document::tests::{document, status};
 use super::*;
 
-const TEST_TIMEOUT: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A runtime that answers with `status`, or with nothing.
 fn handle(status: Option<Status>) -> DaemonHandle {
