@@ -11,7 +11,7 @@
 //!
 //! The logic is pure and takes the time as an argument: `state`, `resources` and `describe` model AWS, `faults`
 //! defines the injected faults, and `engine` combines them. `server`, `handler` and `admin` only wait, translate
-//! and write. `docs/simulated-cloud.md` lists what is and is not simulated.
+//! and write. This crate's README lists what is and is not simulated.
 
 mod admin;
 mod args;

@@ -1,6 +1,6 @@
 """Planned restarts without a move (`on_stop = "hold"`), and a master that is cut off from addresses that can be in two places (`on_isolation = "release"`).
 
-VIPWARD_RESTARTS=50 tests/lab/run restarts    the figure of the README
+VIPWARD_RESTARTS=50 tests/lab/run restarts    the figure in docs/benchmarks.md
 """
 import os
 import statistics

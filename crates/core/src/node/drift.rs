@@ -136,7 +136,7 @@ impl Node {
                 None => "without a reference no node is ever quarantined",
             };
             problems = format!(
-                "`consistency.applied.pid_file` names no running process, so this configuration cannot become the \
+                "`consistency.applied.pid_file` names no running load balancer, so this configuration cannot become the \
                  reference, and {effect}; start the load balancer, or correct the path"
             );
         }
