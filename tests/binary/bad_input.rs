@@ -43,7 +43,7 @@ fn a_world_readable_key_file() {
     let (plan, _cloud) = plan_with_cloud();
     let key = plan.path("cluster.key");
     std::fs::set_permissions(&key, PermissionsExt::from_mode(0o644)).unwrap();
-    refused(&plan, &["security.key_file: ", "readable by everybody", "0644", "chmod 600"]);
+    refused(&plan, &["security.key_file: ", "0644", "chmod 600"]);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_missing_state_directory() {
 fn a_state_directory_that_is_a_file() {
     let (plan, _cloud) = plan_with_cloud();
     let plan = plan.with("directory = \"", "directory = \"/dev/null\" # ");
-    refused(&plan, &["state.directory: ", "/dev/null is no directory", "name another"]);
+    refused(&plan, &["state.directory: ", "/dev/null is not a directory"]);
 }
 
 #[test]
@@ -95,14 +95,14 @@ fn a_link_that_is_no_address_of_this_machine_is_waited_for_and_told() {
     let plan = plan.with(&b.to_string(), "192.0.2.2:7400");
     let plan = plan.with(&witness.to_string(), "192.0.2.3:7400");
     let checked = plan.check(0, &["--cloud"]).exits(1);
-    assert!(checked.stderr.contains("192.0.2.1 is no address of this machine"), "{checked:#?}");
+    assert!(checked.stderr.contains("192.0.2.1 is not an address"), "{checked:#?}");
     let _daemon = plan.start_node(0);
     let alarm = wait_for("the alarm", || {
         let status = get(plan.admin(0), "/v1/status")?.json();
         status["alarms"].as_array()?.iter().find(|alarm| alarm["name"] == "link-address").cloned()
     });
     let message = alarm["message"].as_str().unwrap();
-    assert!(message.contains("links[0]: 192.0.2.1 is no address"), "{message}");
+    assert!(message.contains("links[0]: 192.0.2.1 is not an address"), "{message}");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn a_read_only_disk() {
     let said = process.said();
     let errors: Vec<_> = said.lines().filter(|line| line.starts_with("error: ")).collect();
     let [sentence] = errors[..] else { panic!("{said}") };
-    for part in ["state.directory: ", "/lb-b/state", "read-only", "mount it writable"] {
+    for part in ["state.directory: ", "/lb-b/state", "read-only", "remount"] {
         assert!(sentence.contains(part), "{sentence}");
     }
 }

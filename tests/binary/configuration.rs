@@ -20,7 +20,7 @@ const ROWS: &[Row] = &[
         "\"fast\"",
         "timing.heartbeat_interval",
         "heartbeat_interval",
-        &["is no duration", "200ms"],
+        &["not a valid duration", "200ms"],
     ),
     ("\"100ms\"", "\"1h\"", "timing.heartbeat_interval", "heartbeat_interval", &["10ms to 10s"]),
     ("\"witness\"\nrole", "\"lb-a\"\nrole", "nodes[2].name", "name = \"lb-a\"", &["duplicate"]),
@@ -44,7 +44,7 @@ const ROWS: &[Row] = &[
         "[arbiter]\nkind = \"s3\"\nbucket = \"records\"\n[limits]",
         "arbiter",
         "[arbiter]",
-        &["third vote", "take [arbiter] out"],
+        &["two nodes", "remove [arbiter]"],
     ),
 ];
 

@@ -298,7 +298,7 @@ fn auto_without_a_fitting_name_is_one_sentence() {
     let args = ["run", "--config", file.to_str().unwrap()];
     let ran = crate::fixture::vipward_with(args, &Plan::environment(0)).exits(1);
     let sentence = ran.sentence();
-    assert!(sentence.contains("node: \"auto\" finds no node"), "{sentence}");
+    assert!(sentence.contains("node: \"auto\" matches no node"), "{sentence}");
     assert!(sentence.contains("--node"), "{sentence}");
     vipward(["check", "--config", file.to_str().unwrap()]).exits(0);
 }
@@ -349,7 +349,7 @@ fn sighup_is_refused_as_a_whole_and_names_what_a_reload_cannot_change() {
         ("/state\"", "/elsewhere\"", "[state]"),
         ("log = \"text\"", "log = \"json\"", "[telemetry]"),
         ("lb-b = 100", "lb-x = 100", "groups[0].priority.lb-x"),
-        ("[limits]", "[limits", "is not TOML"),
+        ("[limits]", "[limits", "invalid TOML"),
     ] {
         assert!(good.contains(old), "{old}");
         // A change that would be possible comes with it, and is refused too.
@@ -379,7 +379,7 @@ fn what_the_next_start_would_refuse_is_refused_by_a_reload_and_told_by_check() {
     let key = cluster.plan.path("cluster.key");
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
     let checked = cluster.plan.check(0, &["--cloud"]).exits(1);
-    assert!(checked.stderr.contains("readable by everybody"), "{}", checked.stderr);
+    assert!(checked.stderr.contains("chmod 600"), "{}", checked.stderr);
     reload(&mut cluster, 0);
     let refused = cluster.wait_journal(0, "the refusal", |it| it["event"] == "reload-refused");
     assert!(refused["reason"].as_str().unwrap().contains("chmod 600"), "{refused}");

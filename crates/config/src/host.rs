@@ -53,7 +53,7 @@ pub fn resolve_auto(config: &Config, machine: &HostIdentity) -> Result<String, C
     {
         return Ok(node.name.clone());
     }
-    let remedy = "name it: node = \"...\", or --node";
+    let remedy = "set node = \"...\" or pass --node";
     let problem = |message: String| config.locations.problem("node", message);
     let mut fitting: Vec<&Node> = config.nodes.iter().collect();
     let own =
@@ -70,17 +70,17 @@ pub fn resolve_auto(config: &Config, machine: &HostIdentity) -> Result<String, C
     }
     match fitting.as_slice() {
         [node] if id.is_some() && node.instance_id.is_some() => Err(problem(format!(
-            "{machine} has the address or the name of {}, whose instance_id is another; correct \
-             it, or {remedy}",
+            "{machine} matches the address or name of {}, but not its instance_id; correct the \
+             instance_id, or {remedy}",
             node.name
         ))),
         [node] => Ok(node.name.clone()),
         [] => Err(problem(format!(
-            "\"auto\" finds no node for {machine}; the nodes are {}; {remedy}",
+            "\"auto\" matches no node for {machine}; the nodes are {}; {remedy}",
             config.node_names()
         ))),
         [first, second, ..] => Err(problem(format!(
-            "\"auto\" cannot tell {} from {} for {machine}; {remedy}",
+            "\"auto\" matches both {} and {} for {machine}; {remedy}",
             first.name, second.name
         ))),
     }
@@ -135,9 +135,7 @@ fn state_file_fault(path: &Path) -> Option<String> {
     let denied = opened.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     let shown = path.display();
     denied.then(|| {
-        format!(
-            "{shown} may not be read and written by this user; make vipward's user its owner (`chown vipward: {shown}`)"
-        )
+        format!("{shown} is not readable and writable by this user; run `chown vipward: {shown}`")
     })
 }
 
@@ -153,32 +151,31 @@ fn key_file_fault(
         Ok(metadata) => metadata,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Some(format!(
-                "{shown} does not exist; make a key once (`vipward keygen`) and copy it to every \
-                 node, mode 0600"
+                "{shown} does not exist; generate one key with `vipward keygen`, and copy it to \
+                 every node with mode 0600"
             ));
         }
-        Err(error) => return Some(format!("{shown} cannot be reached: {error}")),
+        Err(error) => return Some(format!("{shown} is not accessible: {error}")),
     };
     if !metadata.is_file() {
-        return Some(format!("{shown} is no file; name the key file itself"));
+        return Some(format!("{shown} is not a regular file; specify the path of the key file"));
     }
     let mode = metadata.permissions().mode() & 0o7777;
     if mode & 0o077 != 0 {
         let open = if mode & 0o044 != 0 { "readable" } else { "writable" };
-        let who = if mode & 0o007 != 0 { "everybody" } else { "its group" };
+        let who = if mode & 0o007 != 0 { "all users" } else { "its group" };
         return Some(format!(
-            "{shown} is {open} by {who} (mode {mode:04o}), and who has the key commands the \
-             cluster; run `chmod 600 {shown}`, and replace the key if somebody may have read it"
+            "{shown} is {open} by {who} (mode {mode:04o}), and the key grants control of the \
+             cluster; run `chmod 600 {shown}`, and rotate the key if it may have been exposed"
         ));
     }
     let mut text = String::new();
     let read = fs::File::open(path)
         .and_then(|file| file.take(MAX_KEY_FILE_BYTES).read_to_string(&mut text));
     match read {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Some(format!(
-            "{shown} may not be read by this user; make vipward's user its owner (`chown vipward \
-             {shown}`)"
-        )),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Some(format!("{shown} is not readable by this user; run `chown vipward {shown}`"))
+        }
         Err(error) => Some(format!("{shown} cannot be read: {error}")),
         Ok(_) => validate_keys(&text).err().map(|fault| format!("{shown}: {fault}")),
     }
@@ -190,15 +187,17 @@ fn directory_fault(path: &Path) -> Option<String> {
     let shown = path.display();
     match fs::metadata(path) {
         Ok(metadata) if !metadata.is_dir() => {
-            return Some(format!("{shown} is no directory; move it away, or name another"));
+            return Some(format!(
+                "{shown} is not a directory; move it, or choose a different path"
+            ));
         }
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Some(format!(
-                "{shown} does not exist; make it: `install -d -m 0700 -o vipward {shown}`"
+                "{shown} does not exist; create it with `install -d -m 0700 -o vipward {shown}`"
             ));
         }
-        Err(error) => return Some(format!("{shown} cannot be reached: {error}")),
+        Err(error) => return Some(format!("{shown} is not accessible: {error}")),
     }
     let written = tempfile::tempfile_in(path).and_then(|mut file| {
         file.write_all(b"vipward")?;
@@ -206,16 +205,18 @@ fn directory_fault(path: &Path) -> Option<String> {
     });
     let error = written.err()?;
     Some(match error.kind() {
-        io::ErrorKind::PermissionDenied => format!(
-            "{shown} may not be written by this user; make vipward's user its owner (`chown \
-             vipward {shown}`)"
-        ),
+        io::ErrorKind::PermissionDenied => {
+            format!("{shown} is not writable by this user; run `chown vipward {shown}`")
+        }
         io::ErrorKind::ReadOnlyFilesystem => format!(
-            "{shown} lies on a file system that is read-only; mount it writable, or name another \
-             directory"
+            "{shown} is on a read-only file system; remount it read-write, or choose a \
+             different directory"
         ),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            format!("the disk of {shown} is full; make room, or name another directory")
+            format!(
+                "the file system of {shown} is full; free some space, or choose a different \
+                 directory"
+            )
         }
         _ => format!("{shown} cannot be written: {error}"),
     })
@@ -242,8 +243,8 @@ pub fn missing_addresses(
     let missing = me.listens().filter(|(_, at)| absent(at.ip()));
     let problem = |(key, at): (String, SocketAddr)| {
         let message = format!(
-            "{} is no address of this machine, which has {host_addresses}: the others do not reach this node \
-             there; give it back, or correct the line on every node",
+            "{} is not an address of this machine, which has {host_addresses}, so peers cannot \
+             reach this link; restore the address, or correct the link on every node",
             at.ip()
         );
         config.problem(&key, message)
@@ -273,12 +274,13 @@ fn port_fault(address: SocketAddr) -> Option<String> {
             address.port()
         ),
         io::ErrorKind::AddrNotAvailable => format!(
-            "{} is no address of this machine (`ip -br address` shows them); correct it, or `node` if this \
-             machine is another node; where the others reach it by NAT, say with `listen` which of its own it has",
+            "{} is not an address of this machine (see `ip -br address`); correct it, or set \
+             `node` if this machine is a different node; behind NAT, set `listen` to the local \
+             address",
             address.ip()
         ),
         io::ErrorKind::PermissionDenied => format!(
-            "this user may not listen on port {}; choose one of 1024 or more",
+            "this user is not permitted to bind port {}; choose port 1024 or higher",
             address.port()
         ),
         _ => format!("cannot listen on {address}: {error}"),

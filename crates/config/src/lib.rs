@@ -72,7 +72,7 @@ pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigErrors> {
         return Ok(config);
     }
     if diagnostics.errors.is_empty() {
-        diagnostics.error("", "is not a whole configuration");
+        diagnostics.error("", "is not a complete configuration");
     }
     diagnostics.errors.sort_by_key(ConfigProblem::line);
     Err(ConfigErrors(diagnostics.errors))
@@ -94,7 +94,7 @@ pub fn load(path: &Path) -> Result<Config, ConfigErrors> {
 fn text(path: &Path) -> Result<String, String> {
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err("is no file; name the configuration file itself".to_owned());
+        return Err("is not a regular file; specify the path of the configuration file".to_owned());
     }
     let mut bytes = Vec::new();
     let file = File::open(path).map_err(unreadable)?;
@@ -109,10 +109,11 @@ fn text(path: &Path) -> Result<String, String> {
 fn unreadable(error: io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            "does not exist; name another file with --config, or write one".to_owned()
+            "does not exist; create it, or specify a different file with --config".to_owned()
         }
         io::ErrorKind::PermissionDenied => {
-            "may not be read by this user; run as its owner, or let this user read it".to_owned()
+            "is not readable by this user; run as the file's owner, or grant read permission"
+                .to_owned()
         }
         _ => format!("cannot be read: {error}"),
     }

@@ -94,7 +94,7 @@ impl Reader<'_> {
             let home = self.homes.iter().find(|(name, _)| name == key.get_ref().as_ref());
             if let (false, false, Some((_, home))) = (listed, value.get_ref().is_integer(), home) {
                 let message =
-                    format!("belongs in [{home}]: put it above the table that it stands in");
+                    format!("belongs in [{home}]; move it above the current table header");
                 self.diagnostics.error(&path, message);
                 continue;
             }
@@ -137,7 +137,7 @@ impl Reader<'_> {
             (None, Some(home)) => format!("; it belongs in [{home}]"),
             (None, None) => {
                 let names: Vec<_> = known.keys().map(String::as_str).collect();
-                format!("; known here: {}", names.join(", "))
+                format!("; valid keys: {}", names.join(", "))
             }
         };
         self.diagnostics.error(path, format!("unknown key{hint}"));
@@ -165,16 +165,17 @@ impl Reader<'_> {
             {
                 let first = path.rsplit(['.', ']']).next().unwrap_or_default();
                 let name = format!("{first}.{}", dotted(table).unwrap_or_default());
-                let message = format!("a name with dots is written in quotes: {name:?}");
+                let message = format!("a name with dots must be quoted: {name:?}");
                 self.diagnostics.error(path, message);
                 None
             }
             (DeValue::Table(_), "array") if has_tables(schema) => {
-                self.diagnostics.error(path, format!("is a list: write it as [[{path}]]"));
+                self.diagnostics
+                    .error(path, format!("is a list of tables; write it as [[{path}]]"));
                 None
             }
             (DeValue::Array(_), "object") if !path.contains('.') => {
-                self.diagnostics.error(path, format!("is one table: write it as [{path}]"));
+                self.diagnostics.error(path, format!("is a single table; write it as [{path}]"));
                 None
             }
             (found, _) => {
@@ -248,7 +249,7 @@ impl Reader<'_> {
             }
             Some(other) => self.wrong_type(&path_of_kind, other, &[quoted(&kinds)]),
             None => {
-                let message = format!("is missing; it is one of {}", quoted(&kinds));
+                let message = format!("is missing; use {}", quoted(&kinds));
                 self.diagnostics.error(&path_of_kind, message);
             }
         }
@@ -349,13 +350,13 @@ impl Reader<'_> {
         let length = u64::try_from(length).unwrap_or(u64::MAX);
         let fault = match (bound(least), bound(most)) {
             (Some(least), _) if length < least && length == 0 => {
-                format!("is empty, and must have at least {least}")
+                format!("is empty; the minimum length is {least}")
             }
             (Some(least), _) if length < least => {
-                format!("has {length} {unit}, and must have at least {least}")
+                format!("has {length} {unit}; the minimum is {least}")
             }
             (_, Some(most)) if length > most => {
-                format!("has {length} {unit}, and may have at most {most}")
+                format!("has {length} {unit}; the maximum is {most}")
             }
             (_, _) => return true,
         };
@@ -398,9 +399,9 @@ fn sort(schema: &Value) -> String {
     match (kind, schema.get("type").and_then(Value::as_str).unwrap_or_default()) {
         (Some(Kind::Duration), _) => "a duration in quotes, like \"200ms\"".to_owned(),
         (Some(Kind::Window), _) => {
-            "a time of the week in quotes, like \"Mon..Thu 09:00-16:00\"".to_owned()
+            "a weekly time window in quotes, like \"Mon..Thu 09:00-16:00\"".to_owned()
         }
-        (Some(Kind::Share), _) => "a share in quotes, like \"95%\"".to_owned(),
+        (Some(Kind::Share), _) => "a percentage in quotes, like \"95%\"".to_owned(),
         (Some(Kind::Size), _) => "a size in quotes, like \"64MiB\"".to_owned(),
         (_, "array") => "an array".to_owned(),
         (_, "object") => "a table".to_owned(),

@@ -44,14 +44,17 @@ impl Kind {
         match self {
             Self::Name if is_name(text) => Ok(()),
             Self::Name => Err(format!(
-                "is no name: take 1 to 63 letters, digits, '.', '-' or '_', the first a letter or digit{}",
+                "is not a valid name; use 1 to 63 letters, digits, '.', '-' or '_', starting \
+                 with a letter or digit{}",
                 odd_character(text)
             )),
             Self::Path if !text.is_empty() && !text.contains('\0') => Ok(()),
-            Self::Path => Err("is no path".to_owned()),
+            Self::Path => Err("is not a valid path".to_owned()),
             Self::Url => url_fault(text),
             Self::Socket => socket_fault(text),
-            Self::Ip => text.parse::<IpAddr>().map(drop).map_err(|_| "is no IP address".to_owned()),
+            Self::Ip => {
+                text.parse::<IpAddr>().map(drop).map_err(|_| "is not an IP address".to_owned())
+            }
             Self::Duration => text.parse::<HumanDuration>().map(drop),
             Self::Size => text.parse::<Size>().map(drop),
             Self::InstanceId => id_fault(text, "i-"),
@@ -81,9 +84,14 @@ pub(super) fn url_warning(text: &str) -> Option<&'static str> {
         authority.rsplit_once('@').map_or((None, authority), |(user, place)| (Some(user), place));
     let port = place.rsplit(']').next()?.split_once(':');
     if port.is_some() && url.port_u16().is_none_or(|port| port == 0) {
-        return Some("has no port of 1 to 65535, so that of its scheme is taken: correct it");
+        return Some(
+            "has an invalid port, so the scheme's default port is used; specify a port from 1 \
+             to 65535",
+        );
     }
-    user.map(|_| "has a user's name, which is not used: take out all before the @")
+    user.map(
+        |_| "contains a user name, which is ignored; remove the @ and the credentials before it",
+    )
 }
 
 fn is_name(text: &str) -> bool {
@@ -96,7 +104,7 @@ fn is_name(text: &str) -> bool {
 fn odd_character(text: &str) -> String {
     let odd = text.chars().find(|c| !c.is_ascii());
     odd.map_or_else(String::new, |odd| {
-        format!("; {odd:?} is U+{:04X}: type it anew", u32::from(odd))
+        format!("; replace the non-ASCII character {odd:?} (U+{:04X})", u32::from(odd))
     })
 }
 
@@ -104,27 +112,29 @@ fn url_fault(text: &str) -> Result<(), String> {
     let url = text.parse::<hyper::Uri>();
     match url.as_ref().map_or((None, None), |url| (url.scheme_str(), url.host())) {
         (Some("http" | "https"), Some(host)) if !host.is_empty() => Ok(()),
-        _ => Err("is no URL: write it like \"http://127.0.0.1:80/path\"".to_owned()),
+        _ => Err("is not a valid URL; write it like \"http://127.0.0.1:80/path\"".to_owned()),
     }
 }
 
 fn socket_fault(text: &str) -> Result<(), String> {
     match text.parse::<SocketAddr>() {
-        Ok(address) if address.port() == 0 => Err("has port 0: name a port of 1 to 65535".into()),
+        Ok(address) if address.port() == 0 => Err("has port 0; use a port from 1 to 65535".into()),
         Ok(_) => Ok(()),
         Err(_)
             if text
                 .rsplit_once(':')
                 .is_some_and(|(_, port)| port.parse::<u32>().is_ok_and(|it| it > 65_535)) =>
         {
-            Err("has a port above 65535: correct it".into())
+            Err("has a port above 65535; use a port from 1 to 65535".into())
         }
         Err(_) if has_leading_zero(text) => {
-            Err("has a 0 in front of a number, which some read as octal: take it out".into())
+            Err("has a leading zero, which some programs read as octal; remove it".into())
         }
-        Err(_) => Err("is not IP:port: write it like \"10.0.1.10:7400\" or \
-                       \"[2001:db8::10]:7400\" (no host names)"
-            .into()),
+        Err(_) => {
+            Err("is not IP:port; write it like \"10.0.1.10:7400\" or \"[2001:db8::10]:7400\" (no \
+             host names)"
+                .into())
+        }
     }
 }
 
@@ -139,7 +149,7 @@ fn has_leading_zero(text: &str) -> bool {
 fn id_fault(text: &str, prefix: &str) -> Result<(), String> {
     match text.strip_prefix(prefix) {
         Some(id) if !id.is_empty() && id.chars().all(|c| c.is_ascii_alphanumeric()) => Ok(()),
-        Some(_) | None => Err(format!("is no id of that kind: it looks like \"{prefix}0abc\"")),
+        Some(_) | None => Err(format!("is not a valid ID; write it like \"{prefix}0abc\"")),
     }
 }
 
@@ -147,11 +157,13 @@ fn id_fault(text: &str, prefix: &str) -> Result<(), String> {
 fn word_fault(text: &str) -> Result<(), String> {
     let odd = text.chars().find(|c| !c.is_ascii_graphic());
     match (text.chars().next(), odd) {
-        (None, _) => Err("is empty: give the cloud's own id".to_owned()),
-        (Some('-'), _) => Err("begins with '-', which a program takes for an option".to_owned()),
-        (Some(_), Some(odd)) => Err(format!(
-            "has {odd:?}: an id is one word of letters, digits and signs of ASCII, without blanks"
-        )),
+        (None, _) => Err("is empty; use the ID that the cloud assigned".to_owned()),
+        (Some('-'), _) => {
+            Err("begins with '-', which a program would parse as an option".to_owned())
+        }
+        (Some(_), Some(odd)) => {
+            Err(format!("contains {odd:?}; an ID must be printable ASCII without spaces"))
+        }
         (Some(_), None) if text.len() > 255 => Err("is longer than 255 characters".to_owned()),
         (Some(_), None) => Ok(()),
     }
@@ -191,24 +203,24 @@ impl Destination {
             return id_fault(text, "pl-").map(|()| Self::PrefixList(text.to_owned()));
         }
         if text.parse::<Ipv6Net>().is_ok() || text.parse::<Ipv6Addr>().is_ok() {
-            return Err("is IPv6, which is not in this version: give an IPv4 prefix".to_owned());
+            return Err("is IPv6, which is not supported; use an IPv4 prefix".to_owned());
         }
         if text.parse::<Ipv4Addr>().is_ok() {
-            return Err(format!("is no prefix: write a single address as \"{text}/32\""));
+            return Err(format!("is not a CIDR prefix; write a single address as \"{text}/32\""));
         }
         if has_leading_zero(text) {
             return Err(
-                "has a 0 in front of a number, which some read as octal: take it out".to_owned()
+                "has a leading zero, which some programs read as octal; remove it".to_owned()
             );
         }
         let prefix: Ipv4Net = text.parse().map_err(|_| {
-            "is no destination: write a prefix like \"172.31.255.1/32\", or the id of a managed \
+            "is not a valid destination; use a prefix like \"172.31.255.1/32\", or a managed \
              prefix list like \"pl-0abc\""
                 .to_owned()
         })?;
         // EC2 would store it so, and every read would miss it.
         if prefix.addr() != prefix.network() {
-            return Err(format!("has bits beyond its prefix: write \"{}\"", prefix.trunc()));
+            return Err(format!("has host bits set; write \"{}\"", prefix.trunc()));
         }
         Ok(Self::Prefix(prefix))
     }
@@ -244,7 +256,8 @@ impl FromStr for HumanDuration {
 
     fn from_str(text: &str) -> Result<Self, String> {
         duration::parse(text).map(Self).map_err(|_| {
-            "is no duration: write a number and a unit, like \"200ms\", \"5s\" or \"1m 30s\""
+            "is not a valid duration; write a number and a unit, like \"200ms\", \"5s\" or \"1m \
+             30s\""
                 .to_owned()
         })
     }
@@ -274,7 +287,7 @@ impl FromStr for Percentage {
             (Some(whole @ 0..=100), Some(tenth)) if (1..=1_000).contains(&(whole * 10 + tenth)) => {
                 Ok(Self(whole * 10 + tenth))
             }
-            _ => Err("is no share: write it like \"95%\"".to_owned()),
+            _ => Err("is not a valid percentage; write it like \"95%\"".to_owned()),
         }
     }
 }
@@ -334,7 +347,9 @@ impl FromStr for Size {
             .and_then(|(number, bytes)| number.parse::<u64>().ok()?.checked_mul(*bytes))
             .map(Self)
             .ok_or_else(|| {
-                "is no size: write a whole number and a unit, like \"64MiB\" or \"1GiB\"".to_owned()
+                "is not a valid size; write a whole number and a unit, like \"64MiB\" or \
+                 \"1GiB\""
+                    .to_owned()
             })
     }
 }
@@ -383,14 +398,13 @@ string_scalar!(Percentage, Kind::Share, "^[0-9]+(\\.[0-9])? *%$");
 string_scalar!(Window, Kind::Window, "^([A-Za-z.,]+ +)?[0-9:]+ *- *[0-9:]+$");
 string_scalar!(Size, Kind::Size, "^[0-9]+ *([KMG]iB|[kMG]?B)$");
 
-/// A command: its arguments, or one string to be split into them as a shell would, without any
-/// expansion.
+/// A command: a list of arguments, or one string that is split by shell quoting rules, without expansion.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum Command {
     /// Program and arguments.
     Argv(#[schemars(length(min = 1))] Vec<String>),
-    /// Program and arguments, split at spaces; quotes and backslashes protect.
+    /// The program and its arguments, separated by spaces. Quotes and backslashes escape spaces.
     Line(#[schemars(length(min = 1))] String),
 }
 
@@ -399,14 +413,16 @@ impl Command {
     pub(super) fn argv(&self) -> Result<Vec<String>, String> {
         let argv = match self {
             Self::Argv(argv) => argv.clone(),
-            Self::Line(line) => shlex::split(line)
-                .ok_or("has an unclosed quote or a trailing backslash: close or double it")?,
+            Self::Line(line) => shlex::split(line).ok_or(
+                "has an unclosed quote or a trailing backslash; close the quote or escape \
+                     the backslash",
+            )?,
         };
         match argv.first() {
-            None => Err("names no program".to_owned()),
+            None => Err("is empty; specify a program".to_owned()),
             Some(program) if program.is_empty() => Err("has an empty program name".to_owned()),
             Some(_) if argv.iter().any(|word| word.contains('\0')) => {
-                Err("contains a NUL, which no program can be given".to_owned())
+                Err("contains a NUL character, which is not allowed in arguments".to_owned())
             }
             Some(_) => Ok(argv),
         }

@@ -21,18 +21,24 @@ pub(super) fn remark(command: &Command) -> Option<String> {
     if matches!(command, Command::Argv(_)) && words.len() == 1 && name.contains(' ') {
         let line = &program.text;
         return Some(format!(
-            "is one word with blanks, and no program is called that: write {line:?} without the brackets"
+            "is a single argument with spaces, so the program will not be found; write {line:?} \
+             without the brackets"
         ));
     }
     if name == "sudo" {
-        return Some("needs sudo, which fails in the service (no new privileges): name what may be run without".into());
+        return Some(
+            "uses sudo, which fails in the systemd service (no new privileges); use a command \
+             that runs without it"
+                .into(),
+        );
     }
     let has_shell = SHELLS.contains(&name.as_str()) && words.iter().any(|word| word.text == "-c");
     let found = words.iter().find_map(|word| word.syntax(has_shell));
     let found = found.or_else(|| program.of_shell(&name))?;
     Some(format!(
-        "`{found}` means something to a shell only, and none reads this: {name} gets it as text; write \
-         [\"/bin/sh\", \"-c\", {line:?}], or put it in single quotes if {name} is to have it"
+        "`{found}` is shell syntax, but commands run without a shell, so {name} receives it \
+         literally; write [\"/bin/sh\", \"-c\", {line:?}], or put it in single quotes if that \
+         is intended"
     ))
 }
 

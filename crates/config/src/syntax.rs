@@ -2,20 +2,20 @@
 
 use toml::de::Error;
 
-/// Characters that editors and web pages put in place of others, and which are meant.
+/// Characters that editors and web pages substitute for ASCII, each with its fix.
 const LOOKALIKES: [(char, &str); 12] = [
-    ('“', "\""),
-    ('”', "\""),
-    ('„', "\""),
-    ('«', "\""),
-    ('»', "\""),
-    ('‘', "'"),
-    ('’', "'"),
-    ('\u{a0}', "a blank"),
-    ('\u{202f}', "a blank"),
-    ('\u{200b}', "nothing"),
-    ('\u{feff}', "nothing"),
-    ('＝', "="),
+    ('“', "replace it with \""),
+    ('”', "replace it with \""),
+    ('„', "replace it with \""),
+    ('«', "replace it with \""),
+    ('»', "replace it with \""),
+    ('‘', "replace it with '"),
+    ('’', "replace it with '"),
+    ('\u{a0}', "replace it with a space"),
+    ('\u{202f}', "replace it with a space"),
+    ('\u{200b}', "delete it"),
+    ('\u{feff}', "delete it"),
+    ('＝', "replace it with ="),
 ];
 
 /// The offset and message of the first syntax error. Later errors are consequences of it.
@@ -28,7 +28,7 @@ pub(super) fn first_fault(text: &str, faults: &[Error]) -> Option<(usize, String
     let code = line.split('#').next().unwrap_or_default();
     let help = lookalike(code).or_else(|| help(&message, line)).or_else(|| lookalike(line));
     let help = help.map_or_else(String::new, |help| format!("; {help}"));
-    Some((at, format!("is not TOML: {message}{help}")))
+    Some((at, format!("invalid TOML: {message}{help}")))
 }
 
 fn line_at(text: &str, at: usize) -> &str {
@@ -39,9 +39,9 @@ fn line_at(text: &str, at: usize) -> &str {
 }
 
 fn lookalike(line: &str) -> Option<String> {
-    let (found, meant) = LOOKALIKES.iter().find(|(found, _)| line.contains(*found))?;
+    let (found, fix) = LOOKALIKES.iter().find(|(found, _)| line.contains(*found))?;
     let code = u32::from(*found);
-    Some(format!("the line has {found:?} (U+{code:04X}), which an editor put there: type {meant}"))
+    Some(format!("the line contains {found:?} (U+{code:04X}); {fix}"))
 }
 
 fn help(message: &str, line: &str) -> Option<String> {
@@ -50,46 +50,46 @@ fn help(message: &str, line: &str) -> Option<String> {
         return Some("a comment begins with #".to_owned());
     }
     if code.contains('{') && message.contains("invalid unquoted key") && code.contains(": ") {
-        return Some("write = for the colon".to_owned());
+        return Some("use = instead of the colon".to_owned());
     }
     if message.contains("escape") {
         return Some(
-            "a backslash means more in such quotes: put the text in single quotes".to_owned(),
+            "a backslash starts an escape sequence in double quotes; use single quotes".to_owned(),
         );
     }
     if let Some(extra) = code.chars().last().filter(|last| [';', ','].contains(last))
         && code.contains('=')
         && !message.contains("array")
     {
-        return Some(format!("take out the `{extra}` at the end"));
+        return Some(format!("remove the trailing `{extra}`"));
     }
     let (key, value) = code.split_once('=').map_or((code, ""), |(key, value)| (key, value.trim()));
     let key = key.trim();
     let help = if !code.contains('=')
         && let Some((key, value)) = code.split_once(':')
     {
-        format!("write {} = {}, with = for the colon", key.trim(), value.trim())
+        format!("write {} = {}, with = instead of the colon", key.trim(), value.trim())
     } else if message.contains("basic string") || message.contains("literal string, expected") {
-        "a text is not closed: put the same quote at its end".to_owned()
+        "add the string's closing quote".to_owned()
     } else if message.contains("missing opening quote") {
-        "put a quote before the text too".to_owned()
+        "add the string's opening quote".to_owned()
     } else if message.contains("quoted") && value.starts_with('{') {
-        "entries between { and } have a comma between them, and texts are in quotes".to_owned()
+        "separate the entries between { and } with commas, and quote strings".to_owned()
     } else if message.contains("invalid float") || message.contains("invalid integer") {
-        "a text is in quotes, an address too".to_owned()
+        "strings, including addresses, must be in quotes".to_owned()
     } else if message.contains("must be quoted") {
         format!("write {key} = {:?}", value.trim_matches(['"', '\'']))
     } else if message.contains("unclosed") && code.trim_start().starts_with('[') {
         let close = if code.trim_start().starts_with("[[") { "]]" } else { "]" };
-        format!("close the name with {close}")
+        format!("close the table header with {close}")
     } else if message.contains("array") {
-        "entries of a list have a comma between them, and ] closes it".to_owned()
+        "separate array entries with commas, and close the array with ]".to_owned()
     } else if message.contains("boolean") {
-        "true and false have small letters".to_owned()
+        "true and false must be lowercase".to_owned()
     } else if message.contains("leading zero") {
-        "take out the 0 in front".to_owned()
+        "remove the leading zero".to_owned()
     } else if message.contains("duplicate") {
-        "it stands in the file already: make one of the two".to_owned()
+        "remove or merge one of the two definitions".to_owned()
     } else {
         return None;
     };
@@ -99,7 +99,7 @@ fn help(message: &str, line: &str) -> Option<String> {
 /// The message for a file that is not valid UTF-8.
 pub(super) fn encoding_fault(bytes: &[u8]) -> String {
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return "is UTF-16 text: save it as UTF-8".to_owned();
+        return "is encoded as UTF-16; save it as UTF-8".to_owned();
     }
     let valid = std::str::from_utf8(bytes).map_or_else(|error| error.valid_up_to(), str::len);
     let (good, bad) = bytes.split_at_checked(valid).unwrap_or((bytes, &[]));
@@ -107,8 +107,8 @@ pub(super) fn encoding_fault(bytes: &[u8]) -> String {
     match bad.first() {
         // A program or an archive has such bytes from the start.
         Some(byte) if !good.contains(&0) => format!(
-            "has a character in line {line} that is not UTF-8 (byte 0x{byte:02X}): save the file as UTF-8, or type \
-             the character anew"
+            "has a character in line {line} that is not UTF-8 (byte 0x{byte:02X}); save the \
+             file as UTF-8, or retype the character"
         ),
         Some(_) | None => "is not UTF-8 text; is it the right file?".to_owned(),
     }

@@ -54,7 +54,8 @@ impl FromStr for Window {
     fn from_str(text: &str) -> Result<Self, ScalarError> {
         let how = || {
             ScalarError(
-                "is no time of the week: write it like \"Mon..Thu 09:00-16:00\", in UTC".to_owned(),
+                "is not a valid time window; write it like \"Mon..Thu 09:00-16:00\", in UTC"
+                    .to_owned(),
             )
         };
         let (days, hours) = match text.trim().split_once(' ') {
@@ -70,9 +71,7 @@ impl FromStr for Window {
         let (from, until) = hours.split_once('-').ok_or_else(how)?;
         let (from, until) = (minute(from).ok_or_else(how)?, minute(until).ok_or_else(how)?);
         if from >= until {
-            return Err(ScalarError(
-                "ends before it begins: a window lies within one day".to_owned(),
-            ));
+            return Err(ScalarError("must end after it begins, on the same day".to_owned()));
         }
         let mut window =
             Self { days: [days.is_none(); 7], from, until, text: text.trim().to_owned() };

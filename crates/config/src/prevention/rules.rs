@@ -155,12 +155,12 @@ pub struct RuleOverride {
 pub enum RuleOverrideError {
     /// `move = true` was set for a load signal.
     #[error(
-        "cannot move anything: it follows the addresses, and the other node would have it a minute \
-         later; take `move` out"
+        "is a load signal and cannot trigger a switchover, because load follows the VIPs; \
+         remove `move`"
     )]
     MoveOnLoadSignal,
     /// `level` or `hold` was set for a signal that counts events.
-    #[error("is counted, and has neither `level` nor `hold`; take them out")]
+    #[error("counts events and does not support `level` or `hold`; remove them")]
     LevelOnEventSignal,
 }
 

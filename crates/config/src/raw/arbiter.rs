@@ -9,24 +9,22 @@ use crate::scalars::{HumanDuration, Kind};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawArbiter {
-    /// What keeps the record.
+    /// The service that stores the arbiter's record.
     #[schemars(required)]
     pub kind: Option<RawArbiterKind>,
-    /// The bucket, for S3: in the nodes' region.
+    /// The S3 bucket, in the nodes' region.
     #[schemars(length(min = 3, max = 255))]
     pub bucket: Option<String>,
-    /// The table, for `DynamoDB`: in the nodes' region, its partition key the string `id`.
+    /// The DynamoDB table, in the nodes' region. Its partition key must be the string `id`.
     #[schemars(length(min = 3, max = 255))]
     pub table: Option<String>,
-    /// How long the record's vote lasts: how long a balancer that took it and went silent keeps the
-    /// other one out.
+    /// How long the arbiter's vote lasts, and so how long an unresponsive holder can delay failover.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1min"))]
     pub lease: HumanDuration,
-    /// What the names of the objects or items begin with, such as `vipward/`.
+    /// A prefix for object or item keys, such as `vipward/`.
     #[schemars(length(min = 1, max = 200))]
     pub prefix: Option<String>,
-    /// The URL of a store that speaks the API of S3 or `DynamoDB`: the AWS SDK's own rules when
-    /// absent.
+    /// The URL of an S3 or DynamoDB API. By default, the AWS SDK selects it.
     #[schemars(extend("x-kind" = Kind::Url))]
     pub endpoint_url: Option<String>,
 }
@@ -47,8 +45,8 @@ impl Default for RawArbiter {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RawArbiterKind {
-    /// Objects in S3.
+    /// Amazon S3.
     S3,
-    /// Items in `DynamoDB`.
+    /// Amazon DynamoDB.
     DynamoDb,
 }

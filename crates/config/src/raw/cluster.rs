@@ -13,27 +13,25 @@ use crate::scalars::{Command, HumanDuration, Kind};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawTiming {
-    /// Time between two heartbeats: VRRP's advertisement interval.
+    /// The time between heartbeats (VRRP's advertisement interval).
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10s"))]
     pub heartbeat_interval: HumanDuration,
-    /// So many heartbeats make the lease, `misses * heartbeat_interval`: how long a silent master
-    /// is waited for.
+    /// Missed heartbeats before failover. The lease lasts `misses * heartbeat_interval`.
     #[schemars(range(min = 2, max = 10))]
     pub misses: u32,
-    /// How long a node that came back must be well, and stands behind all others.
+    /// How long a node that rejoins must stay healthy before it stops ranking last in elections.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     pub probation: HumanDuration,
-    /// How often addresses are compared with the cloud when nothing happens.
+    /// How often VIP ownership is verified with the cloud.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
     pub reconcile_interval: HumanDuration,
-    /// How long a node may be away and be taken back without probation; and for how long
-    /// `on_stop = "hold"` keeps its groups for it.
+    /// How long a node may be down and rejoin without probation. Also the time limit of `on_stop = "hold"`.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
     pub restart_grace: HumanDuration,
-    /// Whether refused connections are evidence of a crash, so that nobody waits for the lease.
-    /// Switch it off where a proxy or firewall refuses connections in a node's name.
+    /// Whether refused connections trigger failover before the lease expires. Disable it if a proxy or firewall refuses
+    /// connections on a node's behalf.
     pub crash_detection: bool,
-    /// What a stopped master does with its groups.
+    /// What a master does when its daemon stops.
     pub on_stop: RawOnStop,
 }
 
@@ -54,10 +52,9 @@ impl Default for RawTiming {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawOnStop {
-    /// Hand them over, so that another node leads at once.
+    /// Switch over immediately.
     Handover,
-    /// Keep them over a restart, until `restart_grace` ends: nothing moves. At the shutdown of the
-    /// machine it hands over.
+    /// Keep the VIPs for `restart_grace`, except at system shutdown.
     Hold,
 }
 
@@ -65,12 +62,12 @@ pub(crate) enum RawOnStop {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawSecurity {
-    /// File with the cluster's keys, one base64 key of 32 bytes or more a line (`vipward keygen`).
-    /// The first signs, all verify, so that a key can be changed without an outage.
+    /// The file of cluster keys from `vipward keygen`: one per line, in base64, at least 32 bytes each. The first key
+    /// signs messages, and all keys verify them.
     #[schemars(extend("x-kind" = Kind::Path))]
     #[schemars(extend("x-change" = "restart"))]
     pub key_file: PathBuf,
-    /// Mutual TLS between nodes. Each node's own: it is not compared.
+    /// Mutual TLS between nodes.
     #[schemars(extend("x-change" = "reload"))]
     pub tls: Option<RawTls>,
 }
@@ -79,18 +76,17 @@ pub(crate) struct RawSecurity {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawTls {
-    /// This node's certificate and those between it and the authority (PEM). It has the node's
-    /// name as a DNS name (subjectAltName), and is for servers and clients.
+    /// The node's certificate chain (PEM). The certificate must allow server and client authentication, and have the
+    /// node's name as a DNS subjectAltName.
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub cert: Option<PathBuf>,
-    /// Its private key (PEM).
+    /// The node's private key (PEM).
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub key: Option<PathBuf>,
-    /// The authority that signed the nodes' certificates, and no others (PEM).
+    /// The CA certificate (PEM). The CA must sign only this cluster's nodes.
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub ca: Option<PathBuf>,
-    /// Whether nodes without TLS are refused. False on all nodes is the first step of turning it on
-    /// in a cluster that runs.
+    /// Whether to reject nodes without TLS. Set it to false while you enable TLS in a running cluster.
     pub required: bool,
 }
 
@@ -110,32 +106,31 @@ impl Default for RawSecurity {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawNode {
-    /// Its name: letters, digits, `.`, `-` and `_`.
+    /// The name of the node.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub name: Option<String>,
-    /// A balancer may hold addresses, a witness only votes.
+    /// The node's role.
     #[schemars(extend("x-change" = "restart"))]
     pub role: RawRole,
-    /// Its `IP:port`, one for each independent network path. The node listens on its own; link i
-    /// speaks to link i of a peer.
+    /// The node's heartbeat addresses, one per independent network path. Links connect to the peers' links in list
+    /// order.
     #[schemars(required, length(min = 1, max = 8), extend("x-item-kind" = Kind::Socket))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub links: Option<Vec<SocketAddr>>,
-    /// Where it listens itself, one for each link, if the others reach it by other addresses: behind NAT, or in a
-    /// container with published ports. `0.0.0.0` is every address of its machine.
+    /// The local address to bind for each link, behind NAT or in a container. `0.0.0.0` binds all addresses.
     #[schemars(length(min = 1, max = 8), extend("x-item-kind" = Kind::Socket))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub listen: Option<Vec<SocketAddr>>,
-    /// Its EC2 instance. Read from instance metadata when absent.
+    /// The node's EC2 instance ID. Default: from IMDS.
     #[schemars(extend("x-kind" = Kind::InstanceId))]
     #[schemars(extend("x-change" = "reload"))]
     pub instance_id: Option<String>,
-    /// The network interface that addresses are moved to. Read from instance metadata when absent.
+    /// The network interface (ENI) that receives VIPs. Default: from IMDS.
     #[schemars(extend("x-kind" = Kind::InterfaceId))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub network_interface_id: Option<String>,
-    /// Its id in another cloud, as the programs of addresses with `kind = "command"` print it for the holder.
+    /// The node's ID as printed by the program of a `command` address.
     #[schemars(extend("x-kind" = Kind::Word))]
     #[schemars(extend("x-change" = "reload"))]
     pub cloud_id: Option<String>,
@@ -144,7 +139,7 @@ pub(crate) struct RawNode {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawRole {
-    /// May hold addresses.
+    /// Can own VIPs.
     #[default]
     Balancer,
     /// Only votes.
@@ -155,27 +150,26 @@ pub(crate) enum RawRole {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawGroup {
-    /// Its name: letters, digits, `.`, `-` and `_`.
+    /// The name of the group.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "restart"))]
     pub name: Option<String>,
-    /// Who may hold the group, and how much it is preferred: 1 (least) to 254 (most). A node that
-    /// is not named cannot hold it. Among equals the lexicographically smaller name wins.
+    /// The priority of each load balancer that may become master. The highest wins, and the lexicographically first
+    /// name breaks a tie.
     #[schemars(required)]
     #[schemars(extend("x-change" = "reload; a node's first: restart"))]
     pub priority: Option<BTreeMap<String, RawPriority>>,
-    /// Whether a better node takes a living master's place.
+    /// Whether a higher-priority node takes over from a running master (failback).
     #[schemars(extend("x-change" = "reload"))]
     pub preempt: bool,
-    /// How long a node must have been better before it takes a living master's place.
+    /// How long a node must outrank the master before it preempts.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub preempt_delay: HumanDuration,
-    /// What a master without a majority does.
+    /// What the master does when it loses quorum.
     #[schemars(extend("x-change" = "reload"))]
     pub on_isolation: RawOnIsolation,
-    /// Keeps established connections alive during a planned move, and forwards new ones to the successor when the
-    /// master's load balancer fails. Requires one Elastic IP and two load balancers.
+    /// Enables connection draining and failover bridging. Requires one Elastic IP and two load balancers.
     #[schemars(extend("x-change" = "reload"))]
     pub seamless: bool,
     /// How long established connections are drained after a move with `seamless`.
@@ -190,7 +184,7 @@ pub(crate) struct RawGroup {
     /// but never moves a VIP.
     #[schemars(extend("x-change" = "reload"))]
     pub probe: Option<super::RawProbe>,
-    /// What moves. A group without addresses still elects a master.
+    /// The group's VIPs. A group without addresses still elects a master.
     #[schemars(length(max = 250))]
     #[schemars(extend("x-change" = "restart"))]
     pub addresses: Vec<RawAddress>,
@@ -221,9 +215,9 @@ pub(crate) struct RawPriority(pub u8);
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawOnIsolation {
-    /// Keep the addresses and change nothing in the cloud.
+    /// Keep serving, but change nothing in the cloud.
     Hold,
-    /// Give them up on this machine: for addresses that can be in two places.
+    /// Remove the VIPs from this host.
     Release,
 }
 
@@ -231,60 +225,60 @@ pub(crate) enum RawOnIsolation {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum RawAddress {
-    /// An elastic IP.
+    /// An Elastic IP (EIP).
     ElasticIp {
-        /// Its allocation.
+        /// The allocation ID of the Elastic IP.
         #[schemars(required, extend("x-kind" = Kind::AllocationId))]
         allocation_id: Option<String>,
-        /// By node, the secondary private address to bind it to; the primary one when absent.
+        /// The secondary private IP to associate on each node. Default: the primary private IP.
         #[schemars(extend("x-change" = "restart; of other nodes: reload"))]
         private_ip: Option<BTreeMap<String, String>>,
     },
-    /// A secondary private address of the subnet that the balancers share.
+    /// A secondary private IPv4 address in the load balancers' subnet.
     SecondaryIp {
-        /// The address.
+        /// The VIP.
         #[schemars(required, extend("x-kind" = Kind::Ip))]
         ip: Option<std::net::IpAddr>,
-        /// The kernel's interface: the one with the MAC of `network_interface_id` when absent.
+        /// The local interface for the VIP. Default: the one with the MAC address of `network_interface_id`.
         #[schemars(length(min = 1))]
         interface: Option<String>,
     },
-    /// A route that leads to the master, for an overlay address outside the VPC's range: the way
-    /// across availability zones without a public address.
+    /// A VPC route to the master, for an overlay IPv4 address outside the VPC's CIDR range. It works across
+    /// Availability Zones without a public address.
     Route {
-        /// A prefix like "172.31.255.1/32", or the id of a managed prefix list, whose destinations
-        /// move with one call. A single address is added to the master's loopback interface.
+        /// A prefix such as "172.31.255.1/32", or a managed prefix list, which moves with one call. A /32 is added to
+        /// the master's loopback interface.
         #[schemars(required, extend("x-kind" = Kind::Destination))]
         destination: Option<String>,
-        /// The tables that have the route; create it there once.
+        /// The route tables to update. The route must already exist in each.
         #[schemars(required, length(min = 1), extend("x-item-kind" = Kind::RouteTableId))]
         route_tables: Option<Vec<String>>,
     },
-    /// An address of a network that all balancers share. No cloud moves it: the master's kernel announces it.
+    /// A layer 2 VIP on a shared network segment, which the master announces without a cloud API.
     Announced {
-        /// The address.
+        /// The VIP, IPv4 or IPv6.
         #[schemars(required, extend("x-kind" = Kind::Ip))]
         ip: Option<std::net::IpAddr>,
-        /// The kernel's interface: the one whose subnet has the address when absent.
+        /// The local interface for the VIP. Default: the one whose subnet contains the VIP.
         #[schemars(length(min = 1))]
         interface: Option<String>,
     },
-    /// An address of any cloud, moved by a program of yours.
+    /// A VIP in any cloud, moved by an external program.
     Command {
-        /// What the cloud calls the address: the program's second argument.
+        /// The cloud's ID for the address.
         #[schemars(required, extend("x-kind" = Kind::Word))]
         id: Option<String>,
         /// The program, run without a shell as `PROGRAM observe|claim|release|prove ID`.
         #[schemars(required)]
         program: Option<Command>,
-        /// How the program refuses a claim that comes late.
+        /// How the cloud rejects delayed claims.
         #[serde(default)]
         fence: RawFence,
-        /// Whether it prints a mark with each hold, which the next hold does not have.
+        /// Whether the program prints a unique ID for each assignment.
         #[serde(default)]
         marked: bool,
-        /// Whether a claim can take the address from its current owner. If false, every move is a `release` followed by
-        /// a `claim`, which requires `fence = "two-calls"`.
+        /// Whether `claim` can take the address from its current owner. If false, a `release` precedes it, which
+        /// requires `fence = "two-calls"`.
         #[serde(default = "enabled")]
         reassigns: bool,
         /// Addresses with the same queue name are changed one at a time, such as the routes of one table.
@@ -300,11 +294,11 @@ fn enabled() -> bool {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawFence {
-    /// It cannot: what such a claim does is seen and repaired.
+    /// No fencing; the master reclaims the VIP.
     #[default]
     None,
-    /// `release` ends the hold that it is told and no other, and `claim` can insist on a free address.
+    /// `release` ends only the given assignment, and `claim` can require a free address.
     TwoCalls,
-    /// `claim` can insist on the hold that it is told.
+    /// `claim` can require an unchanged assignment.
     OneCall,
 }

@@ -11,32 +11,32 @@ use crate::scalars::{Command, Kind};
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawConsistency {
-    /// Files to compare, as shell patterns: content, mode, owner and, of links, where they lead.
+    /// Glob patterns of files to compare by content, mode, owner and symlink target.
     #[schemars(length(max = 64))]
     pub files: Vec<String>,
-    /// Commands whose output to compare.
+    /// Commands whose output is compared between nodes.
     #[schemars(length(max = 16))]
     pub commands: Vec<Command>,
-    /// Packages whose installed version to compare, by dpkg or rpm.
+    /// The dpkg or rpm packages whose versions are compared.
     #[schemars(length(max = 16))]
     pub packages: Vec<String>,
-    /// Regular expressions of lines to drop before hashing: what must differ between nodes.
-    /// `{{node}}` stands for this node's name, `{{link:0}}` for the address of its first link.
+    /// Regular expressions for lines to exclude from comparison. `{{node}}` expands to the node's name, and
+    /// `{{link:0}}` to its first link's address.
     #[schemars(length(max = 64))]
     pub ignore: Vec<String>,
-    /// How it is known that a file is in use, and not only on disk.
+    /// Verifies that the load balancer has loaded the files.
     pub applied: Option<RawApplied>,
-    /// Files of which only the hash travels. Private keys never do.
+    /// Files whose content is never sent to peers, only their hash. This always applies to private keys.
     #[schemars(length(max = 64))]
     pub digest_only: Vec<String>,
-    /// Whether a quarantined node may lead when nobody else is left.
+    /// Whether a quarantined node may become master when no other node can.
     pub last_resort: bool,
-    /// What a node that differs does about it.
+    /// How a node repairs configuration drift.
     pub repair: RawRepair,
-    /// Tests fetched files in their place, like `nginx -t`. If it fails, the former files come
-    /// back.
+    /// A command that validates pulled files in place, such as `nginx -t`. If it fails, the previous files are
+    /// restored.
     pub pull_test: Option<Command>,
-    /// Makes the balancer load fetched files, like `systemctl reload nginx`.
+    /// A command that loads pulled files, such as `systemctl reload nginx`.
     pub pull_reload: Option<Command>,
 }
 
@@ -44,8 +44,7 @@ pub(crate) struct RawConsistency {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawApplied {
-    /// The balancer's pid file. A file that changed since the balancer was started or reloaded
-    /// counts as different.
+    /// The load balancer's pid file. A file that changed after the last start or reload counts as different.
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub pid_file: Option<PathBuf>,
 }
@@ -53,9 +52,9 @@ pub(crate) struct RawApplied {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawRepair {
-    /// Nothing.
+    /// No automatic repair.
     #[default]
     Off,
-    /// Fetches the master's files, tests and applies them.
+    /// Fetch, test and apply the master's files.
     Pull,
 }

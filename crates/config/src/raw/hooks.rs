@@ -9,16 +9,16 @@ use crate::scalars::Command;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawHooks {
-    /// Run one after another when this node became Master of a group.
+    /// Commands to run, in order, when this node becomes master.
     #[schemars(length(max = 16))]
     pub on_master: Vec<Command>,
-    /// Run when another node leads a group.
+    /// Commands to run when a different node becomes master.
     #[schemars(length(max = 16))]
     pub on_backup: Vec<Command>,
-    /// Run when this node lost its majority, or gave its mastership up, and serves on.
+    /// Commands to run when this node loses quorum or resigns, but keeps serving.
     #[schemars(length(max = 16))]
     pub on_holding: Vec<Command>,
-    /// Run when an alarm was raised.
+    /// Commands to run when an alarm is raised.
     #[schemars(length(max = 16))]
     pub on_alarm: Vec<Command>,
 }

@@ -12,14 +12,14 @@ use crate::scalars::{Kind, Size};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawAdmin {
-    /// Unix socket for operators; its file permissions are the access control.
+    /// The Unix socket for operator commands. Its file permissions control access.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub socket: PathBuf,
-    /// `IP:port` of the read-only HTTP pages: health, status, metrics.
+    /// The address of the read-only HTTP API: health, status and metrics.
     #[schemars(extend("x-kind" = Kind::Socket))]
     pub listen: SocketAddr,
-    /// Further DNS names of this node. With any, the pages and metrics answer to them, to IP addresses and to the
-    /// node's own name only; without, a request from another machine may use any name. Health checks always may.
+    /// Host names that the HTTP API accepts, in addition to IP addresses and the node's name. If empty, remote requests
+    /// may use any name. Health endpoints always accept any name.
     pub hosts: Vec<String>,
 }
 
@@ -37,10 +37,10 @@ impl Default for RawAdmin {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawState {
-    /// Directory of the terms and the journal.
+    /// The directory for election state and the journal.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub directory: PathBuf,
-    /// When the journal is rotated.
+    /// The size at which the journal is rotated.
     #[schemars(extend("x-minimum" = "1MiB", "x-maximum" = "16GiB"))]
     pub journal_size: Size,
 }
@@ -55,11 +55,11 @@ impl Default for RawState {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawTelemetry {
-    /// The form of log lines.
+    /// The log format.
     pub log: RawLog,
-    /// The least level that is logged.
+    /// The minimum log level.
     pub level: RawLevel,
-    /// Where traces and metrics are sent (OTLP over gRPC); nowhere when absent.
+    /// The OTLP/gRPC endpoint for traces and metrics. By default, export is disabled.
     #[schemars(extend("x-kind" = Kind::Url))]
     pub otlp_endpoint: Option<String>,
 }
@@ -73,22 +73,22 @@ impl Default for RawTelemetry {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawLog {
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// For reading.
+    /// Plain text.
     Text,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawLevel {
-    /// Only what failed.
+    /// Failures.
     Error,
-    /// And what is odd.
+    /// Warnings.
     Warn,
-    /// And what happened.
+    /// Events.
     Info,
-    /// And why.
+    /// Diagnostics.
     Debug,
     /// Everything.
     Trace,

@@ -11,19 +11,19 @@ use crate::scalars::Kind;
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawLvs {
-    /// The group whose nodes are the directors; the first when absent.
+    /// The group whose nodes are the LVS directors. Default: the first group.
     #[schemars(extend("x-kind" = Kind::Name))]
     pub group: Option<String>,
-    /// Whether the two directors tell each other of their connections, so that these outlive a takeover.
+    /// Whether the two directors synchronize connections, so that connections survive a failover.
     pub sync: bool,
-    /// The UDP port of the tunnel by which they do.
+    /// The UDP port of the VXLAN tunnel for connection synchronization.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
-    /// What LVS's table is made from: keepalived's file, or that of `ipvsadm-restore`. It is compared as
-    /// `consistency.files` are, and the table with it.
+    /// The keepalived or `ipvsadm-restore` file that defines the LVS table. It is compared between nodes, and with the
+    /// kernel's table.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub file: Option<PathBuf>,
-    /// Whether schedulers are welcome that send a connection elsewhere where it is not known.
+    /// Whether to allow schedulers that may send an unsynchronized connection to a different real server.
     pub any_scheduler: bool,
 }
 

@@ -30,65 +30,64 @@ use serde::{Deserialize, Serialize};
 
 use super::scalars::{Command, HumanDuration, Kind};
 
-/// The configuration of a vipward cluster: the same file on every node.
+/// The configuration of a vipward cluster. Every node uses the same file.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(title = "vipward")]
 pub(super) struct RawConfig {
-    /// Name of the cluster. Nodes of another cluster are refused.
+    /// The name of the cluster. Messages from other clusters are rejected.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "restart"))]
     pub cluster: Option<String>,
-    /// Which of `[[nodes]]` this machine is: a name, or "auto" for the one with this
-    /// machine's `instance_id`, a link on its address, or its hostname. May differ between files.
+    /// The local node's name. "auto" selects the node that matches this host's instance ID, IP address or hostname.
     #[schemars(extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "restart"))]
     pub node: String,
-    /// The protocol's durations.
+    /// Heartbeat intervals and protocol timeouts.
     #[schemars(extend("x-change" = "reload"))]
     pub timing: RawTiming,
-    /// How nodes recognise each other.
+    /// Authentication and encryption between nodes.
     pub security: RawSecurity,
-    /// Every voter of the cluster: balancers and witnesses.
+    /// The cluster's members: load balancers and witnesses.
     #[schemars(required, length(min = 1, max = 9))]
     pub nodes: Option<Vec<RawNode>>,
-    /// What moves together. Several groups with different priorities make active-active.
+    /// Groups of virtual IPs (VIPs) that move together. Groups with different masters form an active-active cluster.
     #[schemars(required, length(min = 1, max = 64))]
     pub groups: Option<Vec<RawGroup>>,
-    /// The cloud that holds the addresses.
+    /// The cloud API that moves the VIPs.
     pub cloud: RawCloud,
-    /// Budgets, so that a fault cannot make addresses fly back and forth.
+    /// Limits that prevent VIPs from flapping between nodes.
     #[schemars(extend("x-change" = "reload"))]
     pub limits: RawLimits,
-    /// A third vote in storage, for two balancers without a third voter.
+    /// A tiebreaker record in S3 or DynamoDB, for two load balancers without a witness.
     #[schemars(extend("x-change" = "restart"))]
     pub arbiter: Option<RawArbiter>,
-    /// Health checks, run by every balancer of itself.
+    /// Health checks that each load balancer runs locally.
     #[schemars(length(max = 64))]
     #[schemars(extend("x-change" = "reload"))]
     pub checks: Vec<RawCheck>,
-    /// What must be equal on all nodes beside this file, for a node to be elected.
+    /// Files, command output and packages that must match the reference configuration before a node can become master.
     #[schemars(extend("x-change" = "reload"))]
     pub consistency: Option<RawConsistency>,
-    /// Where LVS is the balancer: what it needs for connections to outlive a takeover.
+    /// Monitoring and connection synchronization for Linux Virtual Server (LVS).
     #[schemars(extend("x-change" = "reload"))]
     pub lvs: Option<RawLvs>,
-    /// Moves in good time, while all is well.
+    /// Proactive failover: switching over before a degraded host fails.
     #[schemars(extend("x-change" = "reload"))]
     pub prevention: RawPrevention,
-    /// Faults made on purpose, by `vipward drill`: without this table there are none.
+    /// Failover drills. `vipward drill` is disabled without this table.
     #[schemars(extend("x-change" = "reload"))]
     pub drills: Option<RawDrills>,
-    /// Commands run when this node's role in a group changes, or an alarm is raised.
+    /// Commands to run on role changes and alarms.
     #[schemars(extend("x-change" = "reload"))]
     pub hooks: Option<RawHooks>,
-    /// Where operators and tools ask.
+    /// The admin socket and the read-only HTTP API.
     #[schemars(extend("x-change" = "restart"))]
     pub admin: RawAdmin,
-    /// What this node keeps on disk.
+    /// The node's persistent state.
     #[schemars(extend("x-change" = "restart"))]
     pub state: RawState,
-    /// What this node tells of itself.
+    /// Logging and OpenTelemetry export.
     #[schemars(extend("x-change" = "restart"))]
     pub telemetry: RawTelemetry,
 }
@@ -122,14 +121,14 @@ impl Default for RawConfig {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawCloud {
-    /// Who is asked to move addresses.
+    /// The cloud provider.
     #[schemars(extend("x-change" = "restart"))]
     pub provider: RawProvider,
-    /// The region. Read from the AWS SDK's own sources, instance metadata last, when absent.
+    /// The AWS region. By default, the AWS SDK reads it from its configuration or from instance metadata (IMDS).
     #[schemars(length(min = 1))]
     #[schemars(extend("x-change" = "restart"))]
     pub region: Option<String>,
-    /// The API's URL: the AWS SDK's own rules when absent.
+    /// The URL of the EC2 API. By default, the AWS SDK selects it.
     #[schemars(extend("x-kind" = Kind::Url))]
     #[schemars(extend("x-change" = "restart"))]
     pub endpoint_url: Option<String>,
@@ -137,26 +136,25 @@ pub(super) struct RawCloud {
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1min"))]
     #[schemars(extend("x-change" = "reload"))]
     pub call_timeout: HumanDuration,
-    /// How long traffic may still reach the old master after the cloud has confirmed a move. The old master keeps
-    /// serving for this long. The default is 5s, or 0s with the simulated provider.
+    /// How long the old master keeps serving after the cloud confirms a move. Default: 5s, or 0s with the simulated
+    /// provider.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "15s"))]
     #[schemars(extend("x-change" = "reload"))]
     pub propagation_delay: Option<HumanDuration>,
-    /// The timeout of a program's `claim` or `release`, and how long an address may be busy. The default is 2min if an
-    /// address has `reassigns = false`, and otherwise `call_timeout`.
+    /// The timeout of a program's `claim` or `release`, and how long an address may be busy. Default: `call_timeout`,
+    /// or 2min with `reassigns = false`.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10min"))]
     #[schemars(extend("x-change" = "reload"))]
     pub move_timeout: Option<HumanDuration>,
-    /// The number of calls per minute that each node may make, including reads. When absent, only mutating calls are
-    /// limited, to EC2's rate of 300.
+    /// Each node's API rate limit, including reads. By default, only mutating calls are limited, to 300.
     #[schemars(range(min = 6, max = 60_000))]
     #[schemars(extend("x-change" = "reload"))]
     pub calls_per_minute: Option<u32>,
-    /// The number of calls that each node may make at once before the rate limit applies.
+    /// The burst size of each node's API rate limit.
     #[schemars(range(min = 10, max = 10_000))]
     #[schemars(extend("x-change" = "reload"))]
     pub call_burst: u32,
-    /// How addresses are claimed.
+    /// How the master claims a VIP.
     #[schemars(extend("x-change" = "reload"))]
     pub claim: RawClaim,
 }
@@ -180,18 +178,18 @@ impl Default for RawCloud {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum RawProvider {
-    /// Amazon EC2, or anything that speaks its API at `endpoint_url`.
+    /// Amazon EC2, or a compatible API.
     Aws,
-    /// A `vipward simulated-cloud` at `endpoint_url`.
+    /// `vipward simulated-cloud` at `endpoint_url`.
     Simulated,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum RawClaim {
-    /// One unconditional call, repaired if it lands late.
+    /// One unconditional call; the master corrects the effect of a delayed request.
     Fast,
-    /// One call more, refused if it lands late.
+    /// One additional call; EC2 rejects delayed requests, except for routes.
     Fenced,
 }
 
@@ -199,10 +197,11 @@ pub(super) enum RawClaim {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawLimits {
-    /// Moves per group and hour after which optional moves are refused. Flap damping starts after a quarter as many failovers from a master that cannot serve.
+    /// Moves per group and hour after which optional moves are refused. Flap damping starts after a quarter as many
+    /// failovers from an unhealthy master.
     #[schemars(range(min = 1, max = 1000))]
     pub moves_per_hour: u32,
-    /// Repairs of one address in a minute; beyond it an alarm instead of a fight.
+    /// How many times per minute the master may reclaim a VIP before it raises an alarm instead.
     #[schemars(range(min = 1, max = 60))]
     pub repairs: u32,
 }
@@ -217,47 +216,47 @@ impl Default for RawLimits {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawCheck {
-    /// Its name: letters, digits, `.`, `-` and `_`.
+    /// The name of the check.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     pub name: Option<String>,
     /// Passes when this HTTP or HTTPS request gets the expected response, by default any 2xx or 3xx status.
     pub http: Option<RawHttp>,
-    /// Passes when a connection to this `IP:port` is accepted.
+    /// Passes when this address accepts a TCP connection.
     #[schemars(extend("x-kind" = Kind::Socket))]
     pub tcp: Option<SocketAddr>,
-    /// Passes when this command exits with 0. No shell runs it.
+    /// Passes when this command exits with status 0.
     pub command: Option<Command>,
-    /// Passes while a process of this name runs.
+    /// Passes while a process with this name is running.
     #[schemars(length(min = 1))]
     pub process: Option<String>,
-    /// Passes while this systemd unit is active, as `systemctl is-active` sees it.
+    /// Passes while this systemd unit is active.
     #[schemars(length(min = 1))]
     pub unit: Option<String>,
-    /// Enables immediate detection of the exit of `process` or `unit`: the check fails when it has been gone for this
-    /// long, regardless of `interval` and `fall`. A shorter restart causes no failover. Recommended: 500ms.
+    /// Fails the check when its `process` or `unit` has been down for this long, regardless of `interval` and `fall`.
+    /// Recommended: 500ms.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub grace: Option<HumanDuration>,
     /// Passes while this network interface is up and has a carrier.
     #[schemars(length(min = 1))]
     pub interface: Option<String>,
-    /// Time from one run to the next.
+    /// The time between runs of the check.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
     pub interval: HumanDuration,
-    /// When a run counts as failed: 500ms when absent, or `interval` if that is shorter.
+    /// The timeout of one run. Default: 500ms, or `interval` if that is shorter.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
     pub timeout: Option<HumanDuration>,
-    /// So many passes in a row make it pass.
+    /// Consecutive successes that mark the check as passing.
     #[schemars(range(min = 1, max = 100))]
     pub rise: u32,
-    /// So many failures in a row make it fail.
+    /// Consecutive failures that mark the check as failing.
     #[schemars(range(min = 1, max = 100))]
     pub fall: u32,
-    /// Taken off the priority while it fails; the effective priority never falls below 1.
+    /// Subtracted from the node's priority while the check fails, down to a priority of 1.
     #[schemars(range(min = 1, max = 253))]
     pub weight: Option<u32>,
-    /// While it fails, the node stands for no election, and resigns if a standby can take over.
+    /// Whether a failing check makes the node ineligible. A master resigns if a standby can take over.
     pub fatal: bool,
-    /// The groups concerned: all when absent.
+    /// The groups that the check affects. Default: all.
     #[schemars(length(min = 1))]
     pub groups: Option<Vec<String>>,
 }

@@ -12,21 +12,21 @@ use crate::scalars::{HumanDuration, Kind, Percentage};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawPrevention {
-    /// What a node does when its machine declines.
+    /// The response to host degradation.
     pub mode: RawPreventionMode,
-    /// Whether a node hands over when EC2 announces that its instance goes.
+    /// Whether to switch over when EC2 announces an interruption or maintenance of the instance.
     pub notices: bool,
-    /// Where the balancer tells of its connections: the URL of Nginx's `stub_status`, or HAProxy's socket, like
+    /// The source of connection counts: the URL of Nginx's `stub_status`, or HAProxy's socket, such as
     /// "unix:/run/haproxy/admin.sock".
     #[schemars(extend("x-kind" = Kind::StatusPage))]
     pub balancer: Option<String>,
-    /// The most connections that Nginx can have, those to backends included; HAProxy says it itself.
+    /// Nginx's connection limit, including backend connections. HAProxy reports its own.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub connections: Option<u32>,
-    /// What is behind the balancer: each node connects to it, and the nodes compare how much each reaches.
+    /// Backend addresses. Each node connects to them, to detect that it reaches fewer than its peers.
     #[schemars(length(max = 64), extend("x-item-kind" = Kind::Socket))]
     pub backends: Vec<SocketAddr>,
-    /// What differs from the default rule of a signal: `{ level, hold, move }`, or "off".
+    /// Overrides of each signal's default rule: `{ level, hold, move }`, or "off".
     pub signals: BTreeMap<String, RawSignal>,
 }
 
@@ -46,11 +46,11 @@ impl Default for RawPrevention {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawPreventionMode {
-    /// Nothing is looked at, notices neither.
+    /// Monitor nothing, including EC2 notices.
     Off,
-    /// It says what it would have done.
+    /// Only report.
     Watch,
-    /// It hands over, if the successor's own numbers are better.
+    /// Switch over if the successor is healthier.
     Act,
 }
 
@@ -58,9 +58,9 @@ pub(crate) enum RawPreventionMode {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(untagged)]
 pub(crate) enum RawSignal {
-    /// What differs from its default.
+    /// Overrides of the default rule.
     Rule(RawRule),
-    /// "off".
+    /// "off" disables the signal.
     Word(String),
 }
 
@@ -68,12 +68,12 @@ pub(crate) enum RawSignal {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawRule {
-    /// Raised from here on.
+    /// The threshold at which the signal is raised.
     pub level: Option<Percentage>,
-    /// After so long.
+    /// How long the value must stay at or above the threshold.
     #[schemars(extend("x-minimum" = "10s", "x-maximum" = "1day"))]
     pub hold: Option<HumanDuration>,
-    /// Whether it is a reason to hand over.
+    /// Whether the signal can trigger a switchover.
     #[serde(rename = "move")]
     pub moves: Option<bool>,
 }

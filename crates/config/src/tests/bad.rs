@@ -23,7 +23,7 @@ fn keys_and_types() {
         ("[limits]", "[limit]", "26: limit: unknown key", "did you mean \"limits\"?"),
         ("[limits]\n", "[limits]\nclaim = \"fast\"\n", "27: limits.claim: unknown key", "[cloud]"),
         ("[limits]\n", "[limits]\ncluster = \"a\"\n", "27: limits.cluster:", "above the first"),
-        ("misses = 3", "zzz = 3", "5: timing.zzz:", "known here: crash_detection, heartbeat_"),
+        ("misses = 3", "zzz = 3", "5: timing.zzz:", "valid keys: crash_detection, heartbeat_"),
         (
             "name = \"lb-b\"",
             "nam = \"lb-b\"",
@@ -49,30 +49,40 @@ fn keys_and_types() {
             "23: groups[0].addresses[0].allocation_id:",
             "",
         ),
-        ("cluster = \"web-prod\"\n", "", "1: cluster: is missing", "Name of the cluster"),
-        ("cluster = \"web-prod\"", "cluster = \"\"", "1: cluster: \"\" is no name", "1 to 63"),
-        ("\"web-prod\"", "\"web prod\"", "1: cluster: \"web prod\" is no name", "letters"),
-        ("name = \"nginx\"", "name = \"a/b\"", "29: checks[0].name: \"a/b\" is no name", ""),
+        ("cluster = \"web-prod\"\n", "", "1: cluster: is missing", "name of the cluster"),
+        (
+            "cluster = \"web-prod\"",
+            "cluster = \"\"",
+            "1: cluster: \"\" is not a valid name",
+            "1 to 63",
+        ),
+        ("\"web-prod\"", "\"web prod\"", "1: cluster: \"web prod\" is not a valid name", "letters"),
+        (
+            "name = \"nginx\"",
+            "name = \"a/b\"",
+            "29: checks[0].name: \"a/b\" is not a valid name",
+            "",
+        ),
     ]);
 }
 
 #[test]
 fn text_that_is_not_toml() {
     check(&[
-        ("misses = 3", "misses =", "5: is not TOML: ", ""),
-        ("\"web-prod\"", "\"web-prod", "1: is not TOML: ", "put the same quote at its end"),
-        ("\"web-prod\"", "web-prod\"", "1: is not TOML: ", "a quote before the text"),
-        ("\"web-prod\"", "web-prod", "1: is not TOML: ", "write cluster = \"web-prod\""),
-        ("\"web-prod\"", "“web-prod”", "1: is not TOML: ", "type \""),
-        ("cluster =", "cluster\u{a0}=", "1: is not TOML: ", "type a blank"),
-        ("cluster =", "cluster:", "1: is not TOML: ", "write cluster = \"web-prod\""),
-        ("misses = 3", "misses = 3;", "5: is not TOML: ", "take out the `;`"),
-        ("misses = 3", "misses = 03", "5: is not TOML: ", "take out the 0"),
-        ("fatal = true", "fatal = True", "32: is not TOML: ", "small letters"),
+        ("misses = 3", "misses =", "5: invalid TOML: ", ""),
+        ("\"web-prod\"", "\"web-prod", "1: invalid TOML: ", "closing quote"),
+        ("\"web-prod\"", "web-prod\"", "1: invalid TOML: ", "opening quote"),
+        ("\"web-prod\"", "web-prod", "1: invalid TOML: ", "write cluster = \"web-prod\""),
+        ("\"web-prod\"", "“web-prod”", "1: invalid TOML: ", "replace it with \""),
+        ("cluster =", "cluster\u{a0}=", "1: invalid TOML: ", "with a space"),
+        ("cluster =", "cluster:", "1: invalid TOML: ", "write cluster = \"web-prod\""),
+        ("misses = 3", "misses = 3;", "5: invalid TOML: ", "trailing `;`"),
+        ("misses = 3", "misses = 03", "5: invalid TOML: ", "remove the leading zero"),
+        ("fatal = true", "fatal = True", "32: invalid TOML: ", "lowercase"),
         // What follows from one open quote is not told.
-        ("\"lb-b\"\nlinks = [\"", "\"lb-b\"\nlinks = [", "15: is not TOML: ", ""),
-        ("misses = 3", "misses = 3\nmisses = 4", "6: is not TOML: duplicate key", ""),
-        ("[limits]", "[limits", "26: is not TOML: ", ""),
+        ("\"lb-b\"\nlinks = [\"", "\"lb-b\"\nlinks = [", "15: invalid TOML: ", ""),
+        ("misses = 3", "misses = 3\nmisses = 4", "6: invalid TOML: duplicate key", ""),
+        ("[limits]", "[limits", "26: invalid TOML: ", ""),
     ]);
 }
 
@@ -81,8 +91,18 @@ fn bounds() {
     check(&[
         ("200ms", "9ms", "4: timing.heartbeat_interval: must be 10ms to 10s, not \"9ms\"", ""),
         ("200ms", "11s", "4: timing.heartbeat_interval: must be 10ms to 10s, not \"11s\"", ""),
-        ("200ms", "fast", "4: timing.heartbeat_interval: \"fast\" is no duration", "\"200ms\""),
-        ("200ms", "200", "4: timing.heartbeat_interval: \"200\" is no duration", "and a unit"),
+        (
+            "200ms",
+            "fast",
+            "4: timing.heartbeat_interval: \"fast\" is not a valid duration",
+            "\"200ms\"",
+        ),
+        (
+            "200ms",
+            "200",
+            "4: timing.heartbeat_interval: \"200\" is not a valid duration",
+            "and a unit",
+        ),
         ("misses = 3", "misses = 1", "5: timing.misses: must be 2 to 10, not 1", ""),
         ("misses = 3", "misses = 11", "5: timing.misses: must be 2 to 10, not 11", ""),
         ("misses = 3", "misses = 99999999999999999999", "5: timing.misses: must be 2 to 10", ""),
@@ -91,7 +111,12 @@ fn bounds() {
         ("lb-b = 100", "lb-b = 255", "22: groups[0].priority.lb-b: must be 1 to 254, not 255", ""),
         ("lb-b = 100", "lb-b = -1", "22: groups[0].priority.lb-b: must be 1 to 254, not -1", ""),
         ("64MiB", "1KiB", "36: state.journal_size: must be 1MiB to 16GiB, not \"1KiB\"", ""),
-        ("64MiB", "64 megs", "36: state.journal_size: \"64 megs\" is no size", "\"64MiB\""),
+        (
+            "64MiB",
+            "64 megs",
+            "36: state.journal_size: \"64 megs\" is not a valid size",
+            "\"64MiB\"",
+        ),
         ("\"64MiB\"", "64", "36: state.journal_size: must be a size in quotes", "the integer 64"),
         ("moves_per_hour = 12", "repairs = 0", "27: limits.repairs: must be 1 to 60, not 0", ""),
         ("provider = \"aws\"", "call_timeout = \"1h\"", "25: cloud.call_timeout:", "100ms to 1min"),
@@ -107,7 +132,7 @@ fn nodes() {
         (
             "name = \"witness\"",
             "name = \"lb-b\"",
-            "17: nodes[2].name: duplicate lb-b: nodes[1]",
+            "17: nodes[2].name: duplicate lb-b: already used by nodes[1]",
             "own",
         ),
         (
@@ -126,14 +151,14 @@ fn nodes() {
         ("10.0.2.5:7400", "10.0.2.5:0", "19: nodes[2].links[0]: \"10.0.2.5:0\" has port 0", ""),
         ("10.0.2.5:7400", "10.0.2.5:70000", "19: nodes[2].links[0]: ", "port above 65535"),
         ("10.0.2.5:7400", "witness:7400", "19: nodes[2].links[0]: ", "no host names"),
-        ("10.0.2.5:7400", "0.0.0.0:7400", "19: nodes[2].links[0]: 0.0.0.0:7400 is no addr", ""),
-        ("[\"10.0.2.5:7400\"]", "[]", "19: nodes[2].links: is empty", "at least 1"),
+        ("10.0.2.5:7400", "0.0.0.0:7400", "19: nodes[2].links[0]: 0.0.0.0:7400 is not a uni", ""),
+        ("[\"10.0.2.5:7400\"]", "[]", "19: nodes[2].links: is empty", "length is 1"),
         ("[\"10.0.2.5:7400\"]", "\"10.0.2.5:7400\"", "19: nodes[2].links: must be an array", ""),
         ("[\"10.0.2.5:7400\"]", "[1]", "19: nodes[2].links[0]: must be a string", "integer 1"),
         (
             "\"i-0aaa\"",
             "\"eni-0aaa\"",
-            "11: nodes[0].instance_id: \"eni-0aaa\" is no id",
+            "11: nodes[0].instance_id: \"eni-0aaa\" is not a valid ID",
             "\"i-0abc",
         ),
         (
@@ -146,17 +171,17 @@ fn nodes() {
             "node = \"lb-a\"",
             "node = \"lb-c\"",
             "2: node: no such node \"lb-c\"",
-            "take lb-a, lb-b or",
+            "use lb-a, lb-b or",
         ),
         (two, "", "8: nodes: two voters without an arbiter", "role = \"witness\""),
     ]);
     let errors = bad(&config_with("10.0.2.5:7400", "[2001:db8::5]:7400"));
     assert!(
-        errors[0].contains("cannot speak to") && errors[0].contains("same order"),
+        errors[0].contains("cannot connect to") && errors[0].contains("same order"),
         "{errors:?}"
     );
     let errors = bad(&config_with("10.0.2.5:7400", "127.0.0.1:7400"));
-    assert!(errors[0].contains("127.0.0.1:7400 cannot speak to 10.0."), "{errors:?}");
+    assert!(errors[0].contains("127.0.0.1:7400 cannot connect to 10.0."), "{errors:?}");
 }
 
 #[test]
@@ -166,12 +191,12 @@ fn how_many_nodes() {
         let nodes: String = (1..=count).map(node).collect();
         format!("cluster = \"c\"\n{nodes}[[groups]]\nname = \"g\"\npriority = {{ n1 = 1 }}\n")
     };
-    assert!(bad(&file(1))[0].contains("nodes: one voter is no cluster"));
+    assert!(bad(&file(1))[0].contains("nodes: a single node"));
     assert!(bad(&file(2))[0].contains("two voters without an arbiter"));
     for count in [3, 4, 9] {
         assert_eq!(good(&file(count)).nodes.len(), count);
     }
-    assert!(bad(&file(10))[0].contains("nodes: has 10 entries, and may have at most 9"));
+    assert!(bad(&file(10))[0].contains("nodes: has 10 entries; the maximum is 9"));
     assert!(bad("cluster = \"c\"\nnodes = []\ngroups = []\n")[0].contains("nodes: is empty"));
 }
 
@@ -180,13 +205,13 @@ fn groups() {
     let again = "\n[[groups]]\nname = \"b\"\npriority = { lb-b = 1, lb-a = 2 }\n\
                  addresses = [{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }]\n[cloud]";
     check(&[
-        ("lb-b = 100", "lb-c = 100", "22: groups[0].priority.lb-c: no such node", "take lb-a"),
+        ("lb-b = 100", "lb-c = 100", "22: groups[0].priority.lb-c: no such node", "use lb-a"),
         ("lb-b = 100", "LB-B = 100", "22: groups[0].priority.LB-B:", "did you mean \"lb-b\"?"),
         ("lb-b = 100", "witnes = 100", "22: groups[0].priority.witnes:", "mean \"witness\"?"),
         (
             "lb-b = 100",
             "lb-b.prod.example = 100",
-            "22: groups[0].priority.lb-b: a name with dots is written in quotes",
+            "22: groups[0].priority.lb-b: a name with dots must be quoted",
             "\"lb-b.prod.example\"",
         ),
         (
@@ -195,7 +220,7 @@ fn groups() {
             "22: groups[0].priority.witness: witness is a witness",
             "make",
         ),
-        ("{ lb-a = 200, lb-b = 100 }", "{}", "22: groups[0].priority: names no node", "lb-a = 200"),
+        ("{ lb-a = 200, lb-b = 100 }", "{}", "22: groups[0].priority: is empty", "lb-a = 200"),
         (
             "[cloud]",
             "[[groups]]\nname=\"web\"\npriority={lb-a=1,lb-b=2}\n[cloud]",
@@ -205,7 +230,7 @@ fn groups() {
         (
             "\n[cloud]",
             again,
-            "27: groups[1].addresses[0]: duplicate eipalloc-0abc: groups[0]",
+            "27: groups[1].addresses[0]: duplicate eipalloc-0abc: already used by groups[0]",
             "once",
         ),
         (
@@ -226,21 +251,31 @@ fn groups() {
 fn checks() {
     let http = "http = \"http://127.0.0.1:80/healthz\"\n";
     check(&[
-        (http, "", "28: checks[0]: says nothing to check", "http, tcp, command"),
-        (http, "http = \"http://a/\"\ntcp = \"127.0.0.1:80\"\n", "31: checks[0].tcp: http", "two"),
-        (http, "http = \"127.0.0.1/x\"\n", "30: checks[0].http: \"127.0.0.1/x\" is no URL", ""),
+        (http, "", "28: checks[0]: has nothing to check", "http, tcp, command"),
+        (
+            http,
+            "http = \"http://a/\"\ntcp = \"127.0.0.1:80\"\n",
+            "31: checks[0].tcp: ",
+            "two checks",
+        ),
+        (
+            http,
+            "http = \"127.0.0.1/x\"\n",
+            "30: checks[0].http: \"127.0.0.1/x\" is not a valid URL",
+            "",
+        ),
         (http, "http = \"https://user@a/\"\n", "30: checks[0].http: ", ""),
         (http, "tcp = \"localhost:80\"\n", "30: checks[0].tcp: ", "is not IP:port"),
         (http, "command = []\n", "30: checks[0].command: is empty", ""),
         (http, "command = \"a 'b\"\n", "30: checks[0].command: has an unclosed quote", ""),
-        (http, "command = \"  \"\n", "30: checks[0].command: names no program", ""),
+        (http, "command = \"  \"\n", "30: checks[0].command: is empty", ""),
         (http, "command = 5\n", "30: checks[0].command: must be an array or a string", ""),
         (http, "process = \"\"\n", "30: checks[0].process: is empty", ""),
         (http, "unit = \"\"\n", "30: checks[0].unit: is empty", ""),
         (http, "interface = \"\"\n", "30: checks[0].interface: is empty", ""),
         (http, "interface = \"eth 0\"\n", "30: checks[0].interface: \"eth 0\" is no", "ip link"),
         (http, "interface = \"a234567890123456\"\n", "30: checks[0].interface: ", "15 bytes"),
-        ("fatal = true", "", "28: checks[0]: failing has no effect", "weight = 1..253"),
+        ("fatal = true", "", "28: checks[0]: a failure", "weight = 1..253"),
         ("fatal = true", "fatal = true\nweight = 5", "32: checks[0].fatal: ", "not both"),
         ("fatal = true", "fatal = true\ntimeout = \"2s\"", "33: checks[0].timeout: 2s is", "1s"),
         (
@@ -259,7 +294,7 @@ fn checks() {
         (
             "[admin]",
             "[[checks]]\nname = \"nginx\"\nprocess = \"x\"\nfatal = true\n[admin]",
-            "34: checks[1].name: duplicate nginx: checks[0].name",
+            "34: checks[1].name: duplicate nginx: already used by checks[0].name",
             "",
         ),
     ]);
@@ -270,12 +305,7 @@ fn arbiters() {
     let arbiter = |keys: &str| format!("[arbiter]\n{keys}\n[limits]");
     let in_s3 = arbiter("kind = \"s3\"\nbucket = \"records\"");
     // A third node votes: the record would be one vote too many.
-    check(&[(
-        "[limits]",
-        &in_s3,
-        "26: arbiter: is the third vote of two balancers",
-        "3 nodes vote",
-    )]);
+    check(&[("[limits]", &in_s3, "26: arbiter: requires exactly two nodes", "has 3")]);
     let witness =
         "[[nodes]]\nname = \"witness\"\nrole = \"witness\"\nlinks = [\"10.0.2.5:7400\"]\n";
     let two = VALID_CONFIG.replace(witness, "");
@@ -290,14 +320,14 @@ fn arbiters() {
         ("bucket = \"records\"", "arbiter.kind: is missing"),
         (
             "kind = \"s3\"\nbucket = \"records\"\ntable = \"records\"",
-            "arbiter.table: has no meaning",
+            "arbiter.table: does not apply",
         ),
-        ("kind = \"s3\"\nbucket = \"s3://records\"", "arbiter.bucket: is a name of letters"),
+        ("kind = \"s3\"\nbucket = \"s3://records\"", "arbiter.bucket: must be a name of letters"),
         (
             "kind = \"s3\"\nbucket = \"records\"\nlease = \"500ms\"",
             "arbiter.lease: must be 1s to 1min",
         ),
-        ("kind = \"s3\"\nbucket = \"records\"\nprefix = \"/x\"", "arbiter.prefix: may have"),
+        ("kind = \"s3\"\nbucket = \"records\"\nprefix = \"/x\"", "arbiter.prefix: may contain"),
         ("kind = \"file\"\nbucket = \"records\"", "arbiter.kind: must be \"s3\" or \"dynamodb\""),
     ] {
         let error = told("[limits]", &arbiter(keys));
@@ -310,7 +340,7 @@ fn arbiters() {
         .replace("[limits]", &in_s3)
         .replace("name = \"lb-b\"", "name = \"lb-b\"\nrole = \"witness\"");
     let errors = bad(&text.replace("lb-a = 200, lb-b = 100", "lb-a = 200"));
-    assert!(errors[0].contains("one of the two is a witness"), "{errors:?}");
+    assert!(errors[0].contains("one of the two nodes is a witness"), "{errors:?}");
 }
 
 #[test]
@@ -319,7 +349,7 @@ fn private_addresses() {
         "\"eipalloc-0abc\" }",
         "\"eipalloc-0abc\", private_ip = { lb-a = \"10.0.1.x\" } }",
         "23: groups[0].addresses[0].private_ip.lb-a: ",
-        "is no IPv4 address",
+        "is not an IPv4 address",
     )]);
 }
 
@@ -329,7 +359,7 @@ fn certificates() {
     check(&[("[[nodes]]", tls, "8: security.tls.ca: is missing", "")]);
     let tls = "tls = { cert = \"/a\", key = \"/b\", ca = \"/c\" }\n[[nodes]]";
     let told = bad(&config_with("[[nodes]]", tls).replace("\"witness\"\nrole", "\"5\"\nrole"));
-    assert!(told[0].contains("5 cannot be a DNS name"), "{told:?}");
+    assert!(told[0].contains("5 is not a valid DNS name"), "{told:?}");
 }
 
 #[test]
@@ -341,20 +371,20 @@ fn routes() {
     let refused = |new: &str, start: &str, end: &str| check(&[(address, new, start, end)]);
     let (at, table) = ("23: groups[0].addresses[0]", "[\"rtb-0abc\"]");
     for (destination, told, end) in [
-        ("172.31.255.1", "is no prefix", "\"172.31.255.1/32\""),
-        ("172.31.255.1/24", "has bits beyond its prefix", "\"172.31.255.0/24\""),
-        ("172.31.255.1/33", "is no destination", "\"pl-0abc\""),
-        ("overlay", "is no destination", "172.31.255.1/32"),
-        ("2001:db8::1/128", "is IPv6, which is not in this version", ""),
-        ("pl-", "is no id of that kind", "\"pl-0abc\""),
+        ("172.31.255.1", "is not a CIDR prefix", "\"172.31.255.1/32\""),
+        ("172.31.255.1/24", "has host bits set", "\"172.31.255.0/24\""),
+        ("172.31.255.1/33", "is not a valid destination", "\"pl-0abc\""),
+        ("overlay", "is not a valid destination", "172.31.255.1/32"),
+        ("2001:db8::1/128", "is IPv6, which is not supported", ""),
+        ("pl-", "is not a valid ID", "\"pl-0abc\""),
     ] {
         let start = format!("{at}.destination: {destination:?} {told}");
         refused(&route(destination, table), &start, end);
     }
     for (destination, told) in [
-        ("127.0.0.2/32", "127.0.0.2/32 is nothing that a route table"),
-        ("224.0.0.0/4", "224.0.0.0/4 is nothing"),
-        ("10.0.1.11/32", "10.0.1.11 is an address of lb-b's links"),
+        ("127.0.0.2/32", "127.0.0.2/32 is a reserved range"),
+        ("224.0.0.0/4", "224.0.0.0/4 is a reserved range"),
+        ("10.0.1.11/32", "10.0.1.11 is a link address of lb-b"),
     ] {
         refused(&route(destination, table), &format!("{at}.destination: {told}"), "VPC's range");
     }
@@ -362,7 +392,7 @@ fn routes() {
     refused(&route(good, "[]"), &format!("{at}.route_tables: is empty"), "");
     refused(
         &route(good, "[\"tgw-1\"]"),
-        &format!("{at}.route_tables[0]: \"tgw-1\" is no id"),
+        &format!("{at}.route_tables[0]: \"tgw-1\" is not a valid ID"),
         "rtb",
     );
     let twice = route(good, "[\"rtb-1\", \"rtb-1\"]");
@@ -376,10 +406,10 @@ fn routes() {
     };
     let apart = elastic("eipalloc-2", ", private_ip = { lb-b = \"10.0.1.30\" }");
     let all = [route(good, "[\"rtb-1\", \"rtb-2\"]"), elastic("eipalloc-1", ""), apart];
-    refused(&all.join(", "), "23: groups[0].addresses[2]: lb-a can come to hold", "");
+    refused(&all.join(", "), "23: groups[0].addresses[2]: lb-a could own both", "");
     let many: Vec<_> =
         (0..126).map(|n| route(&format!("10.8.{n}.0/24"), "[\"rtb-1\", \"rtb-2\"]")).collect();
-    refused(&many.join(", "), "23: groups[0].addresses: are 252", "at most 250");
+    refused(&many.join(", "), "23: groups[0].addresses: contains 252", "limit is 250");
 }
 
 #[test]
@@ -387,13 +417,13 @@ fn what_is_in_one_place_only_is_not_given_up() {
     let address = "{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }]";
     let both = "{ kind = \"secondary-ip\", ip = \"10.0.1.50\" }, { kind = \"elastic-ip\", \
                 allocation_id = \"eipalloc-0abc\" }]\non_isolation = \"release\"";
-    check(&[(address, both, "24: groups[0].on_isolation: ", "a group of its own")]);
+    check(&[(address, both, "24: groups[0].on_isolation: ", "a separate group")]);
     check(&[(
         "[cloud]",
         "on_isolation = \"release\"\n[cloud]",
-        "24: groups[0].on_isolation: \"release\" is for addresses that can be in two places, and an \
-         elastic IP leads to one interface only",
-        "write \"hold\", or put it into a group of its own",
+        "24: groups[0].on_isolation: \"release\" would only cause an outage, because an \
+         Elastic IP reaches one interface",
+        "use \"hold\"",
     )]);
 }
 
@@ -403,8 +433,8 @@ fn connections_are_kept_for_one_elastic_ip_and_two_balancers() {
     check(&[(
         "{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }]",
         "{ kind = \"secondary-ip\", ip = \"10.0.1.50\" }]\nseamless = true",
-        "24: groups[0].seamless: is for a group with one elastic IP",
-        "a group of its own",
+        "24: groups[0].seamless: requires a group with exactly one Elastic IP",
+        "a separate group",
     )]);
     check(&[("[cloud]", &seamless("ports = []\n"), "25: groups[0].ports", "")]);
     check(&[("[cloud]", &seamless("drain = \"0s\"\n"), "25: groups[0].drain", "")]);
@@ -429,7 +459,7 @@ fn addresses_that_a_program_moves() {
         (", program = [\"/bin/true\"]", "[0].id: is missing"),
         (", id = \"\", program = \"/bin/true\"", "[0].id: \"\" is empty"),
         (", id = \"-x\", program = \"/bin/true\"", "[0].id: \"-x\" begins with '-'"),
-        (", id = \"a b\", program = \"/bin/true\"", "[0].id: \"a b\" has ' '"),
+        (", id = \"a b\", program = \"/bin/true\"", "[0].id: \"a b\" contains ' '"),
         (", id = \"4711\", program = []", "[0].program: is empty"),
         (", id = \"4711\", program = [\"\"]", "[0].program: has an empty program name"),
         (&format!("{good}, fence = \"two\""), "[0].fence: must be \"none\", \"two-calls\" or"),
@@ -444,12 +474,12 @@ fn addresses_that_a_program_moves() {
     let same = ids.replace("\"43\"", "\"42\"").replace(address, &command(good));
     refused(&same, &["nodes[1].cloud_id: duplicate 42"]);
     let twice = ids.replace(address, &format!("{0}, {0}", command(good)));
-    refused(&twice, &["an address belongs to one group"]);
+    refused(&twice, &["list each address only once"]);
     let released = ids.replace(
         &format!("[{address}]"),
         &format!("[{}]\non_isolation = \"release\"", command(good)),
     );
-    refused(&released, &["what a program moves leads to one"]);
+    refused(&released, &["a `command` address reaches one"]);
 }
 
 #[test]
@@ -460,20 +490,20 @@ fn announced_addresses() {
         ("[{ kind = \"announced\" }]".to_owned(), "23: groups[0].addresses[0].ip: is missing", ""),
         (
             format!("[{announced}, {{ kind = \"secondary-ip\", ip = \"10.0.1.61\" }}]"),
-            "23: groups[0].addresses: mix announced addresses with others",
-            "a group of their own",
+            "23: groups[0].addresses: announced addresses cannot be combined",
+            "a separate group",
         ),
         (
             format!("[{announced}]\non_isolation = \"hold\""),
             "24: groups[0].on_isolation: \"hold\" would let two nodes answer",
-            "leave this out",
+            "remove this key",
         ),
     ] {
         check(&[(address, &new, start, end)]);
     }
     let quick = config_with("heartbeat_interval = \"200ms\"", "heartbeat_interval = \"10ms\"");
     let short = bad(&quick.replace(address, &format!("[{announced}]")));
-    assert!(short.iter().any(|it| it.contains("make that 50ms or longer")), "{short:#?}");
+    assert!(short.iter().any(|it| it.contains("at least 50ms")), "{short:#?}");
     let config = good(&config_with(address, &format!("[{announced}]")));
     assert_eq!(config.groups[0].on_isolation, vipward_core::OnIsolation::Release);
     let kinds = &config.core("lb-a").expect("a node").groups[0].addresses;
@@ -487,16 +517,16 @@ fn secondary_addresses() {
     let refused = |new: &str, start: &str, end: &str| check(&[(address, new, start, end)]);
     let at = "23: groups[0].addresses[0]";
     for (ip, told) in [
-        ("2001:db8::50", ".ip: 2001:db8::50 is IPv6, which is not in this version"),
-        ("10.0.1", ".ip: \"10.0.1\" is no IP address"),
-        ("127.0.0.1", ".ip: 127.0.0.1 is no address that can move between interfaces"),
-        ("169.254.1.1", ".ip: 169.254.1.1 is no address"),
-        ("224.0.0.1", ".ip: 224.0.0.1 is no address"),
-        ("0.0.0.0", ".ip: 0.0.0.0 is no address"),
-        ("255.255.255.255", ".ip: 255.255.255.255 is no address"),
-        ("10.0.1.11", ".ip: 10.0.1.11 is an address of lb-b's links"),
-        ("10.0.9.10", ".ip: 10.0.9.10 is an address of lb-a's links"),
-        ("10.0.2.5", ".ip: 10.0.2.5 is an address of witness's links"),
+        ("2001:db8::50", ".ip: 2001:db8::50 is IPv6, which is not supported"),
+        ("10.0.1", ".ip: \"10.0.1\" is not an IP address"),
+        ("127.0.0.1", ".ip: 127.0.0.1 is a reserved address"),
+        ("169.254.1.1", ".ip: 169.254.1.1 is a reserved address"),
+        ("224.0.0.1", ".ip: 224.0.0.1 is a reserved address"),
+        ("0.0.0.0", ".ip: 0.0.0.0 is a reserved address"),
+        ("255.255.255.255", ".ip: 255.255.255.255 is a reserved address"),
+        ("10.0.1.11", ".ip: 10.0.1.11 is a link address of lb-b"),
+        ("10.0.9.10", ".ip: 10.0.9.10 is a link address of lb-a"),
+        ("10.0.2.5", ".ip: 10.0.2.5 is a link address of witness"),
     ] {
         refused(&secondary(ip), &format!("{at}{told}"), "");
     }
@@ -504,11 +534,16 @@ fn secondary_addresses() {
     for name in ["eth 0", "a234567890123456", "eth0:1", ".."] {
         let new =
             format!("{{ kind = \"secondary-ip\", ip = \"10.0.1.50\", interface = {name:?} }}");
-        refused(&new, &format!("{at}.interface: {name:?} is no interface's name"), "ip link");
+        refused(
+            &new,
+            &format!("{at}.interface: {name:?} is not a valid interface name"),
+            "ip link",
+        );
     }
     // An address moves with one group, once, however it is written,
     let twice = format!("{}, {}", secondary("10.0.1.50"), secondary("10.0.1.50"));
-    let second = "23: groups[0].addresses[1]: duplicate 10.0.1.50: groups[0].addresses[0]";
+    let second =
+        "23: groups[0].addresses[1]: duplicate 10.0.1.50: already used by groups[0].addresses[0]";
     refused(&twice, second, "once");
     let again = format!(
         "\n[[groups]]\nname = \"b\"\npriority = {{ lb-b = 1, lb-a = 2 }}\naddresses = [{}]\n[cloud]",
@@ -521,7 +556,7 @@ fn secondary_addresses() {
     let bound = "{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\", \
                  private_ip = { lb-a = \"10.0.1.50\" } }";
     let both = format!("{}, {bound}", secondary("10.0.1.50"));
-    refused(&both, &format!("{at}.ip: 10.0.1.50 moves, but eipalloc-0abc is bound"), "at lb-a");
+    refused(&both, &format!("{at}.ip: 10.0.1.50 is a VIP, but"), "eipalloc-0abc on lb-a");
 }
 
 #[test]
@@ -536,17 +571,22 @@ fn cloud_admin_and_telemetry() {
             "26: cloud.claim: must be",
             "did you mean \"fenced\"",
         ),
-        ("\"aws\"", "\"aws\"\nendpoint_url = \"localhost\"", "26: cloud.endpoint_url: ", "no URL"),
+        (
+            "\"aws\"",
+            "\"aws\"\nendpoint_url = \"localhost\"",
+            "26: cloud.endpoint_url: ",
+            "valid URL",
+        ),
         ("127.0.0.1:7401", "localhost:7401", "34: admin.listen: ", "is not IP:port"),
         (
             "127.0.0.1:7401",
             "10.0.1.10:7400",
-            "34: admin.listen: 10.0.1.10:7400 takes the link",
+            "34: admin.listen: 10.0.1.10:7400 conflicts with the link",
             "lb-a",
         ),
         ("log = \"json\"", "level = \"loud\"", "38: telemetry.level: must be \"error\", ", ""),
         ("log = \"json\"", "otlp_endpoint = \"x:1\"", "38: telemetry.otlp_endpoint: ", ""),
-        ("/etc/vipward/cluster.key", "", "7: security.key_file: \"\" is no path", ""),
+        ("/etc/vipward/cluster.key", "", "7: security.key_file: \"\" is not a valid path", ""),
     ]);
     let errors = bad(&config_with("listen = \"127.0.0.1:7401\"", &long));
     assert!(errors[0].contains(":34: admin.socket: has 108 bytes"), "{errors:?}");
@@ -596,7 +636,7 @@ fn files_that_cannot_be_read() {
     let directory = tempfile::tempdir().expect("a directory");
     let told = |path: &std::path::Path| load(path).expect_err("it has a fault").to_string();
     assert!(told(&directory.path().join("none.toml")).contains("none.toml: does not exist"));
-    assert!(told(directory.path()).contains("is no file"));
+    assert!(told(directory.path()).contains("is not a regular file"));
     let file = directory.path().join("vipward.toml");
     std::fs::write(&file, b"node = \"a\"\n# caf\xe9").expect("a file");
     assert!(told(&file).contains("a character in line 2 that is not UTF-8"));
@@ -615,7 +655,7 @@ fn what_cannot_be_compared() {
         ("files = [\"etc/nginx/**\"]", "consistency.files[0]: ", ""),
         ("files = [\"/etc/**\"]\nignore = [\"(\"]", "consistency.ignore[0]: ", "unclosed"),
         ("files = [\"/etc/x\"]\napplied = { pid_file = \"nginx.pid\" }", "consistency.", "pid"),
-        ("repair = \"pull\"", "consistency.repair: ", "name the files"),
+        ("repair = \"pull\"", "consistency.repair: ", "list the files"),
         ("commands = [\"nginx '-V\"]", "consistency.commands[0]: ", ""),
     ];
     for (text, start, end) in rows {

@@ -167,7 +167,7 @@ fn checks_of_every_kind() {
     assert_eq!(kind("command = [\"a\", \"b c\", \"$HOME\"]\n"), argv(&["a", "b c", "$HOME"]));
     // What can hardly do what was meant starts all the same, and says so.
     for (command, shown) in [
-        ("\"a 'b c' $HOME ; rm *\"", "`$HOME` means something to a shell only"),
+        ("\"a 'b c' $HOME ; rm *\"", "`$HOME` is shell syntax"),
         ("\"killall -0 nginx\"", "write process = \"nginx\""),
         ("[\"/usr/bin/pkill\", \"-0\", \"-x\", \"haproxy\"]", "write process = \"haproxy\""),
     ] {
@@ -211,8 +211,8 @@ fn what_is_not_in_this_version_and_harmless_is_named() {
         assert_eq!(warnings.len(), 1, "{warnings:#?}");
         assert!(warnings[0].starts_with(&format!("vipward.toml:{wanted}")), "{warnings:?}");
     };
-    one("fatal = true", "weight = 50", "32: checks[0].weight: moves nothing unless preempt = true");
-    one("lb-a = 200, lb-b = 100", "lb-a = 200", "22: groups[0].priority: only lb-a can hold");
+    one("fatal = true", "weight = 50", "32: checks[0].weight: cannot trigger a failover of web");
+    one("lb-a = 200, lb-b = 100", "lb-a = 200", "22: groups[0].priority: only lb-a can become");
     one("10.0.2.5", "192.0.2.1", "19: nodes[2].links[0]: 192.0.2.1:7400 is an example");
     let allocation = "23: groups[0].addresses[0].allocation_id: \"eipalloc-0\" is an example";
     one("eipalloc-0abc", "eipalloc-0", allocation);
@@ -382,17 +382,17 @@ fn restarts_without_a_move_and_addresses_that_can_be_in_two_places() {
     let secondary = "[{ kind = \"secondary-ip\", ip = \"10.0.1.50\" }]\non_isolation = \"release\"";
     let told = warnings(&config_with(address, secondary));
     assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].contains("groups[0].on_isolation: in EC2 a secondary address"), "{told:?}");
+    assert!(told[0].contains("groups[0].on_isolation: in EC2 a secondary IP"), "{told:?}");
 }
 
 #[test]
 fn an_endpoint_and_a_region_that_cannot_be_meant_are_warned_of() {
     for (line, path, shown) in [
-        ("endpoint_url = \"http://127.0.0.1:70000\"", "cloud.endpoint_url", "no port"),
-        ("endpoint_url = \"http://[::1]:99999/a\"", "cloud.endpoint_url", "no port"),
-        ("endpoint_url = \"http://me:secret@127.0.0.1:80\"", "cloud.endpoint_url", "before the @"),
-        ("region = \"Ireland\"", "cloud.region", "look like \"eu-west-1\""),
-        ("region = \"eu-west\"", "cloud.region", "look like"),
+        ("endpoint_url = \"http://127.0.0.1:70000\"", "cloud.endpoint_url", "invalid port"),
+        ("endpoint_url = \"http://[::1]:99999/a\"", "cloud.endpoint_url", "invalid port"),
+        ("endpoint_url = \"http://me:secret@127.0.0.1:80\"", "cloud.endpoint_url", "user name"),
+        ("region = \"Ireland\"", "cloud.region", "such as \"eu-west-1\""),
+        ("region = \"eu-west\"", "cloud.region", "region name"),
     ] {
         let config = good(&config_with("provider = \"aws\"", line));
         let [warning] = config.warnings.as_slice() else { panic!("{line}: {:?}", config.warnings) };

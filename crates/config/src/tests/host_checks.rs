@@ -45,7 +45,7 @@ fn auto_is_the_node_of_this_instance_or_hostname() {
     // The instance is the better witness of the two.
     assert_eq!(resolve("w", Some("i-0a")).as_deref(), Ok("lb-a"));
     let error = resolve("lb-a", Some("i-0c")).expect_err("another instance");
-    assert!(error.contains("(instance i-0c, no address, hostname \"lb-a\") has the"), "{error}");
+    assert!(error.contains("(instance i-0c, no address, hostname \"lb-a\") matches"), "{error}");
     let error = resolve("other", None).expect_err("no such node");
     assert!(error.contains("lb-a, lb-b.example and w") && error.contains("--node"), "{error}");
 }
@@ -58,12 +58,12 @@ fn auto_does_not_guess_between_two() {
          { name = \"lb-b.test\", role = \"witness\", links = [\"10.0.0.3:1\"] }",
     );
     let error = resolve(&config, "lb-b", &[], None).expect_err("two fit");
-    assert!(error.contains("cannot tell lb-b.example from lb-b.test"), "{error}");
+    assert!(error.contains("matches both lb-b.example and lb-b.test"), "{error}");
     assert_eq!(resolve(&config, "lb-b.test", &[], None).as_deref(), Ok("lb-b.test"));
     // Nor where a machine has the addresses of two, unless its name is that of one of them.
     let two = [[10, 0, 0, 1], [10, 0, 0, 3]];
     let error = resolve(&config, "ip-10-0-0-1", &two, None).expect_err("two fit");
-    assert!(error.contains("cannot tell lb-a from lb-b.test for this machine"), "{error}");
+    assert!(error.contains("matches both lb-a and lb-b.test for this machine"), "{error}");
     assert!(error.contains("10.0.0.1 and 10.0.0.3"), "{error}");
     assert_eq!(resolve(&config, "lb-a", &two, None).as_deref(), Ok("lb-a"));
 }
@@ -80,7 +80,7 @@ fn auto_knows_a_node_by_its_address() {
     // A copied machine has the hostname of before, and an address of its own.
     assert_eq!(resolve(&config, "lb-a", &[[10, 0, 0, 2]], None).as_deref(), Ok("lb-b.example"));
     let error = resolve(&config, "x", &own, Some("i-0b")).expect_err("another instance");
-    assert!(error.contains("has the address or the name of lb-a, whose instance_id is"), "{error}");
+    assert!(error.contains("of lb-a, but not its instance_id"), "{error}");
 }
 
 fn in_directory(path: &Path) -> Config {
@@ -111,7 +111,7 @@ fn key_file_and_state_directory() {
 
     std::fs::create_dir(&state).expect("a directory");
     std::fs::write(&key, "good").expect("a key");
-    for (mode, who) in [(0o644, "everybody"), (0o640, "its group"), (0o602, "everybody")] {
+    for (mode, who) in [(0o644, "all users"), (0o640, "its group"), (0o602, "all users")] {
         std::fs::set_permissions(&key, Permissions::from_mode(mode)).expect("a mode");
         let problems = told();
         assert_eq!(problems.len(), 1, "{problems:#?}");
@@ -126,7 +126,7 @@ fn key_file_and_state_directory() {
     assert!(told()[0].ends_with("key: line 1 is no base64"));
     std::fs::remove_dir(&state).expect("removed");
     std::fs::write(&state, "").expect("a file");
-    assert!(told()[1].contains("is no directory"));
+    assert!(told()[1].contains("is not a directory"));
 }
 
 /// `/proc` is a directory in which not even root can make a file.
@@ -148,7 +148,9 @@ fn ports_in_use_and_addresses_of_other_machines() {
     let (_, me) = config.node("lb-a").expect("a node");
     let problems: Vec<_> = port_problems(&config, me).iter().map(ToString::to_string).collect();
     assert_eq!(problems.len(), 2, "{problems:#?}");
-    assert!(problems[0].starts_with("vipward.toml:10: nodes[0].links[0]: 192.0.2.1 is no address"));
+    assert!(
+        problems[0].starts_with("vipward.toml:10: nodes[0].links[0]: 192.0.2.1 is not an address")
+    );
     assert!(problems[1].starts_with("vipward.toml:34: admin.listen: port "), "{problems:#?}");
     assert!(problems[1].contains("is in use by another process"), "{problems:#?}");
 }

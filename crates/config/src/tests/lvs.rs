@@ -28,7 +28,7 @@ fn the_first_groups_two_nodes_are_the_directors() {
 fn what_cannot_be_guarded_is_refused() {
     for (text, start, end) in [
         ("group = \"wbe\"", "lvs.group: no group is named \"wbe\"", "did you mean \"web\"?"),
-        ("file = \"ipvsadm.rules\"", "lvs.file: ipvsadm.rules is not absolute", "begin with /"),
+        ("file = \"ipvsadm.rules\"", "lvs.file: ipvsadm.rules is not an absolute path", "with /"),
         ("port = 0", "lvs.port:", "1"),
     ] {
         let errors = bad(&with_lvs(text));
@@ -37,5 +37,5 @@ fn what_cannot_be_guarded_is_refused() {
     }
     let alone = with_lvs("sync = true").replace("lb-a = 200, lb-b = 100", "lb-a = 200");
     let errors = bad(&alone);
-    assert!(errors[0].contains("connects two directors, and web has 1: lb-a"), "{errors:?}");
+    assert!(errors[0].contains("two directors, but web has 1: lb-a"), "{errors:?}");
 }

@@ -101,7 +101,7 @@ fn the_contracts_example_has_no_key_that_the_schema_lacks() {
     // an arbiter beside a witness,
     for error in bad(CONTRACT) {
         let third_vote_too_many = error.contains(": arbiter");
-        assert!(error.contains("not in this version") || third_vote_too_many, "{error}");
+        assert!(error.contains("not supported") || third_vote_too_many, "{error}");
     }
     // and without those parts it is good; what is harmless is named.
     let kept: String = CONTRACT

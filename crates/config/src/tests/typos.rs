@@ -14,10 +14,10 @@ fn one(old: &str, new: &str, says: &[&str]) {
 #[test]
 fn a_slip_of_the_pen_is_one_error_with_what_to_type() {
     one("{ lb-a = 200, lb-b", "{ lb-a = 200 lb-b", &["comma"]);
-    one("{ lb-a = 200, lb-b = 100 }", "{ lb-a: 200, lb-b: 100 }", &["= for the colon"]);
+    one("{ lb-a = 200, lb-b = 100 }", "{ lb-a: 200, lb-b: 100 }", &["= instead of the colon"]);
     one("[\"10.0.2.5:7400\"]", "[10.0.2.5:7400]", &["in quotes"]);
     one("\"200ms\"", "200ms # Bob’s value", &["\"200ms\""]);
-    one("[[groups]]", "[[groups]", &["close the name with ]]"]);
+    one("[[groups]]", "[[groups]", &["header with ]]"]);
     one("[limits]", "; limits\n[limits]", &["begins with #"]);
     one("[cloud]", "[[cloud]]", &["write it as [cloud]"]);
     one("[timing]", "[timing]\nrole = 1", &["unknown key"]);
@@ -27,7 +27,7 @@ fn a_slip_of_the_pen_is_one_error_with_what_to_type() {
         &["above the first"],
     );
     one("10.0.2.5:7400", "10.0.2.5:74000", &["port above 65535"]);
-    one("10.0.2.5:7400", "10.0.02.5:7400", &["take it out"]);
+    one("10.0.2.5:7400", "10.0.02.5:7400", &["leading zero"]);
     one("\"web-prod\"", "\"web\u{2011}prod\"", &["U+2011"]);
     one(
         "\"http://127.0.0.1:80/healthz\"",
@@ -55,15 +55,15 @@ fn what_can_never_pass_is_warned_of_with_the_way_out() {
         ("command = \"kill -0 1234\"", "process = \"NAME\""),
         ("command = [\"nginx -t\"]", "write \"nginx -t\""),
         ("command = \"sudo nginx -t\"", "no new privileges"),
-        ("process = \"/usr/sbin/\"", "no process's name"),
-        ("process = \"nginx -g daemon\"", "no process's name"),
-        ("http = \"http://127.0.0.1:0/\"", "port of 1 to 65535"),
+        ("process = \"/usr/sbin/\"", "not a process name"),
+        ("process = \"nginx -g daemon\"", "not a process name"),
+        ("http = \"http://127.0.0.1:0/\"", "port from 1 to 65535"),
     ] {
         let warnings = good(&config_with("http = \"http://127.0.0.1:80/healthz\"", new)).warnings;
         assert!(warnings.iter().any(|it| it.message().contains(says)), "{new}: {warnings:#?}");
     }
     let ignored = config_with("[cloud]", "[consistency]\nignore = [\".*\"]\n[cloud]");
-    assert!(good(&ignored).warnings.iter().any(|it| it.message().contains("fits every line")));
+    assert!(good(&ignored).warnings.iter().any(|it| it.message().contains("matches every line")));
 }
 
 #[test]
@@ -76,7 +76,9 @@ fn every_link_listens_on_a_port_of_its_own() {
     };
     assert!(good(&listen("[\"0.0.0.0:7400\", \"0.0.0.0:7402\"]")).warnings.is_empty());
     for on in ["[\"10.1.0.5:7400\", \"10.1.0.5:7400\"]", "[\"0.0.0.0:7400\", \"10.1.0.5:7400\"]"] {
-        assert!(bad(&listen(on))[0].contains("a port of its own"), "{on}");
+        assert!(bad(&listen(on))[0].contains("its own port"), "{on}");
     }
-    assert!(bad(&listen("[\"0.0.0.0:7401\", \"0.0.0.0:7402\"]"))[0].contains("takes the link"));
+    assert!(
+        bad(&listen("[\"0.0.0.0:7401\", \"0.0.0.0:7402\"]"))[0].contains("conflicts with the link")
+    );
 }

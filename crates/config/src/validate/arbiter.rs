@@ -12,8 +12,8 @@ pub(super) fn arbiter(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<
     if prefix.starts_with('/') || !prefix.chars().all(|c| is_plain(c) || c == '/') {
         diagnostics.error(
             "arbiter.prefix",
-            "may have letters, digits, '.', '-', '_' and '/', and begins with no '/': write it \
-             like \"vipward/\"",
+            "may contain only letters, digits, '.', '-', '_' and '/', and must not start with \
+             '/'; for example, write \"vipward/\"",
         );
     }
     let endpoint_url = endpoint_url(raw, arbiter, diagnostics);
@@ -28,14 +28,14 @@ fn voters(raw: &RawConfig, diagnostics: &mut Diagnostics) {
         (2, 0) | (0 | 1, _) => {}
         (2, _) => diagnostics.error(
             "arbiter",
-            "is the third vote of two balancers, and here one of the two is a witness, so that \
-             nobody could take over; make it a balancer",
+            "requires two load balancers, but one of the two nodes is a witness; make it a load \
+             balancer",
         ),
         (voters, _) => diagnostics.error(
             "arbiter",
             format!(
-                "is the third vote of two balancers, and here {voters} nodes vote, whose majority \
-                 decides without it; take [arbiter] out, or the third node"
+                "requires exactly two nodes, but the cluster has {voters}; remove [arbiter] or \
+                 the additional nodes"
             ),
         ),
     }
@@ -48,17 +48,19 @@ fn store(raw: &RawArbiter, diagnostics: &mut Diagnostics) -> Option<ArbiterStore
         RawArbiterKind::DynamoDb => ("arbiter.table", &raw.table, "arbiter.bucket", &raw.bucket),
     };
     if given.is_some() {
-        let message = format!("has no meaning for this kind, which has {key}; take it out");
+        let message =
+            format!("does not apply to this kind of arbiter, which uses {key}; remove it");
         diagnostics.error(other, message);
     }
     let Some(name) = name else {
         if !diagnostics.locations.has(key) {
-            diagnostics.error(key, "is missing; the record needs a place");
+            diagnostics.error(key, "is missing; this kind of arbiter requires it");
         }
         return None;
     };
     if !name.chars().all(is_plain) {
-        diagnostics.error(key, "is a name of letters, digits, '.', '-' and '_': no URL and no ARN");
+        diagnostics
+            .error(key, "must be a name of letters, digits, '.', '-' and '_', not a URL or an ARN");
         return None;
     }
     Some(match kind {
@@ -83,7 +85,7 @@ fn endpoint_url(
     if arbiter.kind == Some(RawArbiterKind::DynamoDb) {
         diagnostics.error(
             "arbiter.kind",
-            "the simulated cloud keeps objects only: take \"s3\", or name the table's \
+            "the simulated cloud does not support DynamoDB; use \"s3\", or set \
              arbiter.endpoint_url",
         );
     }

@@ -87,7 +87,7 @@ fn kind(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<Che
         [] => {
             diagnostics.error(
                 path,
-                format!("says nothing to check; add {}", either(&KINDS.map(str::to_owned))),
+                format!("has nothing to check; add {}", either(&KINDS.map(str::to_owned))),
             );
             None
         }
@@ -95,7 +95,7 @@ fn kind(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<Che
         [first, .., last] => {
             diagnostics.error(
                 &format!("{path}.{last}"),
-                format!("{first} stands here already; a check tries one thing: make two checks"),
+                format!("cannot be combined with {first}; define two checks"),
             );
             None
         }
@@ -116,7 +116,8 @@ fn built(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<Ch
         if file.is_none() || name.contains(' ') {
             diagnostics.warn(
                 &format!("{path}.process"),
-                "is no process's name, so it never passes: write it without directory and arguments, like \"nginx\"",
+                "is not a process name, so the check will never pass; omit the directory and \
+                 arguments, as in \"nginx\"",
             );
         }
         let name = file.unwrap_or(name);
@@ -168,8 +169,8 @@ fn of_signals(argv: &[String]) -> Option<String> {
     };
     let name = if name.chars().all(|c| c.is_ascii_digit()) { "NAME" } else { name };
     Some(format!(
-        "`{program} -0` asks only after processes of its own user, and vipward runs as another: write process = \
-         {name:?} in its place"
+        "`{program} -0` cannot signal other users' processes, and vipward runs as its own user; \
+         write process = {name:?} instead"
     ))
 }
 
@@ -182,8 +183,8 @@ pub(super) fn is_interface(path: &str, name: &str, diagnostics: &mut Diagnostics
     diagnostics.error(
         path,
         format!(
-            "{name:?} is no interface's name: those have at most 15 bytes, without `/`, `:` and \
-             blanks; `ip link` lists them"
+            "{name:?} is not a valid interface name (at most 15 bytes, without `/`, `:` or \
+             spaces); `ip link` lists the interfaces"
         ),
     );
 }
@@ -194,8 +195,8 @@ fn timeout(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> HumanDu
         diagnostics.error(
             &format!("{path}.timeout"),
             format!(
-                "{timeout} is longer than the interval of {}, so runs would overlap; shorten it, \
-                 or lengthen the interval",
+                "{timeout} is longer than the interval of {}, so runs would overlap; decrease \
+                 the timeout or increase the interval",
                 raw.interval
             ),
         );
@@ -209,18 +210,15 @@ fn effect(path: &str, raw: &RawCheck, diagnostics: &mut Diagnostics) -> Option<C
         (true, false) => Some(CheckEffect::Fatal),
         (false, true) => raw.weight.map(CheckEffect::Weight),
         (true, true) => {
-            diagnostics.error(
-                &format!("{path}.fatal"),
-                "a check has a weight or is fatal, not both; take one out",
-            );
+            diagnostics.error(&format!("{path}.fatal"), "set either weight or fatal, not both");
             None
         }
         (false, false) => {
             if !diagnostics.has_error(&format!("{path}.fatal")) {
                 diagnostics.error(
                     path,
-                    "failing has no effect; add weight = 1..253 (taken off the priority) or fatal \
-                     = true",
+                    "a failure of this check would have no effect; add fatal = true, or weight \
+                     = 1..253 to lower the priority",
                 );
             }
             None
@@ -237,7 +235,7 @@ fn groups(
     let Some(wanted) = &raw.groups else { return Some(Vec::new()) };
     let path = format!("{path}.groups");
     let entries = wanted.iter().enumerate().map(|(i, name)| (format!("{path}[{i}]"), name));
-    unique(diagnostics, entries.clone(), "name a group once");
+    unique(diagnostics, entries.clone(), "list each group only once");
     let all: Option<Vec<&str>> =
         config.groups.as_ref()?.iter().map(|group| group.name.as_deref()).collect();
     let all = all?;
@@ -248,7 +246,7 @@ fn groups(
         } else {
             let hint = did_you_mean(name, all.iter().copied());
             let names: Vec<_> = all.iter().map(|&name| name.to_owned()).collect();
-            let message = format!("no such group {name:?}{hint}; take {}", either(&names));
+            let message = format!("no such group {name:?}{hint}; use {}", either(&names));
             diagnostics.error(&path, message);
         }
     }
@@ -275,8 +273,9 @@ fn weight_moves(path: &str, raw: &RawCheck, config: &RawConfig, diagnostics: &mu
         diagnostics.warn(
             &format!("{path}.weight"),
             format!(
-                "moves nothing unless preempt = true, which {still} has not: there it only orders \
-                 the candidates of the next failover; set preempt = true, or fatal = true here"
+                "cannot trigger a failover of {still} without preempt = true, and only ranks \
+                 the candidates; set preempt = true in the group, or replace weight with fatal \
+                 = true"
             ),
         );
     }

@@ -41,7 +41,8 @@ pub(super) fn consistency(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Opt
             let path = format!("consistency.ignore[{index}]");
             diagnostics.warn(
                 &path,
-                "fits every line, so that no difference is ever seen: name what differs",
+                "matches every line, which hides all differences; match only the lines that may \
+                 differ",
             );
         }
     }
@@ -73,20 +74,21 @@ fn pull_rules(no_files: bool, no_test: bool, no_reload: bool, diagnostics: &mut 
     let path = "consistency.repair";
     if no_files {
         diagnostics
-            .error(path, "\"pull\" has nothing to fetch: name the files in consistency.files");
+            .error(path, "\"pull\" has nothing to fetch; list the files in consistency.files");
         return;
     }
     if no_test {
         diagnostics.warn(
             path,
-            "\"pull\" applies files untested: set consistency.pull_test, like \"nginx -t\"",
+            "\"pull\" will apply files without testing them; set consistency.pull_test, such as \
+             \"nginx -t\"",
         );
     }
     if no_reload {
         diagnostics.warn(
             path,
-            "\"pull\" leaves files unloaded: set consistency.pull_reload, like \"systemctl reload \
-             nginx\"",
+            "\"pull\" will not reload the load balancer; set consistency.pull_reload, such as \
+             \"systemctl reload nginx\"",
         );
     }
 }

@@ -55,9 +55,8 @@ pub(super) fn groups(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnost
             diagnostics.error(
                 &format!("{path}.addresses"),
                 format!(
-                    "are {} with each route in each of its tables, and a group has at most \
-                     {MAX_ADDRESSES}; collect destinations in a managed prefix list, or make a \
-                     second group",
+                    "contains {} addresses, counting a route once per route table, but the \
+                     limit is {MAX_ADDRESSES}; use a managed prefix list or a second group",
                     addresses.len()
                 ),
             );
@@ -81,7 +80,7 @@ pub(super) fn groups(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnost
                 Some((format!("groups[{i}].addresses[{j}]"), identity(address)?))
             })
         }),
-        "an address belongs to one group, and to it once",
+        "list each address only once, in one group",
     );
     seamless(raw_groups, diagnostics);
     if diagnostics.errors.is_empty() {
@@ -121,17 +120,21 @@ fn seamless(raw_groups: &[RawGroup], diagnostics: &mut Diagnostics) {
         let members = group.priority.as_ref().map_or(2, BTreeMap::len);
         let elastic = matches!(group.addresses.as_slice(), [RawAddress::ElasticIp { .. }]);
         if let Some(other) = known {
-            diagnostics.error(&path, format!("is set for {other} already; one group can have it"));
+            diagnostics
+                .error(&path, format!("is already enabled for {other}; only one group can use it"));
         }
         if !elastic {
             diagnostics.error(
                 &path,
-                "is for a group with one elastic IP and nothing else; put the rest into a group of its own",
+                "requires a group with exactly one Elastic IP; move other addresses to a \
+                 separate group",
             );
         }
         if members != 2 {
-            diagnostics
-                .error(&path, format!("is for two balancers, and {members} can hold the group"));
+            diagnostics.error(
+                &path,
+                format!("requires exactly two load balancers, but the group has {members}"),
+            );
         }
         known = known.or(group.name.as_deref());
     }
@@ -143,7 +146,7 @@ fn members(path: &str, group: &RawGroup, raw: &RawConfig, diagnostics: &mut Diag
     if priorities.is_empty() && !diagnostics.locations.has_below(&path) {
         diagnostics.error(
             &path,
-            "names no node, so nobody could hold the group; write it like { lb-a = 200, lb-b = \
+            "is empty, so no node can become master; for example, write { lb-a = 200, lb-b = \
              100 }",
         );
     }
@@ -157,8 +160,8 @@ fn members(path: &str, group: &RawGroup, raw: &RawConfig, diagnostics: &mut Diag
             diagnostics.error(
                 &path,
                 format!(
-                    "{name} is a witness, which only votes and can hold nothing; take it out of \
-                     the priorities, or make it a balancer"
+                    "{name} is a witness and cannot become master; remove its priority, or make \
+                     it a load balancer"
                 ),
             );
         }
@@ -166,7 +169,10 @@ fn members(path: &str, group: &RawGroup, raw: &RawConfig, diagnostics: &mut Diag
     if let ([only], true) = (priorities.keys().collect::<Vec<_>>().as_slice(), names.len() > 1) {
         diagnostics.warn(
             &path,
-            format!("only {only} can hold the group: nobody can take it over; name a second node"),
+            format!(
+                "only {only} can become master, so failover is impossible; give a second node a \
+                 priority"
+            ),
         );
     }
 }
@@ -179,9 +185,9 @@ fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, diagnostics: &mut D
     }
     let path = format!("{path}.on_isolation");
     let in_one_place = group.addresses.iter().find_map(|address| match address {
-        RawAddress::ElasticIp { .. } => Some("an elastic IP"),
+        RawAddress::ElasticIp { .. } => Some("an Elastic IP"),
         RawAddress::Route { .. } => Some("a route"),
-        RawAddress::Command { .. } => Some("what a program moves"),
+        RawAddress::Command { .. } => Some("a `command` address"),
         RawAddress::SecondaryIp { .. } | RawAddress::Announced { .. } => None,
     });
     if group.addresses.iter().any(is_announced) {
@@ -191,9 +197,8 @@ fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, diagnostics: &mut D
         diagnostics.error(
             &path,
             format!(
-                "\"release\" is for addresses that can be in two places, and {what} leads to one \
-                 interface only: to give it up would end its service, and nobody else could have \
-                 it; write \"hold\", or put it into a group of its own"
+                "\"release\" would only cause an outage, because {what} reaches one interface \
+                 at a time; use \"hold\", or move that address to a separate group"
             ),
         );
     } else if cloud.provider == RawProvider::Aws
@@ -202,9 +207,8 @@ fn isolation(path: &str, group: &RawGroup, cloud: &RawCloud, diagnostics: &mut D
     {
         diagnostics.warn(
             &path,
-            "in EC2 a secondary address is at one interface only: a master without a majority \
-             that gives it up ends its service, and nobody else can have it; \"release\" is for \
-             balancers that share a network of their own",
+            "in EC2 a secondary IP reaches one interface at a time, so releasing it only causes \
+             an outage; use \"hold\" unless the load balancers share a LAN",
         );
     }
 }
@@ -222,24 +226,25 @@ fn announced(path: &str, group: &RawGroup, timing: &RawTiming, diagnostics: &mut
         diagnostics.error(
             &format!("{path}.addresses"),
             format!(
-                "are announced for as long as a lease lasts, misses * heartbeat_interval, and the kernel counts in \
-                 hundredths of a second: make that {MIN_ANNOUNCED_LEASE:?} or longer"
+                "announced addresses require a lease of at least {MIN_ANNOUNCED_LEASE:?}, \
+                 because the kernel expires them in steps of 10ms; increase \
+                 timing.heartbeat_interval or timing.misses"
             ),
         );
     }
     if !group.addresses.iter().all(is_announced) {
         diagnostics.error(
             &format!("{path}.addresses"),
-            "mix announced addresses with others, which are kept and given up at other times; put the announced \
-             ones into a group of their own",
+            "announced addresses cannot be combined with other kinds; move them to a separate \
+             group",
         );
     }
     let written = format!("{path}.on_isolation");
     if group.on_isolation == RawOnIsolation::Hold && diagnostics.locations.has(&written) {
         diagnostics.error(
             &written,
-            "\"hold\" would let two nodes answer for an announced address: without a majority another may have it; \
-             leave this out",
+            "\"hold\" would let two nodes answer for an announced address during a network \
+             partition; remove this key",
         );
     }
 }
@@ -280,8 +285,8 @@ fn private_ips(
             Err(_) => diagnostics.error(
                 &path,
                 format!(
-                    "{ip:?} is no IPv4 address; give a secondary private address of the node's \
-                     interface, like \"10.0.1.20\""
+                    "{ip:?} is not an IPv4 address; use a secondary private IP of the node's \
+                     interface, such as \"10.0.1.20\""
                 ),
             ),
         }
@@ -303,15 +308,15 @@ fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &m
                 let bound = private_ip.get(&node.name).copied();
                 let Some(other) = taken.insert(bound, allocation_id) else { continue };
                 let at = bound.map_or_else(
-                    || "its primary private address".to_owned(),
-                    |ip| format!("its private address {ip}"),
+                    || "its primary private IP".to_owned(),
+                    |ip| format!("its private IP {ip}"),
                 );
                 diagnostics.error(
                     &entry(entries, i, j),
                     format!(
-                        "{} can come to hold {other} and {allocation_id}, both bound to {at}, \
-                         which EC2 lets carry one elastic IP only; give one of them a secondary \
-                         address of the node: private_ip = {{ {} = \"...\" }}",
+                        "{} could own both {other} and {allocation_id} on {at}, but EC2 allows \
+                         one Elastic IP per private IP; give one of them a secondary IP: \
+                         private_ip = {{ {} = \"...\" }}",
                         node.name, node.name
                     ),
                 );
@@ -323,7 +328,7 @@ fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &m
 /// The address, if it is one that can move within a subnet.
 fn secondary(path: &str, ip: IpAddr, diagnostics: &mut Diagnostics) -> Option<Ipv4Addr> {
     let IpAddr::V4(ip) = ip else {
-        let message = format!("{ip} is IPv6, which is not in this version; give an IPv4 address");
+        let message = format!("{ip} is IPv6, which is not supported; use an IPv4 address");
         diagnostics.error(path, message);
         return None;
     };
@@ -333,8 +338,8 @@ fn secondary(path: &str, ip: IpAddr, diagnostics: &mut Diagnostics) -> Option<Ip
         diagnostics.error(
             path,
             format!(
-                "{ip} is no address that can move between interfaces; give a free address of the \
-                 balancers' subnet, like \"10.0.1.50\""
+                "{ip} is a reserved address and cannot be a VIP; use a free address in the load \
+                 balancers' subnet, such as \"10.0.1.50\""
             ),
         );
         return None;
@@ -353,8 +358,8 @@ fn can_be_announced(path: &str, ip: IpAddr, diagnostics: &mut Diagnostics) -> bo
                 || own.is_unicast_link_local()
                 || own.to_ipv4_mapped().is_some();
             if special {
-                let why = "no address that can move between interfaces; give a free address of the \
-                           balancers' subnet, like \"2001:db8::60\"";
+                let why = "a reserved address and cannot be a VIP; use a free address in the load \
+                     balancers' subnet, such as \"2001:db8::60\"";
                 diagnostics.error(path, format!("{ip} is {why}"));
             }
             !special
@@ -369,9 +374,9 @@ fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &mut 
         for (j, address) in group.addresses.iter().enumerate() {
             let (ip, key, free) = match address {
                 Address::SecondaryIp { ip, .. } => {
-                    (IpAddr::V4(*ip), "ip", "of the balancers' subnet")
+                    (IpAddr::V4(*ip), "ip", "in the load balancers' subnet")
                 }
-                Address::Announced { ip, .. } => (*ip, "ip", "of the balancers' subnet"),
+                Address::Announced { ip, .. } => (*ip, "ip", "in the load balancers' subnet"),
                 Address::Route { on_loopback: Some(ip), .. } => {
                     (IpAddr::V4(*ip), "destination", "outside the VPC's range")
                 }
@@ -386,8 +391,8 @@ fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &mut 
                 diagnostics.error(
                     &path,
                     format!(
-                        "{ip} is an address of {name}'s links, by which the nodes hear each other, \
-                         so it cannot move; give a free address {free}"
+                        "{ip} is a link address of {name} and cannot be a VIP; use a free \
+                         address {free}"
                     ),
                 );
             }
@@ -395,8 +400,8 @@ fn apart(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &mut 
                 diagnostics.error(
                     &path,
                     format!(
-                        "{ip} moves, but {id} is bound to it at {name} (private_ip); give one of \
-                         the two another address"
+                        "{ip} is a VIP, but also the private_ip of {id} on {name}; use a \
+                         different address for one of them"
                     ),
                 );
             }
@@ -422,8 +427,8 @@ fn known_to_programs(
         diagnostics.error(
             &format!("{}.cloud_id", node.path),
             format!(
-                "is missing, and {} can hold {}, which a program moves; give what `observe` prints \
-                 when this node has it, like \"42\"",
+                "is missing, but {} can own the `command` address {}; set it to the ID that \
+                 `observe` prints for this node, such as \"42\"",
                 node.name,
                 entry(entries, i, j)
             ),
@@ -456,7 +461,7 @@ fn route(
     unique(
         diagnostics,
         named.map(|(i, table)| (format!("{path}.route_tables[{i}]"), table)),
-        "a table has a route once",
+        "list each route table only once",
     );
     if let Destination::Prefix(prefix) = destination {
         let ip = prefix.addr();
@@ -465,8 +470,8 @@ fn route(
             diagnostics.error(
                 &format!("{path}.destination"),
                 format!(
-                    "{prefix} is nothing that a route table of EC2 leads to an interface; give an \
-                     address outside the VPC's range, like \"172.31.255.1/32\""
+                    "{prefix} is a reserved range that EC2 cannot route to an interface; use an \
+                     address outside the VPC's range, such as \"172.31.255.1/32\""
                 ),
             );
             return Vec::new();
@@ -493,7 +498,10 @@ fn address(
             if allocation_id.as_deref() == Some(PLACEHOLDER_ALLOCATION_ID) {
                 diagnostics.warn(
                     &format!("{path}.allocation_id"),
-                    format!("\"{PLACEHOLDER_ALLOCATION_ID}\" is an example: fill in the elastic IP's allocation"),
+                    format!(
+                        "\"{PLACEHOLDER_ALLOCATION_ID}\" is an example; fill in the allocation \
+                         ID of your Elastic IP"
+                    ),
                 );
             }
             let allocation_id = allocation_id.clone().into_iter();

@@ -33,7 +33,8 @@ pub(super) fn lvs(
             diagnostics.error(
                 "lvs.sync",
                 format!(
-                    "connects two directors, and {} has {}: {}; give two nodes a priority there, or take it out",
+                    "requires exactly two directors, but {} has {}: {}; give two nodes a \
+                     priority in that group, or disable sync",
                     group.name,
                     names.len(),
                     names.join(", ")
@@ -44,12 +45,15 @@ pub(super) fn lvs(
         if directors.iter().map(ip).any(|kind| kind != directors.first().and_then(ip)) {
             diagnostics.error(
                 "lvs.sync",
-                "leads from one director's first link to the other's: both must be IPv4, or both IPv6",
+                "requires the directors' first links to be both IPv4 or both IPv6",
             );
         }
     }
     if let Some(file) = raw.file.as_ref().filter(|file| !file.is_absolute()) {
-        diagnostics.error("lvs.file", format!("{} is not absolute: begin with /", file.display()));
+        diagnostics.error(
+            "lvs.file",
+            format!("{} is not an absolute path; start it with /", file.display()),
+        );
     }
     Some(Lvs {
         group: id,

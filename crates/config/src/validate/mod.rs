@@ -48,7 +48,9 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         return None;
     }
     let shared = shared(raw)
-        .map_err(|error| diagnostics.error("", format!("has no canonical form: {error}")))
+        .map_err(|error| {
+            diagnostics.error("", format!("cannot compute the configuration digest: {error}"))
+        })
         .ok();
     let (digest, canonical) = shared?;
     let mut config = Config {
@@ -103,7 +105,7 @@ fn unique<T: Display + PartialEq>(
                 .locations
                 .line(first)
                 .map_or_else(String::new, |l| format!(" (line {l})"));
-            let message = format!("duplicate {value}: {first}{at} has it already; {remedy}");
+            let message = format!("duplicate {value}: already used by {first}{at}; {remedy}");
             diagnostics.error(&path, message);
         } else {
             seen.push((path, value));
@@ -148,8 +150,8 @@ fn cloud(raw: &RawCloud, groups: &[Group], diagnostics: &mut Diagnostics) -> Opt
             if endpoint_url.as_deref().is_some_and(is_in_clear) {
                 diagnostics.warn(
                     "cloud.endpoint_url",
-                    "is not encrypted: whoever is on the way there reads the role's session token; take an \
-                     https:// URL",
+                    "is not encrypted, which exposes the IAM role's session token on the \
+                     network; use an https:// URL",
                 );
             }
             Provider::Aws { endpoint_url }
@@ -157,8 +159,8 @@ fn cloud(raw: &RawCloud, groups: &[Group], diagnostics: &mut Diagnostics) -> Opt
         (RawProvider::Simulated, Some(endpoint_url)) => {
             diagnostics.warn(
                 "cloud.provider",
-                "\"simulated\" is for trials: no address of a real cloud moves; take it out before clients \
-                 depend on this cluster",
+                "\"simulated\" is for testing and moves no real address; remove it before \
+                 production use",
             );
             Provider::Simulated { endpoint_url }
         }
@@ -166,8 +168,8 @@ fn cloud(raw: &RawCloud, groups: &[Group], diagnostics: &mut Diagnostics) -> Opt
             if !diagnostics.locations.has("cloud.endpoint_url") {
                 diagnostics.error(
                     "cloud.endpoint_url",
-                    "is missing; provider \"simulated\" needs the URL of its \
-                     `vipward simulated-cloud`, like \"http://127.0.0.1:4566\"",
+                    "is missing; provider \"simulated\" requires the URL of `vipward \
+                     simulated-cloud`, such as \"http://127.0.0.1:4566\"",
                 );
             }
             return None;
@@ -179,7 +181,7 @@ fn cloud(raw: &RawCloud, groups: &[Group], diagnostics: &mut Diagnostics) -> Opt
     };
     let region = raw.region.as_deref().map(|region| region.trim().to_owned());
     if let Some(region) = region.as_ref().filter(|region| !is_region(region)) {
-        let message = format!("{region:?} is no region's name: those look like \"eu-west-1\"");
+        let message = format!("{region:?} is not an AWS region name, such as \"eu-west-1\"");
         // It is to be part of a host's name.
         let fits = region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if fits && !region.is_empty() {
@@ -236,8 +238,8 @@ fn tls(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Option
         diagnostics.error(
             &node.path,
             format!(
-                "{} cannot be a DNS name, and so no certificate can have it; rename the node, or \
-                 take security.tls out",
+                "{} is not a valid DNS name, which its TLS certificate requires; rename the \
+                 node, or remove security.tls",
                 node.name
             ),
         );
@@ -245,7 +247,7 @@ fn tls(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Option
     if !tls.required {
         diagnostics.warn(
             "security.tls.required",
-            "is false: nodes without TLS are spoken to as well; take it out when all have it",
+            "is false, so nodes without TLS are accepted; remove this key once all nodes use TLS",
         );
     }
     Some(Tls {
@@ -269,7 +271,7 @@ fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admi
         if DnsName::try_from(host.as_str()).is_err() {
             diagnostics.error(
                 &format!("admin.hosts[{index}]"),
-                format!("{host:?} is no name of a host; write it without scheme, port and path"),
+                format!("{host:?} is not a valid host name; omit the scheme, port and path"),
             );
         }
     }
@@ -279,8 +281,9 @@ fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admi
         diagnostics.warn(
             "admin.listen",
             format!(
-                "{listen}: whoever reaches this machine may read status, journal and metrics there; give the \
-                 address that your monitoring asks, and let the security group admit nobody else"
+                "{listen} exposes the status, journal and metrics on every interface; bind the \
+                 address that your monitoring uses, and restrict access with a security group \
+                 or firewall"
             ),
         );
     }
@@ -289,8 +292,8 @@ fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admi
         diagnostics.error(
             "admin.socket",
             format!(
-                "has {length} bytes, and the path of a Unix socket at most {MAX_SOCKET_PATH_BYTES}; \
-                 take a shorter one"
+                "has {length} bytes, but a Unix socket path is limited to \
+                 {MAX_SOCKET_PATH_BYTES}; use a shorter path"
             ),
         );
     }
@@ -303,8 +306,7 @@ fn admin(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnostics) -> Admi
             diagnostics.error(
                 "admin.listen",
                 format!(
-                    "{listen} takes the link {link} of {}; nodes and people need ports of their \
-                     own: choose another",
+                    "{listen} conflicts with the link {link} of {}; choose a different port",
                     node.name
                 ),
             );
@@ -318,7 +320,7 @@ fn telemetry(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Telemetry {
     if endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("https:")) {
         diagnostics.error(
             "telemetry.otlp_endpoint",
-            "https is not in this version; send to a collector on this machine, which passes it on",
+            "https is not supported; export to a local collector that forwards the data",
         );
     }
     Telemetry {

@@ -21,17 +21,17 @@ pub(super) fn nodes(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Vec<Node>
     unique(
         diagnostics,
         each("instance_id", |node| node.instance_id.as_ref()),
-        "every node is an instance of its own",
+        "each node requires its own instance",
     );
     unique(
         diagnostics,
         each("network_interface_id", |node| node.network_interface_id.as_ref()),
-        "every node has a network interface of its own",
+        "each node requires its own network interface",
     );
     unique(
         diagnostics,
         each("cloud_id", |node| node.cloud_id.as_ref()),
-        "it says which node holds an address",
+        "each node requires its own cloud_id",
     );
     links(raw_nodes, diagnostics);
     listens(raw_nodes, diagnostics);
@@ -46,7 +46,7 @@ fn node((index, raw): (usize, &RawNode), diagnostics: &mut Diagnostics) -> Optio
     if name == "auto" {
         diagnostics.error(
             &format!("{path}.name"),
-            "\"auto\" is what `node` says to find the name out; give the node another name",
+            "\"auto\" is reserved for automatic node selection; rename the node",
         );
     }
     Some(Node {
@@ -68,23 +68,24 @@ fn voters(raw: &RawConfig, diagnostics: &mut Diagnostics) {
     match nodes.len() {
         1 => diagnostics.error(
             "nodes",
-            "one voter is no cluster: nobody could take over from it; name two balancers and a \
-             witness (role = \"witness\"), or three balancers",
+            "a single node cannot fail over; configure two load balancers and a witness (role = \
+             \"witness\"), or three load balancers",
         ),
         2 if raw.arbiter.is_none() => diagnostics.error(
             "nodes",
-            "two voters without an arbiter cannot outlive a failure: a majority of two is two, so \
-             when either node or the link between them is lost, nothing moves; add a third node \
-             with role = \"witness\" on another machine (any small one: it only votes), or an \
-             [arbiter]: a record in S3 or DynamoDB that has the third vote",
+            "two voters without an arbiter lose quorum when either node or their link fails; \
+             add a third node with role = \"witness\" on a separate host (a small one is \
+             enough), or an [arbiter] in S3 or DynamoDB",
         ),
         _ => {}
     }
     let balancers: Vec<_> = nodes.iter().filter(|node| node.role == RawRole::Balancer).collect();
     if let ([only], true) = (balancers.as_slice(), nodes.len() > 1) {
         let name = only.name.as_deref().unwrap_or("one node");
-        diagnostics
-            .warn("nodes", format!("only {name} is a balancer: nobody can take over from it"));
+        diagnostics.warn(
+            "nodes",
+            format!("only {name} is a load balancer, so failover is impossible; add a second one"),
+        );
     }
 }
 
@@ -99,14 +100,14 @@ fn links(nodes: &[RawNode], diagnostics: &mut Diagnostics) {
         .collect();
     for (path, link) in &all {
         if link.ip().is_unspecified() || link.ip().is_multicast() {
-            let message = format!("{link} is no address of one machine; name the node's own");
+            let message = format!("{link} is not a unicast address; use the node's own IP address");
             diagnostics.error(path, message);
         } else if is_example(link.ip()) {
-            let message = format!("{link} is an example: fill in the node's own address");
+            let message = format!("{link} is an example; fill in the node's own address");
             diagnostics.warn(path, message);
         }
     }
-    unique(diagnostics, all, "every link has an IP:port of its own");
+    unique(diagnostics, all, "each link requires its own IP:port");
 }
 
 /// Whether no machine has that address: it is for documents (RFC 5737), and `vipward import` writes it where an
@@ -124,7 +125,10 @@ fn listens(nodes: &[RawNode], diagnostics: &mut Diagnostics) {
             let (has, wants) = (listen.len(), links.len());
             diagnostics.error(
                 &path,
-                format!("has {has} for {wants} links; name one for each link, in the same order"),
+                format!(
+                    "must have one entry per link, in the same order: expected {wants}, found \
+                     {has}"
+                ),
             );
         }
         let taken = |at: usize, own: &SocketAddr| {
@@ -138,21 +142,21 @@ fn listens(nodes: &[RawNode], diagnostics: &mut Diagnostics) {
         };
         for (at, own) in listen.iter().enumerate() {
             if let Some(other) = taken(at, own) {
-                let message = format!(
-                    "{own} is taken by {other}; every link has a port of its own on the machine"
-                );
+                let message =
+                    format!("{own} conflicts with {other}; each link requires its own port");
                 diagnostics.error(&format!("{path}[{at}]"), message);
             }
         }
         for (at, (own, link)) in listen.iter().zip(links).enumerate() {
             if own.ip().is_loopback() && !link.ip().is_loopback() {
                 let message = format!(
-                    "{own} reaches no other machine, and the node speaks from there; name one that does"
+                    "{own} is a loopback address and cannot reach other hosts; use a routable \
+                     address"
                 );
                 diagnostics.error(&format!("{path}[{at}]"), message);
             } else if own.is_ipv4() != link.is_ipv4() {
                 let message =
-                    format!("{own} is not reached by {link}; both are IPv4, or both IPv6");
+                    format!("{own} and its link {link} must both be IPv4 or both be IPv6");
                 diagnostics.error(&format!("{path}[{at}]"), message);
             }
         }
@@ -172,8 +176,8 @@ fn families(nodes: &[Node], diagnostics: &mut Diagnostics) {
             {
                 let i = i.min(node.links.len().saturating_sub(1));
                 let message = format!(
-                    "{own} cannot speak to {other} of {}: link i of a node speaks to link i of \
-                     its peers, so list the networks in the same order on every node",
+                    "{own} cannot connect to {other} of {}; links are paired by position, so \
+                     list the networks in the same order on every node",
                     peer.name
                 );
                 diagnostics.error(&format!("{}.links[{i}]", node.path), message);
@@ -196,5 +200,5 @@ pub(super) fn known(name: &str, names: &[&str]) -> Result<(), String> {
     let hint = did_you_mean(name, names.iter().copied());
     let all: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
     let all = either(&all);
-    Err(format!("no such node {}{hint}; take {all}, or add it to [[nodes]]", shown(name)))
+    Err(format!("no such node {}{hint}; use {all}, or add it to [[nodes]]", shown(name)))
 }

@@ -12,9 +12,12 @@ pub(super) fn prevention(raw: &RawPrevention, diagnostics: &mut Diagnostics) -> 
         let Some(signal) = Signal::from_name(name) else {
             let names = Signal::ALL.map(Signal::as_str);
             let hint = did_you_mean(name, names);
-            let known =
-                if hint.is_empty() { format!("; known are {}", names.join(", ")) } else { hint };
-            diagnostics.error(&path, format!("there is no signal of that name{known}"));
+            let known = if hint.is_empty() {
+                format!("; the signals are {}", names.join(", "))
+            } else {
+                hint
+            };
+            diagnostics.error(&path, format!("unknown signal{known}"));
             continue;
         };
         let change = match said {
@@ -45,7 +48,8 @@ pub(super) fn prevention(raw: &RawPrevention, diagnostics: &mut Diagnostics) -> 
     if raw.connections.is_some() && raw.balancer.is_none() {
         diagnostics.warn(
             "prevention.connections",
-            "has no effect without prevention.balancer: say where Nginx tells of its connections",
+            "has no effect without prevention.balancer; set that key to the URL of Nginx's \
+             stub_status",
         );
     }
     let balancer = raw.balancer.as_deref().map(str::parse).transpose().unwrap_or_else(|error| {
