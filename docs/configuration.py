@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Makes the tables of docs/configuration.md from what `vipward schema` prints.
+"""Generates the tables of docs/configuration.md from the output of `vipward schema`.
 
     docs/configuration.py            writes them into the page
-    docs/configuration.py --check    changes nothing; says what differs, and exits with 1 if anything does
+    docs/configuration.py --check    reports differences without writing, and exits with 1 if there are any
 
-VIPWARD names the binary (target/debug/vipward). A table stands between two markers; the rest of the page is written
-by hand. Descriptions, defaults and bounds are those of crates/config/src/raw: change them there, build, and run this.
+VIPWARD names the binary (target/debug/vipward). Each table is between two markers; the rest of the page is written
+by hand. Descriptions, defaults and bounds come from crates/config/src/raw: change them there, build, and run this.
 """
 
 import json
@@ -26,7 +26,7 @@ TABLE = re.compile(r"(<!-- ([\w-]+): made from the schema by `[^`]+` -->\n)(.*?)
 
 Schema = dict[str, Any]
 
-# The `x-kind` of a string, in a table.
+# The type name to show for each `x-kind`.
 KINDS = {
     "name": "name",
     "path": "path",
@@ -40,19 +40,26 @@ KINDS = {
     "allocation-id": "`eipalloc-…`",
     "route-table-id": "`rtb-…`",
     "destination": "prefix or `pl-…`",
-    "word": "id",
-    "share": "share",
-    "window": "time of the week",
+    "word": "ID",
+    "share": "percentage",
+    "window": "time window",
     "status-page": "URL or `unix:PATH`",
 }
 
 
-# What the names of a table are, by the type of its values.
+# What the keys of a map are, by the type of its values.
 BY = {"integer": "node", "string": "node", "array": "fault"}
+
+# The text to show for each `x-change` that has a condition.
+CHANGES = {
+    "reload; the node itself: restart": "reload; restart on that node",
+    "reload; a node's first: restart": "reload; restart to add a node",
+    "restart; of other nodes: reload": "reload; restart on that node",
+}
 
 
 class Unknown(Exception):
-    """The schema says something that this script cannot put into a table."""
+    """The schema has a construct that this script cannot render."""
 
 
 def bounds(least: object, most: object) -> str:
@@ -62,7 +69,7 @@ def bounds(least: object, most: object) -> str:
 
 
 def value(schema: Schema) -> tuple[str, str]:
-    """What a key takes: a noun, and its bounds."""
+    """A key's type and bounds."""
     if "oneOf" in schema:
         return ", ".join(f"`{json.dumps(one['const'])}`" for one in schema["oneOf"]), ""
     if "anyOf" in schema and [one["type"] for one in schema["anyOf"]] == ["array", "string"]:
@@ -73,9 +80,9 @@ def value(schema: Schema) -> tuple[str, str]:
         return "table or `\"off\"`", ""
     kind = schema.get("type")
     if kind == "boolean":
-        return "`true`, `false`", ""
+        return "boolean", ""
     if kind == "integer":
-        return "number", bounds(schema.get("minimum"), schema.get("maximum"))
+        return "integer", bounds(schema.get("minimum"), schema.get("maximum"))
     if kind == "string":
         if "x-kind" in schema:
             return KINDS[schema["x-kind"]], bounds(schema.get("x-minimum"), schema.get("x-maximum"))
@@ -88,7 +95,7 @@ def value(schema: Schema) -> tuple[str, str]:
     if kind == "object":
         noun, within = value(schema["additionalProperties"])
         return f"{noun} by {BY.get(schema['additionalProperties'].get('type'), 'signal')}", within
-    raise Unknown(f"no words for {json.dumps(schema)}")
+    raise Unknown(f"no type name for {json.dumps(schema)}")
 
 
 def listed(schema: Schema) -> str:
@@ -104,7 +111,7 @@ def listed(schema: Schema) -> str:
 
 
 def meaning(schema: Schema) -> str:
-    """The description on one line, with those of the values that it can have."""
+    """The description on one line, followed by those of the allowed values."""
     text = schema.get("description", "")
     if not text:
         raise Unknown(f"no description in {json.dumps(schema)}")
@@ -138,12 +145,12 @@ class Tables:
         self.made["most"] = most(sections)
 
     def table(self, schema: Schema, inherited: str | None) -> str:
-        head = "| key | value | default | change | |\n| --- | --- | --- | --- | --- |\n"
+        head = "| Key | Type | Default | Change | Description |\n| --- | --- | --- | --- | --- |\n"
         return head + "".join(self.rows("", schema, inherited))
 
     def rows(self, prefix: str, schema: Schema, inherited: str | None) -> Iterator[str]:
         required = schema.get("required", [])
-        # What an entry goes by comes first, then what it must have.
+        # The identifying key comes first, then the required keys.
         order = sorted(
             schema["properties"], key=lambda name: (name not in ("name", "kind"), name not in required, name)
         )
@@ -154,21 +161,21 @@ class Tables:
             change = key.get("x-change", inherited)
             if change is None:
                 raise Unknown(f"{prefix}{name} needs an x-change that says whether a reload applies it")
-            yield f"| `{prefix}{name}` | {takes} | {default} | {change} | {meaning(key)} |\n"
+            yield f"| `{prefix}{name}` | {takes} | {default} | {CHANGES.get(change, change)} | {meaning(key)} |\n"
             if "properties" in key:
                 yield from self.rows(f"{prefix}{name}.", key, change)
 
 
 def most(sections: dict[str, Schema]) -> str:
-    """How many there may be of what makes a cluster."""
-    rows = ["| | at most |\n| --- | --- |\n"]
+    """The maximum lengths of the lists that define a cluster."""
+    rows = ["| List | Maximum length |\n| --- | --- |\n"]
     for name in ("nodes", "groups", "checks"):
         section = sections[name]
         if "maxItems" in section:
             rows.append(f"| `[[{name}]]` | {section['maxItems']} |\n")
             for key, inner in section["items"]["properties"].items():
                 if "maxItems" in inner:
-                    rows.append(f"| `{key}` of one of `[[{name}]]` | {inner['maxItems']} |\n")
+                    rows.append(f"| `{name}.{key}` | {inner['maxItems']} |\n")
     return "".join(rows)
 
 
@@ -178,11 +185,11 @@ def differences(page: str, made: dict[str, str]) -> Iterator[str]:
         if name not in found:
             yield f"{name}: the page has no markers for this table; write them by hand"
         elif name not in made:
-            yield f"{name}: the schema has no such table any more; take it out by hand"
+            yield f"{name}: the schema no longer has this table; remove it from the page"
         elif found[name] != made[name]:
             known = found[name].splitlines()
-            missing = next((line for line in made[name].splitlines() if line not in known), "it has lines too many")
-            yield f"{name}: not what the schema says; {RENEW} renews it: {missing}"
+            missing = next((line for line in made[name].splitlines() if line not in known), "the page has extra lines")
+            yield f"{name}: differs from the schema; run {RENEW}: {missing}"
 
 
 def main() -> int:

@@ -51,8 +51,8 @@ pub fn assert_documented_table(name: &str, table: &str) {
     }
     let line = table.lines().find(|line| !found.lines().any(|known| known == *line));
     panic!(
-        "docs/interfaces.md is not what the program says of the {name}; `{renew}` renews it. {}",
-        line.map_or_else(|| "It has lines too many.".to_owned(), |line| format!("Missing: {line}"))
+        "docs/interfaces.md has an outdated {name} table; run `{renew}`. {}",
+        line.map_or_else(|| "It has extra lines.".to_owned(), |line| format!("Missing: {line}"))
     );
 }
 
@@ -61,13 +61,14 @@ pub fn json_key_table<T: JsonSchema>() -> String {
     let settings = SchemaSettings::draft2020_12().for_serialize();
     let settings = settings.with(|settings| settings.inline_subschemas = true);
     let schema = settings.into_generator().into_root_schema_for::<T>().to_value();
-    let mut table = "| key | type | |\n| --- | --- | --- |\n".to_owned();
-    add_keys("", &schema, &mut table);
+    let mut table = "| Key | Type | Description |\n| --- | --- | --- |\n".to_owned();
+    add_keys("", &schema, &mut Vec::new(), &mut table);
     table
 }
 
-/// A row for each key of an object and of what is in it, in the order of the document.
-fn add_keys(path: &str, object: &Value, table: &mut String) {
+/// Adds a row for each key of an object and its nested objects, in document order. `listed` has the path and properties
+/// of the objects so far, so that a repeated object refers to its first occurrence.
+fn add_keys(path: &str, object: &Value, listed: &mut Vec<(String, Value)>, table: &mut String) {
     for key in object["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         let property = &object["properties"][key];
         let text = property["description"].as_str().unwrap_or_default().replace('\n', " ");
@@ -85,8 +86,17 @@ fn add_keys(path: &str, object: &Value, table: &mut String) {
             word => word,
         };
         let null = if nullable { " or null" } else { "" };
-        *table += &format!("| `{path}{key}` | {word}{null} | {text} |\n");
-        add_keys(&format!("{path}{key}."), value, table);
-        add_keys(&format!("{path}{key}[]."), &value["items"], table);
+        *table += &format!("| `{path}{key}` | {word}{null} | {text}");
+        let properties = &value["properties"];
+        if let Some((first, _)) = listed.iter().find(|(_, known)| known == properties) {
+            *table += &format!(" It has the same keys as `{first}`. |\n");
+            continue;
+        }
+        *table += " |\n";
+        if properties.is_object() {
+            listed.push((format!("{path}{key}"), properties.clone()));
+        }
+        add_keys(&format!("{path}{key}."), value, listed, table);
+        add_keys(&format!("{path}{key}[]."), &value["items"], listed, table);
     }
 }
