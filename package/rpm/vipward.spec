@@ -20,11 +20,10 @@ Requires(preun): systemd
 Requires(postun): systemd
 
 %description
-Keeps the public address of a load balancer on a healthy machine: unicast
-heartbeats, a majority that decides, and calls to the EC2 API that are
-verified.
+Keeps a load balancer's virtual IP on a healthy machine, using unicast
+heartbeats, quorum-based elections and verified calls to the EC2 API.
 
-It does not start before it is configured: see
+The service does not start until it is configured: see
 /usr/share/doc/vipward/examples.
 
 %install

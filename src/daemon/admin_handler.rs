@@ -160,8 +160,8 @@ impl AdminHandler {
         tokio::select! {
             document = self.consistency.diff(with) => document.map_err(|error| error.to_string()),
             () = self.wait_until_unreachable(with) => Err(format!(
-                "{node} does not answer: no link to it is up; see `vipward status`, and the daemon and \
-                 the network there"
+                "{node} is unreachable: no link to it is up; see `vipward status`, and check that node's daemon and \
+                 network"
             )),
         }
     }
@@ -182,7 +182,7 @@ impl AdminHandler {
 
     async fn check(&self) -> CheckReport {
         if !self.member {
-            let message = "a witness makes no calls".to_owned();
+            let message = "a witness makes no cloud API calls".to_owned();
             return CheckReport {
                 findings: vec![CheckFinding { severity: FindingSeverity::Ok, message }],
             };

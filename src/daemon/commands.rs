@@ -155,7 +155,9 @@ fn to_core_command<'a>(
         OperatorCommand::Bootstrap(BootstrapCommand {}) => {
             (Command::Bootstrap, "bootstrap", None, None)
         }
-        OperatorCommand::Drill(_) => return Err("a drill is told step by step".to_owned()),
+        OperatorCommand::Drill(_) => {
+            return Err("a drill must be submitted one step at a time".to_owned());
+        }
     };
     let record = move |by: &str| {
         let record = Record::operator_command(word, by).with("peer", about);

@@ -111,7 +111,7 @@ impl EventLoop {
         mut requests: mpsc::Receiver<CoreRequest>,
     ) -> Transport {
         let mut timer = Timer::new()
-            .inspect_err(|error| tracing::warn!(%error, "no timer of the kernel's; deadlines are met less exactly"))
+            .inspect_err(|error| tracing::warn!(%error, "cannot create a kernel timer; deadlines will be less precise"))
             .ok();
         loop {
             let input = tokio::select! {
@@ -192,7 +192,7 @@ impl EventLoop {
     fn to_consistency(&self, order: consistency::ConsistencyCommand) {
         // The core asks again: both have a time after which they count as failed.
         if let Err(error) = self.outputs.queues.consistency.try_send(order) {
-            tracing::error!(order = ?error.into_inner(), "dropped: too many such orders wait");
+            tracing::error!(order = ?error.into_inner(), "dropped: the consistency queue is full");
         }
     }
 
@@ -283,7 +283,7 @@ impl EventLoop {
 fn not_made(call: &CloudCall) -> Input {
     let outcome = match call.operation.mutates() {
         Some(_) => CallOutcome::NotStarted,
-        None => CallOutcome::Error { what: "too many cloud calls are under way".into() },
+        None => CallOutcome::Error { what: "too many cloud calls are in progress".into() },
     };
     ended(call.id, outcome)
 }

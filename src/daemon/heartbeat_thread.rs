@@ -66,7 +66,9 @@ impl HeartbeatThread {
                 Ok(RunningThread { end, links: CoreLinks { asks, fetcher, requests } })
             }
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(RunError::Machine("error: the heartbeat thread ended at once".into())),
+            Err(_) => {
+                Err(RunError::Machine("error: the heartbeat thread exited during startup".into()))
+            }
         }
     }
 
@@ -89,7 +91,7 @@ impl HeartbeatThread {
             tracing::info!(
                 priority = priority.as_ref().map_or_else(String::as_str, |()| "real-time"),
                 memory = memory.as_ref().map_or_else(String::as_str, |()| "locked"),
-                "the heartbeat thread"
+                "heartbeat thread scheduling"
             );
         }
         runtime.block_on(async move {

@@ -140,7 +140,7 @@ impl Journals {
             let mut session = self.fetcher.session(peer);
             let fetched = timeout(FETCH_TIMEOUT, session.journal(after, of_moves)).await;
             fetched
-                .map_err(|_| format!("it took longer than {FETCH_TIMEOUT:?}"))
+                .map_err(|_| format!("timed out after {FETCH_TIMEOUT:?}"))
                 .and_then(|text| text.map_err(|error| error.to_string()))
                 .unwrap_or_else(|why| Record::unavailable_line(&node.name, &why).into_bytes())
         });

@@ -122,7 +122,7 @@ async fn answer(content: &ContentCache, known: &Arc<ConfigSnapshot>, request: In
         Err(ContentError::Changed) => request.refuse(QueryRefusal::Changed),
         Err(ContentError::DigestOnly) => request.refuse(QueryRefusal::DigestOnly),
         Err(ContentError::None(why)) => {
-            tracing::info!(entry = name.describe(), "its content cannot be told: {why}");
+            tracing::info!(entry = name.describe(), "cannot send the entry's content: {why}");
             request.refuse(QueryRefusal::Gone);
         }
     }

@@ -84,7 +84,7 @@ impl ProviderSet {
     pub(crate) fn preflight_findings(&self, problems: Vec<String>) -> Vec<CheckFinding> {
         let PreflightNotes { unproven, warnings } = self.preflight_notes();
         let passed = (problems.is_empty() && unproven.is_empty())
-            .then(|| (FindingSeverity::Ok, "every call that a takeover needs is permitted".into()));
+            .then(|| (FindingSeverity::Ok, "every call that a failover needs is permitted".into()));
         let problems = problems.into_iter().map(|problem| (FindingSeverity::Error, problem));
         let unproven = unproven.into_iter().map(|reason| format!("permission unproven: {reason}"));
         let warnings = unproven.chain(warnings).map(|warning| (FindingSeverity::Warning, warning));
@@ -110,7 +110,7 @@ async fn join_messages(
 }
 
 fn no_provider<T>() -> ProviderResponse<T> {
-    CallOutcome::Error { what: "no cloud of the configuration has such an address".into() }.into()
+    CallOutcome::Error { what: "no configured provider manages this address".into() }.into()
 }
 
 impl AddressProvider for ProviderSet {

@@ -36,7 +36,7 @@ fn priority() -> Result<(), String> {
         |error| match error {
             thread_priority::Error::OS(code) => {
                 let why = std::io::Error::from_raw_os_error(code);
-                format!("{why}; CAP_SYS_NICE or LimitRTPRIO={PRIORITY} permits it")
+                format!("{why}; grant CAP_SYS_NICE or set LimitRTPRIO={PRIORITY}")
             }
             thread_priority::Error::Priority(_)
             | thread_priority::Error::PriorityNotInRange(_)

@@ -133,7 +133,7 @@ async fn from_disk<T: Send + 'static>(
 impl Reloader<'_> {
     async fn stop(&mut self) {
         self.stop_requested.get_or_insert_with(clock::now);
-        tracing::info!("asked to stop");
+        tracing::info!("shutdown requested");
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
         self.subsystems.seamless.announce_stop().await;
         // The event loop may have stopped already, so send errors are ignored.
@@ -157,7 +157,7 @@ impl Reloader<'_> {
                 let what = if same { RejectionCause::Other } else { RejectionCause::File };
                 self.report_rejection(Some((what, &problems))).await;
                 for problem in problems.lines() {
-                    tracing::error!("reload refused as a whole: {problem}");
+                    tracing::error!("reload refused, nothing was changed: {problem}");
                 }
                 let path = self.daemon.options.config.display().to_string();
                 let record = Record::new("reload-refused").with("path", path);

@@ -271,8 +271,7 @@ pub(crate) fn read_keys(path: &Path) -> Result<Keys, RunError> {
     let text = std::fs::read_to_string(path).map_err(|error| {
         let shown = path.display();
         RunError::Machine(format!(
-            "error: security.key_file: {shown} cannot be read: {error}; make vipward's user its \
-             owner, mode 0600"
+            "error: security.key_file: {shown} cannot be read: {error}; make vipward's user its owner, with mode 0600"
         ))
     })?;
     Keys::parse(&text).map_err(|source| RunError::Keys { path: path.into(), source })
@@ -281,7 +280,7 @@ pub(crate) fn read_keys(path: &Path) -> Result<Keys, RunError> {
 fn random<const N: usize>() -> Result<[u8; N], RunError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| RunError::System {
-        what: "draw random numbers",
+        what: "generate random numbers",
         source: std::io::Error::other(error),
     })?;
     Ok(bytes)

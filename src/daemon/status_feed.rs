@@ -49,7 +49,7 @@ pub(super) async fn publish(
             Ok(text) => {
                 documents.send_replace(text.into());
             }
-            Err(error) => tracing::error!(%error, "the status could not be written"),
+            Err(error) => tracing::error!(%error, "cannot serialize the status"),
         }
     }
 }

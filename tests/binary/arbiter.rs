@@ -33,7 +33,7 @@ fn a_killed_master_is_followed_by_the_vote_of_a_record() {
         });
     }
     let checked = cluster.plan.check(1, &["--cloud"]).exits(0);
-    assert!(checked.stdout.contains("its conditions hold"), "{}", checked.stdout);
+    assert!(checked.stdout.contains("conditional writes work"), "{}", checked.stdout);
     // when the master dies,
     cluster.kill(0);
     // then the other has the record's vote, and the address by one call.

@@ -216,9 +216,9 @@ fn fake_ec2(at: SocketAddr, lacks: &'static str) {
 #[test]
 fn an_aws_answer_without_the_expected_field_is_an_error_that_names_it() {
     for (lacks, named) in [
-        ("allocationId", "the answer to DescribeAddresses lacks eipalloc-0abc"),
+        ("allocationId", "the DescribeAddresses response does not include eipalloc-0abc"),
         ("associationId", "no associationId"),
-        ("nothing else", "the answer to AssociateAddress has no associationId"),
+        ("nothing else", "the AssociateAddress response has no associationId"),
         ("xml", ""),
         ("everything", ""),
         ("http", ""),

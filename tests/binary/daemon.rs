@@ -359,7 +359,8 @@ fn sighup_is_refused_as_a_whole_and_names_what_a_reload_cannot_change() {
         wait_until(&format!("{named} is refused"), || {
             let said = cluster.node(0).said();
             let new = said.get(before..).unwrap_or_default();
-            new.lines().any(|it| it.contains("refused as a whole") && it.contains(named))
+            new.lines()
+                .any(|it| it.contains("reload refused, nothing was changed") && it.contains(named))
         });
         let group = cluster.group(0).unwrap();
         assert_eq!(group["priority"], 200, "{named}");

@@ -156,7 +156,7 @@ fn wrong_json_from_a_peer_is_refused_with_a_sentence_in_the_log() {
         }
         wait_until("all are counted", || refused(&cluster, node, "malformed") >= before + 48);
         let said = cluster.node(node).said();
-        assert!(said.contains("a peer's request cannot be read"), "{said}");
+        assert!(said.contains("cannot parse a peer's request"), "{said}");
     }
     cluster.wait_leads(0);
     cluster.assert_undisturbed();

@@ -23,7 +23,7 @@ fn displacing_an_own_elastic_ip_is_a_warning_if_api_calls_do_not_use_it() {
     // The master's interface has only the cluster's VIP.
     let master = cluster.plan.check(0, &["--cloud"]).exits(0);
     assert!(!master.stderr.contains("Elastic IP"), "{master:#?}");
-    assert!(master.stdout.contains("every call that a takeover needs is permitted"), "{master:#?}");
+    assert!(master.stdout.contains("every call that a failover needs is permitted"), "{master:#?}");
 
     cluster.ask(0, &["switchover", "web"]).exits(0);
     cluster.wait_leads(1);

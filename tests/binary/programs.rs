@@ -81,7 +81,7 @@ fn a_program_moves_the_address_when_its_master_is_killed_and_nobody_asks_for_aws
     assert!(tried.stdout.contains("claim moves it here"), "{tried:#?}");
     assert_eq!(is(&cluster.plan.path("4712")), "held 43\n");
     let serving = cluster.plan.check(1, &["--cloud", "--try-move", "4711"]).exits(2);
-    assert!(serving.stderr.contains("clients would be cut off"), "{serving:#?}");
+    assert!(serving.stderr.contains("would interrupt its clients"), "{serving:#?}");
     assert_eq!(cluster.cloud.record(), Vec::<Value>::new());
 }
 

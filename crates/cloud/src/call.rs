@@ -171,7 +171,7 @@ fn log_outcome(outcome: &CallOutcome, request_id: Option<&str>) {
         CallOutcome::Denied { code } => tracing::warn!(%code, "the cloud denied a call"),
         CallOutcome::Throttled { .. } => tracing::warn!("the cloud throttled a call"),
         CallOutcome::Busy => tracing::debug!("a different operation on the address is in progress"),
-        CallOutcome::Timeout => tracing::warn!("a cloud call got no answer in time"),
+        CallOutcome::Timeout => tracing::warn!("a cloud call timed out"),
         CallOutcome::Error { what } => tracing::warn!(error = %what, "a cloud call failed"),
     }
 }

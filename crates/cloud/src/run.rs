@@ -59,7 +59,7 @@ async fn carry_out<M: AddressProvider>(
     };
     // Without a deadline: an outcome that got lost would block its address for ever.
     if inputs.send(input).await.is_err() {
-        tracing::debug!("a cloud call ended after the daemon stopped listening");
+        tracing::debug!("a cloud call finished during shutdown");
     }
 }
 

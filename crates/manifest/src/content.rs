@@ -62,7 +62,7 @@ pub fn content(
             match read {
                 Err(ReadError::Gone) if facts.link.is_none() => Err(ContentError::Gone),
                 Err(ReadError::Gone) => {
-                    Err(ContentError::None("the link leads nowhere".to_owned()))
+                    Err(ContentError::None("the link's target does not exist".to_owned()))
                 }
                 Err(ReadError::Problem(why)) => Err(ContentError::None(why)),
                 Ok(read) if read.secret => Err(ContentError::DigestOnly),

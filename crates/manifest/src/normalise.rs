@@ -56,7 +56,7 @@ impl Rules {
         if texts.len() > MAX_RULES {
             mistakes.push((
                 MAX_RULES,
-                format!("there are more than {MAX_RULES} rules: join some by `|`"),
+                format!("there are more than {MAX_RULES} rules: combine some with `|`"),
             ));
         }
         if !mistakes.is_empty() {
@@ -178,12 +178,12 @@ fn compile<T: AsRef<str>>(expressions: &[T]) -> Result<RegexSet, String> {
         .build();
     set.map_err(|error| {
         if matches!(error, regex::Error::CompiledTooBig(_)) {
-            return "too large an expression: repeat less in it".to_owned();
+            return "the regular expression is too large: reduce its repetition counts".to_owned();
         }
         // The message has several lines, with a pointer to the place; the last one says what.
         let message = error.to_string();
         let last = message.lines().last().unwrap_or_default();
-        format!("no regular expression: {}", last.trim_start_matches("error: "))
+        format!("invalid regular expression: {}", last.trim_start_matches("error: "))
     })
 }
 
@@ -209,8 +209,8 @@ fn value(name: &str, variables: &Variables) -> Result<String, String> {
     }
     let link = name.strip_prefix("link:").and_then(|index| index.parse::<u8>().ok());
     let Some(link) = link else {
-        let known = "{{node}}, {{link:0}}, {{link:1}} and so on are";
-        return Err(format!("{{{{{name}}}}} is no variable: {known}"));
+        let known = "use {{node}}, {{link:0}}, {{link:1}} and so on";
+        return Err(format!("{{{{{name}}}}} is not a variable: {known}"));
     };
     let address = variables.links.get(usize::from(link));
     Ok(address.map_or_else(|| NEVER.to_owned(), |address| regex::escape(&address.to_string())))
@@ -294,7 +294,7 @@ mod tests {
         let told: Vec<usize> = mistakes.iter().map(|(index, _)| *index).collect();
         assert_eq!(told, [0, 2, 3, 4, 5], "{mistakes:?}");
         assert!(mistakes.iter().all(|(_, sentence)| !sentence.contains('\n')), "{mistakes:?}");
-        assert_eq!(mistakes[0].1, "no regular expression: unclosed group");
+        assert_eq!(mistakes[0].1, "invalid regular expression: unclosed group");
         assert!(parse(&["a"; MAX_RULES + 1]).is_err());
     }
 

@@ -112,7 +112,7 @@ fn is_staged(path: &Path) -> bool {
 
 fn too_many(texts: &[String]) -> Vec<(usize, String)> {
     let sentence =
-        format!("there are more than {MAX_PATTERNS} patterns: join some by `{{a,b}}` or `**`");
+        format!("there are more than {MAX_PATTERNS} patterns: combine some with `{{a,b}}` or `**`");
     if texts.len() > MAX_PATTERNS { vec![(MAX_PATTERNS, sentence)] } else { Vec::new() }
 }
 
@@ -200,21 +200,21 @@ fn anywhere(text: &str) -> Result<Glob, String> {
     if text.starts_with('/') || text.starts_with("**/") {
         return glob(text);
     }
-    Err(format!("`{text}` begins neither with / nor with **/: it would match nothing"))
+    Err(format!("`{text}` does not start with / or **/, so it would match nothing"))
 }
 
 fn glob(text: &str) -> Result<Glob, String> {
     if text.split('/').any(|component| component == "." || component == "..") {
-        return Err(format!("`{text}` has . or .. in it: write the path without"));
+        return Err(format!("`{text}` contains a . or .. component: remove it"));
     }
     if text.ends_with('/') || text.contains("//") {
         return Err(format!(
-            "`{text}` has an empty name in it: a directory's files are `DIR/**/*`"
+            "`{text}` has an empty path component: to match a directory's files, use `DIR/**/*`"
         ));
     }
     let mut builder = GlobBuilder::new(text);
     builder.literal_separator(true).backslash_escape(true);
-    builder.build().map_err(|error| format!("`{text}` is no pattern: {}", error.kind()))
+    builder.build().map_err(|error| format!("`{text}` is not a valid pattern: {}", error.kind()))
 }
 
 /// The part of a pattern before the first component that is more than a name.

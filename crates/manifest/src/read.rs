@@ -119,7 +119,7 @@ fn open(path: &Path) -> Result<(File, Meta), ReadError> {
     let file = File::from(rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?);
     let metadata = file.metadata()?;
     if !metadata.is_file() {
-        return Err(ReadError::Problem("it was replaced by something that is no file".to_owned()));
+        return Err(ReadError::Problem("it is no longer a regular file".to_owned()));
     }
     Ok((file, Meta::from(&metadata)))
 }
@@ -228,8 +228,8 @@ mod tests {
         let rows = [
             ("large", "it is larger than 16 MiB"),
             ("broken", "it could not be read: Input/output error (os error 5)"),
-            ("directory", "it was replaced by something that is no file"),
-            ("pipe", "it was replaced by something that is no file"),
+            ("directory", "it is no longer a regular file"),
+            ("pipe", "it is no longer a regular file"),
         ];
         for (name, expected) in rows {
             match reader().read(&file(name)) {

@@ -73,7 +73,7 @@ impl DiffDocument {
 
     fn render_same(&self, aspects: &[Aspect], page: &mut Renderer) {
         if aspects.contains(&Aspect::Content) {
-            page.line(HUNK, "no line differs any more: it changed meanwhile");
+            page.line(HUNK, "no lines differ now: the content changed during the comparison");
         }
     }
 

@@ -80,7 +80,7 @@ impl Scanner {
         let mut entries = outside.entries(&self.settings);
         let idle = self.settings.files.idle(walk.found.iter().map(|found| found.path.as_str()));
         let remark =
-            |pattern: &str| format!("no file matches `{pattern}`: nothing of it is compared");
+            |pattern: &str| format!("no file matches `{pattern}`, so the pattern has no effect");
         self.remarks = idle.into_iter().map(remark).collect();
         let load = match running {
             None => None,
@@ -234,7 +234,10 @@ impl Scanner {
             total += meta.stamp.size;
             let is_known = |known: &CachedFile| known.settled && known.stamp == meta.stamp;
             if total > self.bounds.bytes {
-                let why = format!("with it, all files have more than {} bytes", self.bounds.bytes);
+                let why = format!(
+                    "it brings the total size of all files above {} bytes",
+                    self.bounds.bytes
+                );
                 contents.insert(at, Err(ReadError::Problem(why)));
             } else if !self.known.get(&found.path).is_some_and(is_known) {
                 changed.push((at, Path::new(&found.path)));

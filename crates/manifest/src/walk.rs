@@ -105,7 +105,8 @@ impl Walk {
         while let Some(entry) = entries.next() {
             self.names += 1;
             if self.names > MAX_VISITED {
-                let sentence = format!("there are more than {MAX_VISITED} names to look at");
+                let sentence =
+                    format!("there are more than {MAX_VISITED} directory entries to scan");
                 return self.stop(root, &sentence);
             }
             if self.found.len() >= self.most {
@@ -135,7 +136,7 @@ impl Walk {
     }
 
     fn stop(&mut self, root: &Path, sentence: &str) -> Option<()> {
-        self.problem(root, format!("{sentence}: narrow the patterns, or leave some out by `!`"));
+        self.problem(root, format!("{sentence}: narrow the patterns, or exclude paths with `!`"));
         None
     }
 
@@ -189,8 +190,7 @@ impl Walk {
 
     fn found(&mut self, path: &Path, linked: bool, end: Resolved) {
         let Some(text) = path.to_str() else {
-            let sentence =
-                "its name is not UTF-8: rename it, or leave it out by a pattern with `!`";
+            let sentence = "its name is not UTF-8: rename it, or exclude it with a `!` pattern";
             let path = path.as_os_str().as_encoded_bytes().escape_ascii().to_string();
             return self.found.push(WalkEntry {
                 path,

@@ -36,7 +36,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
     /// Nothing listens there.
-    #[error("the connection was refused: nothing listens there")]
+    #[error("the connection was refused: nothing is listening on that port")]
     Refused,
     /// Anything else, which proves nothing.
     #[error("no connection: {0}")]
@@ -94,7 +94,7 @@ pub(super) fn tune(stream: &TcpStream) {
     let tuned = stream.set_nodelay(true).is_ok()
         && rustix::net::sockopt::set_tcp_user_timeout(stream, millis).is_ok();
     if !tuned {
-        tracing::debug!("a connection's options could not be set");
+        tracing::debug!("cannot set socket options");
     }
 }
 
@@ -129,7 +129,7 @@ pub(super) enum ExchangeError {
     #[error("the connection broke: {0}")]
     Connection(#[from] hyper::Error),
     /// It is not from the peer, or the peer could not authenticate us.
-    #[error("the answer ({status}) is not authenticated{}", refusal_hint(.body))]
+    #[error("the response ({status}) is not authenticated{}", refusal_hint(.body))]
     Unauthenticated {
         /// Its status.
         status: u16,
@@ -137,10 +137,10 @@ pub(super) enum ExchangeError {
         body: Bytes,
     },
     /// More than 64 KiB.
-    #[error("the answer has more than 64 KiB")]
+    #[error("the response is larger than 64 KiB")]
     Oversized,
     /// A name has characters that a header cannot have.
-    #[error("a node's or the cluster's name cannot be sent in a header")]
+    #[error("a node or cluster name contains characters that are not valid in an HTTP header")]
     Name,
 }
 
@@ -168,7 +168,7 @@ impl ExchangeError {
 /// What a refusal says of itself, if it is one of ours.
 fn refusal_hint(body: &Bytes) -> String {
     refused_for(body)
-        .map(|reason| format!("; the peer says it refused us for {:?}", reason.as_str()))
+        .map(|reason| format!("; the peer gave the reason {:?}", reason.as_str()))
         .unwrap_or_default()
 }
 

@@ -83,30 +83,32 @@ pub struct FetchError {
 pub enum FetchErrorKind {
     /// No link returned an authenticated response. Contains the last link's error.
     #[error(
-        "no link leads there ({0}); try again when `vipward status` shows one up; if it does already, the way loses \
-         large packets: raise its MTU to 1,280 bytes at least"
+        "the node is unreachable ({0}); try again when `vipward status` shows a link up; if one is up, the path drops \
+         large packets: raise its MTU to at least 1,280 bytes"
     )]
     Unreachable(String),
     /// The fetch exceeded its total timeout.
-    #[error("it took longer than {0:?}; look at the load of that node and its links")]
+    #[error("timed out after {0:?}; check that node's load and links")]
     TimedOut(Duration),
     /// The peer does not serve the item: it runs an older version, or has not read its manifest yet.
-    #[error("that node does not know it yet, or has a version without it; try again, or update it")]
+    #[error(
+        "that node does not have it yet, or its version does not support it; try again, or upgrade that node"
+    )]
     Unserved,
     /// The item changed on the peer while it was being fetched.
-    #[error("it keeps changing; try again when the change is over")]
+    #[error("it keeps changing; try again when the change is complete")]
     Changed,
     /// The entry does not exist, or no longer exists.
-    #[error("there is no such entry any more; compare again")]
+    #[error("the entry no longer exists; compare again")]
     Gone,
     /// The entry is `digest_only`, so its content is never transmitted.
     #[error("its content never leaves that node (digest_only)")]
     DigestOnly,
     /// The item exceeds the named size limit.
-    #[error("it is beyond {0}; name fewer or smaller files in [consistency]")]
+    #[error("it exceeds {0}; list fewer or smaller files in [consistency]")]
     TooLarge(&'static str),
     /// The peer sent an authenticated response that violates the protocol.
-    #[error("its answer is wrong: {0}; look at the version and the health of that node")]
+    #[error("invalid response: {0}; check that node's version and health")]
     InvalidResponse(String),
     /// This node is shutting down.
     #[error("this node is stopping")]
@@ -219,11 +221,11 @@ enum AttemptError {
     Dial(#[from] DialError),
     #[error(transparent)]
     Exchange(#[from] ExchangeError),
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Silent(Duration),
-    #[error("none is configured")]
+    #[error("no link is configured")]
     NoLink,
-    #[error("it names another life of itself each time")]
+    #[error("its boot ID keeps changing")]
     BootIdChanged,
 }
 
@@ -285,7 +287,7 @@ impl FetchSession {
     pub async fn heartbeat_stats(&mut self) -> Result<Vec<u8>, FetchError> {
         let fetcher = self.fetcher.clone();
         let outcome = fetcher.bounded(self.read_parts(|_| PeerQuery::HeartbeatStats)).await;
-        outcome.map_err(|problem| self.error("what it heard".into(), problem))
+        outcome.map_err(|problem| self.error("the heartbeat statistics".into(), problem))
     }
 
     /// Sends a connection draining command and returns the peer's response. Bypasses the concurrency limit and the
@@ -301,7 +303,7 @@ impl FetchSession {
         service: Ipv4Addr,
     ) -> Result<Vec<u8>, FetchError> {
         let response = self.read_parts(|_| PeerQuery::Drain { order, tunnel, service }).await;
-        response.map_err(|problem| self.error("the answer about connections".into(), problem))
+        response.map_err(|problem| self.error("the connection draining status".into(), problem))
     }
 
     fn error(&self, what: String, problem: FetchErrorKind) -> FetchError {
@@ -384,7 +386,7 @@ impl FetchSession {
     /// The body of the answer to one request; a busy peer is asked again, until the total time
     /// has run out.
     async fn ask(&mut self, query: &PeerQuery) -> Result<Bytes, FetchErrorKind> {
-        const NAME_TOO_LONG: FetchErrorKind = FetchErrorKind::TooLarge("the length of a name");
+        const NAME_TOO_LONG: FetchErrorKind = FetchErrorKind::TooLarge("the maximum name length");
         let target = query.target().and_then(Target::get).ok_or(NAME_TOO_LONG)?;
         loop {
             let reply = self.send(&target).await?;
@@ -397,7 +399,7 @@ impl FetchSession {
                 Some(QueryRefusal::Changed) => return Err(FetchErrorKind::Changed),
                 Some(QueryRefusal::DigestOnly) => return Err(FetchErrorKind::DigestOnly),
                 Some(QueryRefusal::TooLarge) => {
-                    return Err(FetchErrorKind::TooLarge("what one may send"));
+                    return Err(FetchErrorKind::TooLarge("the maximum response size"));
                 }
                 Some(QueryRefusal::Unserved) => return Err(FetchErrorKind::Unserved),
                 // A version without manifests answers that, or an end that has begun.
@@ -420,7 +422,7 @@ impl FetchSession {
             match self.try_link(target).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => {
-                    tracing::debug!(peer = self.peer.0, %error, "fetching goes on over another link");
+                    tracing::debug!(peer = self.peer.0, %error, "fetch failed; trying another link");
                     failure = error;
                     sleep(self.fetcher.limits.pace).await;
                 }
@@ -493,7 +495,7 @@ fn described(name: &EntryName) -> String {
     match name {
         EntryName::Shared => "vipward's configuration file".into(),
         EntryName::File(path) => format!("the file {}", path.escape_debug()),
-        EntryName::Command(command) => format!("what `{}` prints", command.escape_debug()),
+        EntryName::Command(command) => format!("the output of `{}`", command.escape_debug()),
         EntryName::Package(package) => format!("the package {}", package.escape_debug()),
     }
 }

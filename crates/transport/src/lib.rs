@@ -102,7 +102,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// The settings contain no listen address.
-    #[error("this node has no link to listen on; give it one in [[nodes]]")]
+    #[error("this node has no link to listen on; add one in [[nodes]]")]
     NoLinks,
 }
 
@@ -225,7 +225,7 @@ impl Transport {
         self.shared.connections.close();
         self.listeners.close();
         if timeout(SHUTDOWN_TIMEOUT, self.shared.exchanges.wait()).await.is_err() {
-            tracing::debug!("some exchanges were cut off by the end");
+            tracing::debug!("some requests were interrupted by shutdown");
         }
         // The answers are handed to hyper by now; a connection ends once its last is written.
         let flushed = timeout(SHUTDOWN_TIMEOUT, self.shared.connections.wait()).await.is_ok();

@@ -354,7 +354,7 @@ impl Link {
                 self.lost(kind);
                 // A late answer is an answer: what it is worth, the core knows.
                 if timeout(LATE_RESPONSE_PERIOD, attempt).await.is_err() {
-                    tracing::debug!(remote = %self.path.remote, "a stuck connection is replaced");
+                    tracing::debug!(remote = %self.path.remote, "replacing a stuck connection");
                 }
             }
         }
@@ -483,7 +483,7 @@ impl Link {
                 ) {
                     Ok(read) => read,
                     Err(error) => {
-                        tracing::debug!(remote = %self.path.remote, %error, "unreadable answer");
+                        tracing::debug!(remote = %self.path.remote, %error, "cannot parse a response");
                         self.shared.tell_absurd(self.peer, &error);
                         self.shared.stats.rejected(Rejection::Malformed);
                         return ReplyOutcome::Refused;
@@ -523,7 +523,7 @@ impl Link {
                 votes.into_iter().for_each(|vote| self.tell_answer(boot, Answer::Vote(vote)));
             }
             Err(error) => {
-                tracing::debug!(remote = %self.path.remote, %error, "unreadable votes");
+                tracing::debug!(remote = %self.path.remote, %error, "cannot parse votes");
                 self.shared.stats.rejected(Rejection::Malformed);
             }
         }
@@ -638,7 +638,7 @@ impl Link {
                 self.shared.tell(Input::Refused { peer: self.peer, differs });
             }
         }
-        tracing::debug!(remote = %self.path.remote, %error, "no answer");
+        tracing::debug!(remote = %self.path.remote, %error, "no response");
         self.shared.count_bad_answer(error);
     }
 

@@ -44,10 +44,10 @@ enum LinkErrorKind {
     #[error(transparent)]
     Exchange(#[from] ExchangeError),
     #[error(
-        "no answer within {CHECK_TIMEOUT:?}: the peer is down, or a security group drops the packets"
+        "no response within {CHECK_TIMEOUT:?}: the peer is down, or a security group drops the packets"
     )]
     Silent,
-    #[error("the peer answered with status {0}")]
+    #[error("the peer responded with status {0}")]
     Status(u16),
 }
 

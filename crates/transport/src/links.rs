@@ -136,7 +136,7 @@ fn written(shared: &Endpoint, request: &Request) -> Option<Bytes> {
     match wire::encode_request(request, &shared.names()) {
         Ok(body) => Some(Bytes::from(body)),
         Err(error) => {
-            tracing::error!(%error, "a request could not be written");
+            tracing::error!(%error, "cannot encode a request");
             None
         }
     }

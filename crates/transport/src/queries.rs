@@ -67,7 +67,7 @@ impl IncomingQuery {
             Ok(Some(body)) => self.reply(200, body),
             Ok(None) => self.refuse(QueryRefusal::TooLarge),
             Err(error) => {
-                tracing::error!(%error, "a page of the manifest could not be written");
+                tracing::error!(%error, "cannot encode a page of the manifest");
                 self.refuse(QueryRefusal::Unserved);
             }
         }
@@ -85,7 +85,7 @@ impl IncomingQuery {
         match Chunk::encode(offset, total, part) {
             Ok(body) => self.reply(200, body),
             Err(error) => {
-                tracing::error!(%error, "a part of an entry could not be written");
+                tracing::error!(%error, "cannot encode part of an entry");
                 self.refuse(QueryRefusal::Unserved);
             }
         }
@@ -99,7 +99,7 @@ impl IncomingQuery {
     fn reply(self, status: u16, body: Vec<u8>) {
         let signed = SignedResponse::new(&self.shared, status, body, &self.mac);
         if self.reply.send(signed).is_err() {
-            tracing::debug!("a part of the manifest came after the peer stopped waiting");
+            tracing::debug!("part of the manifest was ready only after the peer stopped waiting");
         }
     }
 }

@@ -56,13 +56,13 @@ impl ManifestAssembler {
     ) -> Result<Progress<Self, FetchedManifest>, FetchErrorKind> {
         let Page { digest, start, entries, more } = page;
         if *self.digest.get_or_insert(digest) != digest {
-            return wrong("a page is of another manifest than the one before");
+            return wrong("two pages belong to different manifests");
         }
         if start != self.entries.len() {
-            return wrong("a page begins where none was asked for");
+            return wrong("a page starts at the wrong offset");
         }
         if more && entries.is_empty() {
-            return wrong("a page is empty and yet not the last");
+            return wrong("a page other than the last is empty");
         }
         self.bytes = self.bytes.saturating_add(bytes);
         if self.entries.len().saturating_add(entries.len()) > MAX_ENTRIES {
@@ -82,7 +82,7 @@ impl ManifestAssembler {
         }
         let manifest = Manifest { entries: self.entries };
         if manifest.digest() != digest {
-            return wrong("its digest is not that of its entries");
+            return wrong("the digest does not match the entries");
         }
         Ok(Progress::Done(FetchedManifest { digest, manifest }))
     }
@@ -106,10 +106,10 @@ impl ContentAssembler {
     pub(super) fn add(mut self, chunk: Chunk) -> Result<Progress<Self, Vec<u8>>, FetchErrorKind> {
         let Chunk { offset, total, bytes } = chunk;
         if offset != self.offset() {
-            return wrong("a part begins where none was asked for");
+            return wrong("a part starts at the wrong offset");
         }
         if *self.total.get_or_insert(total) != total {
-            return wrong("its length is another than a part before told");
+            return wrong("two parts declare different total lengths");
         }
         if total > MAX_CONTENT_BYTES {
             return Err(FetchErrorKind::TooLarge("16 MiB"));
@@ -117,10 +117,10 @@ impl ContentAssembler {
         self.bytes.extend_from_slice(&bytes);
         let read = self.offset();
         if read > total {
-            return wrong("it is longer than it tells");
+            return wrong("the content is longer than its declared length");
         }
         if bytes.is_empty() && read < total {
-            return wrong("a part is empty and yet not the last");
+            return wrong("a part other than the last is empty");
         }
         Ok(if read == total { Progress::Done(self.bytes) } else { Progress::More(self) })
     }

@@ -70,7 +70,7 @@ impl Server {
     ) -> Reply {
         let (head, body) = request.into_parts();
         if !visit.is_encrypted() && self.shared.tls.borrow().is_required() {
-            self.log(visit, "speaks without TLS, which security.tls requires");
+            self.log(visit, "connected without TLS, which security.tls requires");
             return self.refuse(Rejection::Tls, status_of(Rejection::Tls));
         }
         let Some(route) = Route::of(&head) else {
@@ -115,8 +115,8 @@ impl Server {
         if envelope.version.0 != major || envelope.version.1.abs_diff(minor) > 1 {
             let (theirs, its_minor) = envelope.version;
             let what = format!(
-                "speaks version {theirs}.{its_minor} of the protocol, and this node {major}.{minor}: \
-                 upgrade by one minor version at a time"
+                "uses protocol version {theirs}.{its_minor}, but this node uses {major}.{minor}: upgrade one minor \
+                 version at a time"
             );
             self.log(visit, &what);
             return Err(Rejection::Version);
@@ -133,7 +133,7 @@ impl Server {
             return Err(Rejection::Stranger);
         }
         if known.is_some_and(|from| !visit.may_be(from)) {
-            self.log(visit, &format!("shows a certificate that is not for {}", envelope.from));
+            self.log(visit, &format!("presented a certificate that is not for {}", envelope.from));
             return Err(Rejection::Tls);
         }
         let body =
@@ -198,7 +198,7 @@ impl Server {
         match wire::encode_answer(&answer, &self.shared.names()) {
             Ok(body) => self.seal(StatusCode::OK, body, mac),
             Err(error) => {
-                tracing::error!(%error, "an answer could not be written");
+                tracing::error!(%error, "cannot encode a response");
                 self.seal(StatusCode::INTERNAL_SERVER_ERROR, b"{}".to_vec(), mac)
             }
         }
@@ -248,7 +248,7 @@ impl Server {
             return self.refuse(Rejection::Stranger, status_of(Rejection::Stranger));
         }
         let peer = &authentic.envelope.from;
-        tracing::warn!(peer, %error, "a peer's request cannot be read");
+        tracing::warn!(peer, %error, "cannot parse a peer's request");
         self.shared.tell_absurd(authentic.from, error);
         self.shared.stats.rejected(Rejection::Malformed);
         let hint = refusal_body(Rejection::Malformed).to_vec();

@@ -153,7 +153,10 @@ impl Server {
             None => self.votes.answer(id, answer),
         };
         if unheard.is_some() {
-            tracing::debug!(request = id.0, "an answer came after the peer stopped waiting");
+            tracing::debug!(
+                request = id.0,
+                "a response was ready only after the peer stopped waiting"
+            );
         }
     }
 
@@ -187,7 +190,7 @@ impl Server {
                 Err(error) => {
                     // Out of descriptors, most likely: the connection stays in the backlog.
                     if !std::mem::replace(&mut fails, true) {
-                        tracing::warn!(%error, "connections cannot be accepted; trying on");
+                        tracing::warn!(%error, "cannot accept connections; retrying");
                     }
                     sleep(Duration::from_millis(10)).await;
                 }
@@ -242,7 +245,7 @@ impl Server {
         let identity = match (identity, first == [HANDSHAKE_RECORD_TYPE]) {
             (Some(identity), true) => identity,
             (None, true) => {
-                self.log(visit, "speaks TLS, and this node has no [security] tls");
+                self.log(visit, "uses TLS, but this node has no [security] tls");
                 return Some(Either::Left(stream)); // Is refused as malformed.
             }
             (_, false) => return Some(Either::Left(stream)),

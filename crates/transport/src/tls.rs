@@ -241,26 +241,28 @@ impl Identity {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum TlsError {
     /// It answered in clear text, or did not understand.
-    #[error("speaks no TLS; give it [security] tls, or take it from this node")]
+    #[error("does not use TLS; configure [security] tls there, or remove it from this node")]
     None,
     /// Its certificate is not accepted here.
-    #[error("shows a certificate that {0}")]
+    #[error("presented a certificate that {0}")]
     Theirs(String),
     /// This node's is not accepted there.
     #[error("does not accept this node's certificate: it {0}")]
     Ours(&'static str),
     /// It refused a request for it: this node's certificate is of no node, or of another; or it
     /// has none, where one is needed.
-    #[error("wants this node to show its certificate: a [security] tls of the node's own name")]
+    #[error(
+        "requires a certificate from this node: configure [security] tls with one issued for this node's name"
+    )]
     Refused,
     /// Its name is in no certificate.
-    #[error("has a name that cannot be a DNS name, and so no certificate")]
+    #[error("has a name that is not a valid DNS name, so no certificate can match it")]
     Name,
     /// It speaks another kind of TLS.
-    #[error("does not speak TLS as this node does: {0}")]
+    #[error("uses incompatible TLS settings: {0}")]
     Otherwise(String),
     /// The connection broke, which proves nothing.
-    #[error("broke the handshake off: {0}")]
+    #[error("aborted the TLS handshake: {0}")]
     Broken(String),
 }
 
@@ -296,12 +298,18 @@ impl TlsError {
 #[allow(clippy::wildcard_enum_match_arm, reason = "the list of alerts is open")]
 fn refused_for(alert: AlertDescription) -> &'static str {
     match alert {
-        AlertDescription::CertificateExpired => "is not valid at this time, by that node's clock",
+        AlertDescription::CertificateExpired => {
+            "is expired or not yet valid according to that node's clock"
+        }
         AlertDescription::UnknownCA => "is not signed by that node's security.tls.ca",
         AlertDescription::CertificateRequired => "is missing",
-        AlertDescription::UnsupportedCertificate => "is not for clients (extendedKeyUsage)",
-        AlertDescription::ProtocolVersion => "speaks another version of TLS than 1.3",
-        _ => "is refused; its log says why",
+        AlertDescription::UnsupportedCertificate => {
+            "is not valid for client authentication (extendedKeyUsage)"
+        }
+        AlertDescription::ProtocolVersion => {
+            "was offered over TLS 1.3, which that node does not support"
+        }
+        _ => "was rejected; see that node's log for the reason",
     }
 }
 
@@ -311,10 +319,10 @@ fn describe_certificate_error(error: &rustls::Error) -> String {
     let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
-            format!("ended {}; renew it", time(*not_after))
+            format!("expired at {}; renew it", time(*not_after))
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            format!("begins {}; is this machine's clock right?", time(*not_before))
+            format!("is not valid until {}; check this machine's clock", time(*not_before))
         }
         CertificateError::UnknownIssuer => "is not signed by this node's security.tls.ca".into(),
         CertificateError::NotValidForNameContext { expected, presented } => format!(
@@ -324,8 +332,7 @@ fn describe_certificate_error(error: &rustls::Error) -> String {
             if presented.is_empty() { "no name".into() } else { presented.join(", ") }
         ),
         CertificateError::InvalidPurposeContext { required, .. } => format!(
-            "may not be used as it has to be ({required}); issue it for servers and clients \
-             (extendedKeyUsage)"
+            "does not allow the required usage ({required}); issue it for servers and clients (extendedKeyUsage)"
         ),
         other => format!("cannot be accepted: {other}"),
     }

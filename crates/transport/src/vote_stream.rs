@@ -69,7 +69,7 @@ impl PendingVotes {
     pub(super) fn answer(&self, id: RequestId, answer: Answer) -> Option<Answer> {
         let Some(awaited) = lock(&self.0).remove(&id) else { return Some(answer) };
         if awaited.to.try_send(answer).is_err() {
-            tracing::debug!(request = id.0, "a vote came after the peer stopped waiting");
+            tracing::debug!(request = id.0, "a vote was ready only after the peer stopped waiting");
         }
         None
     }
@@ -130,7 +130,7 @@ impl Server {
         let names = self.shared.names();
         let written = votes.iter().filter_map(|vote| {
             let written = wire::encode_answer(vote, &names);
-            written.inspect_err(|error| tracing::error!(%error, "a vote could not be written")).ok()
+            written.inspect_err(|error| tracing::error!(%error, "cannot encode a vote")).ok()
         });
         wire::join(&written.collect::<Vec<_>>())
     }

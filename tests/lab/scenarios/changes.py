@@ -50,7 +50,7 @@ def node_by_node(lab):
     update(lab.witness, "1.4")
     for node in lab.balancers:
         wait_until(f"{node} alarms", lambda n=node: "redundancy-lost" in n.alarms())
-    said = "speaks version 1.4 of the protocol, and this node 1.2: upgrade by one minor version at a time"
+    said = "uses protocol version 1.4, but this node uses 1.2: upgrade one minor version at a time"
     wait_until("the log says why", lambda: any(said in (node.directory / "log").read_text(encoding="utf-8") for node in lab.balancers))
     update(lab.witness, "1.3")
     lab.harmless_from_now()

@@ -180,7 +180,7 @@ def hanging(lab):
     with Punctual(lab):
         # after a while it says which command, and stays out;
         becomes(absent, "quarantined")
-        told = alarm(absent, "config-unreadable", "/etc/nginx/run/ask", "did not end")
+        told = alarm(absent, "config-unreadable", "/etc/nginx/run/ask", "timed out after")
     # and when the command ends again, all is well.
     (absent.files / "run/stop-ask").unlink()
     lab.truth.hides(absent, False)

@@ -29,7 +29,7 @@ def standby_without_permission(lab):
     denied = lab.cloud.fault("denied", node=standby, operations="mutating")
     serve_from(lab, master)
     # then that is seen before any failure, with the remedy;
-    wait_until("the standby says what it lacks", lambda: warns(standby, "allow ec2:AssociateAddress to the node's role"))
+    wait_until("the standby says what it lacks", lambda: warns(standby, "grant ec2:AssociateAddress to the node's role"))
     # when the master's host dies, it stands all the same, since nobody better is left: the claim is denied, and that is told;
     dead = now()
     master.die()

@@ -29,7 +29,7 @@ def backends(lab):
     # then the other takes over, as in a planned switchover.
     account = lab.moved(to=standby, since=since, cause="preventive", within=120)
     decided = wait_until("it tells why", lambda: master.journal("prevention-decided", since=since, outcome="moved"))[0]
-    demand("of the backends do not answer" in decided["reason"], f"the journal says {decided['reason']}")
+    demand("of the backends are not responding" in decided["reason"], f"the journal says {decided['reason']}")
     demand(signal(master, "backends")["peers"][standby.name] == 0, "the master does not see what the other reaches")
     shown = master.command("signals")
     demand("raised" in shown.stdout, shown.stdout + shown.stderr)

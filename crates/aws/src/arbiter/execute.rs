@@ -24,7 +24,7 @@ pub struct ArbiterCallResult {
 
 /// The error message for a call made before the client exists.
 const NO_REGION_MESSAGE: &str =
-    "no region is known yet; set cloud.region or make instance metadata reachable";
+    "the region is not known yet; set cloud.region or make instance metadata reachable";
 
 impl Arbiter {
     /// Executes one call and returns within `call.timeout`. Sends at most one request and never retries.
@@ -133,7 +133,7 @@ fn understood(
     match record::read(&stored.text, cluster, group) {
         Ok(record) => ArbiterOutcome::Read(Some((record, RecordVersion(stored.version)))),
         Err(fault) => refused(format!(
-            "the record {key} in {} {fault}; stop both daemons, delete it, and start them",
+            "the record {key} in {} {fault}; stop both daemons, delete the record, and restart them",
             store.labels().location
         )),
     }
@@ -148,8 +148,8 @@ fn log_outcome(operation: &str, group: &str, word: &str, fault: Option<&StoreErr
     span.record("operation", operation).record("group", group).record("outcome", word);
     match fault {
         None | Some(StoreError::Changed | StoreError::NotStarted) => {
-            tracing::debug!("a request to the arbiter ended");
+            tracing::debug!("an arbiter request finished");
         }
-        Some(fault) => tracing::warn!(error = %fault, "a request to the arbiter failed"),
+        Some(fault) => tracing::warn!(error = %fault, "an arbiter request failed"),
     }
 }

@@ -42,11 +42,11 @@ pub const KEEP_WARM_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The message for a store that passed the self-test.
 pub const USABLE_MESSAGE: &str =
-    "the arbiter's records can be read and written, and its conditions hold";
+    "the arbiter's records can be read and written, and conditional writes work";
 /// The text that precedes the reason when a store failed the self-test.
 pub const UNUSABLE_PREFIX: &str = "the arbiter cannot be used";
 /// The reason to report when the self-test could not run because no region was found.
-pub const NO_REGION_MESSAGE: &str = "this machine's region was not found in time; set cloud.region";
+pub const NO_REGION_MESSAGE: &str = "timed out detecting this machine's region; set cloud.region";
 
 /// The part of the configuration that the arbiter needs.
 #[derive(Clone, Debug)]
@@ -201,7 +201,7 @@ async fn connect(shared: Arc<Backend>, mut sdk: watch::Receiver<Option<SdkConfig
         Ok(stores) => {
             shared.stores.send_replace(Some(Arc::new(stores)));
         }
-        Err(error) => tracing::error!(%error, "the arbiter's client could not be built"),
+        Err(error) => tracing::error!(%error, "cannot create the arbiter client"),
     }
 }
 

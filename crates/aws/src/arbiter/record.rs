@@ -52,13 +52,13 @@ struct ReferenceForm {
 /// Why a record is unusable. The message completes a sentence whose subject is the record.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum RecordError {
-    #[error("is not written by vipward ({0})")]
+    #[error("was not written by vipward ({0})")]
     Malformed(String),
-    #[error("has the format {0} of another version of vipward")]
+    #[error("has format {0}, from a different version of vipward")]
     Format(u32),
     #[error("belongs to the group {group:?} of the cluster {cluster:?}")]
     Foreign { cluster: String, group: String },
-    #[error("has a {0} that no vipward writes")]
+    #[error("has an invalid {0}")]
     OutOfRange(&'static str),
 }
 

@@ -34,9 +34,7 @@ pub async fn run(
                 Input::ArbiterFinished { call: id, outcome: ended.outcome, took: ended.took };
             // Without a deadline: the core waits for this outcome before it asks again.
             if inputs.send(input).await.is_err() {
-                tracing::debug!(
-                    "a request to the arbiter ended after the daemon stopped listening"
-                );
+                tracing::debug!("an arbiter request finished during shutdown");
             }
         });
     }

@@ -55,10 +55,10 @@ impl S3 {
             location: format!("the bucket {bucket}"),
             operations: ["GetObject", "PutObject"],
             permissions: [
-                "s3:GetObject on its objects and s3:ListBucket on the bucket itself (without it \
-                 S3 does not tell that an object is missing)",
-                "s3:PutObject on its objects (and, if the bucket is encrypted by a key of yours, kms:Decrypt and \
-                 kms:GenerateDataKey on that)",
+                "s3:GetObject on its objects and s3:ListBucket on the bucket itself (without it, S3 does not report \
+                 missing objects)",
+                "s3:PutObject on its objects (and kms:Decrypt and kms:GenerateDataKey on the bucket's customer \
+                 managed key, if any)",
             ],
         };
         Self { client: Client::from_conf(config.build()), bucket: bucket.to_owned(), labels }
@@ -130,5 +130,5 @@ async fn read(output: GetObjectOutput) -> Result<StoredRecord, StoreError> {
 }
 
 fn no_version(operation: &str) -> StoreError {
-    StoreError::Failed { what: one_line(format!("the answer to {operation} has no ETag")) }
+    StoreError::Failed { what: one_line(format!("the {operation} response has no ETag")) }
 }

@@ -96,13 +96,13 @@ impl Arbiter {
             }
             Err(error @ (SelfTestError::Unconditional | SelfTestError::Stale)) => {
                 let what = if error == SelfTestError::Stale {
-                    "a read of it does not show the last write"
+                    "a read did not return the latest write"
                 } else {
-                    "it writes although the record has changed (If-Match or If-None-Match is ignored)"
+                    "it overwrites a record that has changed (If-Match or If-None-Match is ignored)"
                 };
                 let unfit = one_line(format!(
-                    "{} cannot be relied on, and its vote counts for nobody, since {what}; use \
-                     Amazon's S3 or DynamoDB, or a store whose conditional writes work",
+                    "{} cannot be relied on, and its vote is not counted, because {what}; use Amazon S3, DynamoDB, or \
+                     a store that supports conditional writes",
                     labels.location
                 ));
                 shared.unfit.send_replace(Some(Arc::clone(&unfit)));
@@ -194,7 +194,7 @@ impl SelfTest<'_> {
 }
 
 fn no_random(error: &getrandom::Error) -> StoreError {
-    StoreError::Failed { what: one_line(format!("the system has no random numbers: {error}")) }
+    StoreError::Failed { what: one_line(format!("cannot generate random numbers: {error}")) }
 }
 
 /// Describes an error and its fix. The text follows "the arbiter cannot be used:".
@@ -207,7 +207,7 @@ pub(super) fn describe_error(
     let (location, operation) = (&labels.location, labels.operation(kind));
     match fault {
         StoreError::Denied { code } if code.starts_with("AccessDenied") => format!(
-            "{operation} in {location} is not permitted ({code}); allow this node's role {}",
+            "{operation} in {location} is not permitted ({code}); grant this node's role {}",
             labels.permission(kind)
         ),
         StoreError::Denied { code } => format!(
@@ -219,21 +219,23 @@ pub(super) fn describe_error(
                 "{location} does not exist in this region ({code}); create it, or correct [arbiter]"
             ),
             "PermanentRedirect" | "TemporaryRedirect" | "AuthorizationHeaderMalformed" => format!(
-                "{location} is in another region than this node ({code}); take one in its own region"
+                "{location} is in a different region from this node ({code}); use one in this node's region"
             ),
             "ValidationException" => format!(
                 "{location} refused {operation} ({code}); its partition key must be the string \"id\", \
                  without a sort key"
             ),
-            _ => format!("{location} refused {operation} with {code}; correct what the code names"),
+            _ => format!(
+                "{location} refused {operation} with {code}; fix the cause of this error code"
+            ),
         },
         StoreError::Timeout => format!(
-            "{location} does not answer {operation} within {within:?}; check routes, security groups \
-             and DNS from this node to its endpoint"
+            "{location} did not respond to {operation} within {within:?}; check routes, security groups and DNS from \
+             this node to its endpoint"
         ),
         StoreError::Changed | StoreError::NotStarted | StoreError::Failed { .. } => format!(
-            "{operation} in {location} failed ({fault}); check that this node reaches its endpoint, \
-             and the service's health"
+            "{operation} in {location} failed ({fault}); check that this node can reach the endpoint and that the \
+             service is healthy"
         ),
     }
 }

@@ -74,7 +74,7 @@ pub(super) enum StoreError {
     #[error("the record has changed")]
     Changed,
     /// The clock kept the request from leaving. Known to have no effect.
-    #[error("its time had passed before it could be sent")]
+    #[error("the request's deadline passed before it could be sent")]
     NotStarted,
     /// Who asks may not, or is not known. Known to have no effect.
     #[error("denied with {code}")]
@@ -89,7 +89,7 @@ pub(super) enum StoreError {
         code: Arc<str>,
     },
     /// No answer in time: a write may still take effect.
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
     /// A broken connection or a server's error: a write may have taken effect.
     #[error("{what}")]

@@ -57,13 +57,13 @@ pub(super) async fn explain_missing_credentials(context: &Context) -> String {
         return error.text.to_string();
     }
     let Some(metadata) = &context.metadata else {
-        return "the environment names none, and instance metadata is switched off \
-                (AWS_EC2_METADATA_DISABLED): set AWS_PROFILE, or switch it on"
+        return "none are set in the environment, and instance metadata is disabled (AWS_EC2_METADATA_DISABLED): set \
+            AWS_PROFILE, or enable instance metadata"
             .to_owned();
     };
     match metadata.role().await {
         Ok(Some(role)) => {
-            format!("the role {role} of this instance gives none yet: try again in a moment")
+            format!("the instance role {role} has not provided any yet: try again shortly")
         }
         Ok(None) => {
             "this instance has no role: attach an instance profile with the permissions of \
@@ -83,11 +83,12 @@ pub(super) async fn missing_profile() -> Option<String> {
     match profile::load(&Fs::real(), &Env::real(), &files, None).await {
         Ok(profiles) if profiles.get_profile(&name).is_some() => None,
         Ok(_) => Some(format!(
-            "AWS_PROFILE is {name:?}, and neither ~/.aws/config nor ~/.aws/credentials has that profile, so another \
-             identity would be taken in silence: correct it, or take it out of the environment"
+            "AWS_PROFILE is {name:?}, but that profile is not in ~/.aws/config or ~/.aws/credentials, so a different \
+             identity would be used: correct or unset the variable"
         )),
-        Err(error) => {
-            Some(format!("AWS_PROFILE is {name:?}, and its file cannot be read: {}", chain(&error)))
-        }
+        Err(error) => Some(format!(
+            "AWS_PROFILE is {name:?}, but the profile files cannot be read: {}",
+            chain(&error)
+        )),
     }
 }

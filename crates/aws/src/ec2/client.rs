@@ -58,7 +58,7 @@ pub(super) async fn start(context: &Context) -> Option<SharedCredentialsProvider
         Ok(connections) => {
             context.connections.send_replace(Some(Arc::new(connections)));
         }
-        Err(error) => tracing::error!(%error, "the cloud's client could not be built"),
+        Err(error) => tracing::error!(%error, "cannot create the EC2 client"),
     }
     source
 }

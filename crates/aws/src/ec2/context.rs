@@ -18,8 +18,8 @@ use super::settings::Settings;
 use crate::sdk::{self as aws, SigningClock};
 
 /// The error message for a call made before the client exists.
-pub(super) const NO_CLIENT: &str = "the way to the cloud is not set up yet: no region is known; \
-     set cloud.region or make instance metadata reachable";
+pub(super) const NO_CLIENT: &str = "the EC2 client is not ready: the region is not known yet; set cloud.region or \
+    make instance metadata reachable";
 
 /// The pool in use, and the next one.
 pub(super) type Connections = aws::Pools<Client>;

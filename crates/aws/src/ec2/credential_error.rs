@@ -56,10 +56,10 @@ where
     match error {
         SdkError::ServiceError(answer) => {
             let code = answer.err().code().unwrap_or("an error without a code");
-            format!("STS refuses the role ({code}): its trust policy must name who asks for it")
+            format!("STS refused to assume the role ({code}): its trust policy must allow the caller")
         }
         SdkError::DispatchFailure(_) | SdkError::TimeoutError(_) => {
-            "STS cannot be reached: give the subnet a way out, or an endpoint for sts, and set \
+            "STS cannot be reached: give the subnet internet access or a VPC endpoint for sts, and set \
              AWS_STS_REGIONAL_ENDPOINTS=regional"
                 .to_owned()
         }

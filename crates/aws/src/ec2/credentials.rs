@@ -106,7 +106,7 @@ impl CredentialCache {
 
     async fn fetch(&self, source: &SharedCredentialsProvider) -> Result<(), CredentialError> {
         let fetched = tokio::time::timeout(FETCH_TIMEOUT, source.provide_credentials()).await;
-        let late = |_| CredentialError::new(&format!("no answer within {FETCH_TIMEOUT:?}"));
+        let late = |_| CredentialError::new(&format!("no response within {FETCH_TIMEOUT:?}"));
         self.set(fetched.map_err(late)?.map_err(|error| CredentialError::of(&error))?);
         Ok(())
     }

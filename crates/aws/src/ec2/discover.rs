@@ -49,7 +49,7 @@ pub(super) async fn discover(context: &Context) -> Vec<String> {
         lines
             .extend(seen.iter().take(MAX_LISTED_ADDRESSES).map(|seen| line(&cluster, group, seen)));
         if let more @ 1.. = seen.len().saturating_sub(MAX_LISTED_ADDRESSES) {
-            lines.push(format!("and {more} addresses more"));
+            lines.push(format!("and {more} more addresses"));
         }
     }
     lines
@@ -94,7 +94,7 @@ fn line(cluster: &Cluster, group: GroupId, seen: &Observation) -> String {
         Some(Holder::Node(node)) => {
             cluster.nodes.get(node.index()).map_or("?", |node| &node.name).to_owned()
         }
-        Some(Holder::Outside(id)) => format!("{id}, which is no node of the file"),
+        Some(Holder::Outside(id)) => format!("{id}, which is not a configured node"),
         None => "nobody".into(),
     };
     format!("{name}{ip} is held by {holder}")

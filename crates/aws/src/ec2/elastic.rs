@@ -44,7 +44,7 @@ pub(super) async fn associate(
     answer(call.customize().interceptor(crate::sdk::Fenced(fence)).send().await, |output| {
         let id = output.association_id().filter(|id| !id.is_empty());
         id.map(|id| AssociationId(id.into()))
-            .ok_or_else(|| "the answer to AssociateAddress has no associationId".to_owned())
+            .ok_or_else(|| "the AssociateAddress response has no associationId".to_owned())
     })
 }
 
@@ -90,8 +90,9 @@ pub(super) fn observations(
         let ids = cluster.address(group, *address);
         let allocation = ids.and_then(AddressIds::allocation).unwrap_or_default();
         let shown = shown.iter().find(|shown| shown.allocation_id() == Some(allocation));
-        let shown =
-            shown.ok_or_else(|| format!("the answer to DescribeAddresses lacks {allocation}"))?;
+        let shown = shown.ok_or_else(|| {
+            format!("the DescribeAddresses response does not include {allocation}")
+        })?;
         observation(cluster, own, *address, shown)
     };
     addresses.iter().map(observe).collect()
@@ -117,13 +118,13 @@ fn observation(
         (Some(id), Some(holder)) => Some(Association { id: AssociationId(id.into()), holder }),
         (Some(_), None) => {
             return Err(format!(
-                "the answer to DescribeAddresses does not say who holds {}",
+                "the DescribeAddresses response does not identify the holder of {}",
                 shown.allocation_id().unwrap_or_default()
             ));
         }
         (None, Some(_)) => {
             return Err(format!(
-                "the answer to DescribeAddresses has no associationId for {}",
+                "the DescribeAddresses response has no associationId for {}",
                 shown.allocation_id().unwrap_or_default()
             ));
         }

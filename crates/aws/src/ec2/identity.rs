@@ -53,7 +53,7 @@ impl LocalIdentity {
 
     /// The sentence for a call or a preflight that needs the interface.
     pub(super) fn missing(&self) -> String {
-        let why = self.error.as_deref().unwrap_or("instance metadata has not answered yet");
+        let why = self.error.as_deref().unwrap_or("instance metadata has not responded yet");
         format!("this node's network interface is not known ({why}): set its network_interface_id")
     }
 }
@@ -61,7 +61,7 @@ impl LocalIdentity {
 /// Asks instance metadata until both ids are known.
 pub(super) async fn resolve(own: &watch::Sender<LocalIdentity>, metadata: Option<&Metadata>) {
     let Some(metadata) = metadata else {
-        own.send_modify(|own| own.error = Some("there is no metadata to ask".into()));
+        own.send_modify(|own| own.error = Some("instance metadata is not available".into()));
         return;
     };
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
@@ -84,7 +84,7 @@ pub(super) async fn resolve(own: &watch::Sender<LocalIdentity>, metadata: Option
             Ok((found, primary)) => {
                 own.instance_id = own.instance_id.take().or(found.map(Arc::from));
                 own.interface_id = own.interface_id.take().or(primary.map(Arc::from));
-                own.error = Some("instance metadata does not name it".into());
+                own.error = Some("instance metadata does not list it".into());
             }
             Err(error) => own.error = Some(error.into()),
         });

@@ -101,7 +101,7 @@ async fn look(
     let read = client.describe_network_interfaces().network_interface_ids(interface).send().await;
     let read = read.map_err(|error| of_error(&error))?;
     let unknown = |what: &str| {
-        failed(format!("the answer to DescribeNetworkInterfaces does not show {what}"))
+        failed(format!("the DescribeNetworkInterfaces response does not include {what}"))
     };
     let [shown] = read.network_interfaces() else { return Err(unknown(interface)) };
     if let Some(mac) = shown.mac_address().and_then(parse_mac) {

@@ -22,8 +22,8 @@ const IPV4: &str = "http://169.254.169.254";
 const IPV6: &str = "http://[fd00:ec2::254]";
 
 /// Why a container has no credentials, and its machine has.
-const HOP_LIMIT: &str = "instance metadata answers, and the token for it never arrives: its hop limit is 1, which keeps \
-     containers out; raise it: `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2 --instance-id ID`";
+const HOP_LIMIT: &str = "instance metadata is reachable, but its token never arrives: a hop limit of 1 blocks \
+    containers; raise it: `aws ec2 modify-instance-metadata-options --http-put-response-hop-limit 2 --instance-id ID`";
 
 /// A client for instance metadata.
 pub(super) struct Metadata {
@@ -131,7 +131,7 @@ impl Metadata {
             tokio::time::timeout(2 * REQUEST_TIMEOUT, self.client.get(format!("{ROOT}/{path}")))
                 .await;
         match asked {
-            Err(_) => Err("instance metadata does not answer".to_owned()),
+            Err(_) => Err("instance metadata is not responding".to_owned()),
             Ok(Ok(value)) => Ok(Some(value.as_ref().trim().to_owned()).filter(|v| !v.is_empty())),
             Ok(Err(ImdsError::ErrorResponse(answer)))
                 if answer.response().status().as_u16() == 404 =>

@@ -269,7 +269,9 @@ impl Ec2 {
             Some(AddressIds::Route(route)) if over => {
                 route::replace(client, route, interface, fence).await
             }
-            Some(AddressIds::Route(_)) => failed("ReplaceRoute has no condition").into(),
+            Some(AddressIds::Route(_)) => {
+                failed("ReplaceRoute does not support conditional requests").into()
+            }
             Some(AddressIds::Unmanaged(_)) | None => failed(NO_ADDRESS).into(),
         }
     }
@@ -293,7 +295,9 @@ impl Ec2 {
             Some(AddressIds::SecondaryIp { ip }) => {
                 secondary::unassign(client, *ip, &held.0, Some(fence)).await
             }
-            Some(AddressIds::Route(_)) => failed("a route is only ever replaced").into(),
+            Some(AddressIds::Route(_)) => {
+                failed("a route can be replaced, but not released").into()
+            }
             Some(AddressIds::Unmanaged(_)) | None => failed(NO_ADDRESS).into(),
         }
     }

@@ -148,16 +148,17 @@ impl Ec2Notice {
         let code = &self.code;
         let what = match (self.kind, self.at) {
             (NoticeKind::Ends, Some(at)) if self.code.starts_with("spot") => {
-                format!("EC2 takes this spot instance away at {at} ({code}): replace it")
+                format!("EC2 will reclaim this spot instance at {at} ({code}): replace it")
             }
             (NoticeKind::Ends, Some(at)) => format!(
-                "EC2 takes this instance away at {at} ({code}): stop and start it before, or replace it"
+                "EC2 will stop or retire this instance at {at} ({code}): stop and start it before then, or replace it"
             ),
             (NoticeKind::Restarts, Some(at)) => format!(
-                "EC2 interrupts this instance at {at} ({code}): stop and start it before, when it suits you"
+                "EC2 will interrupt this instance at {at} ({code}): stop and start it at a convenient time before \
+                 then"
             ),
             (NoticeKind::Ends | NoticeKind::Restarts | NoticeKind::Doubtful, _) => {
-                format!("EC2 may take this instance away soon ({code}): replace it")
+                format!("EC2 may reclaim this instance soon ({code}): replace it")
             }
         };
         Notice { kind: self.kind, at: now + within.unwrap_or_default(), what: Arc::from(what) }
@@ -196,11 +197,9 @@ mod tests {
         let wall = "2029-01-21T08:59:43Z".parse().unwrap();
         let notice = latest[0].notice(wall, Timestamp::from_millis(5_000));
         assert_eq!(notice.at, Timestamp::from_millis(65_000));
-        assert!(
-            notice.what.starts_with(
-                "EC2 interrupts this instance at 2029-01-21T09:00:43Z (system-reboot)"
-            )
-        );
+        assert!(notice.what.starts_with(
+            "EC2 will interrupt this instance at 2029-01-21T09:00:43Z (system-reboot)"
+        ));
         // One that was to be an hour ago is to be now.
         let wall = "2029-01-21T10:00:43Z".parse().unwrap();
         let now = Timestamp::from_millis(5_000);

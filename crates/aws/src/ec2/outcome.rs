@@ -72,13 +72,13 @@ fn of_code(status: u16, code: &str) -> CallOutcome {
     match status {
         400..=499 if is_denied(code) => CallOutcome::Denied { code: code.into() },
         400..=499 => CallOutcome::Refused { code: code.into() },
-        _ => failed(format!("the cloud answered {status} {code}")),
+        _ => failed(format!("the EC2 API returned {status} {code}")),
     }
 }
 
 /// An answer that says nothing which could be relied on.
 fn unreadable(status: u16, error: &(dyn Error + 'static)) -> CallOutcome {
-    failed(format!("the cloud's answer ({status}) cannot be understood: {}", chain(error)))
+    failed(format!("cannot parse the EC2 API response ({status}): {}", chain(error)))
 }
 
 /// An outcome that is not known.

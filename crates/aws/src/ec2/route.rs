@@ -75,7 +75,7 @@ pub(super) async fn replace(
     // The answer says no more than that it was done, but for its request id.
     answer(sent, |output| match output.request_id() {
         Some(_) => Ok(AssociationId(interface.into())),
-        None => Err("the answer to ReplaceRoute has no request id".to_owned()),
+        None => Err("the ReplaceRoute response has no request ID".to_owned()),
     })
 }
 
@@ -210,13 +210,13 @@ pub(super) async fn missing<'a>(
         let fault = match shown(&tables, route) {
             Ok(Some(_)) => return None,
             Ok(None) => format!(
-                "{} has no route to {}, and vipward only replaces routes: make it once with `{}`",
+                "{} has no route to {}, and vipward only replaces routes: create it with `{}`",
                 route.route_table,
                 route.destination,
                 route.command(interface)
             ),
             Err(NoTable) => format!(
-                "EC2 knows no route table {} in this region: correct route_tables, or the region",
+                "EC2 cannot find the route table {} in this region: correct route_tables, or the region",
                 route.route_table
             ),
         };
@@ -248,9 +248,9 @@ pub(super) fn drops_packets(
     let routed = cluster.has(AddressKind::Route { in_kernel: false });
     (routed && shown.source_dest_check() == Some(true)).then(|| {
         sentence(&format!(
-            "the source/destination check of {interface} is on, so EC2 drops what routes send to \
-             this node: switch it off with `aws ec2 modify-network-interface-attribute \
-             --network-interface-id {interface} --no-source-dest-check`"
+            "the source/destination check of {interface} is enabled, so EC2 drops traffic routed to this node: \
+             disable it with `aws ec2 modify-network-interface-attribute --network-interface-id {interface} \
+             --no-source-dest-check`"
         ))
     })
 }

@@ -51,7 +51,7 @@ fn says(
     interface: &str,
     ip: Ipv4Addr,
 ) -> Result<(), String> {
-    let answer = "the answer to AssignPrivateIpAddresses";
+    let answer = "the AssignPrivateIpAddresses response";
     match output.network_interface_id().filter(|id| !id.is_empty()) {
         Some(id) if id == interface => {}
         Some(other) => return Err(format!("{answer} names {other} instead of {interface}")),
@@ -63,7 +63,7 @@ fn says(
     if assigned.is_empty() || assigned.iter().any(|it| it.private_ip_address() == Some(&*text)) {
         return Ok(());
     }
-    Err(format!("{answer} names other addresses than {ip}"))
+    Err(format!("{answer} does not include {ip}"))
 }
 
 /// Takes an address off the interface that was seen to have it.
@@ -114,7 +114,7 @@ pub(super) async fn describe(
     let call = client.describe_network_interfaces().filters(wanted.build()).filters(within);
     answer(call.send().await, |output| {
         if output.next_token().is_some_and(|token| !token.is_empty()) {
-            return Err("the answer to DescribeNetworkInterfaces is not whole".to_owned());
+            return Err("the DescribeNetworkInterfaces response is incomplete".to_owned());
         }
         let shown = output.network_interfaces();
         let observe =
@@ -140,14 +140,16 @@ fn observation(
     let holder = holders.next();
     if holders.next().is_some() {
         // While it moves EC2 may show both: a later read tells.
-        return Err(format!("the answer to DescribeNetworkInterfaces shows {ip} twice"));
+        return Err(format!("the DescribeNetworkInterfaces response lists {ip} twice"));
     }
     let association = match holder {
         None => None,
         Some(interface) => {
             let id = interface.network_interface_id().filter(|id| !id.is_empty());
             let id = id.ok_or_else(|| {
-                format!("the answer to DescribeNetworkInterfaces does not say who holds {ip}")
+                format!(
+                    "the DescribeNetworkInterfaces response does not identify the holder of {ip}"
+                )
             })?;
             let instance = interface.attachment().and_then(|it| it.instance_id());
             let primary = interface.private_ip_address();

@@ -50,12 +50,12 @@ pub enum CloudStartError {
     },
     /// The simulated cloud is selected without an endpoint, and has no default.
     #[error(
-        "cloud.provider = \"simulated\" needs cloud.endpoint_url: \
-         the address that `vipward simulated-cloud --listen` was given"
+        "cloud.provider = \"simulated\" needs cloud.endpoint_url: use the address passed to `vipward simulated-cloud \
+         --listen`"
     )]
     NoEndpoint,
     /// The region is not valid as part of a host name.
-    #[error("cloud.region = \"{region}\" is not a region: write it as eu-west-1")]
+    #[error("cloud.region = \"{region}\" is not a region: use a name such as eu-west-1")]
     Region {
         /// The configured region.
         region: String,

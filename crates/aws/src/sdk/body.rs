@@ -58,7 +58,7 @@ impl Body for FencedBody {
         if self.fence.try_send() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
-        Poll::Ready(Some(Err("its time had passed, or it was revoked, before it was sent".into())))
+        Poll::Ready(Some(Err("the request expired or was revoked before it was sent".into())))
     }
 
     fn is_end_stream(&self) -> bool {

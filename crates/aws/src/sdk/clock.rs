@@ -26,8 +26,8 @@ impl SigningClock {
         let (by, how) = (behind.unsigned_abs(), if behind > 0 { "behind" } else { "ahead of" });
         (behind != 0).then(|| {
             format!(
-                "the clock of this machine is {by} s {how} that of AWS: requests are signed by the latter; put it right \
-                 (`timedatectl`)"
+                "this machine's clock is {by} s {how} AWS time, so requests are signed with AWS time; synchronize the \
+                 clock (`timedatectl`)"
             )
         })
     }

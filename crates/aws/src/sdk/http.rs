@@ -46,7 +46,7 @@ fn proxy() -> Option<ProxyConfig> {
     match of(&given, &none) {
         Ok(proxy) => proxy,
         Err(error) => {
-            tracing::error!("HTTPS_PROXY cannot be used, and AWS is asked directly: {error}");
+            tracing::error!("HTTPS_PROXY cannot be used; connecting to AWS directly: {error}");
             None
         }
     }

@@ -46,19 +46,20 @@ pub enum ContractCheck {
 pub enum TryMoveError {
     /// The address is in the configuration, so moving it would interrupt its clients.
     #[error(
-        "{id} is an address of the file, whose clients would be cut off; make one for the trial that nobody \
-         uses, and name that"
+        "{id} is a configured address, and moving it would interrupt its clients; create an unused address for this \
+         test"
     )]
     AddressInUse {
         /// The requested address ID.
         id: String,
     },
     /// No program manages an address that this node may hold.
-    #[error("no program moves an address that this node may hold")]
+    #[error("this node has no address that is managed by a provider program")]
     NoProgram,
     /// This node's addresses differ in their program or its declared capabilities.
     #[error(
-        "the file has several programs, or one with several abilities; name a file with one (--config)"
+        "the configuration has several programs, or one program with different capabilities; pass a file with only \
+         one (--config)"
     )]
     SeveralPrograms,
     /// The system's random number generator failed.
@@ -140,16 +141,16 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         };
         let by = before.as_ref().map(|held| self.settings.holder(&held.by));
         match &by {
-            None => self.judge(true, "observe: nobody holds it"),
+            None => self.judge(true, "observe reports that the address is unassigned"),
             Some(Holder::Node(node)) => {
                 let name = self.settings.nodes.get(node.index()).map_or("?", |node| &node.name);
-                self.judge(true, format!("observe names a node of the file: {name}"));
+                self.judge(true, format!("observe reports a configured node: {name}"));
             }
             // Somebody may use it.
             Some(Holder::Outside(id)) => {
                 return self.judge(
                     false,
-                    format!("observe names {id}, which is no node's cloud_id: nothing was moved"),
+                    format!("observe reports {id}, which is not the cloud_id of any node: nothing was moved"),
                 );
             }
         }
@@ -159,7 +160,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
                 self.late_calls(before.as_ref()).await;
             } else {
                 (self.report)(ContractCheck::Skipped(
-                    "fence: nobody else holds the address; run this on another node, and then here again".to_owned(),
+                    "fence: no other node holds the address; run this test on another node, then here again".to_owned(),
                 ));
             }
         }
@@ -186,25 +187,28 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
             Fencing::None => &[],
             Fencing::TwoCalls => &[
                 ("claim of a free address", Subcommand::Claim(&Condition::Free)),
-                ("release with an old mark", Subcommand::Release(INVALID_VALUE)),
+                ("release with a stale mark", Subcommand::Release(INVALID_VALUE)),
             ],
-            Fencing::OneCall => &[("claim with an old mark", Subcommand::Claim(&unchanged))],
+            Fencing::OneCall => &[("claim with a stale mark", Subcommand::Claim(&unchanged))],
         };
         for (what, verb) in calls {
             let ended = self.run(*verb, self.settings.move_timeout, &[]).await;
             let refused = matches!(ended, Err(CallOutcome::Refused { .. }));
             let same = self.look().await.is_ok_and(|now| now.as_ref() == before);
             let how = match ended {
-                Ok(_) => "is carried out: `fence` in the file is wrong".to_owned(),
+                Ok(_) => "succeeded: the `fence` setting is wrong".to_owned(),
                 Err(outcome) if refused && same => {
                     format!("is refused: {}", describe_outcome(&outcome))
                 }
-                Err(_) if refused => "is refused, and yet the holder changed".to_owned(),
+                Err(_) if refused => "is refused, but the holder changed".to_owned(),
                 Err(outcome) => {
-                    format!("must end with status 10, but {}", describe_outcome(&outcome))
+                    format!("must exit with status 10, but {}", describe_outcome(&outcome))
                 }
             };
-            self.judge(refused && same, format!("while another holds it, {what} {how}"));
+            self.judge(
+                refused && same,
+                format!("while another node holds the address, {what} {how}"),
+            );
         }
     }
 
@@ -230,7 +234,8 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
             ),
             None => self.judge(
                 false,
-                format!("claim ended with 0, and {CONVERGENCE_TIMEOUT:?} later observe does not show it here"),
+                format!("claim exited with status 0, but {CONVERGENCE_TIMEOUT:?} later observe does not show the \
+                    address on this node"),
             ),
         }
         shown.map(|_| took)
@@ -242,10 +247,10 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         let harmless = matches!(ended, Ok(()) | Err(CallOutcome::Refused { .. }));
         let here = self.is_here().await;
         let how = match ended {
-            Ok(()) => "is done".to_owned(),
+            Ok(()) => "succeeded".to_owned(),
             Err(outcome) => describe_outcome(&outcome),
         };
-        let here = if here { "" } else { ", and then the address is gone" };
+        let here = if here { "" } else { ", but this node no longer holds the address" };
         self.judge(
             harmless && here.is_empty(),
             format!("a second claim does no harm: {how}{here}"),
@@ -257,15 +262,15 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         // However it ends: what counts is what can be read afterwards.
         let _ = self.run(Subcommand::Claim(&self.condition()), took / 2, &[]).await;
         let here = self.shown_here().await.is_some();
-        self.judge(here, "killed in the middle of a claim, the next observe is right");
+        self.judge(here, "observe is correct after a claim is killed midway");
     }
 
     async fn wrong_token(&mut self) {
-        let what = "with a wrong token the program ends with status 11";
+        let what = "with a wrong token the program exits with status 11";
         let directory = std::env::var_os("CREDENTIALS_DIRECTORY").filter(|it| !it.is_empty());
         let Some(directory) = directory else {
             return (self.report)(ContractCheck::Skipped(format!(
-                "{what}: CREDENTIALS_DIRECTORY is not set, where its token would be"
+                "{what}: CREDENTIALS_DIRECTORY is not set, so the token cannot be replaced"
             )));
         };
         let wrong = tempfile::tempdir().and_then(|wrong| {
@@ -282,14 +287,14 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         match self.run(Subcommand::Observe, self.settings.call_timeout, &variables).await {
             Err(CallOutcome::Denied { .. }) => self.judge(true, what),
             Ok(_) => (self.report)(ContractCheck::Skipped(format!(
-                "{what}: it takes its token from elsewhere than CREDENTIALS_DIRECTORY"
+                "{what}: the program does not read its token from CREDENTIALS_DIRECTORY"
             ))),
             Err(other) => self.judge(false, format!("{what}, but it {}", describe_outcome(&other))),
         }
     }
 
     async fn no_network(&mut self) {
-        let what = "without a network the program says that nothing is known";
+        let what = "without a network the program reports an unknown result";
         let Ok((_dead_end, port)) = dead_end().await else {
             return (self.report)(ContractCheck::Skipped(format!("{what}: no port is free")));
         };
@@ -299,7 +304,7 @@ impl<T: FnMut(ContractCheck)> ContractTest<'_, T> {
         match self.run(Subcommand::Observe, self.settings.call_timeout, &variables).await {
             Err(outcome) if outcome.is_unknown() => self.judge(true, what),
             Ok(_) => (self.report)(ContractCheck::Skipped(format!(
-                "{what}: it uses no proxy, by which its way could be cut off"
+                "{what}: the program ignores proxy variables, so a network failure cannot be simulated"
             ))),
             Err(other) => self.judge(false, format!("{what}, but it {}", describe_outcome(&other))),
         }

@@ -37,7 +37,7 @@ use crate::PreflightNotes;
 use crate::fence::Fence;
 
 /// The error message for a call on an address that has no program.
-const NO_PROGRAM: &str = "the configuration has no program for such an address";
+const NO_PROGRAM: &str = "no provider program is configured for this address";
 /// Limit on the programs that a preflight runs concurrently.
 const MAX_CONCURRENT_CHECKS: usize = 8;
 
@@ -116,7 +116,7 @@ impl CommandProvider {
             let Ok(held) = self.look(&settings, group, address).await.result else { continue };
             let holder = match held.map(|held| settings.holder(&held.by)) {
                 None => "nobody".to_owned(),
-                Some(Holder::Outside(id)) => format!("{id}, which is no node's cloud_id"),
+                Some(Holder::Outside(id)) => format!("{id}, which is not the cloud_id of any node"),
                 Some(Holder::Node(node)) => {
                     settings.nodes.get(node.index()).map_or("?", |node| &node.name).to_owned()
                 }

@@ -68,7 +68,9 @@ pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>,
         ["held", by] if !marked => {
             Ok(Some(Assignment { by: (*by).to_owned(), mark: (*by).to_owned() }))
         }
-        ["held", _] => Err(error("`observe` printed no mark, though the file says marked = true")),
+        ["held", _] => {
+            Err(error("`observe` printed no mark, but the configuration has marked = true"))
+        }
         _ => Err(odd("observe", lines)),
     }
 }
@@ -77,7 +79,7 @@ pub(super) fn held(lines: &[String], marked: bool) -> Result<Option<Assignment>,
 pub(super) fn mark(lines: &[String], marked: bool) -> Result<Option<String>, CallOutcome> {
     match lines {
         [] if !marked => Ok(None),
-        [] => Err(error("`claim` printed no mark, though the file says marked = true")),
+        [] => Err(error("`claim` printed no mark, but the configuration has marked = true")),
         [mark] if !mark.contains(char::is_whitespace) => Ok(Some(mark.clone())),
         _ => Err(odd("claim", lines)),
     }
@@ -91,7 +93,7 @@ pub(super) fn nothing(lines: &[String]) -> Result<(), CallOutcome> {
 fn odd(verb: &str, lines: &[String]) -> CallOutcome {
     let what = match lines.first() {
         None => format!("`{verb}` printed nothing"),
-        Some(line) => format!("`{verb}` printed what is not understood: {:?}", short(line)),
+        Some(line) => format!("`{verb}` printed unexpected output: {:?}", short(line)),
     };
     error(what)
 }

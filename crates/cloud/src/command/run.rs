@@ -133,10 +133,10 @@ impl<'a> Invocation<'a> {
         let too_much = stdout.total_bytes > MAX_OUTPUT_BYTES as u64;
         let (lines, request_id) = lines(&stdout.text());
         let ended = match end {
-            ProcessOutcome::Exited(_) if too_much => Err(error("printed too much")),
+            ProcessOutcome::Exited(_) if too_much => Err(error("exceeded the output limit")),
             ProcessOutcome::Exited(status) => of_status(status, &lines, &errors.text()),
             ProcessOutcome::Terminated(_) => Err(CallOutcome::Timeout),
-            ProcessOutcome::OutputLimitExceeded => Err(error("printed too much")),
+            ProcessOutcome::OutputLimitExceeded => Err(error("exceeded the output limit")),
             ProcessOutcome::NotStarted(cause) => Err(error(format!("cannot be run: {cause}"))),
         };
         (ended.map(|()| lines), request_id)
@@ -162,13 +162,13 @@ fn of_status(status: ExitStatus, lines: &[String], errors: &str) -> Result<(), C
 /// Describes an outcome as the predicate of a sentence whose subject is the program.
 pub(super) fn describe_outcome(outcome: &CallOutcome) -> String {
     match outcome {
-        CallOutcome::Ok(_) => "did it".to_owned(),
+        CallOutcome::Ok(_) => "succeeded".to_owned(),
         CallOutcome::NotStarted => "was not started".to_owned(),
-        CallOutcome::Refused { code } => format!("refuses ({code})"),
+        CallOutcome::Refused { code } => format!("refused the call ({code})"),
         CallOutcome::Denied { code } => {
-            format!("says that a permission is missing ({code}); give its token that permission")
+            format!("reports that a permission is missing ({code}); grant that permission to its token")
         }
-        CallOutcome::Throttled { .. } => "says that there were too many calls".to_owned(),
+        CallOutcome::Throttled { .. } => "reports that it is rate limited".to_owned(),
         CallOutcome::Busy => "reports that a different operation is in progress".to_owned(),
         CallOutcome::Timeout => "exceeded cloud.call_timeout (cloud.move_timeout for a claim or release), and was killed".to_owned(),
         CallOutcome::Error { what } => what.to_string(),

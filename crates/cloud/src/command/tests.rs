@@ -84,8 +84,8 @@ async fn only_four_statuses_say_that_nothing_was_changed() {
         ("exit 1", "error", "exit status: 1"),
         ("no-such-program-of-vipward", "error", "exit status: 127"),
         ("kill -9 $$", "error", "signal: 9"),
-        ("echo this is; echo nonsense", "error", "not understood: \"this is\""),
-        ("yes", "error", "printed too much"),
+        ("echo this is; echo nonsense", "error", "unexpected output: \"this is\""),
+        ("yes", "error", "exceeded the output limit"),
     ] {
         let ended = claim(&programs(script), Condition::Always).await.result.unwrap_err();
         assert_eq!(ended.as_str(), name, "{script}: {ended:?}");
@@ -283,12 +283,12 @@ async fn a_good_program_passes_its_trial() {
         lines.iter().any(|it| matches!(it, ContractCheck::Passed(it) if it.contains(part)))
     };
     for part in [
-        "names a node of the file: lb-b",
+        "reports a configured node: lb-b",
         "claim of a free address is refused",
-        "release with an old mark is refused",
+        "release with a stale mark is refused",
         "claim moves it from the other node",
         "a second claim does no harm",
-        "killed in the middle",
+        "killed midway",
         "nothing else is printed",
         "no process is left behind",
     ] {
@@ -307,7 +307,7 @@ async fn a_trial_finds_what_a_program_does_wrong() {
     let found =
         async |script: &str, fencing| failures(&tried(script, "held 43", fencing).await).join("\n");
     let over = GOOD.replace("= free ] &&", "= never ] &&");
-    assert!(found(&over, Fencing::TwoCalls).await.contains("`fence` in the file is wrong"));
+    assert!(found(&over, Fencing::TwoCalls).await.contains("the `fence` setting is wrong"));
     let left = GOOD.replace("claim)", "claim) sleep 300 >/dev/null 2>&1 &");
     assert!(found(&left, Fencing::None).await.contains("left behind, but sleep after claim"));
     let chatty = GOOD.replace("claim)", "claim) echo moving it now;");
@@ -318,7 +318,7 @@ async fn a_trial_finds_what_a_program_does_wrong() {
         matches!(lines.as_slice(), [ContractCheck::Failed(it)] if it.contains("nothing was moved"))
     );
     let serving = try_move(&settings(GOOD, LONG_TIMEOUT), "4711", &mut |_| {}).await;
-    assert!(serving.unwrap_err().to_string().contains("cut off"));
+    assert!(serving.unwrap_err().to_string().contains("interrupt its clients"));
 }
 
 #[tokio::test]

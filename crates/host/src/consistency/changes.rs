@@ -29,7 +29,10 @@ impl FileChanges {
         let work = move || watch(notifier, &mut ordered, &changed);
         let thread = std::thread::Builder::new().name("watch".to_owned()).spawn(work);
         if let Err(error) = thread {
-            tracing::warn!("changes of files are noticed some seconds late: no thread: {error}");
+            tracing::warn!(
+                "file changes will be detected a few seconds late: cannot start the watcher thread: \
+                {error}"
+            );
         }
         Self { seen, orders }
     }
@@ -77,7 +80,7 @@ fn watch(
 
 fn begin(watch: &Watch, begun: oneshot::Sender<()>, changed: &mpsc::Sender<()>) {
     if let Some(why) = watch.limitation() {
-        tracing::warn!("changes of files may be noticed some seconds late: {why}");
+        tracing::warn!("file changes may be detected a few seconds late: {why}");
     }
     if begun.send(()).is_err() {
         let _ = changed.try_send(()); // Too late for the scan that waited: it may have missed something.

@@ -61,7 +61,7 @@ async fn output(
             lines if lines.is_empty() => format!("it failed ({status})"),
             lines => format!("it failed ({status}): {lines}"),
         }),
-        ProcessOutcome::Terminated(_) => Err(format!("it did not end within {within:?}")),
+        ProcessOutcome::Terminated(_) => Err(format!("it timed out after {within:?}")),
         ProcessOutcome::OutputLimitExceeded => {
             Err(format!("it printed more than {} MiB", most >> 20))
         }

@@ -141,9 +141,11 @@ fn shared(manifest: &Manifest) -> Manifest {
 /// Why a content of this node is not told.
 fn sentence(refused: ContentError) -> String {
     match refused {
-        ContentError::Gone => "it is not there any more".to_owned(),
+        ContentError::Gone => "it no longer exists".to_owned(),
         ContentError::Changed => "it has just changed: compare again".to_owned(),
-        ContentError::DigestOnly => "it never leaves its node".to_owned(),
+        ContentError::DigestOnly => {
+            "its content is never sent to other nodes (digest_only)".to_owned()
+        }
         ContentError::None(why) => why,
     }
 }

@@ -107,10 +107,10 @@ pub struct PeerFetchError(pub String);
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ConsistencyError {
     /// The node with this name was asked to compare itself with itself.
-    #[error("{0} is this node: name another")]
+    #[error("{0} is this node: specify a different node")]
     SameNode(String),
     /// The node is not a member of the cluster.
-    #[error("that node is not in the list")]
+    #[error("that node is not a cluster member")]
     UnknownNode,
     /// The `[consistency]` rules are invalid. Contains one message for each mistake.
     #[error("{}", .0.join("; "))]
@@ -119,7 +119,7 @@ pub enum ConsistencyError {
     #[error(transparent)]
     Fetch(#[from] PeerFetchError),
     /// The scan did not run to completion.
-    #[error("the scan was cut off")]
+    #[error("the scan was interrupted")]
     Interrupted,
     /// The daemon is shutting down.
     #[error("the daemon is stopping")]

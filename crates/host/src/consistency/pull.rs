@@ -39,7 +39,9 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let theirs = peer.manifest().await.map_err(|error| error.to_string())?;
         if theirs.digest() != digest {
             let name = settings.name(from);
-            return Err(format!("the configuration of {name} has just changed; it is tried again"));
+            return Err(format!(
+                "the configuration of {name} has just changed; the repair will be retried"
+            ));
         }
         let own = self.scan_now().await.map_err(|error| error.to_string())?;
         let substitutions = match (settings.variables(from), settings.variables(settings.me)) {
@@ -77,7 +79,9 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         if let Some(test) = &settings.pull_test
             && let Err(why) = command_output::succeed(test, self.timeouts.repair).await
         {
-            return self.undo(settings, swapped, format!("the fetched files fail {why}")).await;
+            return self
+                .undo(settings, swapped, format!("the fetched files were rejected by {why}"))
+                .await;
         }
         if let Some(reload) = &settings.pull_reload {
             swapped = match recorded(swapped).await? {
@@ -87,7 +91,13 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
                 }
             };
             if let Err(why) = command_output::succeed(reload, self.timeouts.repair).await {
-                return self.undo(settings, swapped, format!("they were not loaded: {why}")).await;
+                return self
+                    .undo(
+                        settings,
+                        swapped,
+                        format!("the fetched files could not be loaded: {why}"),
+                    )
+                    .await;
             }
         }
         let until = Instant::now() + self.timeouts.reloaded;
@@ -102,7 +112,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             }
         }
         if let CommitOutcome::CleanupPending(why) = blocking(move || swapped.commit()).await? {
-            tracing::warn!("the fetched files are in place and loaded; of those before: {why}");
+            tracing::warn!("the fetched files are installed and loaded, but cleanup failed: {why}");
         }
         Ok(())
     }
@@ -110,11 +120,13 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// Back to the old files; the balancer loads them again if it may have loaded the new ones.
     async fn undo(&self, settings: &Settings, swapped: Swapped, why: String) -> Result<(), String> {
         let back = blocking(move || swapped.rollback()).await;
-        let back = back.map_err(|error| format!("{why}; and going back: {error}"))?;
+        let back = back.map_err(|error| format!("{why}; the rollback also failed: {error}"))?;
         let displaced = displaced(&back);
         match self.reload_old(settings, &back).await {
-            Ok(()) => Err(format!("{why}; the files are as before{displaced}")),
-            Err(error) => Err(format!("{why}; the files are as before{displaced}, but {error}")),
+            Ok(()) => Err(format!("{why}; the previous files were restored{displaced}")),
+            Err(error) => {
+                Err(format!("{why}; the previous files were restored{displaced}, but {error}"))
+            }
         }
     }
 
@@ -122,7 +134,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let (true, Some(reload)) = (back.reload, &settings.pull_reload) else { return Ok(()) };
         command_output::succeed(reload, self.timeouts.repair)
             .await
-            .map_err(|why| format!("they were not loaded again: {why}"))?;
+            .map_err(|why| format!("the restored files could not be loaded: {why}"))?;
         let state = settings.state.clone();
         blocking(move || confirm_reload(&state)).await
     }
@@ -131,7 +143,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     pub(super) async fn recover(&self) {
         let settings = self.settings();
         if let Err(why) = self.finish_earlier(&settings).await {
-            tracing::error!("a repair that was cut off could not be brought to an end: {why}");
+            tracing::error!("cannot recover from an interrupted repair: {why}");
         }
     }
 
@@ -140,12 +152,14 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         match blocking(move || recover(&state)).await? {
             Recovered::Nothing => Ok(()),
             Recovered::Cleaned | Recovered::Committed => {
-                tracing::info!("an earlier repair was brought to an end");
+                tracing::info!("recovered from an interrupted repair");
                 Ok(())
             }
             Recovered::RolledBack(back) => {
                 let displaced = displaced(&back);
-                tracing::warn!("a repair was cut off: the files are as before it{displaced}");
+                tracing::warn!(
+                    "a repair was interrupted; the previous files were restored{displaced}"
+                );
                 self.reload_old(settings, &back).await
             }
         }
@@ -166,7 +180,7 @@ fn displaced(back: &RolledBack) -> String {
     match back.displaced.as_slice() {
         [] => String::new(),
         files => format!(
-            ", but for changes made meanwhile, kept in the state directory below pull/displaced: {}",
+            "; files changed during the repair were saved under pull/displaced in the state directory: {}",
             files.join(", ")
         ),
     }

@@ -323,8 +323,7 @@ async fn a_command_that_hangs_or_fails_is_a_problem_with_a_name() {
     let told: Vec<&str> = inventory.problems.iter().map(|problem| &**problem).collect();
     assert_eq!(told.len(), 2, "{told:?}");
     assert!(
-        told.iter()
-            .any(|it| it.contains("sleep 60") && it.ends_with("it did not end within 300ms"))
+        told.iter().any(|it| it.contains("sleep 60") && it.ends_with("it timed out after 300ms"))
     );
     assert!(told.iter().any(|it| it.contains("exit status: 3") && it.ends_with("broken")));
     // What else there is goes on being known.
@@ -481,7 +480,7 @@ async fn files_that_fail_the_test_are_not_kept_and_not_loaded() {
     let before = running.inventory().await;
     let why = running.pull_fails(digest).await;
     assert!(
-        why.contains("directive; test failed") && why.ends_with("the files are as before"),
+        why.contains("directive; test failed") && why.ends_with("the previous files were restored"),
         "{why}"
     );
     assert!(is_old(&node));
@@ -500,7 +499,8 @@ async fn files_that_are_not_loaded_are_not_kept_and_the_old_ones_are_loaded_agai
     running.inventory().await;
     let why = running.pull_fails(digest).await;
     assert!(
-        why.contains("they were not loaded") && why.ends_with("the files are as before"),
+        why.contains("the fetched files could not be loaded")
+            && why.ends_with("the previous files were restored"),
         "{why}"
     );
     assert!(is_old(&node));

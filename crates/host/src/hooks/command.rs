@@ -33,7 +33,9 @@ pub(super) async fn run(
         ProcessOutcome::Exited(status) if status.success() => HookOutcome::Ok,
         ProcessOutcome::Exited(status) => HookOutcome::Failed(status),
         ProcessOutcome::Terminated(why) => HookOutcome::Timeout { why },
-        ProcessOutcome::OutputLimitExceeded => HookOutcome::Timeout { why: "it said too much" },
+        ProcessOutcome::OutputLimitExceeded => {
+            HookOutcome::Timeout { why: "it exceeded the output limit" }
+        }
         ProcessOutcome::NotStarted(error) => HookOutcome::NotStarted(error),
     };
     (outcome, began.elapsed(), output.text())

@@ -65,7 +65,7 @@ impl HookQueues {
         if queue.waiting.len() > QUEUE_CAPACITY
             && let Some(oldest) = queue.waiting.pop_front()
         {
-            self.drop_hook(&oldest, "too many hooks wait; the oldest is left out");
+            self.drop_hook(&oldest, "the hook queue is full; the oldest hook was dropped");
         }
         self.start_next(name);
     }
@@ -80,7 +80,7 @@ impl HookQueues {
                 self.start_next(name);
             }
             // A task that ends otherwise ends the process, by the hook of `main`.
-            Some(Err(error)) => tracing::error!(%error, "a hook's task ended"),
+            Some(Err(error)) => tracing::error!(%error, "a hook task failed"),
             None => std::future::pending().await,
         }
     }
@@ -99,7 +99,7 @@ impl HookQueues {
         self.ending.cancel();
         for queue in std::mem::take(&mut self.queues).into_values() {
             for hook in queue.waiting {
-                self.drop_hook(&hook, "the daemon ended before its turn");
+                self.drop_hook(&hook, "the daemon stopped before the hook could run");
             }
         }
         let killed = async { while self.running.join_next().await.is_some() {} };
@@ -135,7 +135,7 @@ async fn run_all(
     let environment = settings.environment(hook);
     for argv in settings.commands(&hook.point) {
         if ending.is_cancelled() {
-            report_dropped(observer, hook, argv, "the daemon ended before its turn");
+            report_dropped(observer, hook, argv, "the daemon stopped before the hook could run");
             continue;
         }
         let (outcome, duration, output) =

@@ -42,27 +42,25 @@ pub(super) enum AddressError {
     #[error(transparent)]
     InterfaceError(#[from] InterfaceError),
     #[error(
-        "something else {does} {ip} again and again; it is put right each {THROTTLED_REPAIR_INTERVAL:?}: find out what \
-         does it (`ip monitor address`; systemd-networkd and NetworkManager are known to), and \
-         make it leave {ip} alone"
+        "another program repeatedly {does} {ip}; vipward corrects this every {THROTTLED_REPAIR_INTERVAL:?}: identify \
+         the program (`ip monitor address`; often systemd-networkd or NetworkManager), and configure it to ignore \
+         {ip}"
     )]
     Conflict { does: &'static str, ip: IpAddr },
     #[error(
-        "{ip}/{prefix} is not removed, as it is the first address of its subnet on {link}, and \
-         the kernel would remove {others} with it; set the sysctl \
-         net.ipv4.conf.{link}.promote_secondaries to 1"
+        "{ip}/{prefix} was not removed, because it is the primary address of its subnet on {link} and the kernel \
+         would also remove {others}; set the sysctl net.ipv4.conf.{link}.promote_secondaries to 1"
     )]
     PrimaryAddress { ip: IpAddr, prefix: u8, link: String, others: String },
     #[error(
-        "{ip} cannot be {done} without CAP_NET_ADMIN; give vipward that and CAP_NET_RAW, with \
-         AmbientCapabilities= and CapabilityBoundingSet= of its unit"
+        "{ip} cannot be {done} without CAP_NET_ADMIN; add it and CAP_NET_RAW to AmbientCapabilities= and \
+         CapabilityBoundingSet= in vipward's unit"
     )]
     NotPermitted { ip: IpAddr, done: &'static str },
-    #[error("{ip} cannot be {done}: {error}; it is tried each {RETRY_DELAY:?}")]
+    #[error("{ip} cannot be {done}: {error}; retrying every {RETRY_DELAY:?}")]
     Refused { ip: IpAddr, done: &'static str, error: io::Error },
     #[error(
-        "the kernel cannot be asked for its addresses: {0}; let vipward use netlink, with AF_NETLINK \
-         in RestrictAddressFamilies= of its unit"
+        "cannot read the kernel's addresses: {0}; add AF_NETLINK to RestrictAddressFamilies= in vipward's unit"
     )]
     Netlink(String),
 }

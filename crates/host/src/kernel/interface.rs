@@ -10,22 +10,20 @@ use super::{InterfaceSelector, LocalAddress};
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum InterfaceError {
     #[error(
-        "{ip} has no place: there is no interface {name:?}; correct `interface` of the address, or \
-         create the interface"
+        "cannot configure {ip}: there is no interface {name:?}; correct the address's `interface`, or create the \
+         interface"
     )]
     Name { ip: IpAddr, name: String },
     #[error(
-        "{ip} has no place: the MAC of this node's network interface is not known, as neither \
-         instance metadata nor the cloud told it; set `interface` of the address"
+        "cannot configure {ip}: the MAC of this node's network interface is not known from instance metadata or the \
+         cloud; set the address's `interface`"
     )]
     UnknownMac { ip: IpAddr },
-    #[error(
-        "{ip} has no place: no interface has an address whose subnet it is in; set `interface` of the address"
-    )]
+    #[error("cannot configure {ip}: no interface is in its subnet; set the address's `interface`")]
     Subnet { ip: IpAddr },
     #[error(
-        "{ip} has no place: no interface has the MAC {mac} of this node's network interface; \
-         attach that, or set `interface` of the address", mac = hex(mac)
+        "cannot configure {ip}: no interface has the MAC {mac} of this node's network interface; attach it, or set \
+         the address's `interface`", mac = hex(mac)
     )]
     Mac { ip: IpAddr, mac: [u8; 6] },
 }
@@ -151,8 +149,12 @@ mod tests {
     fn without_a_place_it_says_what_to_do() {
         let view = NetworkSnapshot { links: vec![link(2, "eth0", None)], addresses: vec![held(2)] };
         for (interface, mac, expected) in [
-            (Some("eth1"), None, "there is no interface \"eth1\"; correct `interface`"),
-            (None, None, "is not known, as neither instance metadata nor the cloud told it; set"),
+            (
+                Some("eth1"),
+                None,
+                "there is no interface \"eth1\"; correct the address's `interface`",
+            ),
+            (None, None, "is not known from instance metadata or the cloud; set"),
             (None, Some(MAC), "no interface has the MAC 02:00:00:00:00:0a of this node's"),
         ] {
             let sentence =

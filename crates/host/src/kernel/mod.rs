@@ -122,6 +122,6 @@ async fn run(
     let mut reconciler = Reconciler::new(settings, wanted, inputs);
     let _ = stop.run_until_cancelled(reconciler.run()).await;
     if timeout(SHUTDOWN_TIMEOUT, reconciler.settle()).await.is_err() {
-        tracing::error!("the kernel's addresses could not be made as wanted before the end");
+        tracing::error!("timed out updating the kernel's addresses during shutdown");
     }
 }

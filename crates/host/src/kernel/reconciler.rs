@@ -202,16 +202,15 @@ fn warn_once(announced: io::Result<()>, what: &str, warned: bool) -> bool {
             if !warned {
                 tracing::warn!(
                     %error,
-                    "{what} cannot be announced by ARP, and is set all the same: neighbours learn \
-                     of it when their entries expire; give vipward CAP_NET_RAW, with \
-                     AmbientCapabilities= and CapabilityBoundingSet= of its unit, and AF_PACKET \
-                     with RestrictAddressFamilies="
+                    "cannot send gratuitous ARP for {what}, so neighbours find the new owner only when their ARP \
+                     entries expire; in vipward's unit, add CAP_NET_RAW to AmbientCapabilities= and \
+                     CapabilityBoundingSet=, and AF_PACKET to RestrictAddressFamilies="
                 );
             }
             true
         }
         Err(error) => {
-            tracing::debug!(%error, "{what} is not announced by ARP");
+            tracing::debug!(%error, "cannot send gratuitous ARP for {what}");
             warned
         }
     }

@@ -44,27 +44,30 @@ impl Sysctls {
     fn missing(&self, nat: bool, sync: bool) -> Option<String> {
         let is = |value: &Option<String>| value.as_deref().is_none_or(|it| it == "1");
         let mut lines = Vec::new();
-        let mut write = |line: &str, why: &str| lines.push(format!("`{line}` (else {why})"));
+        let mut write = |line: &str, why: &str| lines.push(format!("`{line}` (otherwise {why})"));
         if nat && !is(&self.ip_forward) {
-            write("net.ipv4.ip_forward = 1", "no server behind NAT is reached from here");
+            write("net.ipv4.ip_forward = 1", "servers behind NAT are unreachable");
         }
         if !is(&self.sloppy_tcp) {
             write(
                 "net.ipv4.vs.sloppy_tcp = 1",
-                "connections that this node did not see begin are reset",
+                "connections opened through another node are reset",
             );
         }
         if !is(&self.expire_nodest_conn) {
-            write("net.ipv4.vs.expire_nodest_conn = 1", "clients of a server that is gone hang");
+            write("net.ipv4.vs.expire_nodest_conn = 1", "clients of a removed server hang");
         }
         if sync && self.tells_all() == Some(false) {
-            write("net.ipv4.vs.sync_threshold = 2 0", "the other director is told too little");
-            write("net.ipv4.vs.sync_refresh_period = 60", "it forgets connections that say little");
+            write("net.ipv4.vs.sync_threshold = 2 0", "connection sync is incomplete");
+            write(
+                "net.ipv4.vs.sync_refresh_period = 60",
+                "the other director expires idle connections",
+            );
         }
         (!lines.is_empty()).then(|| {
             format!(
-                "write into /etc/sysctl.d/60-lvs.conf, and load with `sysctl --system`: {}; if it is there already, ip_vs \
-                 was loaded too late at the boot: name it in /etc/modules-load.d/lvs.conf",
+                "add to /etc/sysctl.d/60-lvs.conf, then run `sysctl --system`: {}; if already set there, ip_vs was \
+                 loaded too late during boot: add it to /etc/modules-load.d/lvs.conf",
                 lines.join(", ")
             )
         })
@@ -90,8 +93,8 @@ pub(super) fn missing(
             (scheduler, _) => scheduler.to_owned(),
         };
         missing.push(format!(
-            "{name} is balanced by {which}, and a director that does not know a connection sends it to another server: \
-             take `-s mh -b mh-port` (keepalived: `lb_algo mh` and `mh-port`), or set lvs.any_scheduler = true"
+            "{name} is balanced by {which}, so after a failover an unknown connection may go to a different server: \
+             use `-s mh -b mh-port` (keepalived: `lb_algo mh` and `mh-port`), or set lvs.any_scheduler = true"
         ));
     }
     if services.is_empty() {

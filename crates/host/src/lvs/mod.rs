@@ -94,26 +94,26 @@ impl LvsStatus {
 #[derive(Debug, thiserror::Error)]
 enum LvsError {
     #[error(
-        "this kernel has no LVS: `modprobe ip_vs`, and write ip_vs into /etc/modules-load.d/lvs.conf"
+        "this kernel has no LVS: run `modprobe ip_vs`, and add ip_vs to /etc/modules-load.d/lvs.conf"
     )]
     NoLvs,
     #[error(
-        "LVS cannot be asked without CAP_NET_ADMIN: give it to vipward, with AmbientCapabilities= and \
-         CapabilityBoundingSet= of its unit"
+        "cannot query LVS without CAP_NET_ADMIN: add it to AmbientCapabilities= and CapabilityBoundingSet= in \
+         vipward's unit"
     )]
     NotPermitted,
-    #[error("LVS cannot be asked: {0}; it is tried each {POLL_INTERVAL:?}")]
+    #[error("cannot query LVS: {0}; retrying every {POLL_INTERVAL:?}")]
     Query(io::Error),
     #[error(
-        "connections are not told to the other director: {0}; a missing module is loaded with `modprobe vxlan`"
+        "connections are not synchronized to the other director: {0}; if the module is missing, run `modprobe vxlan`"
     )]
     NoTunnel(io::Error),
     #[error(
-        "connections are not told to the other director: another program has the tunnel's UDP port ({0}); set another \
-         lvs.port, the same on all nodes"
+        "connections are not synchronized to the other director: the tunnel's UDP port is in use ({0}); set a \
+         different lvs.port, the same on all nodes"
     )]
     PortTaken(io::Error),
-    #[error("connections are not told to the other director: {0}")]
+    #[error("connections are not synchronized to the other director: {0}")]
     Conflict(#[from] sync::SyncConflictError),
 }
 
@@ -346,7 +346,7 @@ fn read_table(path: &Path) -> Result<Table, String> {
         .and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text));
     let shown = path.display();
     read.map_err(|error| {
-        format!("{shown} cannot be read, so LVS's table is not compared with it: {error}")
+        format!("{shown} cannot be read, so the LVS table is not compared with it: {error}")
     })?;
     Table::read(path, &text).map_err(|unread| format!("{shown}: {unread}"))
 }

@@ -31,12 +31,13 @@ pub(super) enum SyncStep {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum SyncConflictError {
     #[error(
-        "the link {TUNNEL} was not made for this cluster: `ip link del {TUNNEL}`, unless another vipward here needs it"
+        "the link {TUNNEL} was not created for this cluster: run `ip link del {TUNNEL}`, unless another vipward on \
+         this host needs it"
     )]
     Link,
     #[error(
-        "a sync daemon runs on {device} already, and the kernel has one of a kind: stop it with `ipvsadm --stop-daemon \
-         {role}`, and take it out of what starts it (lvs_sync_daemon in keepalived.conf), or set lvs.sync = false"
+        "a sync daemon is already running on {device}, and the kernel allows one per role: run `ipvsadm --stop-daemon \
+         {role}` and disable its startup (lvs_sync_daemon in keepalived.conf), or set lvs.sync = false"
     )]
     Daemon { role: &'static str, device: String },
 }
@@ -193,7 +194,7 @@ mod tests {
         kernel.daemons.push((others(), 7));
         assert_eq!(kernel.settle(None), Ok(0));
         let told = kernel.settle(Some(way([10, 0, 1, 11]))).unwrap_err();
-        assert!(told.to_string().contains("runs on eth1 already"), "{told}");
+        assert!(told.to_string().contains("already running on eth1"), "{told}");
         kernel.daemons.clear();
         assert_eq!(kernel.settle(Some(way([10, 0, 1, 11]))), Err(SyncConflictError::Link));
     }

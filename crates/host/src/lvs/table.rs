@@ -27,7 +27,7 @@ pub(super) struct Table {
 /// The line that prevents a file from being compared.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "line {line}{} is not understood ({what}), so LVS's table is not compared with it",
+    "cannot parse line {line}{} ({what}), so the LVS table is not compared with this file",
     .included.as_ref().map(|file| format!(" of {file}")).unwrap_or_default()
 )]
 pub(super) struct TableError {
@@ -91,13 +91,13 @@ impl Table {
         let mut sentences = Vec::new();
         if !lacks.is_empty() {
             sentences.push(format!(
-                "LVS does not have {}, which {file} names: a health check took it out, or the file was not loaded",
+                "LVS does not have {}, which {file} lists: a health check removed it, or the file was not loaded",
                 named(&lacks)
             ));
         }
         if !more.is_empty() {
             sentences.push(format!(
-                "LVS has {}, which {file} does not name: load the file, or write it down there",
+                "LVS has {}, which {file} does not list: load the file, or add the entry to it",
                 named(&more)
             ));
         }
@@ -278,7 +278,10 @@ include marked.con?
 
         std::fs::write(&included, "\nvirtual_server group web {\n}\n").unwrap();
         let message = Table::read(&path, VARIABLES).unwrap_err().to_string();
-        assert!(message.starts_with(&format!("line 2 of {} is", included.display())), "{message}");
+        assert!(
+            message.starts_with(&format!("cannot parse line 2 of {} (", included.display())),
+            "{message}"
+        );
     }
 
     #[test]

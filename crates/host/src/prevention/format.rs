@@ -25,7 +25,7 @@ pub(super) fn describe(signal: Signal, reading: &Reading, at: Duration) -> Strin
             "a file system reports errors, or became read-only".into()
         }
         Signal::Degradation(DegradationSignal::Backends) => {
-            format!("{share} of the backends do not answer")
+            format!("{share} of the backends are not responding")
         }
         Signal::Degradation(DegradationSignal::Link) => {
             format!("{share} of the heartbeats to every peer are lost")
@@ -44,27 +44,25 @@ pub(super) fn describe(signal: Signal, reading: &Reading, at: Duration) -> Strin
 fn loaded(load: LoadSignal, share: &str) -> String {
     match load {
         LoadSignal::Connections => {
-            format!("the balancer has {share} of the connections that it takes")
+            format!("the load balancer is at {share} of its connection limit")
         }
         LoadSignal::BalancerBusy => format!("HAProxy is busy {share} of the time"),
         LoadSignal::Conntrack => {
-            format!("the kernel tracks {share} of the connections that it can")
+            format!("the conntrack table is {share} full")
         }
         LoadSignal::ConntrackDrops => {
-            "the kernel drops packets, as it can track no more connections".into()
+            "the kernel is dropping packets because the conntrack table is full".into()
         }
         LoadSignal::EnaConntrack => {
             format!(
-                "the security group tracks {share} of the connections that this instance may have"
+                "the instance is at {share} of its security group connection tracking allowance"
             )
         }
         LoadSignal::EnaDrops => {
-            "EC2 drops packets: this instance is beyond its network allowances".into()
+            "EC2 is dropping packets because this instance exceeds its network allowances".into()
         }
-        LoadSignal::Listen => {
-            "clients wait a second and more, as a listener has no room for them".into()
-        }
-        LoadSignal::Cpu => format!("processes wait for a processor {share} of the time"),
+        LoadSignal::Listen => "clients wait a second or more because a listen queue is full".into(),
+        LoadSignal::Cpu => format!("processes wait for a CPU {share} of the time"),
     }
 }
 
@@ -72,17 +70,19 @@ fn remedy(load: LoadSignal) -> &'static str {
     match load {
         LoadSignal::Connections => "raise worker_connections or maxconn",
         LoadSignal::BalancerBusy | LoadSignal::Cpu => {
-            "take a larger instance, or share the load among groups"
+            "use a larger instance, or spread the load across groups"
         }
         LoadSignal::Conntrack | LoadSignal::ConntrackDrops => {
             "raise net.netfilter.nf_conntrack_max"
         }
         LoadSignal::EnaConntrack => {
-            "let the security group admit all sources on the service's ports, which is not tracked, or take a larger \
+            "allow all sources on the service's ports in the security group, which avoids tracking, or use a larger \
              instance"
         }
-        LoadSignal::EnaDrops => "`ethtool -S` on the interface says which; take a larger instance",
-        LoadSignal::Listen => "raise net.core.somaxconn and the backlog of the balancer's listen",
+        LoadSignal::EnaDrops => {
+            "run `ethtool -S` on the interface to see which; use a larger instance"
+        }
+        LoadSignal::Listen => "raise net.core.somaxconn and the load balancer's listen backlog",
     }
 }
 

@@ -223,7 +223,7 @@ impl HostMonitor<'_> {
             if let Err(error) = recording::write(&directory, jiff::Timestamp::now(), &sample, anew)
             {
                 let directory = directory.display();
-                tracing::debug!(%error, "{directory}: a sample of the signals is not recorded");
+                tracing::debug!(%error, "{directory}: cannot record a sample of the signals");
             }
         })
     }

@@ -163,7 +163,7 @@ fn parse(text: &str) -> Result<(Vec<RecordedSample>, Vec<MalformedLine>), Malfor
         }
         let columns = columns.as_ref().ok_or((
             number,
-            "is no header: it begins with `at`, and names a signal for each further column",
+            "is not a valid header: expected `at`, followed by one signal name per column",
         ))?;
         let at = first.and_then(|at| at.parse::<Timestamp>().ok());
         let values: Option<Vec<Option<f64>>> = fields
@@ -183,9 +183,9 @@ fn parse(text: &str) -> Result<(Vec<RecordedSample>, Vec<MalformedLine>), Malfor
             (None, _) => {
                 malformed.push((number, "does not begin with a time like 2026-12-18T21:30:00Z"));
             }
-            (Some(_), None) => malformed.push((number, "has a value that is no number")),
+            (Some(_), None) => malformed.push((number, "has a value that is not a number")),
             (Some(_), Some(_)) => {
-                malformed.push((number, "has more or fewer values than the header has names"));
+                malformed.push((number, "has a different number of columns from the header"));
             }
         }
     }
@@ -245,7 +245,10 @@ mod tests {
         let values: Vec<_> = read.samples.iter().map(|(_, sample)| sample.get(MEMORY)).collect();
         assert_eq!((values, read.malformed), (vec![Some(0.25), Some(0.5), Some(0.5)], 1));
         assert!(
-            read.first_malformed.unwrap().to_string().contains("line 3: has more or fewer values")
+            read.first_malformed
+                .unwrap()
+                .to_string()
+                .contains("line 3: has a different number of columns")
         );
     }
 

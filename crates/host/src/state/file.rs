@@ -133,14 +133,14 @@ impl StateFile {
         }
         if version < VERSION {
             return Err(StateFileError::Broken(format!(
-                "version {version}, and the first is {VERSION}"
+                "version {version} is below the minimum of {VERSION}"
             )));
         }
         let file: Self = serde_json::from_slice(bytes).map_err(broken)?;
         match file.highest_number() {
-            absurd if absurd >= Term::END.0 => Err(StateFileError::Broken(format!(
-                "it names {absurd}, which no election can have reached"
-            ))),
+            absurd if absurd >= Term::END.0 => {
+                Err(StateFileError::Broken(format!("it contains the out-of-range number {absurd}")))
+            }
             _ => Ok(file),
         }
     }
@@ -177,7 +177,7 @@ impl StateFile {
             return Some(format!("the node {node:?}"));
         }
         let (before, now) = (self.machine.as_ref()?, owner.machine.as_ref()?);
-        before.differs(now).then(|| format!("another machine ({before}, and this is {now})"))
+        before.differs(now).then(|| format!("another machine ({before}; this machine is {now})"))
     }
 
     /// The same without what was said of that node alone: who votes is to be learnt anew.

@@ -55,15 +55,17 @@ pub struct StateOwner {
 pub enum StateError {
     /// The directory does not exist.
     #[error(
-        "the state directory {0} does not exist: create it, or set [state] directory \
-         (the systemd unit makes it by StateDirectory=vipward)"
+        "the state directory {0} does not exist: create it, or set [state] directory (the systemd unit creates it \
+         with StateDirectory=vipward)"
     )]
     Missing(PathBuf),
     /// Another daemon has locked the directory.
-    #[error("the state directory {0} is in use by another vipward: one daemon, one directory")]
+    #[error(
+        "the state directory {0} is in use by another vipward: each daemon needs its own directory"
+    )]
     InUse(PathBuf),
     /// The directory or the state file cannot be read.
-    #[error("{path} cannot be read: {source}; the daemon needs to read and write there")]
+    #[error("{path} cannot be read: {source}; the daemon needs read and write access")]
     Unreadable {
         /// The unreadable path.
         path: PathBuf,
@@ -160,14 +162,14 @@ fn own(path: &Path, found: StateFile, owner: &StateOwner) -> (Option<StateFile>,
         let moved = move_aside(path, "json.other");
         let (path, own) = (path.display(), &owner.cluster);
         let message = format!(
-            "{path} is of the cluster {other:?}, and this is {own:?}: it is not used, and this node starts \
-             as a new one; {moved}"
+            "{path} belongs to the cluster {other:?}, not {own:?}: it is ignored, and this node starts as a new node; \
+             {moved}"
         );
         return (None, Some(message));
     }
     let Some(writer) = found.other_writer(owner) else { return (Some(found), None) };
     let message = format!(
-        "{} was written by {writer}: its terms are kept, and this node joins as a new one",
+        "{} was written by {writer}: its terms are kept, and this node joins as a new node",
         path.display()
     );
     (Some(found.for_a_new_node()), Some(message))
@@ -180,13 +182,13 @@ fn set_aside(path: &Path, why: &StateFileError) -> String {
         StateFileError::Newer(version) => {
             let moved = move_aside(path, "json.newer");
             format!(
-                "{shown} is of a later vipward (format {version}): this node learns the terms from the others; \
-                 {moved}, for the day that you go back to that version"
+                "{shown} was written by a newer vipward (format {version}): this node learns the terms from its \
+                 peers; {moved}; keep it in case you return to that version"
             )
         }
         StateFileError::Broken(why) => {
             let moved = move_aside(path, "json.corrupt");
-            format!("{shown} is illegible ({why}) and counts as lost; {moved}; check the disk")
+            format!("{shown} is corrupt ({why}) and is ignored; {moved}; check the disk")
         }
     }
 }
@@ -196,7 +198,7 @@ fn move_aside(path: &Path, extension: &str) -> String {
     let aside = path.with_extension(extension);
     match std::fs::rename(path, &aside) {
         Ok(()) => format!("it was moved to {}", aside.display()),
-        Err(error) => format!("and could not be moved aside: {error}"),
+        Err(error) => format!("it could not be moved aside: {error}"),
     }
 }
 
@@ -234,7 +236,7 @@ impl StateStore {
             {
                 if let Err(error) = self.write(&durable, inputs).await {
                     let path = self.settings.directory.join(file::NAME);
-                    tracing::error!(%error, "{} cannot be written; trying again", path.display());
+                    tracing::error!(%error, "{} cannot be written; retrying", path.display());
                     // The core may be gone; then so is the need to tell it.
                     let _ = inputs.send(Input::PersistFailed).await;
                     tokio::time::sleep(RETRY_DELAY).await;
@@ -271,7 +273,7 @@ impl StateStore {
             Ok(result) => result,
             Err(_) => {
                 tracing::error!(
-                    "the disk of the state directory has not answered for {WRITE_TIMEOUT:?}"
+                    "a write to the state directory has been blocked for {WRITE_TIMEOUT:?}; check the disk"
                 );
                 let _ = inputs.send(Input::PersistFailed).await;
                 written.await

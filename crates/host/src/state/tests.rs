@@ -164,7 +164,7 @@ async fn a_copy_of_another_node_or_machine_joins_as_a_new_node() {
         let kept = PersistentState { maintenance: false, membership: None, elsewhere, ..whole() };
         assert_eq!((loaded.durable.as_ref(), loaded.lost), (Some(&kept), None));
         let told = loaded.foreign.unwrap();
-        assert!(told.contains(who) && told.contains("joins as a new one"), "{told}");
+        assert!(told.contains(who) && told.contains("joins as a new node"), "{told}");
         // Once it has written its own, that is its own.
         let _ = write(store, whole()).await;
         let (_, loaded) = open_as(dir.path(), other);

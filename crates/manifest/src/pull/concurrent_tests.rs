@@ -41,7 +41,7 @@ fn a_change_of_somebody_else_is_never_overwritten() {
             edited = Some((files(&world.own()), directories(&world.own())));
         });
         let Err(PullError::Refused(told)) = swapped else { panic!("not refused: {what}") };
-        assert!(told.contains("was changed by somebody else after"), "{what}: {told}");
+        assert!(told.contains("was changed by another process after"), "{what}: {told}");
         world.assert_clean();
         let after = (files(&world.own()), directories(&world.own()));
         assert_eq!(Some(after), edited, "{what}");
@@ -56,7 +56,7 @@ fn a_change_between_scan_and_staging_is_refused_too() {
     let mut staging = Staging::begin(plan, world.setup()).unwrap();
     let name = EntryName::File(format!("{}/nginx.conf", world.root()));
     let refused = staging.add(&name, &world.fetch(&name)).unwrap_err();
-    assert!(refused.to_string().contains("was changed by somebody else"), "{refused}");
+    assert!(refused.to_string().contains("was changed by another process"), "{refused}");
     world.assert_clean();
 }
 
@@ -98,7 +98,7 @@ fn never_follows_a_link_out() {
     };
     // A directory becomes a link to the outside just before the exchange,
     let Err(refused) = world.swap_after(lead_out) else { panic!("it swapped") };
-    assert!(refused.to_string().starts_with("cannot put "), "{refused}");
+    assert!(refused.to_string().starts_with("cannot move "), "{refused}");
     assert_eq!(fs::read_to_string(outside.path().join("x.conf")).unwrap(), "precious\n");
     assert!(!outside.path().join("y.conf").exists());
     world.assert_clean();
@@ -114,7 +114,7 @@ fn never_follows_a_link_out() {
     // or was one from the beginning.
     let (own, theirs) = (world.scan(&world.own()), world.scan(&world.theirs()));
     let refused = Plan::new(&own, &theirs, &world.settings()).unwrap_err().to_string();
-    assert!(refused.contains("x.conf lies behind a link, file "), "{refused}");
+    assert!(refused.contains("x.conf is below the symbolic link file "), "{refused}");
     assert_eq!(files(outside.path()).len(), 1);
     world.assert_clean();
 }

@@ -41,7 +41,7 @@ fn child() {
         "read-only" => expect(world.swap(), "Read-only file system"),
         "not permitted" => expect(world.swap(), "mode and owner: Operation not permitted"),
         "not writable" => expect(world.swap(), "Permission denied"),
-        "another mount" => expect(world.swap(), "cannot put "),
+        "another mount" => expect(world.swap(), "cannot move "),
         "full later" => full_later(&world),
         case => panic!("{case}?"),
     }

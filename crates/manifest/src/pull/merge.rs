@@ -86,8 +86,7 @@ pub(super) fn merge(
     let replaced = lines(fetched).filter(|line| theirs.drops(line)).count();
     if kept.len() != replaced {
         return Err(format!(
-            "it has {replaced} node-specific lines there and {} here: \
-             which of them belong together cannot be told",
+            "it has {replaced} node-specific lines on the other node and {} here, so they cannot be matched up",
             kept.len()
         ));
     }
@@ -145,8 +144,16 @@ mod tests {
             ("#node A1\na\n", Some("old\n#node B1"), Ok("#node B1\na\n")),
             ("lb-a\n#node lb-a\n", None, Ok("lb-a\n#node lb-b\n")),
             ("a\n", Some("b"), Ok("a\n")),
-            ("a\n#node A1\n", Some("a\n"), Err("it has 1 node-specific lines there and 0 here")),
-            ("a\n", Some("#node B1\n"), Err("it has 0 node-specific lines there and 1 here")),
+            (
+                "a\n#node A1\n",
+                Some("a\n"),
+                Err("it has 1 node-specific lines on the other node and 0 here"),
+            ),
+            (
+                "a\n",
+                Some("#node B1\n"),
+                Err("it has 0 node-specific lines on the other node and 1 here"),
+            ),
         ] {
             let local = local.map(str::as_bytes);
             let rules = rules();

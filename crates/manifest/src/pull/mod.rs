@@ -62,7 +62,9 @@ pub enum PullError {
         source: io::Error,
     },
     /// The rollback failed, so old and new files may be mixed. The record is kept, and [`recover`] retries.
-    #[error("{what}; the earlier files could not all be brought back, and are kept: {source}")]
+    #[error(
+        "{what}; some previous files could not be restored, and their copies are kept: {source}"
+    )]
     Torn {
         /// The failed operation, as the start of a sentence.
         what: String,
@@ -85,7 +87,7 @@ impl PullError {
 /// "it was changed", of a file.
 fn changed_meanwhile(path: &str) -> PullError {
     PullError::Refused(format!(
-        "file {} was changed by somebody else after it was compared; it is compared again",
+        "file {} was changed by another process after it was compared; it will be compared again",
         printable(path)
     ))
 }

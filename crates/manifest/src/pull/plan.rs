@@ -91,7 +91,7 @@ pub struct PlanError {
 
 impl fmt::Display for PlanError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "a pull cannot make this node equal: ")?;
+        write!(formatter, "a pull cannot bring this node in sync: ")?;
         for (index, (name, reason)) in self.reasons.iter().enumerate() {
             let comma = if index > 0 { "; " } else { "" };
             write!(formatter, "{comma}{} {reason}", name.describe())?;
@@ -166,8 +166,10 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn take(&mut self, difference: &Difference) -> Result<(), String> {
         match &difference.name {
-            EntryName::Shared => Err("is not fetched: copy the file to this node".to_owned()),
-            EntryName::Package(_) => Err("is not fetched: install that version".to_owned()),
+            EntryName::Shared => Err("cannot be pulled: copy the file to this node".to_owned()),
+            EntryName::Package(_) => {
+                Err("cannot be pulled: install the same version on this node".to_owned())
+            }
             EntryName::Command(_) => {
                 self.plan.dependent_entries.push(difference.name.clone());
                 Ok(())
@@ -190,7 +192,7 @@ impl Planner<'_> {
         let wanted = match there {
             None => Action::Remove,
             Some(entry) => {
-                let facts = entry.file.as_ref().ok_or("has neither mode nor owner there")?;
+                let facts = entry.file.as_ref().ok_or("has no mode or owner on the other node")?;
                 match &facts.link {
                     Some(text) => {
                         self.check_target(&place, text)?;
@@ -215,16 +217,19 @@ impl Planner<'_> {
 
     /// Where the file is: beneath the fixed directory of a declared pattern, whatever a peer says.
     fn place(&self, path: &str) -> Result<FileLocation, String> {
-        let components = components(path).ok_or("is no plain absolute path")?;
+        let components = components(path).ok_or("is not a normalized absolute path")?;
         let root = self.root(path).ok_or("matches no declared pattern")?;
         let fixed = self::components(root).unwrap_or_default();
         let below = components.strip_prefix(fixed.as_slice()).unwrap_or_default();
         let (name, directories) = below.split_last().ok_or("is not below a fixed directory")?;
         if fixed.is_empty() {
-            return Err("is declared by a pattern without a fixed directory: name one".to_owned());
+            return Err(
+                "is declared by a pattern without a fixed directory: add one to the pattern"
+                    .to_owned(),
+            );
         }
         if below.len() > MAX_DEPTH || below.contains(&STAGING_DIR) {
-            return Err("is no path that is fetched".to_owned());
+            return Err("is nested too deeply, or is in a staging directory".to_owned());
         }
         let directories = directories.iter().map(|name| (*name).to_owned()).collect();
         Ok(FileLocation {
@@ -264,19 +269,22 @@ impl Planner<'_> {
         let declared = self.settings.digest_only.matches(Path::new(path));
         if hidden || declared || is_named_as_key(Path::new(path)) {
             let by_hand = if there.is_some() { "copy" } else { "remove" };
-            return Err(format!("is touched by no pull: {by_hand} it by hand"));
+            return Err(format!("is never pulled: {by_hand} it by hand"));
         }
         if let Some(link) = self.link_before(path) {
-            return Err(format!("lies behind a link, {link}"));
+            return Err(format!("is below the symbolic link {link}"));
         }
         if there.is_some_and(|entry| entry.problem.is_some()) {
-            return Err("could not be read there".to_owned());
+            return Err("could not be read on the other node".to_owned());
         }
         if here.is_some_and(|entry| entry.problem.is_some()) {
-            return Err("could not be read here".to_owned());
+            return Err("could not be read on this node".to_owned());
         }
         if there.is_some_and(|entry| entry.unapplied) {
-            return Err("is not loaded by the balancer there: reload that first".to_owned());
+            return Err(
+                "is not loaded by the balancer on the other node: reload that balancer first"
+                    .to_owned(),
+            );
         }
         if entries.into_iter().flatten().any(|entry| entry.size > MAX_FILE_SIZE) {
             return Err(format!("is larger than {MAX_FILE_SIZE} bytes"));
@@ -287,8 +295,12 @@ impl Planner<'_> {
     /// A link may lead to what the other node declares as well, and nowhere else.
     fn check_target(&self, place: &FileLocation, text: &str) -> Result<(), String> {
         let path = place.path();
-        let refused =
-            || format!("is a link to {}, which no pattern declares there", crate::printable(text));
+        let refused = || {
+            format!(
+                "is a link to {}, which no pattern declares on the other node",
+                crate::printable(text)
+            )
+        };
         let target = resolve(&path, text).ok_or_else(refused)?;
         self.place(&target).map_err(|_| refused())?;
         match self.theirs.entries.get(&EntryName::File(target)) {
@@ -303,7 +315,7 @@ impl Planner<'_> {
             && differences.iter().all(|found| matches!(found.name, EntryName::Command(_)));
         if commands_alone {
             for name in self.plan.dependent_entries.drain(..) {
-                self.refused.push((name, "differs, and no file does".to_owned()));
+                self.refused.push((name, "differs, but no file differs".to_owned()));
             }
         }
         let bytes: u64 = self.plan.wanted().iter().map(|wanted| wanted.size).sum();
@@ -311,7 +323,7 @@ impl Planner<'_> {
             && (self.plan.len() > MAX_FILES || bytes > MAX_TOTAL_SIZE)
         {
             let reason = format!(
-                "and others are too much for one pull: {} files, {bytes} bytes",
+                "and other files exceed the limit for one pull: {} files, {bytes} bytes",
                 self.plan.len()
             );
             self.refused.push((EntryName::File(first.path.clone()), reason));
@@ -336,10 +348,10 @@ fn is_on_disk(difference: &Difference) -> bool {
 
 fn checked<'a>(entry: &Entry, facts: &'a FileFacts) -> Result<&'a FileFacts, String> {
     if facts.digest() != entry.digest {
-        return Err("has a digest there that is not that of its parts".to_owned());
+        return Err("has an inconsistent digest on the other node".to_owned());
     }
     if facts.mode & SETID_BITS != 0 || facts.mode > 0o7777 {
-        return Err(format!("has mode {:04o} there: copy it by hand", facts.mode));
+        return Err(format!("has mode {:04o} on the other node: copy it by hand", facts.mode));
     }
     Ok(facts)
 }

@@ -11,7 +11,7 @@ fn refusal(world: &World, name: &EntryName, own: Option<Entry>, theirs: Option<E
     };
     match Plan::new(&manifest(own), &manifest(theirs), &world.settings()) {
         Ok(plan) => format!("planned {} and {}", plan.len(), plan.dependent_entries().len()),
-        Err(refusal) => refusal.to_string().replace("a pull cannot make this node equal: ", ""),
+        Err(refusal) => refusal.to_string().replace("a pull cannot bring this node in sync: ", ""),
     }
 }
 
@@ -42,16 +42,19 @@ fn never_reach_beyond_the_declared_globs() {
     let root = world.root();
     for (path, expected) in [
         ("/etc/shadow".to_owned(), "matches no declared pattern"),
-        (format!("{root}/../../etc/shadow"), "is no plain absolute path"),
-        (format!("{root}/./a"), "is no plain absolute path"),
-        (format!("{root}//a"), "is no plain absolute path"),
-        (format!("{root}/a/"), "is no plain absolute path"),
-        (format!("{root}/a\0b"), "is no plain absolute path"),
-        ("relative".to_owned(), "is no plain absolute path"),
-        (format!("{root}/{}", "a/".repeat(100) + "a"), "is no path that is fetched"),
+        (format!("{root}/../../etc/shadow"), "is not a normalized absolute path"),
+        (format!("{root}/./a"), "is not a normalized absolute path"),
+        (format!("{root}//a"), "is not a normalized absolute path"),
+        (format!("{root}/a/"), "is not a normalized absolute path"),
+        (format!("{root}/a\0b"), "is not a normalized absolute path"),
+        ("relative".to_owned(), "is not a normalized absolute path"),
+        (
+            format!("{root}/{}", "a/".repeat(100) + "a"),
+            "is nested too deeply, or is in a staging directory",
+        ),
         (format!("{root}/{STAGING_DIR}/0"), "matches no declared pattern"),
         (format!("{root}/excluded/x"), "matches no declared pattern"),
-        (format!("{root}/cert.key"), "is touched by no pull: copy it by hand"),
+        (format!("{root}/cert.key"), "is never pulled: copy it by hand"),
         (format!("{root}/a"), ""),
     ] {
         let name = EntryName::File(path);
@@ -92,38 +95,46 @@ fn that_cannot_make_the_node_equal_are_refused_with_the_reason() {
         (
             own(),
             file(|entry| entry.unapplied = true),
-            "is not loaded by the balancer there: reload that first",
+            "is not loaded by the balancer on the other node: reload that balancer first",
         ),
-        (own(), file(|entry| entry.digest_only = true), "is touched by no pull: copy it by hand"),
-        (
-            entry(|entry| entry.digest_only = true),
-            file(|_| ()),
-            "is touched by no pull: copy it by hand",
-        ),
+        (own(), file(|entry| entry.digest_only = true), "is never pulled: copy it by hand"),
+        (entry(|entry| entry.digest_only = true), file(|_| ()), "is never pulled: copy it by hand"),
         (
             entry(|entry| (entry.digest_only, entry.unapplied) = (true, true)),
             entry(|entry| entry.digest_only = true),
             "planned 0 and 1",
         ),
-        (own(), file(|entry| entry.problem = Some("no".into())), "could not be read there"),
-        (entry(|entry| entry.problem = Some("no".into())), file(|_| ()), "could not be read here"),
+        (
+            own(),
+            file(|entry| entry.problem = Some("no".into())),
+            "could not be read on the other node",
+        ),
+        (
+            entry(|entry| entry.problem = Some("no".into())),
+            file(|_| ()),
+            "could not be read on this node",
+        ),
         (own(), file(|entry| entry.size = 17 << 20), "is larger than 16777216 bytes"),
-        (own(), file(|entry| entry.file = None), "has neither mode nor owner there"),
+        (own(), file(|entry| entry.file = None), "has no mode or owner on the other node"),
         (
             own(),
             file(|entry| entry.file.as_mut().unwrap().mode = 0o4755),
-            "has mode 4755 there: copy it by hand",
+            "has mode 4755 on the other node: copy it by hand",
         ),
-        (own(), link("/etc/shadow"), "is a link to /etc/shadow, which no pattern declares there"),
+        (
+            own(),
+            link("/etc/shadow"),
+            "is a link to /etc/shadow, which no pattern declares on the other node",
+        ),
         (
             own(),
             link("../../etc/shadow"),
-            "is a link to ../../etc/shadow, which no pattern declares there",
+            "is a link to ../../etc/shadow, which no pattern declares on the other node",
         ),
-        (own(), forged(), "has a digest there that is not that of its parts"),
+        (own(), forged(), "has an inconsistent digest on the other node"),
         (removed(), None, "planned 0 and 1"),
         (removed(), file(|_| ()), "planned 1 and 0"),
-        (own(), link("b"), "is a link to b, which no pattern declares there"),
+        (own(), link("b"), "is a link to b, which no pattern declares on the other node"),
     ];
     for (own, theirs, expected) in table {
         let found =
@@ -133,10 +144,16 @@ fn that_cannot_make_the_node_equal_are_refused_with_the_reason() {
     for (name, expected) in [
         (
             EntryName::Shared,
-            "vipward's configuration file is not fetched: copy the file to this node",
+            "vipward's configuration file cannot be pulled: copy the file to this node",
         ),
-        (EntryName::Package("nginx".into()), "package nginx is not fetched: install that version"),
-        (EntryName::Command("nginx -v".into()), "output of `nginx -v` differs, and no file does"),
+        (
+            EntryName::Package("nginx".into()),
+            "package nginx cannot be pulled: install the same version on this node",
+        ),
+        (
+            EntryName::Command("nginx -v".into()),
+            "output of `nginx -v` differs, but no file differs",
+        ),
     ] {
         assert_eq!(refusal(&world, &name, own(), file(|_| ())), expected);
     }

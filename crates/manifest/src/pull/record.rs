@@ -74,7 +74,8 @@ impl RecordStore {
     }
 
     pub(super) fn make(&self) -> Result<(), PullError> {
-        let failed = |error| PullError::failed(format!("cannot make {}", self.0.display()), error);
+        let failed =
+            |error| PullError::failed(format!("cannot create {}", self.0.display()), error);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(failed)
     }
 
@@ -94,8 +95,8 @@ impl RecordStore {
         };
         let broken = |error: io::Error| {
             let what = format!(
-                "{} is not readable as the record of a pull; \
-                 compare the files, {STAGING_DIR} beside them, and remove it",
+                "{} is not a valid pull record; compare the files with the copies in {STAGING_DIR}, then remove the \
+                 record",
                 file.display()
             );
             PullError::torn(what, error)

@@ -64,10 +64,10 @@ impl Staging {
     pub fn begin(plan: Plan, setup: PullContext) -> Result<Self, PullError> {
         let store = RecordStore::of(&setup.state);
         if store.load()?.is_some() {
-            let sentence = "an earlier pull was not finished; it is brought to an end first";
+            let sentence = "an earlier pull was not finished and must be recovered first";
             return Err(PullError::Refused(sentence.to_owned()));
         }
-        let read = |error| PullError::failed("cannot read the names of owners", error);
+        let read = |error| PullError::failed("cannot read user and group names", error);
         let accounts = Accounts::read_all().map_err(read)?;
         store.make()?;
         let mut roots: Vec<String> =
@@ -111,7 +111,7 @@ impl Staging {
             pending.is_some_and(|pending| pending.change.wanted().is_some())
         };
         let Some(index) = index.filter(open) else {
-            return Err(PullError::Refused(format!("{} was not asked for", name.describe())));
+            return Err(PullError::Refused(format!("{} was not requested", name.describe())));
         };
         let taken = self.take(index, Some(content));
         if taken.is_err() {
@@ -218,22 +218,21 @@ impl PullContext {
     ) -> Result<Vec<u8>, PullError> {
         let path = printable(&change.path);
         if self.theirs.hash(content) != facts.content {
-            let sentence = format!("what was fetched as {path} is not what the manifest names");
+            let sentence = format!("the fetched content of {path} does not match the manifest");
             return Err(PullError::Refused(sentence));
         }
         if has_private_key(content) {
-            let sentence = format!("{path} is not fetched: there is a private key in it");
+            let sentence = format!("{path} cannot be pulled: it contains a private key");
             return Err(PullError::Refused(sentence));
         }
         let own = &self.settings.rules;
         let local = local.filter(|(identity, _)| !identity.is_link());
         let local = local.map(|(_, content)| content.as_slice());
         let merged = merge(content, local, (&self.theirs, own), &self.substitutions)
-            .map_err(|reason| PullError::Refused(format!("{path} is not fetched: {reason}")))?;
+            .map_err(|reason| PullError::Refused(format!("{path} cannot be pulled: {reason}")))?;
         if own.hash(&merged) != facts.content {
             let sentence = format!(
-                "{path} is not fetched: with this node's own lines it would differ from the \
-                 other's; copy it by hand"
+                "{path} cannot be pulled: it would still differ after merging this node's own lines; copy it by hand"
             );
             return Err(PullError::Refused(sentence));
         }
@@ -258,7 +257,9 @@ impl Accounts {
         }
         let unknown = |what: &str, name: &str| {
             let (path, name) = (printable(&change.path), printable(name));
-            PullError::Refused(format!("{path} is not fetched: this machine has no {what} {name}"))
+            PullError::Refused(format!(
+                "{path} cannot be pulled: this machine has no {what} {name}"
+            ))
         };
         let user = self.uid(&facts.owner).ok_or_else(|| unknown("user", &facts.owner))?;
         let group = self.gid(&facts.group).ok_or_else(|| unknown("group", &facts.group))?;

@@ -65,7 +65,7 @@ impl Swapped {
         let work = self.work.as_ref().ok_or_else(over)?;
         let differences = compare(now, &work.theirs);
         let sentence =
-            |difference: &crate::Difference| difference.sentence("this node", "the other");
+            |difference: &crate::Difference| difference.sentence("this node", "the other node");
         let examples: Vec<String> = differences.iter().take(3).map(sentence).collect();
         if differences.is_empty() {
             return Ok(());
@@ -125,7 +125,7 @@ impl Transaction {
     fn make_directories(&self) -> Result<(), PullError> {
         for made in &self.record.made {
             let failed = |error: io::Error| {
-                PullError::failed(format!("cannot make {}", printable(&made.path())), error)
+                PullError::failed(format!("cannot create {}", printable(&made.path())), error)
             };
             let parent = made.open().map_err(failed)?;
             make_directory(&parent, made).map_err(failed)?;
@@ -150,7 +150,7 @@ impl Transaction {
             if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists) {
                 return changed_meanwhile(&path);
             }
-            PullError::failed(format!("cannot put {} in its place", printable(&path)), error)
+            PullError::failed(format!("cannot move {} into place", printable(&path)), error)
         };
         let directory = change.place.open().map_err(failed)?;
         let file = (&directory, change.place.name.as_str());

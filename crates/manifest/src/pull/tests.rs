@@ -109,14 +109,14 @@ fn what_is_not_as_named_is_refused() {
     let mut staging = Staging::begin(world.plan(), world.setup()).unwrap();
     let wanted = staging.wanted().remove(0);
     let refused = staging.add(&wanted.name, b"something else").unwrap_err().to_string();
-    assert!(refused.ends_with("is not what the manifest names"), "{refused}");
+    assert!(refused.ends_with("does not match the manifest"), "{refused}");
     assert!(staging.add(&wanted.name, &world.fetch(&wanted.name)).is_err());
     world.assert_clean();
-    // A content that was not asked for, or none.
+    // A content that was not requested, or none.
     let mut staging = Staging::begin(world.plan(), world.setup()).unwrap();
     let name = EntryName::File("/etc/shadow".to_owned());
     let refused = staging.add(&name, b"").unwrap_err().to_string();
-    assert_eq!(refused, "file /etc/shadow was not asked for");
+    assert_eq!(refused, "file /etc/shadow was not requested");
     let Err(refused) = staging.finish() else { panic!("it finished") };
     assert!(refused.to_string().ends_with("was not fetched"), "{refused}");
     assert_eq!(files(&world.own()), before);
@@ -129,7 +129,10 @@ fn node_specific_lines_that_cannot_be_matched_are_a_refusal() {
     write(&world.own(), "a", "#node lb-b\n#node too\n", 0o644);
     write(&world.theirs(), "a", "new\n#node lb-a\n", 0o644);
     let Err(refused) = world.swap() else { panic!("it swapped") };
-    assert!(refused.to_string().contains("1 node-specific lines there and 2 here"), "{refused}");
+    assert!(
+        refused.to_string().contains("1 node-specific lines on the other node and 2 here"),
+        "{refused}"
+    );
     world.assert_clean();
 }
 

@@ -128,5 +128,5 @@ pub(super) fn unreachable(path: &str, error: io::Error) -> PullError {
 
 /// After an error, nothing more is done.
 pub(super) fn over() -> PullError {
-    PullError::Refused("this pull is over".to_owned())
+    PullError::Refused("this pull has already ended".to_owned())
 }

@@ -90,7 +90,7 @@ pub fn confirm_reload(state: &Path) -> Result<(), PullError> {
 /// The new tree stays: keeps the old one, and removes what lies beside.
 pub(super) fn forward(store: &RecordStore, record: &mut Record) -> Result<(), PullError> {
     let failed = |error| {
-        let what = "the new files are in place, but the earlier ones could not be kept";
+        let what = "the new files are in place, but the previous files could not be saved";
         PullError::failed(what, error)
     };
     keep_previous(store, record).map_err(failed)?;
@@ -114,7 +114,7 @@ pub(super) fn undo(store: &RecordStore, record: &mut Record) -> Result<RolledBac
         }
     }
     if let Some((path, error)) = failure {
-        return Err(PullError::torn(format!("cannot bring {} back", printable(&path)), error));
+        return Err(PullError::torn(format!("cannot restore {}", printable(&path)), error));
     }
     remove_made(record);
     sync(record).map_err(|error| PullError::torn("cannot write", error))?;
@@ -191,7 +191,7 @@ fn undo_one(store: &RecordStore, change: &Step) -> io::Result<bool> {
 fn gone(change: &Step) -> io::Error {
     let path = printable(&change.place.path());
     io::Error::other(format!(
-        "the earlier {path} is no longer in {STAGING_DIR}, or its directory is gone"
+        "the previous {path} is no longer in {STAGING_DIR}, or its directory no longer exists"
     ))
 }
 

@@ -237,11 +237,14 @@ fn beyond_each_bound_there_is_a_problem() {
 #[test]
 fn too_many_files_or_bytes_are_a_problem() {
     let tree = Tree::new(&[("a", "1234"), ("b/c", "1234"), ("d", "1234")]);
-    let files = "more than 2 files match: narrow the patterns, or leave some out by `!`";
+    let files = "more than 2 files match: narrow the patterns, or exclude paths with `!`";
     let rows = [
         (Limits { files: 3, bytes: 12 }, None),
         (Limits { files: 2, bytes: 12 }, Some(files)),
-        (Limits { files: 3, bytes: 11 }, Some("with it, all files have more than 11 bytes")),
+        (
+            Limits { files: 3, bytes: 11 },
+            Some("it brings the total size of all files above 11 bytes"),
+        ),
     ];
     for (bounds, expected) in rows {
         let scan = || Scanner { bounds, ..tree.scanner() }.scan(&ExternalInputs::default());

@@ -209,7 +209,7 @@ async fn an_entry_that_changed_is_gone_or_secret_is_not_given() {
         (changing, FetchErrorKind::Changed),
         (file("/etc/nginx/gone"), FetchErrorKind::Gone),
         (file("/etc/nginx/key"), FetchErrorKind::DigestOnly),
-        (file(&"ä".repeat(5_000)), FetchErrorKind::TooLarge("the length of a name")),
+        (file(&"ä".repeat(5_000)), FetchErrorKind::TooLarge("the maximum name length")),
     ] {
         let error = fetcher.fetch_entry(B, &name, Hash([1; 32])).await.unwrap_err();
         assert_eq!(error.problem, problem, "{error}");

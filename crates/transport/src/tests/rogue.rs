@@ -122,18 +122,18 @@ async fn wrong_pages_are_one_clear_error_each() {
     let cases: [(Behaviour, &str); 13] = [
         (|_, _| page(1, 0, &["/b", "/a"], false), "out of order"),
         (|_, _| page(1, 0, &["/a", "/a"], false), "out of order"),
-        (|_, _| page(1, 0, &["/a", "/b"], false), "not that of its entries"),
+        (|_, _| page(1, 0, &["/a", "/b"], false), "does not match the entries"),
         (|path, _| page(1, start_of(path), &["/a"], true), "out of order"),
-        (|_, _| page(1, 0, &["/a"], true), "begins where none was asked for"),
-        (|path, _| page(1, start_of(path), &[], true), "empty and yet not the last"),
-        (|path, n| page(n as u8, start_of(path), &["/a"], true), "another manifest"),
+        (|_, _| page(1, 0, &["/a"], true), "starts at the wrong offset"),
+        (|path, _| page(1, start_of(path), &[], true), "other than the last is empty"),
+        (|path, n| page(n as u8, start_of(path), &["/a"], true), "different manifests"),
         (
             |_, _| RogueResponse::Signed(200, b"\x00\xff garbage".to_vec()),
-            "not what the path asks for",
+            "invalid body for this path",
         ),
         (
             |_, _| RogueResponse::Signed(200, br#"{"digest":"x"}"#.to_vec()),
-            "not what the path asks for",
+            "invalid body for this path",
         ),
         (
             |_, _| {
@@ -144,7 +144,7 @@ async fn wrong_pages_are_one_clear_error_each() {
         ),
         (
             |_, _| RogueResponse::Signed(200, "[".repeat(60_000).into_bytes()),
-            "not what the path asks for",
+            "invalid body for this path",
         ),
         (|_, _| RogueResponse::Signed(204, Vec::new()), "status 204"),
         (|_, _| RogueResponse::Signed(409, br#"{"boot":"1"}"#.to_vec()), "status 409"),
@@ -186,7 +186,7 @@ const ANOTHER: &[u8] = b"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 async fn slow_and_silent_peers_cost_their_time_and_no_more() {
     for behaviour in [(|_, _| RogueResponse::Dribble) as Behaviour, |_, _| RogueResponse::Nothing] {
         let (problem, asked, took) = fetch(behaviour).await;
-        assert_eq!(problem, FetchErrorKind::Unreachable("no answer within 400ms".into()));
+        assert_eq!(problem, FetchErrorKind::Unreachable("no response within 400ms".into()));
         assert_eq!(asked, 2);
         assert!(took >= limits().request * 2, "{took:?}");
     }
@@ -232,15 +232,15 @@ async fn wrong_parts_of_a_content_are_one_clear_error_each() {
     }
     let wrong = |text: &str| FetchErrorKind::InvalidResponse(text.into());
     let cases: [(Behaviour, FetchErrorKind); 7] = [
-        (|path, _| part(offset_of(path), 9, ""), wrong("a part is empty and yet not the last")),
-        (|_, _| part(0, 9, "YWJj"), wrong("a part begins where none was asked for")),
-        (|_, _| part(0, 2, "YWJj"), wrong("it is longer than it tells")),
+        (|path, _| part(offset_of(path), 9, ""), wrong("a part other than the last is empty")),
+        (|_, _| part(0, 9, "YWJj"), wrong("a part starts at the wrong offset")),
+        (|_, _| part(0, 2, "YWJj"), wrong("the content is longer than its declared length")),
         (
             |path, n| part(offset_of(path), 9 + n as u64, "YWJj"),
-            wrong("its length is another than a part before told"),
+            wrong("two parts declare different total lengths"),
         ),
         (|_, _| part(0, u64::MAX, "YWJj"), FetchErrorKind::TooLarge("16 MiB")),
-        (|_, _| part(0, 3, "not base64!"), wrong("a content is base64")),
+        (|_, _| part(0, 3, "not base64!"), wrong("the content is not valid base64")),
         (|_, _| RogueResponse::Signed(404, b"{}".to_vec()), FetchErrorKind::Unserved),
     ];
     for (index, (behaviour, problem)) in cases.into_iter().enumerate() {

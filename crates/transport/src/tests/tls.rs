@@ -133,22 +133,25 @@ async fn who_does_not_prove_its_name_is_refused_counted_and_told_about() {
         // Signed by somebody else, although it would accept ours.
         (
             |ours, other| issued(other, &format!("{}{}", ours.pem, other.pem), |_| {}),
-            "shows a certificate that is not signed by this node's security.tls.ca",
+            "presented a certificate that is not signed by this node's security.tls.ca",
         ),
         (
             |ours, _| issued(ours, &ours.pem, |it| it.not_after = date_time_ymd(2002, 1, 1)),
-            "shows a certificate that ended 2002-01-01T00:00:00Z; renew it",
+            "presented a certificate that expired at 2002-01-01T00:00:00Z; renew it",
         ),
         (
             |ours, _| issued(ours, &ours.pem, |it| it.not_before = date_time_ymd(3002, 1, 1)),
-            "shows a certificate that begins 3002-01-01T00:00:00Z",
+            "presented a certificate that is not valid until 3002-01-01T00:00:00Z",
         ),
         // The certificate of another node of the cluster.
         (
             |ours, _| Tls::Required(ours.identity("c")),
-            "shows a certificate that is not for b, but for",
+            "presented a certificate that is not for b, but for",
         ),
-        (|_, _| Tls::Off, "speaks no TLS; give it [security] tls, or take it from this node"),
+        (
+            |_, _| Tls::Off,
+            "does not use TLS; configure [security] tls there, or remove it from this node",
+        ),
     ];
     let (ours, other) = (Authority::new(), Authority::new());
     for (index, (stranger, said)) in cases.into_iter().enumerate() {

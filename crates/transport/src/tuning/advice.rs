@@ -111,8 +111,8 @@ impl TimingAdvice {
                  shows how much sooner a failure would be detected"
             )),
             TuningAction::Steadier if recommended >= now * 2 => Some(format!(
-                "heartbeat_interval is {now:?}, and this cluster needs {recommended:?}: heartbeats come too late \
-                 for it, see `vipward tune`"
+                "heartbeat_interval is {now:?}, and this cluster needs {recommended:?}: heartbeats arrive too late; \
+                 see `vipward tune`"
             )),
             TuningAction::Keep | TuningAction::Faster | TuningAction::Steadier => None,
         }

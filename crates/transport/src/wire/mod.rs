@@ -38,13 +38,13 @@ use vipward_core::{
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WireError {
     /// Not the JSON that the path asks for.
-    #[error("the body is not what the path asks for: {0}")]
+    #[error("invalid body for this path: {0}")]
     Json(#[from] serde_json::Error),
     /// A node that this node's list does not have.
-    #[error("no node is named {0:?} here; the lists of nodes differ")]
+    #[error("no node is named {0:?} here; the node lists differ")]
     UnknownNode(String),
     /// A group that this node does not have, where one is needed.
-    #[error("no group is named {0:?} here; the lists of groups differ")]
+    #[error("no group is named {0:?} here; the group lists differ")]
     UnknownGroup(String),
     /// Something of a later version, which is not compared here.
     #[error("{0:?} is not known here")]
@@ -62,15 +62,15 @@ pub(super) enum WireError {
     #[error("a boot id is 32 hex digits, not {0:?}")]
     Boot(String),
     /// The sender is a different machine with a member's name: its predecessor or its replacement.
-    #[error("the node of that name listens at {at}; the lists of nodes differ")]
+    #[error("the node of that name listens at {at}; the node lists differ")]
     DuplicateNode {
         /// Where it says that it listens.
         at: String,
     },
     /// A value exceeds anything that a configuration or election can produce.
     #[error(
-        "no vipward has a {what} of {value}: the peer's state is damaged, or it is somebody else who \
-         has the cluster's key"
+        "the {what} {value} is out of range: the peer's state is corrupt, or an unauthorized sender has the cluster \
+         key"
     )]
     OutOfRange {
         /// What it is said to be.
@@ -79,7 +79,7 @@ pub(super) enum WireError {
         value: String,
     },
     /// Not base64.
-    #[error("a content is base64")]
+    #[error("the content is not valid base64")]
     Content,
 }
 

@@ -101,7 +101,7 @@ async fn silence_is_no_answer(store: TestStore) {
     gateway.harm_writes(Some(InjectedFault::BlackHole));
     let record = held("lb-a", 1);
     let silent = call(&arbiter, ArbiterOperation::Put { record, over: None }, SHORT_TIMEOUT).await;
-    assert_eq!(silent, ArbiterOutcome::Unknown { what: "no answer in time".into() });
+    assert_eq!(silent, ArbiterOutcome::Unknown { what: "the request timed out".into() });
     gateway.harm_writes(None);
     assert_eq!(read(&arbiter).await, None);
     assert!(gateway.connections() > before, "an old connection was used");
@@ -114,8 +114,8 @@ async fn a_careless_store_is_not_believed(store: TestStore) {
     let fit = arbiter.self_test().await;
     assert_eq!(fit, None);
     for (writes, reads, says) in [
-        (Some(InjectedFault::Unconditional), None, "writes although the record has changed"),
-        (None, Some(InjectedFault::Stale), "does not show the last write"),
+        (Some(InjectedFault::Unconditional), None, "overwrites a record that has changed"),
+        (None, Some(InjectedFault::Stale), "did not return the latest write"),
     ] {
         gateway.harm_writes(writes);
         gateway.harm_reads(reads);
@@ -164,8 +164,8 @@ async fn trouble_is_told(store: TestStore) {
     let checks = tokio::spawn(run_checks(arbiter.clone(), inputs));
     assert_eq!(told.recv().await, Some(Input::ArbiterChecked { problem: None }));
     for (harm, says) in [
-        (InjectedFault::Refused(403, "AccessDenied"), "allow this node's role"),
-        (InjectedFault::BlackHole, "does not answer"),
+        (InjectedFault::Refused(403, "AccessDenied"), "grant this node's role"),
+        (InjectedFault::BlackHole, "did not respond"),
     ] {
         gateway.harm_reads(Some(harm));
         let Some(Input::ArbiterChecked { problem: Some(problem) }) = told.recv().await else {

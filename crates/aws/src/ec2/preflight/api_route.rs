@@ -56,7 +56,7 @@ pub(super) async fn check_interface(
             let denied = matches!(outcome::of_error(&error), CallOutcome::Denied { .. });
             if denied && cluster.has(AddressKind::ElasticIp) {
                 found.warnings.push(format!(
-                    "Cannot check whether a claim would displace a public address of {interface}: allow \
+                    "Cannot check whether a claim would displace a public address of {interface}: grant \
                      ec2:DescribeNetworkInterfaces to the node's role."
                 ));
             }
@@ -110,8 +110,8 @@ fn bound_to_nothing(
     cluster.eligible_addresses().filter_map(move |address| match address {
         AddressIds::ElasticIp { allocation_id, private_ip: Some(ip) } if !has(ip) => {
             Some(sentence(&format!(
-                "{ip}, the private_ip of {allocation_id} at this node, is no address of \
-                 {interface}: assign it there in EC2, or correct private_ip"
+                "{ip}, this node's private_ip for {allocation_id}, is not assigned to {interface}: assign it in EC2, \
+                 or correct private_ip"
             )))
         }
         AddressIds::ElasticIp { .. }
@@ -146,10 +146,9 @@ fn check_public_addresses(
             if reaches_api && address.primary() == Some(true) && cluster.has(AddressKind::ElasticIp)
             {
                 found.problems.push(sentence(&format!(
-                    "after handing an elastic IP over this node cannot reach the EC2 API any more, or only minutes \
-                     later, when EC2 gives it an automatic address again: its requests leave by {public} of \
-                     {interface}; add a VPC endpoint for ec2, or a second elastic IP on another address of the node \
-                     and send them from there"
+                    "after handing over an Elastic IP, this node cannot reach the EC2 API until EC2 assigns a new \
+                     public IP, which can take minutes: its requests use {public} of {interface}; add a VPC \
+                     endpoint for ec2, or send them from a second Elastic IP on another private address"
                 )));
             }
         } else if let (Some(own), Some(vip)) = (allocation, vip_claimed_at(cluster, address)) {

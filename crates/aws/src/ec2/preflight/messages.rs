@@ -18,28 +18,27 @@ pub(in crate::ec2) fn problem(
         CallOutcome::Refused { code } if &**code == "DryRunOperation" => return None,
         CallOutcome::Refused { code } if code.starts_with("InvalidAllocationID") => {
             format!(
-                "EC2 knows no elastic IP {address} in this region ({code}): \
-                 correct its allocation_id, or the region"
+                "EC2 cannot find the Elastic IP {address} in this region ({code}): correct its allocation_id, or the \
+                 region"
             )
         }
         CallOutcome::Refused { code } if code.starts_with("InvalidNetworkInterfaceI") => {
             format!(
-                "EC2 knows no such interface of this node ({code} on {operation}): \
-                 correct its network_interface_id"
+                "EC2 cannot find this node's network interface ({code} on {operation}): correct its \
+                 network_interface_id"
             )
         }
         CallOutcome::Refused { code } => {
             format!(
-                "EC2 would refuse {operation}{of} with {code}: \
-                 correct what the code names, in the configuration or in EC2"
+                "EC2 would refuse {operation}{of} with {code}: fix the cause in the configuration or in EC2"
             )
         }
         CallOutcome::Denied { code } if &**code == NOT_PERMITTED => {
-            format!("{operation}{of} is not permitted: allow ec2:{operation} to the node's role")
+            format!("{operation}{of} is not permitted: grant ec2:{operation} to the node's role")
         }
         CallOutcome::Denied { code } if &**code == "AuthFailure" => {
             format!(
-                "EC2 refuses {operation}{of} (AuthFailure): the credentials are not valid, or what it names belongs to \
+                "EC2 refused {operation}{of} (AuthFailure): the credentials are not valid, or the resource belongs to \
                  another account; `vipward check --cloud` shows this node's IAM identity"
             )
         }
@@ -51,26 +50,24 @@ pub(in crate::ec2) fn problem(
         }
         CallOutcome::Throttled { .. } | CallOutcome::Busy => {
             format!(
-                "EC2 throttles this account's calls ({operation}): \
-                 find out what else calls the API so often"
+                "EC2 is throttling this account's calls ({operation}): find out what else is calling the API \
+                 frequently"
             )
         }
         CallOutcome::Timeout => {
             format!(
-                "the EC2 API does not answer {operation} within {within:?}: \
-                 check routes, security groups and DNS from this node to its endpoint"
+                "the EC2 API did not respond to {operation} within {within:?}: check routes, security groups and DNS \
+                 from this node to its endpoint"
             )
         }
         CallOutcome::Error { what } if what.is_empty() => {
             format!(
-                "the endpoint carried out {operation}{of} although it was asked only to try \
-                 it (DryRun): use an endpoint that knows DryRun"
+                "the endpoint ignored DryRun and executed {operation}{of}: use an endpoint that supports DryRun"
             )
         }
         CallOutcome::Error { what } => {
             format!(
-                "{operation}{of} failed ({what}): \
-                 check that this node reaches the EC2 API, and its endpoint_url"
+                "{operation}{of} failed ({what}): check endpoint_url, and that this node can reach the EC2 API"
             )
         }
         CallOutcome::Ok(_) | CallOutcome::NotStarted => return None,

@@ -182,8 +182,8 @@ async fn credential_problems(context: &Context) -> Vec<String> {
     let ends_soon = credentials.left().filter(|left| *left < MIN_CREDENTIAL_LIFETIME);
     match (ends_soon, why) {
         (Some(left), Some(why)) => vec![sentence(&format!(
-            "the credentials end in {} s and cannot be renewed ({why}): \
-             make the source of the credentials reachable",
+            "the credentials expire in {} s and cannot be renewed ({why}): make the source of the credentials \
+             reachable",
             left.as_secs()
         ))],
         (Some(_), None) | (None, _) => Vec::new(),
@@ -268,8 +268,8 @@ impl Checker<'_> {
                 return None;
             };
             Some(format!(
-                "{} is held by {holder}, which is no node of this cluster: if it is one, correct its \
-                 network_interface_id; if vipward shall take the address over, run `vipward bootstrap`",
+                "{} is held by {holder}, which is not a node of this cluster: if it should be, correct its \
+                 network_interface_id; to take the address over, run `vipward bootstrap`",
                 self.named(group, seen),
             ))
         });
@@ -301,9 +301,8 @@ impl Checker<'_> {
     async fn try_secondary(&self, interface: &str) -> Vec<String> {
         let Some(primary) = self.own.primary else {
             return vec![sentence(&format!(
-                "EC2 does not show the primary private address of {interface}, so it cannot be \
-                 tried whether this node may assign addresses to it: correct its \
-                 network_interface_id"
+                "EC2 does not report the primary private address of {interface}, so the permission to assign \
+                 addresses to it cannot be tested: correct its network_interface_id"
             ))];
         };
         let tried = secondary::try_calls(&self.client, interface, primary, self.within).await;

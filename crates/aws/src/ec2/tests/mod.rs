@@ -249,9 +249,9 @@ async fn whatever_cannot_be_relied_on_is_an_error() {
         (error(503, "Unavailable"), "503 Unavailable"),
         (Reply::ProviderResponse(500, "<html>oops</html>".to_owned()), "500"),
         (Reply::ProviderResponse(404, "not here".to_owned()), "404"),
-        (Reply::ProviderResponse(200, "<Associ".to_owned()), "cannot be understood"),
-        (Reply::ProviderResponse(200, String::new()), "cannot be understood"),
-        (Reply::ProviderResponse(200, xml("Other", "")), "cannot be understood"),
+        (Reply::ProviderResponse(200, "<Associ".to_owned()), "cannot parse"),
+        (Reply::ProviderResponse(200, String::new()), "cannot parse"),
+        (Reply::ProviderResponse(200, xml("Other", "")), "cannot parse"),
         (Reply::ProviderResponse(200, no_field), "no associationId"),
         (Reply::Truncated(xml("AssociateAddress", "")), ""),
         (Reply::Close, ""),
@@ -267,10 +267,10 @@ async fn whatever_cannot_be_relied_on_is_an_error() {
 #[tokio::test]
 async fn an_answer_that_lacks_an_address_or_its_holder_is_an_error() {
     for (set, word) in [
-        (address("eipalloc-1", "", ""), "lacks eipalloc-2"),
-        (address("eipalloc-1", "eipassoc-1", ""), "who holds eipalloc-1"),
+        (address("eipalloc-1", "", ""), "does not include eipalloc-2"),
+        (address("eipalloc-1", "eipassoc-1", ""), "the holder of eipalloc-1"),
         (address("eipalloc-1", "", "eni-b"), "no associationId for eipalloc-1"),
-        (String::new(), "lacks eipalloc-1"),
+        (String::new(), "does not include eipalloc-1"),
     ] {
         let set = format!("<addressesSet>{set}</addressesSet>");
         let stub = Stub::new(move |_| ok("DescribeAddresses", &set)).await;

@@ -46,7 +46,7 @@ async fn a_missing_permission_is_named() {
     });
     let found = found.await;
     assert_eq!(found.len(), 2, "{found:?}");
-    assert!(found[0].contains("allow ec2:DisassociateAddress"), "{found:?}");
+    assert!(found[0].contains("grant ec2:DisassociateAddress"), "{found:?}");
 }
 
 #[tokio::test]
@@ -81,10 +81,10 @@ async fn an_unknown_holder_may_be_a_peer_whose_ids_are_not_known() {
 #[tokio::test]
 async fn one_cause_is_said_once() {
     for (reply, word) in [
-        (Reply::Hang, "does not answer DescribeAddresses within 1s"),
+        (Reply::Hang, "did not respond to DescribeAddresses within 1s"),
         (Reply::Close, "endpoint_url"),
         (error(401, "AuthFailure"), "(AuthFailure): the credentials are not valid"),
-        (error(503, "RequestLimitExceeded"), "throttles"),
+        (error(503, "RequestLimitExceeded"), "throttling"),
     ] {
         let found = problems(move |_| reply.clone()).await;
         assert_eq!(found.len(), 1, "{found:?}");

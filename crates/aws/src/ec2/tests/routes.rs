@@ -179,12 +179,12 @@ async fn a_preflight_names_what_is_missing_not_permitted_or_would_drop_packets()
             "",
             denied(),
             1,
-            "make it once with `aws ec2 create-route --route-table-id rtb-1 \
+            "create it with `aws ec2 create-route --route-table-id rtb-1 \
           --destination-cidr-block 172.31.255.1/32 --network-interface-id eni-a`",
         ),
-        (no_table, "", denied(), 1, "knows no route table rtb-2 in this region"),
-        (both("eni-b"), REPLACE, denied(), 3, "allow ec2:ReplaceRoute to the node's role"),
-        (both("eni-b"), TABLES, denied(), 1, "allow ec2:DescribeRouteTables to the node's role"),
+        (no_table, "", denied(), 1, "cannot find the route table rtb-2 in this region"),
+        (both("eni-b"), REPLACE, denied(), 3, "grant ec2:ReplaceRoute to the node's role"),
+        (both("eni-b"), TABLES, denied(), 1, "grant ec2:DescribeRouteTables to the node's role"),
         (both("eni-b"), INTERFACES, ok(INTERFACES, checked), 1, "--no-source-dest-check"),
         (both("eni-z"), "", denied(), 3, "rtb-1_172.31.255.1/32 is held by eni-z"),
     ] {

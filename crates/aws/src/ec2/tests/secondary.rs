@@ -129,7 +129,7 @@ async fn an_answer_that_does_not_say_what_was_asked_for_is_no_success() {
         ("<return>true</return>".to_owned(), "has no networkInterfaceId"),
         ("<networkInterfaceId/>".to_owned(), "has no networkInterfaceId"),
         (named.replace("eni-a", "eni-b"), "names eni-b instead of eni-a"),
-        (format!("{named}{}", set("10.0.1.51")), "names other addresses than 10.0.1.50"),
+        (format!("{named}{}", set("10.0.1.51")), "does not include 10.0.1.50"),
     ] {
         let outcome = answered(fields).await;
         assert!(what(&outcome).contains(word), "{outcome:?}");
@@ -215,13 +215,13 @@ async fn a_read_asks_for_the_addresses_within_the_nodes_subnet() {
 async fn a_read_that_cannot_be_relied_on_is_an_error() {
     let twice = ["eni-a", "eni-b"].map(|id| interface(id, "i-q", &["10.0.1.9", "10.0.1.50"]));
     let nameless = interface("", "i-b", &["10.0.1.11", "10.0.1.50"]);
-    for (seen, word) in [(twice.concat(), "shows 10.0.1.50 twice"), (nameless, "who holds")] {
+    for (seen, word) in [(twice.concat(), "lists 10.0.1.50 twice"), (nameless, "the holder of")] {
         let outcome = read_while(seen).await;
         assert!(what(&outcome).contains(word), "{outcome:?}");
     }
     // So is one whose subnet is not known: another VPC may have the same addresses.
     let no_subnet = interface("eni-a", "i-a", &["10.0.1.10"]).replace("subnetId", "other");
-    for (own, word) in [(no_subnet, "the subnet of eni-a"), (String::new(), "show eni-a")] {
+    for (own, word) in [(no_subnet, "the subnet of eni-a"), (String::new(), "include eni-a")] {
         let stub = Stub::new(move |form| if own_is_asked(form) { set(&own) } else { nobody(form) });
         let stub = stub.await;
         let outcome = cloud(&stub).await.execute(read(), &clock()).await.outcome;
@@ -259,13 +259,13 @@ async fn a_preflight_tries_calls_that_cannot_succeed_and_needs_no_dry_run() {
 #[tokio::test]
 async fn a_preflight_names_what_is_not_permitted_or_would_fail() {
     for (action, status, code, word) in [
-        (ASSIGN, 403, "UnauthorizedOperation", "allow ec2:AssignPrivateIpAddresses to the node"),
-        (UNASSIGN, 403, "UnauthorizedOperation", "allow ec2:UnassignPrivateIpAddresses to the"),
-        (INTERFACES, 403, "UnauthorizedOperation", "allow ec2:DescribeNetworkInterfaces to the"),
+        (ASSIGN, 403, "UnauthorizedOperation", "grant ec2:AssignPrivateIpAddresses to the node"),
+        (UNASSIGN, 403, "UnauthorizedOperation", "grant ec2:UnassignPrivateIpAddresses to the"),
+        (INTERFACES, 403, "UnauthorizedOperation", "grant ec2:DescribeNetworkInterfaces to the"),
         (ASSIGN, 400, "PrivateIpAddressLimitExceeded", "PrivateIpAddressLimitExceeded"),
         (UNASSIGN, 400, "InvalidNetworkInterfaceID.NotFound", "correct its network_interface_id"),
         (ASSIGN, 400, "InvalidAction", "with InvalidAction"),
-        (ASSIGN, 503, "RequestLimitExceeded", "throttles"),
+        (ASSIGN, 503, "RequestLimitExceeded", "throttling"),
     ] {
         let stub = Stub::new(move |form| match &*form["Action"] {
             asked if asked == action => error(status, code),
@@ -338,7 +338,7 @@ async fn a_preflight_names_a_private_ip_that_the_interface_does_not_have() {
         assert!(cloud.provider().wait_ready(10 * SECOND).await);
         let found = cloud.provider().preflight().await;
         assert_eq!(found.len(), usize::from(named), "{found:?}");
-        let says = |text: &String| text.contains("no address of eni-a") && text.contains(ip);
+        let says = |text: &String| text.contains("not assigned to eni-a") && text.contains(ip);
         assert!(found.iter().all(says), "{found:?}");
     }
 }

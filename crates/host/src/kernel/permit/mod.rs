@@ -40,14 +40,13 @@ const MIN_DESCRIPTOR: i32 = 500;
 pub enum PermitError {
     /// This process may not change the firewall.
     #[error(
-        "announced addresses need CAP_NET_ADMIN, to make the kernel answer for them only while this node \
-         leads; give vipward that and CAP_NET_RAW, with AmbientCapabilities= and CapabilityBoundingSet= of its unit"
+        "announced addresses need CAP_NET_ADMIN, so that the kernel answers for them only while this node is master; \
+         add it and CAP_NET_RAW to AmbientCapabilities= and CapabilityBoundingSet= in vipward's unit"
     )]
     NotPermitted,
     /// The kernel lacks the required nftables support.
     #[error(
-        "announced addresses need nftables with tables that have an owner (Linux 5.12 or newer, module \
-         nf_tables): {0}"
+        "announced addresses need nftables with table ownership (Linux 5.12 or newer, module nf_tables): {0}"
     )]
     Unsupported(io::Error),
 }
@@ -109,7 +108,8 @@ impl Permits {
             Ok(served) => served,
             Err(error) if is_errno(&error, Errno::NOENT) => false, // It had ended by itself.
             Err(error) => {
-                tracing::error!(%error, "the kernel takes no permits: nobody is answered for announced addresses");
+                tracing::error!(%error, "cannot update the nftables allow rules: traffic to announced addresses is \
+                    dropped");
                 self.socket = None; // With it go the tables, and every permit in them.
                 matches!(permit, Permit::Close)
             }
@@ -139,7 +139,10 @@ impl Permits {
             }
             (order, allowed) = (tables::renew, took * 2 + EXPIRY_MARGIN);
         }
-        tracing::warn!("the kernel was too slow to take a permit: nobody is answered for a moment");
+        tracing::warn!(
+            "an nftables allow rule was applied too late: traffic to announced addresses is briefly \
+            dropped"
+        );
         self.change(&tables::close(addresses))?;
         Ok(false)
     }

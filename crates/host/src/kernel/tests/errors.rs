@@ -22,7 +22,7 @@ isolated_test! {
         ip("addr del 10.0.1.50/32 dev eth0");
         bench.told_is(Absent).await;
         let sentence = bench.told_failed().await;
-        let expected = "something else removes 10.0.1.50 again and again; it is put right each 10s";
+        let expected = "another program repeatedly removes 10.0.1.50; vipward corrects this every 10s";
         assert!(sentence.contains(expected), "{sentence}");
         bench.told_nothing().await;
         assert_eq!(addresses("eth0"), ["10.0.1.10/24 global"]);
@@ -73,7 +73,7 @@ isolated_test! {
         bench.told_is(Present).await;
         bench.want(Absent);
         let sentence = bench.told_failed().await;
-        assert!(sentence.contains("would remove 10.0.1.10 with it; set the sysctl"), "{sentence}");
+        assert!(sentence.contains("would also remove 10.0.1.10; set the sysctl"), "{sentence}");
         assert_eq!(addresses("eth0").len(), 2);
         std::fs::write("/proc/sys/net/ipv4/conf/eth0/promote_secondaries", "1").unwrap();
         bench.told_is(Absent).await;
@@ -89,7 +89,7 @@ isolated_test! {
         // A standby says so before it is needed.
         bench.want(Absent);
         let sentence = bench.told_failed().await;
-        let expected = "10.0.1.50 cannot be added without CAP_NET_ADMIN; give vipward that";
+        let expected = "10.0.1.50 cannot be added without CAP_NET_ADMIN; add it and CAP_NET_RAW";
         assert!(sentence.contains(expected), "{sentence}");
         bench.want(Present);
         bench.told_nothing().await;

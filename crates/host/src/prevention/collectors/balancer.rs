@@ -22,7 +22,7 @@ pub enum BalancerError {
     #[error("{0}")]
     Unreachable(#[from] io::Error),
     /// The response has an unknown format.
-    #[error("what answers there is neither Nginx's stub_status nor HAProxy's socket")]
+    #[error("the response is not from Nginx's stub_status or HAProxy's socket")]
     UnknownFormat,
 }
 
