@@ -226,6 +226,12 @@ run "connections_of_before_a_move" {
 run "vip_probes" {
   command = plan
 
+  override_resource {
+    target          = aws_network_interface.node
+    override_during = plan
+    values          = { id = "eni-0aaa", private_ip = "10.0.1.10", private_ips = ["10.0.1.10"] }
+  }
+
   variables {
     groups = {
       plain   = { priority = { lb-a = 200, lb-b = 100 }, probe = "http://192.0.2.1/" }
