@@ -273,7 +273,7 @@ fn what_an_operator_says_holds_and_load_moves_nothing() {
     assert!(
         adjusted(cpu, RuleOverride { moves: Some(true), ..RuleOverride::default() })
             .unwrap_err()
-            .contains("follows the addresses")
+            .contains("load signal")
     );
     let listen = Signal::Load(LoadSignal::Listen);
     assert!(
