@@ -12,8 +12,8 @@ use crate::protocol::input::{ClockSkew, Mismatch};
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Output;
 use crate::protocol::status::LvsSyncProgress;
-use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
-use crate::protocol::verdict::{Finding, Outage, Risk};
+use crate::protocol::types::{GroupId, Holder, NodeId, Standing, Timestamp};
+use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk};
 
 /// How many leases a link may be down, while another works, before an alarm is raised.
 const LINK_DOWN_ALARM_LEASES: u32 = 5;
@@ -166,7 +166,7 @@ impl Node {
                 name.group() == Some(group.id) && name.severity() == Severity::Page
             };
             let raises = affected == me && !s.alarms.keys().any(pages);
-            let delay = if raises { OUTAGE_ALARM_DELAY } else { Duration::MAX };
+            let delay = if raises { self.outage_alarm_delay(group, outage) } else { Duration::MAX };
             trouble.not_serving = Some((self.in_full(group, now), delay));
         } else if owner
             && matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
@@ -176,7 +176,12 @@ impl Node {
                 let beat = s.peer(node).and_then(|peer| peer.beat.as_ref());
                 beat.is_some_and(|(beat, ..)| beat.standing == Standing::Maintenance)
             };
-            let planned = group.standbys(s, Some(me)).all(in_maintenance);
+            let planned = self.able(group, Some(me)).iter().all(|it| match &it.obstacle {
+                Some(Obstacle::NoMajority { missing }) if !missing.is_empty() => {
+                    in_maintenance(it.node) || missing.iter().copied().all(in_maintenance)
+                }
+                Some(_) | None => in_maintenance(it.node),
+            });
             let severity = if planned { Severity::Ticket } else { Severity::Page };
             // A group with a single load balancer has no standby to miss.
             if group.standbys(s, Some(me)).next().is_some() {
@@ -184,6 +189,18 @@ impl Node {
             }
         }
         trouble
+    }
+
+    /// A healthy former master serves clients until the move is complete, so a slow move gets the time that it may take.
+    fn outage_alarm_delay(&self, group: &Group, outage: &Outage) -> Duration {
+        let s = &self.s;
+        if let Outage::NotMoved { holder: Some(Holder::Node(holder)), .. } = outage
+            && s.is_live(s.now, *holder)
+            && !self.fails(group, *holder)
+        {
+            return OUTAGE_ALARM_DELAY + s.config.claim_takes(group.id);
+        }
+        OUTAGE_ALARM_DELAY
     }
 
     /// The active alarms for a heartbeat: one entry for each name and severity, however many groups have it.

@@ -3,6 +3,7 @@
 use vipward_core::*;
 
 use crate::fixture::*;
+use crate::handover::switchover;
 use crate::network::Net;
 use crate::scenes::*;
 use crate::verdict::checked;
@@ -301,6 +302,36 @@ fn a_standby_in_maintenance_does_not_page_even_while_it_is_stopped() {
     check(&mut net, B, false);
     net.run(LEASE * 10);
     assert!(pages(&net), "{:?}", net.alarms(A));
+}
+
+#[test]
+fn rebooting_one_of_three_load_balancers_in_maintenance_does_not_page() {
+    let mut net = Net::new([A, B, W].map(three_balancers));
+    net.run(H * 100);
+    net.give(W, Input::Maintenance { id: OperatorId(1), node: W, on: true });
+    net.run(LEASE);
+    net.kill(W);
+    net.run(LEASE * 10);
+    let alarms = net.alarms(A);
+    assert!(alarms.contains(&AlarmName::NoStandby(WEB, Severity::Ticket)), "{alarms:?}");
+    net.kill(B);
+    net.run(LEASE * 10);
+    assert!(net.alarms(A).iter().any(|alarm| alarm.severity() == Severity::Page));
+}
+
+#[test]
+fn a_slow_switchover_does_not_page_while_the_former_master_serves() {
+    let slow = |me| with(config(me), |it| it.call_timeout = std::time::Duration::from_secs(60));
+    let mut net = Net::new([A, B, W].map(slow));
+    net.run(H * 100);
+    net.write_time = std::time::Duration::from_secs(50);
+    net.give(A, switchover(Some(B), false));
+    net.run(std::time::Duration::from_secs(20));
+    assert_eq!((net.masters(), net.holder()), (vec![B], Some(A)));
+    assert!(!net.alarms(B).iter().any(|it| it.severity() == Severity::Page), "{:?}", net.alarms(B));
+    net.kill(A);
+    net.run(LEASE * 3);
+    assert!(net.alarms(B).contains(&AlarmName::NotServing(WEB)), "{:?}", net.alarms(B));
 }
 
 #[test]

@@ -57,6 +57,8 @@ pub(crate) struct Net {
     associations: u64,
     /// Whether the cloud refuses every call that changes something.
     pub(crate) denies: bool,
+    /// How long a cloud call that changes something takes.
+    pub(crate) write_time: Duration,
     /// Nodes whose cloud calls all end that way.
     pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
     /// Nodes whose state cannot be written.
@@ -100,6 +102,7 @@ impl Net {
             served_outside: None,
             associations: 0,
             denies: false,
+            write_time: CALL,
             failing: BTreeMap::new(),
             unwritable: BTreeSet::new(),
             moves: Vec::new(),
@@ -252,7 +255,10 @@ impl Net {
                 }
             }
             Output::Permit { permit, .. } => self.permits.push((self.now, id, permit)),
-            Output::Call(call) => self.schedule(CALL, Event::Call { of: id, life, call }),
+            Output::Call(call) => {
+                let time = if call.operation.mutates().is_some() { self.write_time } else { CALL };
+                self.schedule(time, Event::Call { of: id, life, call });
+            }
             Output::Persist(_) if self.unwritable.contains(&id) => {
                 self.later(id, Input::PersistFailed)
             }
