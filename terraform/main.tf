@@ -94,7 +94,7 @@ locals {
       seamless      = tobool(coalesce(try(group.seamless, null), false))
       drain         = try(group.drain, null)
       ports         = try([for port in group.ports : tonumber(port)], null)
-      probe         = try({ for key, value in group.probe : key => value }, { url = coalesce(group.probe) }, {})
+      probe         = try({ for key, value in group.probe : key => value if value != null }, { url = coalesce(group.probe) }, {})
       addresses = {
         for place, address in try({ for place, address in group.addresses : place => address }, {}) : place => {
           kind         = address.kind

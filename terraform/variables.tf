@@ -106,6 +106,14 @@ variable "groups" {
     error_message = "A priority is a whole number from 1 (least) to 254 (most)."
   }
   validation {
+    condition = alltrue([
+      for group in var.groups : can(tostring(try(group.probe, null))) || try(group.probe.url != null && length(setsubtract(
+        keys(group.probe), ["url", "host", "sni", "headers", "ca_file", "insecure", "status", "body", "proxy_protocol"]
+      )) == 0, false)
+    ])
+    error_message = "probe must be a URL, or an object with url and optionally host, sni, headers, ca_file, insecure, status, body and proxy_protocol."
+  }
+  validation {
     condition     = alltrue([for group in var.groups : try(group.preempt, null) == null || can(tobool(group.preempt))])
     error_message = "preempt is true or false."
   }

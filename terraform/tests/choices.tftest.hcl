@@ -235,7 +235,7 @@ run "vip_probes" {
   variables {
     groups = {
       plain   = { priority = { lb-a = 200, lb-b = 100 }, probe = "http://192.0.2.1/" }
-      options = { priority = { lb-a = 200, lb-b = 100 }, probe = { url = "https://192.0.2.2/", status = [204], headers = { X-Probe = "a\"b" } } }
+      options = { priority = { lb-a = 200, lb-b = 100 }, probe = { url = "https://192.0.2.2/", status = [204], host = null, headers = { X-Probe = "a\"b" } } }
     }
   }
 

@@ -348,3 +348,11 @@ run "a_script_that_is_too_long" {
   }
   expect_failures = [aws_launch_template.node]
 }
+
+run "an_unknown_probe_option" {
+  command = plan
+  variables {
+    groups = { web = { priority = { lb-a = 200, lb-b = 100 }, probe = { url = "http://192.0.2.1/", hots = "a" } } }
+  }
+  expect_failures = [var.groups]
+}
