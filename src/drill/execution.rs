@@ -34,11 +34,9 @@ impl Driver<'_> {
         self.inject(report, block).await.map_err(|error| vec![error])?;
         report.after.reverted = !fault::is_left().await;
         if report.ended_early != Some(EarlyEnd::Outage) {
-            let running = report.ended_early.is_none();
             tokio::select! {
                 () = self.observe(report) => {}
                 () = self.outage() => report.ended_early = Some(EarlyEnd::Outage),
-                () = self.stop.cancelled(), if running => report.ended_early = Some(EarlyEnd::Stopped),
             }
         }
         // Moves that the drill orders from here on are not effects of the fault.
@@ -160,7 +158,12 @@ impl Driver<'_> {
     /// only this period shows whether the new master serves clients.
     async fn observe(&self, report: &mut Report) {
         let recovered = self.await_recovery(report).await;
-        sleep(self.options.timing.after).await;
+        tokio::select! {
+            () = sleep(self.options.timing.after) => {}
+            () = self.stop.cancelled(), if report.ended_early.is_none() => {
+                report.ended_early = Some(EarlyEnd::Stopped);
+            }
+        }
         if recovered {
             // An expected alarm can be raised after its cause has ended.
             self.await_recovery(report).await;
