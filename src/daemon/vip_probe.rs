@@ -140,7 +140,7 @@ impl VipProbes {
         let failure =
             failure.map(|it| format!("the VIP probe has failed for at least {after}: {it}"));
         let unanswered = unanswered.then(|| {
-            "the VIP has never responded to this node's probe; test the VIP from a client, then check this node's routes and firewall".to_owned()
+            "this node's probe cannot reach the VIP; test the VIP from a client, and see `vipward status` on this node for the reason".to_owned()
         });
         let sources = [ProblemSource::Probe(group.id), ProblemSource::ProbePath(group.id)];
         for (with, problem) in sources.into_iter().zip([failure, unanswered]) {

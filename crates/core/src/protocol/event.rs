@@ -416,7 +416,7 @@ pub enum AlarmName {
     Seamless,
     /// This node's end-to-end probe of the group's VIP keeps failing.
     VipUnreachable(GroupId),
-    /// This node's probe has never had a response from the group's VIP.
+    /// This node cannot send its probe, or has never had a response from the group's VIP.
     ProbeUnanswered(GroupId),
     /// The load balancer's certificate has expired, or is about to.
     ServiceCertificate,

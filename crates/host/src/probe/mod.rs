@@ -23,8 +23,10 @@ pub enum Outcome {
     Failed(String),
     /// Nothing responded. A firewall in front of this node would have the same effect.
     Unanswered(String),
-    /// This node could not send the request.
+    /// This node could not send the request, because of a local problem such as DNS.
     NotSent(String),
+    /// This node does not probe in its current role.
+    Skipped(String),
 }
 
 /// One finished request.
@@ -49,7 +51,7 @@ pub async fn run(
     let obstacle = &obstacle;
     let request = || async move {
         let sent = clock::now();
-        let blocked = || obstacle().map(|reason| Outcome::NotSent(reason.into()));
+        let blocked = || obstacle().map(|reason| Outcome::Skipped(reason.into()));
         let outcome = match blocked() {
             Some(outcome) => outcome,
             None => match timeout(probe.timeout, client.get()).await {

@@ -38,7 +38,7 @@ pub struct Tracker {
     /// When the last successful request started, unless the probe has been interrupted since.
     served_at: Option<Timestamp>,
     failures: Option<Failures>,
-    /// The first and the last of the consecutive unanswered requests, while this node has never reached the VIP.
+    /// The first and the last of the consecutive requests that were inconclusive because of this node.
     unanswered: Option<(Timestamp, Timestamp)>,
 }
 
@@ -79,7 +79,7 @@ impl Tracker {
         self.failures.as_ref()?.alarm.as_deref()
     }
 
-    /// Whether this node has never reached the VIP, although it has tried for `alarm_after`.
+    /// Whether all requests have been inconclusive for `alarm_after`: not sent, or unanswered without an earlier response.
     #[must_use]
     pub fn is_unanswered(&self) -> bool {
         self.unanswered.is_some_and(|(first, last)| last.since(first) >= self.alarm_after)
@@ -99,11 +99,15 @@ impl Tracker {
                 });
             }
             Outcome::Unanswered(reason) if !self.has_path => {
-                self.unanswered = Some((first_unanswered, sent));
-                self.interrupt(format!("this node has never reached the VIP ({reason})"));
+                let reason = format!("this node has never reached the VIP ({reason})");
+                self.inconclusive((first_unanswered, sent), reason);
             }
             Outcome::Failed(reason) | Outcome::Unanswered(reason) => self.fail(sent, reason),
-            Outcome::NotSent(reason) => self.interrupt(reason),
+            Outcome::NotSent(reason) => self.inconclusive((first_unanswered, sent), reason),
+            Outcome::Skipped(reason) => {
+                (self.state, self.served_at, self.failures) =
+                    (ProbeState::Unknown(reason), None, None);
+            }
         }
         None
     }
@@ -118,8 +122,13 @@ impl Tracker {
         (self.state, self.has_path) = (ProbeState::Failing(reason), true);
     }
 
-    fn interrupt(&mut self, reason: String) {
-        (self.state, self.served_at, self.failures) = (ProbeState::Unknown(reason), None, None);
+    /// A brief local problem does not end a run of failures, so it cannot suppress the alarm.
+    fn inconclusive(&mut self, period: (Timestamp, Timestamp), reason: String) {
+        (self.state, self.served_at, self.unanswered) =
+            (ProbeState::Unknown(reason), None, Some(period));
+        if self.is_unanswered() {
+            self.failures = None;
+        }
     }
 }
 
@@ -127,7 +136,8 @@ impl Tracker {
 mod tests {
     use super::*;
 
-    /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`) or not sent (`?`).
+    /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`), not sent (`!`) or
+    /// skipped (`?`).
     fn track(history: &str) -> (Tracker, Vec<Outage>) {
         let mut tracker = Tracker::new(Duration::from_secs(3));
         let outages = (0_u64..).zip(history.chars()).filter_map(|(second, symbol)| {
@@ -135,7 +145,8 @@ mod tests {
                 '+' => Outcome::Served,
                 '-' => Outcome::Failed(second.to_string()),
                 '.' => Outcome::Unanswered(second.to_string()),
-                _ => Outcome::NotSent(second.to_string()),
+                '!' => Outcome::NotSent(second.to_string()),
+                _ => Outcome::Skipped(second.to_string()),
             };
             let sent = Timestamp::from_nanos(second * 1_000_000_000);
             tracker.record(Sample { sent, ended: sent + Duration::from_millis(10), outcome })
@@ -155,6 +166,8 @@ mod tests {
             ("+--?--", None),
             ("+-----+", None),
             ("+-----?", None),
+            ("+--!-!", Some("4")),
+            ("+----!!!!", None),
         ] {
             assert_eq!(track(history).0.alarm(), alarm, "{history}");
         }
@@ -168,10 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn lasting_silence_from_the_start_is_reported() {
-        for (history, expected) in
-            [("...", false), ("....", true), ("..?..", false), ("....+", false), ("+.....", false)]
-        {
+    fn a_probe_that_stays_inconclusive_is_reported() {
+        for (history, expected) in [
+            ("...", false),
+            ("....", true),
+            ("..?..", false),
+            ("....+", false),
+            ("+.....", false),
+            ("+!!!!", true),
+            ("????", false),
+        ] {
             assert_eq!(track(history).0.is_unanswered(), expected, "{history}");
         }
     }
