@@ -6,7 +6,6 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::config::GroupConfig;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::KernelState;
 use crate::protocol::output::{Output, Presence};
@@ -22,6 +21,7 @@ pub(crate) struct Kernel {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct KernelEntry {
     kind: AddressKind,
+    state: AddressState,
     ordered: Option<Presence>,
     known: Option<Presence>,
     /// Whether this life ever ordered the kernel to have it.
@@ -32,17 +32,59 @@ struct KernelEntry {
     interface_problem: Option<Arc<str>>,
 }
 
+/// Whether an address is in use on this node.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+enum AddressState {
+    Active,
+    Pending,
+    Removed,
+}
+
+impl KernelEntry {
+    fn is_being_removed(&self) -> bool {
+        self.ordered == Some(Presence::Absent)
+            && (self.known == Some(Presence::Present) || self.given && self.known.is_none())
+    }
+}
+
 impl Kernel {
-    pub(crate) fn new(config: &GroupConfig) -> Self {
-        let address = |kind: &AddressKind| KernelEntry {
-            kind: *kind,
-            ordered: None,
-            known: None,
-            given: false,
-            failure: None,
-            interface_problem: None,
-        };
-        Self { addresses: config.addresses.iter().map(address).collect() }
+    pub(crate) fn new(s: &Shared, group: GroupId) -> Self {
+        let mut kernel = Self::default();
+        kernel.follow_changes(s, group);
+        kernel
+    }
+
+    /// Follows a change of the configured or active addresses. The next [`Self::order`] applies it.
+    pub(crate) fn follow_changes(&mut self, s: &Shared, group: GroupId) {
+        let Some(config) = s.config.group(group) else { return };
+        for kind in config.addresses.iter().skip(self.addresses.len()) {
+            self.addresses.push(KernelEntry {
+                kind: *kind,
+                state: AddressState::Pending,
+                ordered: None,
+                known: None,
+                given: false,
+                failure: None,
+                interface_problem: None,
+            });
+        }
+        for (id, address) in (0..=u8::MAX).map(AddressId).zip(&mut self.addresses) {
+            address.state = match (s.is_active((group, id)), config.has(id)) {
+                (true, _) => AddressState::Active,
+                (false, true) => AddressState::Pending,
+                (false, false) => AddressState::Removed,
+            };
+        }
+    }
+
+    fn active(&self) -> impl Iterator<Item = &KernelEntry> {
+        self.addresses.iter().filter(|it| it.state == AddressState::Active)
+    }
+
+    /// Whether the kernel has an address that vipward manages, or may have it.
+    pub(crate) fn may_have(&self, id: AddressId) -> bool {
+        let entry = self.addresses.get(id.index());
+        entry.is_some_and(|it| it.ordered == Some(Presence::Present) || it.is_being_removed())
     }
 
     /// What the kernel has of an address, as far as known.
@@ -52,7 +94,7 @@ impl Kernel {
 
     /// Whether at least one address is configured.
     pub(crate) fn has_any(&self) -> bool {
-        self.addresses.iter().any(|it| it.known == Some(Presence::Present))
+        self.active().any(|it| it.known == Some(Presence::Present))
     }
 
     /// Why an announced VIP could not be added for a whole lease.
@@ -69,12 +111,12 @@ impl Kernel {
 
     /// Why the interface of an announced VIP cannot carry traffic.
     pub(crate) fn interface_problem(&self) -> Option<&str> {
-        self.addresses.iter().find_map(|it| it.interface_problem.as_deref())
+        self.active().find_map(|it| it.interface_problem.as_deref())
     }
 
     /// Whether it has addresses of the group for a master.
     pub(crate) fn is_used(&self) -> bool {
-        self.addresses.iter().any(|address| address.kind.is_in_kernel())
+        self.active().any(|address| address.kind.is_in_kernel())
     }
 
     /// Whether it was last ordered to have one.
@@ -84,13 +126,10 @@ impl Kernel {
 
     /// Whether one is still to be taken out. The order would end with the process.
     pub(crate) fn is_being_emptied(&self) -> bool {
-        self.addresses.iter().any(|it| {
-            it.ordered == Some(Presence::Absent)
-                && (it.known == Some(Presence::Present) || it.given && it.known.is_none())
-        })
+        self.addresses.iter().any(KernelEntry::is_being_removed)
     }
 
-    /// Orders what it is to have; `None`: as it is.
+    /// Requests the `wanted` state of each active address (`None` leaves it unchanged), and removes the others.
     #[fault(KernelNeverGiven: wanted = wanted.filter(|it| *it != Presence::Present))]
     pub(crate) fn order(
         &mut self,
@@ -99,7 +138,17 @@ impl Kernel {
         wanted: impl Fn(&Cx<'_>, AddressId) -> Option<Presence>,
     ) {
         for (id, address) in (0..).map(AddressId).zip(&mut self.addresses) {
-            let wanted = wanted(cx, id).filter(|_| address.kind.is_in_kernel());
+            // The group's permit must not cover a pending VIP that an earlier process left behind.
+            let must_go = address.given || address.kind == AddressKind::Announced;
+            let requested = match address.state {
+                AddressState::Active => wanted(cx, id),
+                AddressState::Pending => must_go.then_some(Presence::Absent),
+                AddressState::Removed => Some(Presence::Absent),
+            };
+            if address.state == AddressState::Removed && !address.kind.is_in_kernel() {
+                cx.clear(AlarmName::KernelAddress(group, id));
+            }
+            let wanted = requested.filter(|_| address.kind.is_in_kernel());
             let Some(wanted) = wanted else { continue };
             if address.ordered != Some(wanted) {
                 address.ordered = Some(wanted);
@@ -122,6 +171,9 @@ impl Kernel {
         let Some(address) = self.addresses.get_mut(id.index()) else { return };
         // The private address that an elastic IP is bound to here: this node's own.
         let own = !address.kind.is_in_kernel();
+        if own && address.state == AddressState::Removed {
+            return;
+        }
         let alarm = AlarmName::KernelAddress(group, id);
         match state {
             KernelState::Interface { problem } => address.interface_problem.clone_from(problem),
@@ -145,6 +197,9 @@ impl Kernel {
                 }
                 let reason = match (as_wanted, presence) {
                     (true, _) if own => "this node keeps the address in every role",
+                    (true, _) if address.state != AddressState::Active => {
+                        "the address is not in use"
+                    }
                     (true, _) => "required by this node's role",
                     (false, Presence::Absent) => "restored after something else removed it",
                     (false, Presence::Present) => "already configured on the interface",

@@ -3,11 +3,12 @@
 //! Only a master changes ownership, and only to itself. Ownership is derived from the results of typed calls; a
 //! timeout is not a result.
 
+mod changes;
 pub(crate) mod claim;
 mod reader;
 mod reconcile;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -16,15 +17,14 @@ use self::reconcile::VERIFY_READ_DELAYS;
 use super::authority::Authority;
 use vipward_faults::fault;
 
-use crate::cluster::shared::Cx;
+use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::config::GroupConfig;
 use crate::protocol::event::{Event, EventKind, OwnershipName};
 use crate::protocol::input::{Association, CallOutcome};
 use crate::protocol::output::Operation;
 use crate::protocol::status::Failover;
 use crate::protocol::types::{
-    AddressId, AssociationId, CallId, Holder, NodeId, SendNumber, Term, Timestamp,
+    AddressId, AssociationId, CallId, GroupId, Holder, NodeId, SendNumber, Term, Timestamp,
 };
 
 /// Minimum time between two reads that must agree.
@@ -42,7 +42,10 @@ const MAX_REMEMBERED_ASSOCIATIONS: usize = 8;
 /// The addresses of one group, as this node knows them.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Ownership {
-    pub(crate) addresses: Vec<Address>,
+    /// The active addresses.
+    pub(crate) addresses: BTreeMap<AddressId, Address>,
+    /// The calls in flight for addresses that were removed meanwhile.
+    abandoned: Vec<(AddressId, AddressKind, PendingCall)>,
     /// The most important one first: by kind, then as in the file.
     order: Vec<AddressId>,
     /// When all addresses are to be read next.
@@ -164,66 +167,36 @@ enum CallAuthorization {
 }
 
 impl Ownership {
-    pub(crate) fn new(now: Timestamp, config: &GroupConfig) -> Self {
-        let importance =
-            |kind: &AddressKind| AddressKind::ALL.iter().position(|other| other.is_read_as(*kind));
-        let mut order: Vec<AddressId> = config.address_ids().collect();
-        order.sort_by_key(|id| config.addresses.get(id.index()).map(importance));
-        let address = |(id, kind): (AddressId, &AddressKind)| Address {
-            kind: *kind,
-            rank: order.iter().position(|other| *other == id).unwrap_or_default(),
-            ip: None,
-            known: OwnershipState::Unknown,
-            verified_at: None,
-            observed: None,
-            looked_at: None,
-            calling: None,
-            plan: Plan::Settled,
-            claimed: false,
-            inherited: false,
-            uncertain: false,
-            retry_at: now,
-            failures: 0,
-            busy_since: None,
-            denied: false,
-            last_holder: None,
-            prepaid: false,
-            changed_at: Timestamp::default(),
-            before: VecDeque::new(),
-            seen_during_call: None,
-            acknowledged_at: None,
-            suspected_at: None,
-            elsewhere: None,
-            repairs: VecDeque::new(),
-            taken: VecDeque::new(),
-            taker: None,
-            kept: None,
-        };
-        Self {
-            addresses: config.address_ids().zip(&config.addresses).map(address).collect(),
-            order,
-            read_at: now,
-            readers: Reader::all_of(config),
+    pub(crate) fn new(s: &Shared, group: GroupId) -> Self {
+        let mut ownership = Self {
+            addresses: BTreeMap::new(),
+            order: Vec::new(),
+            abandoned: Vec::new(),
+            read_at: s.now,
+            readers: Vec::new(),
             guarded_since: None,
             takeover: None,
-        }
+        };
+        ownership.add_active(s, group);
+        ownership
     }
 
     /// How many addresses move through a cloud API.
     pub(crate) fn cloud_addresses(&self) -> usize {
-        self.addresses.iter().filter(|address| !address.is_announced()).count()
+        self.addresses.values().filter(|address| !address.is_announced()).count()
     }
 
     /// Whether a read has ended, well or not, or there is nothing to read.
     pub(crate) fn was_read(&self) -> bool {
         let observed = |address: &Address| address.observed.is_some();
-        self.readers.iter().any(Reader::is_retrying) || self.addresses.iter().all(observed)
+        self.readers.iter().any(Reader::is_retrying) || self.addresses.values().all(observed)
     }
 
     /// What the last reads show; `ours` tells whether a holder is of the new cluster.
     pub(crate) fn shown(&self, ours: impl Fn(&Holder) -> bool) -> ObservedOwnership {
         let mut unread = false;
-        let mut asked = self.addresses.iter().filter(|address| !address.is_announced()).peekable();
+        let mut asked =
+            self.addresses.values().filter(|address| !address.is_announced()).peekable();
         if asked.peek().is_none() {
             return ObservedOwnership::Nothing; // No cloud tells who has one.
         }
@@ -242,7 +215,7 @@ impl Ownership {
     /// Whether every address was read again from that time on.
     pub(crate) fn was_looked_at(&self, since: Timestamp) -> bool {
         let looked_at = |address: &Address| address.looked_at.is_some_and(|at| at >= since);
-        self.addresses.iter().all(|address| looked_at(address) || address.is_announced())
+        self.addresses.values().all(|address| looked_at(address) || address.is_announced())
     }
 
     /// Has the addresses read at that time, unless it is long over: then a read is due already.
@@ -254,12 +227,12 @@ impl Ownership {
 
     /// Whether somebody holds an address, as the last reads showed.
     pub(crate) fn is_held(&self) -> bool {
-        self.addresses.iter().any(|address| matches!(address.observed, Some((Some(_), _))))
+        self.addresses.values().any(|address| matches!(address.observed, Some((Some(_), _))))
     }
 
     /// The node that holds every address, if one does, as far as known.
     pub(crate) fn holder(&self) -> Option<NodeId> {
-        let mut holders = self.addresses.iter().map(|address| match &address.observed {
+        let mut holders = self.addresses.values().map(|address| match &address.observed {
             Some((Some(Association { holder: Holder::Node(node), .. }), _)) => Some(*node),
             Some(_) | None => None,
         });
@@ -269,11 +242,11 @@ impl Ownership {
 
     /// Whether this node holds every address; also true of a group without any.
     pub(crate) fn holds_all(&self) -> bool {
-        self.addresses.iter().all(|address| matches!(address.known, OwnershipState::Owned(_)))
+        self.addresses.values().all(|address| matches!(address.known, OwnershipState::Owned(_)))
     }
 
     fn verified(&self) -> bool {
-        self.addresses.iter().all(|address| {
+        self.addresses.values().all(|address| {
             matches!(address.known, OwnershipState::Owned(_))
                 && address.verified_at.is_some_and(|at| at >= address.changed_at)
         })
@@ -281,7 +254,7 @@ impl Ownership {
 
     /// The newest send after which a call was decided that waits for a majority's answer.
     pub(crate) fn unconfirmed(&self) -> Option<SendNumber> {
-        let decided = self.addresses.iter().filter_map(|address| match address.plan {
+        let decided = self.addresses.values().filter_map(|address| match address.plan {
             Plan::Claim { permit: CallAuthorization::After(send), .. } => Some(send),
             Plan::Claim {
                 permit: CallAuthorization::Votes | CallAuthorization::Undecided, ..
@@ -294,12 +267,13 @@ impl Ownership {
     /// Whether an address is still to be claimed.
     pub(crate) fn is_claiming(&self) -> bool {
         let claims = |address: &Address| matches!(address.plan, Plan::Claim { .. });
-        self.is_calling() || self.addresses.iter().any(claims)
+        self.is_calling() || self.addresses.values().any(claims)
     }
 
     /// Whether a mutating call is under way.
     pub(crate) fn is_calling(&self) -> bool {
-        self.addresses.iter().any(|address| address.calling.is_some())
+        !self.abandoned.is_empty()
+            || self.addresses.values().any(|address| address.calling.is_some())
     }
 
     /// Elected: claims every address; with `kept`, what is known to be here is only verified.
@@ -309,7 +283,7 @@ impl Ownership {
         self.readers.iter_mut().for_each(Reader::start_term);
         self.read_at = if claims { now + VERIFY_READ_DELAYS[0] } else { now };
         self.guarded_since = Some(now);
-        for address in &mut self.addresses {
+        for address in self.addresses.values_mut() {
             address.claimed = false;
             address.inherited = false;
             address.uncertain = false;
@@ -341,7 +315,7 @@ impl Ownership {
     /// they are looked at first, and claimed if two reads agree that they are elsewhere.
     pub(crate) fn place_taken_up(&mut self, now: Timestamp) {
         self.read_at = now;
-        for address in &mut self.addresses {
+        for address in self.addresses.values_mut() {
             address.plan = Plan::Settled;
             address.inherited = true;
         }
@@ -351,7 +325,7 @@ impl Ownership {
     pub(crate) fn mastership_lost(&mut self, now: Timestamp) {
         self.guarded_since = None;
         self.read_at = self.read_at.min(now + Duration::from_secs(1));
-        for address in &mut self.addresses {
+        for address in self.addresses.values_mut() {
             address.plan = Plan::Settled;
         }
     }
@@ -359,7 +333,7 @@ impl Ownership {
     /// Another leads: what was held may be gone; look when its claim will have been made.
     pub(crate) fn doubt(&mut self, now: Timestamp) {
         self.read_at = self.read_at.min(now + CONFIRMATION_INTERVAL);
-        for address in &mut self.addresses {
+        for address in self.addresses.values_mut() {
             if let OwnershipState::Owned(association) = &address.known {
                 let association = association.clone();
                 address.remember(Some(association));
@@ -380,10 +354,11 @@ impl Ownership {
         answers: bool,
         other: Option<NodeId>,
     ) {
-        let announced = |(id, address): (AddressId, &Address)| address.is_announced().then_some(id);
-        let ids: Vec<_> = (0..).map(AddressId).zip(&self.addresses).filter_map(announced).collect();
+        let announced =
+            |(id, address): (&AddressId, &Address)| address.is_announced().then_some(*id);
+        let ids: Vec<_> = self.addresses.iter().filter_map(announced).collect();
         for id in ids {
-            let Some(address) = self.addresses.get_mut(id.index()) else { continue };
+            let Some(address) = self.addresses.get_mut(&id) else { continue };
             let has = kernel(id);
             let here = Association {
                 id: AssociationId("kernel".into()),
@@ -428,7 +403,7 @@ impl Ownership {
         before: (OwnershipName, Option<Holder>),
         reason: &'static str,
     ) {
-        let Some(address) = self.addresses.get(id.index()) else { return };
+        let Some(address) = self.addresses.get(&id) else { return };
         let (ownership, holder) = address.known.name();
         if (ownership, &holder) == (before.0, &before.1) {
             return;
@@ -485,7 +460,7 @@ impl Ownership {
         }
         let reads = self.readers.iter().map(|reader| reader.due_at(&self.addresses));
         let read = reads.fold(self.read_at, Timestamp::min);
-        let retries = self.addresses.iter().filter(|_| leads).map(|address| {
+        let retries = self.addresses.values().filter(|_| leads).map(|address| {
             let waits = matches!(address.plan, Plan::Claim { .. })
                 && address.calling.is_none()
                 && address.retry_at > now;
@@ -509,6 +484,39 @@ impl CallOutcome {
 }
 
 impl Address {
+    fn new(kind: AddressKind, now: Timestamp) -> Self {
+        Self {
+            kind,
+            rank: 0,
+            ip: None,
+            known: OwnershipState::Unknown,
+            verified_at: None,
+            observed: None,
+            looked_at: None,
+            calling: None,
+            plan: Plan::Settled,
+            claimed: false,
+            inherited: false,
+            uncertain: false,
+            retry_at: now,
+            failures: 0,
+            busy_since: None,
+            denied: false,
+            last_holder: None,
+            prepaid: false,
+            changed_at: Timestamp::default(),
+            before: VecDeque::new(),
+            seen_during_call: None,
+            acknowledged_at: None,
+            suspected_at: None,
+            elsewhere: None,
+            repairs: VecDeque::new(),
+            taken: VecDeque::new(),
+            taker: None,
+            kept: None,
+        }
+    }
+
     /// Whether no cloud knows of it.
     fn is_announced(&self) -> bool {
         self.kind == AddressKind::Announced

@@ -35,7 +35,7 @@ impl Shared {
 
     /// When the newest requests were sent that told what every record says.
     pub(crate) fn arbiter_told(&self) -> Option<Timestamp> {
-        self.records_told.iter().copied().min().flatten()
+        self.records_told.values().copied().min().flatten()
     }
 
     /// Whether a voter answers nothing for long, however often it speaks: it cannot hear this node.
@@ -78,7 +78,7 @@ impl Shared {
     /// Why the arbiter does not vote for the list of voters in force yet.
     pub(crate) fn why_arbiter_untold(&self) -> Arc<str> {
         let Membership { voters, former } = &self.members.in_force;
-        let others = self.records_listed.iter().flatten().find(|listed| *listed != voters);
+        let others = self.records_listed.values().flatten().find(|listed| *listed != voters);
         match (self.arbiter_unfit(), others) {
             (Some(unfit), _) => unfit,
             (None, None) => "the arbiter's record has not been read yet".into(),

@@ -75,13 +75,13 @@ impl Shared {
         // Either source alone may be left over from before the arbiter was replaced by a witness.
         let confirmed =
             recorded && reported.is_some() || (recorded || settled) && !self.is_contested();
-        confirmed && !self.may_arbiter_object() && !self.records_fenced.contains(&false)
+        confirmed && !self.may_arbiter_object() && self.records_fenced.values().all(|it| *it)
     }
 
     /// Whether an arbiter record has not been read yet, or names other voters than this node's file.
     pub(crate) fn may_arbiter_object(&self) -> bool {
         let wanted = &self.members.wanted;
-        let differs = self.records_listed.iter().flatten().any(|listed| listed != wanted);
+        let differs = self.records_listed.values().flatten().any(|listed| listed != wanted);
         wanted.have_arbiter() && (self.arbiter_told().is_none() || differs)
     }
 

@@ -26,6 +26,17 @@ pub(crate) struct ElectionWait {
 }
 
 impl ElectionWait {
+    /// The wait of a group that starts now.
+    pub(crate) fn for_start(s: &Shared) -> Self {
+        Self {
+            from: s.now,
+            interval: s.lease(),
+            order: CandidateDelay::Start,
+            cause: Cause::Startup,
+            evidence: None,
+        }
+    }
+
     /// For a master that falls silent, from now on.
     pub(crate) fn for_silence(cx: &Cx<'_>) -> Self {
         Self {

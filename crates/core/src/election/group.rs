@@ -13,7 +13,7 @@ use crate::addresses::ownership::Ownership;
 use crate::addresses::permit::PermitState;
 use crate::cluster::shared::{Cx, SentMessage, Shared};
 use crate::election::arbiter::Record;
-use crate::election::candidate_order::{CandidateDelay, ElectionWait};
+use crate::election::candidate_order::ElectionWait;
 use crate::election::damping::Damping;
 use crate::election::departure::Traffic;
 use crate::election::graceful_restart::PendingRestart;
@@ -21,12 +21,12 @@ use crate::election::handover::{Evacuation, Handover};
 use crate::election::prevention::Prevention;
 use crate::election::vip_checks::HoldDown;
 use crate::election::voter::Voter;
-use crate::protocol::config::{Config, GroupConfig};
+use crate::protocol::config::Config;
 use crate::protocol::event::{AlarmName, Event, EventKind, RoleName};
 use crate::protocol::message::{Denial, Promised, Rank, TakeBack, TakeBackKind};
 use crate::protocol::status::Failover;
 use crate::protocol::types::{
-    AddressId, BootId, Cause, Elected, GroupId, NodeId, SendNumber, Term, Timestamp,
+    BootId, Cause, Elected, GroupId, NodeId, SendNumber, Term, Timestamp,
 };
 
 /// Maximum number of withdrawals kept per group. Older ones expire with the promises that they cancel.
@@ -191,7 +191,7 @@ pub(crate) struct PendingTakeBack {
 
 impl Group {
     #[fault(TermsNotDurable: seen = Term(0))]
-    pub(crate) fn new(s: &Shared, id: GroupId, config: &GroupConfig) -> Self {
+    pub(crate) fn new(s: &Shared, id: GroupId) -> Self {
         let nodes = s.config.nodes.len();
         let member = s.config.priority(id, s.config.me).is_some();
         let seen = s.disk.ceiling;
@@ -203,14 +203,8 @@ impl Group {
             elected: None,
             elected_floor: s.disk.elected.get(id.index()).copied().unwrap_or_default(),
             master: None,
-            wait: ElectionWait {
-                from: s.started,
-                interval: s.lease(),
-                order: CandidateDelay::Start,
-                cause: Cause::Startup,
-                evidence: None,
-            },
-            retry_at: s.started,
+            wait: ElectionWait::for_start(s),
+            retry_at: s.now,
             collisions: 0,
             denied_for_self: false,
             answers: vec![None; nodes],
@@ -226,9 +220,9 @@ impl Group {
             possible_standby_since: None,
             unanswered_at: None,
             prevention: Prevention::default(),
-            ownership: Ownership::new(s.started, config),
-            kernel: Kernel::new(config),
-            permitted: PermitState::new(config),
+            ownership: Ownership::new(s, id),
+            kernel: Kernel::new(s, id),
+            permitted: PermitState::new(s, id),
             hooks_told: None,
             record: Record::default(),
             moves: VecDeque::new(),
@@ -303,7 +297,7 @@ impl Group {
             self.ownership.mastership_lost(cx.now);
             self.better = None;
             // Its calls are made no more.
-            for (address, _) in (0..).map(AddressId).zip(&self.ownership.addresses) {
+            for address in self.ownership.addresses.keys().copied() {
                 cx.clear(AlarmName::ClaimFailing(self.id, address));
             }
         }

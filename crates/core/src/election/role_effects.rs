@@ -38,9 +38,7 @@ impl Group {
 
     /// Orders what is to be done about the addresses now.
     pub(crate) fn drive_addresses(&mut self, cx: &mut Cx<'_>) {
-        if self.ownership.addresses.is_empty() {
-            self.ownership.drive(cx, &self.authority(cx.s));
-        } else if !matches!(self.role, Role::None) {
+        if !matches!(self.role, Role::None) {
             self.serve_announced(cx);
             self.order_kernel_and_calls(cx);
             self.ownership.read_if_due(cx, &self.authority(cx.s));
@@ -135,7 +133,7 @@ impl Group {
             Role::Master(_) => Some(Presence::Present),
             Role::Backup if self.traffic != Traffic::Elsewhere && !self.releases(cx.s) => None,
             Role::Backup => {
-                let elsewhere = self.ownership.addresses.get(id.index())?.is_elsewhere();
+                let elsewhere = self.ownership.addresses.get(&id)?.is_elsewhere();
                 (elsewhere || self.another_leads(cx)).then_some(Presence::Absent)
             }
         }

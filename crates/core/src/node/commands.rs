@@ -10,6 +10,7 @@ use crate::cluster::commands::reply;
 use crate::cluster::consistency::PendingAdmission;
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
+use crate::election::lifecycle::{find, find_mut};
 use crate::protocol::command::{
     Done, OperatorAnswer, OperatorRequest, PeerCommand, Refusal, Switchover,
 };
@@ -47,7 +48,7 @@ impl Node {
                 let answer_to = ReplyTarget::Peer(id, send);
                 let mut cx = Cx { now, s: &mut self.s, out };
                 let mine = switchover.force && switchover.to == Some(cx.s.config.me);
-                match self.groups.get_mut(switchover.group.index()) {
+                match find_mut(&mut self.groups, switchover.group) {
                     Some(group) if mine && group.kept_without_master(cx.s).is_some() => {
                         if let Some(held) = group.kept_without_master(cx.s) {
                             group.take_kept_place(&mut cx, held, answer_to);
@@ -76,7 +77,7 @@ impl Node {
             }
             PeerCommand::Compare { group, signal, value } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                let result = match self.groups.get_mut(group.index()) {
+                let result = match find_mut(&mut self.groups, group) {
                     Some(group) => group.on_compare(cx.s, signal, value),
                     None => Err(Refusal::NotAMember(cx.s.config.me)),
                 };
@@ -84,7 +85,7 @@ impl Node {
             }
             PeerCommand::Offer { group, term, force } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                let result = match self.groups.get(group.index()) {
+                let result = match find(&self.groups, group) {
                     Some(group) => group.on_offer(cx.s, from, term, force),
                     None => Err(Refusal::NotAMember(cx.s.config.me)),
                 };
@@ -161,7 +162,7 @@ impl Node {
         out: &mut Vec<Output>,
     ) {
         let mut cx = Cx { now, s: &mut self.s, out };
-        let Some(group) = self.groups.get_mut(switchover.group.index()) else {
+        let Some(group) = find_mut(&mut self.groups, switchover.group) else {
             reply(&mut cx, answer_to, Err(Refusal::NoMaster));
             return;
         };

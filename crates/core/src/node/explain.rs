@@ -7,6 +7,7 @@ use super::Node;
 use crate::addresses::ownership::claim::FAILURES_BEFORE_HANDOVER;
 use crate::election::candidate_order::DAMPED_TIMEOUT_FACTOR;
 use crate::election::group::Group;
+use crate::election::lifecycle::find;
 use crate::election::vip_checks::VIP_INTERFACE;
 use crate::protocol::config::CheckEffect;
 use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
@@ -18,7 +19,7 @@ impl Node {
     /// Predicts the outcome of each failure for a group; `None` if the group does not exist.
     #[must_use]
     pub fn explain(&self, group: GroupId, now: Timestamp) -> Option<Explanation> {
-        let group = self.groups.get(group.index())?;
+        let group = find(&self.groups, group)?;
         let now = now.max(self.s.now);
         let verdict = self.verdict_on(group, now);
         let master = self.master(group, now);

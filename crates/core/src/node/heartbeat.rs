@@ -63,11 +63,13 @@ impl Node {
 
     pub(super) fn persist(&mut self, out: &mut Vec<Output>) {
         let seen = self.groups.iter().map(|group| group.voter.seen).max().unwrap_or_default();
-        let disk = &self.s.disk.elected;
-        let known = |(index, group): (usize, &Group)| {
-            group.term().max(disk.get(index).copied().unwrap_or_default())
-        };
-        let elected: Vec<Term> = self.groups.iter().enumerate().map(known).collect();
+        let mut elected = self.s.disk.elected.clone();
+        elected.resize(self.s.config.groups.len(), Term::default());
+        for group in self.groups.iter().chain(&self.idle) {
+            if let Some(term) = elected.get_mut(group.id.index()) {
+                *term = group.term().max(*term);
+            }
+        }
         if let Some(durable) = self.s.reserve(seen, &elected) {
             out.push(Output::Persist(durable));
         }
@@ -77,7 +79,7 @@ impl Node {
     pub(super) fn send_take_backs(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let told = self.s.take_backs_told;
         let news = |group: &Group| group.take_backs.iter().any(|pending| pending.since > told);
-        if !self.groups.iter().any(news) {
+        if !self.groups.iter().chain(&self.idle).any(news) {
             return;
         }
         let list = self.pending_take_backs();
@@ -90,7 +92,7 @@ impl Node {
     }
 
     fn pending_take_backs(&self) -> Vec<TakeBack> {
-        let pending = self.groups.iter().flat_map(|group| &group.take_backs);
+        let pending = self.groups.iter().chain(&self.idle).flat_map(|group| &group.take_backs);
         pending.map(|pending| pending.take_back).collect()
     }
 
@@ -137,6 +139,7 @@ impl Node {
             leaves_in: self.s.leaves_in(),
             declining: self.s.declines(),
             alarms: self.alarm_summaries(),
+            assignments: self.s.assignments.next_questions(),
         });
         for to in self.s.config.peers() {
             out.push(Output::Send { to, request: Request::Heartbeat(Arc::clone(&beat)) });
@@ -148,6 +151,7 @@ impl Node {
         self.judge_plausibility(now, out);
         self.judge_links(now, out);
         self.judge_membership(now, out);
+        self.judge_pending(now, out);
         self.judge_twins(now, out);
         self.judge_director(now, out);
         self.judge_vitals(now, out);
@@ -162,7 +166,9 @@ impl Node {
             until = until.max(now + self.s.lease() * 2).min(self.s.stop_limit);
             self.s.stopping = Some(until);
         }
+        let clearing = |it: &Group| it.ownership.is_calling() || it.kernel.is_being_emptied();
         let given_up = !departing
+            && !self.idle.iter().any(clearing)
             && self.groups.iter().all(|group| {
                 (!matches!(group.role, Role::Master(_)) || group.may_part(&self.s))
                 && group.candidacy.is_none()

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use crate::cluster::commands::reply;
 use crate::cluster::electorate::Electorate;
 use crate::cluster::shared::Cx;
-use crate::election::group::{Group, Role};
+use crate::election::group::Role;
 use crate::node::Node;
+use crate::node::group_changes::group_refusals;
 use crate::protocol::command::Done;
 use crate::protocol::config::Config;
 use crate::protocol::event::{AlarmName, Event, EventKind};
@@ -68,6 +69,7 @@ impl Node {
         if refusals.is_empty() && s.members.agreed {
             refusals.extend(self.majority_refusal(new));
         }
+        refusals.extend(self.group_removal_refusals(new));
         for group in &self.groups {
             let Some(master) = group.leader(s, s.now).filter(|node| !new.is_member(*node)) else {
                 continue;
@@ -134,7 +136,7 @@ impl Node {
         if let Some(taken_in) = &mut cx.s.terms_lost {
             taken_in.resize(config.nodes.len(), false);
         }
-        self.groups.iter_mut().for_each(|group: &mut Group| group.take_in(config));
+        self.groups.iter_mut().chain(&mut self.idle).for_each(|group| group.take_in(config));
         let members = &mut self.s.members;
         members.wanted = config.voters().shared_with(&members.in_force.voters);
         members.wanted_since = now;
@@ -186,7 +188,7 @@ impl Node {
 }
 
 /// The changes in `new` that no reload may make, one sentence each, naming the key: this node's own links, roles,
-/// the groups and their addresses. [`Node::reload_refusals`] also covers temporary restrictions.
+/// and moves of addresses. [`Node::reload_refusals`] also covers temporary restrictions.
 #[must_use]
 pub fn reload_refusals(current: &Config, new: &Config) -> Vec<String> {
     let mut refusals = Vec::new();
@@ -214,11 +216,6 @@ pub fn reload_refusals(current: &Config, new: &Config) -> Vec<String> {
     if current.arbiter.is_some() != new.arbiter.is_some() {
         refuse("[arbiter]", "whether an arbiter is configured");
     }
-    let names = |config: &Config| -> Vec<(String, usize)> {
-        config.groups.iter().map(|group| (group.name.clone(), group.addresses.len())).collect()
-    };
-    if names(current) != names(new) {
-        refuse("[[groups]]", "the groups and their addresses");
-    }
+    refusals.extend(group_refusals(current, new));
     refusals
 }

@@ -7,6 +7,7 @@ use vipward_faults::fault;
 
 use crate::cluster::peer::{Arrival, ContactKind};
 use crate::cluster::shared::Cx;
+use crate::election::lifecycle::find_mut;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::message::{
     Answer, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, Request, TakeBack, TakeBacks,
@@ -149,7 +150,7 @@ impl Node {
                 // A list of voters comes with an answer to this node's heartbeat.
                 self.s.beat_now |= !self.s.members.agreed;
                 let mut cx = Cx { now, s: &mut self.s, out };
-                if let Some(group) = self.groups.get_mut(request.group.index()) {
+                if let Some(group) = find_mut(&mut self.groups, request.group) {
                     group.on_vote_request(&mut cx, (node, boot), id, request);
                 }
             }
@@ -182,6 +183,8 @@ impl Node {
                 peer.admissions.clone_from(&beat.admissions);
             }
             self.s.beat_with(now);
+            // The peer was reloaded. Both nodes should activate the address at the same time.
+            self.s.beat_now |= self.s.assignments.note_questions(node, &beat.assignments);
             // A peer in service reports its membership in the answer to a heartbeat.
             let unreported =
                 !self.s.members.agreed && self.s.peer(node).is_some_and(|it| !it.agreed);
@@ -191,10 +194,12 @@ impl Node {
         let mut cx = Cx { now, s: &mut self.s, out };
         let told = beat.groups.as_slice();
         for of_group in told {
-            if let Some(group) = self.groups.get_mut(of_group.group.index()) {
+            if let Some(group) = find_mut(&mut self.groups, of_group.group) {
                 groups.push(group.on_beat(&mut cx, from, copy, beat.send, of_group));
             }
         }
+        let assignments =
+            beat.assignments.iter().map(|it| (it.clone(), self.s.assignments.reply(it))).collect();
         let answer = HeartbeatAnswer {
             send: beat.send,
             sent_at: beat.sent_at,
@@ -209,6 +214,7 @@ impl Node {
             contested: self.s.is_contested(),
             elsewhere: self.s.elsewhere(|_, peer| peer.elsewhere),
             groups,
+            assignments,
         };
         out.push(Output::Answer { id, answer: Answer::Heartbeat(answer) });
     }
@@ -248,7 +254,7 @@ impl Node {
     ) {
         let mut cx = Cx { now, s: &mut self.s, out };
         for take_back in list {
-            if let Some(group) = self.groups.get_mut(take_back.group.index()) {
+            if let Some(group) = find_mut(&mut self.groups, take_back.group) {
                 group.on_take_back(&mut cx, from, *take_back);
             }
         }
@@ -291,24 +297,25 @@ impl Node {
                 self.learn_ceiling(from, answer.ceiling);
                 self.learn_reference(now, answer.reference, &answer.admissions, out);
                 self.note_answer(from, sent.at, &answer);
+                self.s.assignments.note_replies(from, answer.send, &answer.assignments);
                 let mut cx = Cx { now, s: &mut self.s, out };
-                for group in &mut self.groups {
+                for group in self.groups.iter_mut().chain(&mut self.idle) {
                     group.acknowledge_take_backs(from, answer.send);
                 }
                 for of_group in &answer.groups {
-                    if let Some(group) = self.groups.get_mut(of_group.group.index()) {
+                    if let Some(group) = find_mut(&mut self.groups, of_group.group) {
                         group.on_beat_answer(&mut cx, (from, boot), sent, of_group);
                     }
                 }
             }
             Answer::Vote(answer) => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                if let Some(group) = self.groups.get_mut(answer.group.index()) {
+                if let Some(group) = find_mut(&mut self.groups, answer.group) {
                     group.on_vote_answer(&mut cx, from, &answer);
                 }
             }
             Answer::TakenBack { send } => {
-                for group in &mut self.groups {
+                for group in self.groups.iter_mut().chain(&mut self.idle) {
                     group.acknowledge_take_backs(from, send);
                 }
             }

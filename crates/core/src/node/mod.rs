@@ -8,6 +8,7 @@ mod degradation;
 mod drift;
 mod drill;
 mod explain;
+mod group_changes;
 mod heartbeat;
 mod ineligibility;
 mod maintenance;
@@ -31,6 +32,7 @@ use crate::cluster::health::{Check, brief};
 use crate::cluster::peer::ContactKind;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
+use crate::election::lifecycle::find_mut;
 use crate::protocol::config::{Config, OnStop};
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::{Input, PersistentState};
@@ -45,7 +47,10 @@ pub const STOP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20)
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Node {
     pub(crate) s: Shared,
+    /// The running groups, in the order of their IDs.
     pub(crate) groups: Vec<Group>,
+    /// The groups that were added and have not started yet, or were removed.
+    idle: Vec<Group>,
     forwards: Vec<Forward>,
 }
 
@@ -61,10 +66,9 @@ impl Node {
         now: Timestamp,
     ) -> Self {
         let s = Shared::new(config, boot, seed, disk, now);
-        let groups = (s.config.group_ids().zip(&s.config.groups))
-            .map(|(id, config)| Group::new(&s, id, config))
-            .collect();
-        Self { s, groups, forwards: Vec::new() }
+        let all = s.config.group_ids().map(|id| Group::new(&s, id));
+        let (groups, idle) = all.partition(|group| s.config.has_group(group.id));
+        Self { s, groups, idle, forwards: Vec::new() }
     }
 
     /// Processes one input. This is the only function that changes the node's state.
@@ -138,7 +142,7 @@ impl Node {
             }
             Input::CallFinished { call, outcome, request_id, took } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                for group in &mut self.groups {
+                for group in self.groups.iter_mut().chain(&mut self.idle) {
                     if group.on_call_finished(&mut cx, call, &outcome, request_id.as_ref(), took) {
                         break;
                     }
@@ -150,24 +154,25 @@ impl Node {
             Input::ArbiterChecked { problem } => self.s.arbiter_problem = problem,
             Input::Kernel { group, address, state } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                if let Some(group) = self.groups.get_mut(group.index()) {
+                let mut all = self.groups.iter_mut().chain(&mut self.idle);
+                if let Some(group) = all.find(|it| it.id == group) {
                     group.on_kernel(&mut cx, address, &state);
                 }
             }
             Input::PermitRanOut { group } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                if let Some(of) = self.groups.get_mut(group.index()) {
+                if let Some(of) = find_mut(&mut self.groups, group) {
                     of.permitted.has_run_out(&mut cx, group);
                 }
             }
             Input::Prepared { group } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
-                if let Some(group) = self.groups.get_mut(group.index()) {
+                if let Some(group) = find_mut(&mut self.groups, group) {
                     group.on_prepared(&mut cx);
                 }
             }
             Input::OwnershipHint { group } => {
-                if let Some(group) = self.groups.get_mut(group.index()) {
+                if let Some(group) = find_mut(&mut self.groups, group) {
                     group.ownership.hint(now);
                 }
             }
@@ -270,7 +275,8 @@ impl Node {
         if self.s.config.checks != config.checks {
             self.s.checks = config.checks.iter().map(|_| Check::new(now)).collect();
         }
-        self.s.config = config;
+        let before = std::mem::replace(&mut self.s.config, config);
+        self.reload_groups(now, &before, out);
         for group in &mut self.groups {
             let member = self.s.config.priority(group.id, self.s.config.me).is_some();
             match (&group.role, member) {

@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::protocol::config::{GroupConfig, OnIsolation};
 use crate::protocol::event::AlarmName;
 use crate::protocol::status::{AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Status};
-use crate::protocol::types::{AddressId, Holder, NodeId, Timestamp};
+use crate::protocol::types::{Holder, NodeId, Timestamp};
 
 impl Node {
     /// A snapshot of the node's state at `now`.
@@ -35,7 +35,7 @@ impl Node {
                 .filter_map(|node| Some(peer_status(s, node, s.peer(node)?, now)))
                 .collect(),
             checks: s.checks.iter().map(|check| (check.state, check.since)).collect(),
-            failing: s.config.group_ids().find_map(|group| s.fatal_reasons(group)),
+            failing: self.groups.iter().find_map(|group| s.fatal_reasons(group.id)),
             preflight_problems: s.preflight.iter().cloned().chain(s.arbiter_unfit()).collect(),
             alarms: s
                 .alarms
@@ -47,6 +47,7 @@ impl Node {
             verdict: self.verdicts(now),
             followed: self.followed(now),
             drill: s.drill.map(|(drill, _)| drill),
+            pending: self.pending(),
         }
     }
 
@@ -109,10 +110,9 @@ fn group_status(group: &Group, s: &Shared, now: Timestamp) -> GroupStatus {
 }
 
 fn addresses(group: &Group, s: &Shared, now: Timestamp) -> Vec<AddressStatus> {
-    let ids = (0..).map(AddressId);
     // Where this node has not read it since it moved, its holder says so.
     let said = s.config.peers().find(|peer| group.says_it_holds(s, *peer)).map(Holder::Node);
-    let statuses = ids.zip(&group.ownership.addresses).map(|(id, address)| {
+    let statuses = group.ownership.addresses.iter().map(|(&id, address)| {
         let (ownership, holder) = address.known.name();
         let owned = ownership == crate::protocol::event::OwnershipName::Owned;
         AddressStatus {

@@ -53,6 +53,7 @@ const TASKS_AFTER_INPUT: &[StepTask] = &[
     StepTask::at(Node::standing_changes_at, Node::update_standing),
     StepTask::after_each_step(Node::note_drift),
     StepTask::after_each_step(Node::repair),
+    StepTask::after_each_step(Node::advance_group_changes),
     StepTask::at(Node::groups_due_at, |node, now, out| {
         node.each_group(now, out, Group::see_to_all)
     }),

@@ -147,7 +147,7 @@ impl Node {
     /// Who has an address, other than `except`: by this node's reads, or because it says so.
     fn holder(&self, group: &Group, except: Option<NodeId>) -> Option<Holder> {
         let me = self.s.config.me;
-        let read = group.ownership.addresses.iter().filter_map(|address| {
+        let read = group.ownership.addresses.values().filter_map(|address| {
             let (ownership, holder) = address.known.name();
             if ownership == OwnershipName::Owned { Some(Holder::Node(me)) } else { holder }
         });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::protocol::address_kind::{AddressKind, Fencing};
 use crate::protocol::arbiter::ArbiterConfig;
+use crate::protocol::assignment::Assignment;
 use crate::protocol::timing::Timing;
 use crate::protocol::types::{AddressId, CheckId, Digest, GroupId, NameRank, NodeId, Priority};
 use crate::protocol::voters::Voters;
@@ -18,7 +19,7 @@ pub struct Config {
     pub nodes: Vec<NodeConfig>,
     /// The cluster's timing parameters.
     pub timing: Timing,
-    /// The groups.
+    /// The groups, including those removed since this process started, indexed by [`GroupId`].
     pub groups: Vec<GroupConfig>,
     /// This node's health checks.
     pub checks: Vec<CheckConfig>,
@@ -119,7 +120,26 @@ impl Config {
         self.nodes.get(node.index()).map_or("?", |node| node.at.as_str())
     }
 
-    /// The IDs of all groups.
+    /// Whether `group` exists and was not removed.
+    #[must_use]
+    pub fn has_group(&self, group: GroupId) -> bool {
+        self.group(group).is_some_and(|group| !group.gone)
+    }
+
+    /// The current addresses that have a name, with their IDs.
+    pub(crate) fn assignments(&self) -> Vec<((GroupId, AddressId), Assignment)> {
+        let mut all = Vec::new();
+        for (id, group) in self.group_ids().zip(&self.groups) {
+            for address in group.address_ids() {
+                let Some(name) = group.address_names.get(address.index()) else { continue };
+                let assignment = Assignment { address: name.clone(), group: group.name.clone() };
+                all.push(((id, address), assignment));
+            }
+        }
+        all
+    }
+
+    /// The IDs of all groups, including removed ones.
     pub fn group_ids(&self) -> impl Iterator<Item = GroupId> + use<> {
         (0..).map(GroupId).take(self.groups.len())
     }
@@ -156,7 +176,7 @@ impl Config {
         let alone = |kind| self.step_timeout(kind) * self.steps(kind);
         let queued = |kind: AddressKind| {
             let Some(queue) = kind.queue() else { return alone(kind) };
-            let all = self.groups.iter().flat_map(|group| group.addresses.iter().copied());
+            let all = self.groups.iter().flat_map(GroupConfig::kinds);
             all.filter(|other| other.queue() == Some(queue)).map(alone).sum()
         };
         let steps = self.kinds(group).map(queued).fold(self.call_timeout, Duration::max);
@@ -170,7 +190,7 @@ impl Config {
     }
 
     fn kinds(&self, group: GroupId) -> impl Iterator<Item = AddressKind> + '_ {
-        self.group(group).into_iter().flat_map(|group| group.addresses.iter().copied())
+        self.group(group).into_iter().flat_map(GroupConfig::kinds)
     }
 
     /// The configuration of a group, if it exists.
@@ -190,14 +210,14 @@ impl Config {
             priorities.sort_unstable();
             priorities.iter().rev().nth(1).copied()
         };
-        self.groups.iter().filter_map(standby).min()
+        self.groups.iter().filter(|group| !group.gone).filter_map(standby).min()
     }
 
     /// The configured priority of `node` in `group`; `None` if it cannot own the group.
     #[must_use]
     pub fn priority(&self, group: GroupId, node: NodeId) -> Option<Priority> {
         let priority = self.group(group)?.priorities.get(node.index()).copied().flatten();
-        priority.filter(|_| self.is_member(node))
+        priority.filter(|_| self.is_member(node) && self.has_group(group))
     }
 }
 
@@ -233,19 +253,37 @@ pub struct GroupConfig {
     pub on_isolation: OnIsolation,
     /// Whether a switchover waits until connection draining is set up on both nodes.
     pub seamless: bool,
-    /// The kind of each address.
+    /// The kind of each address, including removed ones, indexed by [`AddressId`].
     pub addresses: Vec<AddressKind>,
+    /// The name that identifies each address on every node, indexed by [`AddressId`]. An address without one is
+    /// always active, and cannot be added by a reload.
+    pub address_names: Vec<String>,
+    /// The addresses that were removed since this process started. They keep their IDs.
+    pub removed: Vec<AddressId>,
+    /// Whether the group was removed since this process started, with all its addresses. It keeps its ID.
+    pub gone: bool,
 }
 
 impl GroupConfig {
     /// Whether at least one address moves through a provider's API.
     pub(crate) fn is_moved_by_cloud(&self) -> bool {
-        self.addresses.iter().any(|kind| *kind != AddressKind::Announced)
+        self.kinds().any(|kind| kind != AddressKind::Announced)
     }
 
-    /// The IDs of all addresses.
-    pub fn address_ids(&self) -> impl Iterator<Item = AddressId> + use<> {
-        (0..).map(AddressId).take(self.addresses.len())
+    /// Whether `address` exists and was not removed.
+    #[must_use]
+    pub fn has(&self, address: AddressId) -> bool {
+        !self.gone && address.index() < self.addresses.len() && !self.removed.contains(&address)
+    }
+
+    /// The IDs of the current addresses.
+    pub fn address_ids(&self) -> impl Iterator<Item = AddressId> + '_ {
+        (0..=u8::MAX).map(AddressId).take(self.addresses.len()).filter(|id| self.has(*id))
+    }
+
+    /// The kinds of the current addresses.
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = AddressKind> + '_ {
+        self.address_ids().filter_map(|id| self.addresses.get(id.index()).copied())
     }
 }
 

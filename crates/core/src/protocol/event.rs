@@ -384,6 +384,8 @@ pub enum AlarmName {
     Certificate,
     /// A membership change is not completing.
     VotersChanging,
+    /// An added address or group has been waiting for other nodes.
+    AddressPending,
     /// This node is missing from its peers' memberships.
     Unlisted,
     /// Clients are not served: the owner of the addresses is failing, or an outage has persisted for any other reason.
@@ -470,7 +472,7 @@ impl ProblemSource {
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 39] = {
+    pub const ALL: [Self; 40] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -492,6 +494,7 @@ impl AlarmName {
             Self::KernelAddress(group, address),
             Self::StateNotWritable,
             Self::ReloadRefused,
+            Self::AddressPending,
             Self::ConfigDrift(node),
             Self::ConfigUnreadable,
             Self::PullFailed,
@@ -537,6 +540,7 @@ impl AlarmName {
             | Self::KernelAddress(..)
             | Self::StateNotWritable
             | Self::ReloadRefused
+            | Self::AddressPending
             | Self::ConfigDrift(_)
             | Self::ConfigUnreadable
             | Self::PullFailed
@@ -594,6 +598,7 @@ impl AlarmName {
             | Self::Unlisted
             | Self::Refused(_)
             | Self::ReloadRefused
+            | Self::AddressPending
             | Self::LinkDown(_)
             | Self::LinkAddress
             | Self::AdminCrowded
@@ -634,6 +639,7 @@ impl AlarmName {
             Self::CheckTarget => "check-target",
             Self::VipUnreachable(_) => "vip-unreachable",
             Self::ProbeUnanswered(_) => "probe-unanswered",
+            Self::AddressPending => "address-pending",
             Self::VotersChanging => "voters-changing",
             Self::Unlisted => "unlisted",
             Self::NotServing(_) => "not-serving",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::arbiter::ArbiterOutcome;
+use crate::protocol::assignment::Assignment;
 use crate::protocol::command::Switchover;
 use crate::protocol::config::Config;
 use crate::protocol::drill::DrillCommand;
@@ -432,6 +433,8 @@ pub struct PersistentState {
     pub membership: Option<Membership>,
     /// Without a membership: peers that belong to a different cluster. With one: peers that removed this node.
     pub elsewhere: Voters,
+    /// The active addresses; `None` without a membership, on a witness, and from a version that does not store them.
+    pub addresses: Option<Arc<[Assignment]>>,
     /// The sequence number of this write within the current boot; not stored. The same state may be requested again
     /// while a different one is being written.
     pub order: u64,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::event::Severity;
 use crate::protocol::reference::{Admission, Exception, Reference};
@@ -96,6 +97,8 @@ pub struct Heartbeat {
     pub declining: Option<bool>,
     /// The sender's active alarms, for display only.
     pub alarms: Vec<AlarmSummary>,
+    /// The assignments that the sender asks the receiver to confirm; normally none.
+    pub assignments: Vec<Assignment>,
 }
 
 /// An active alarm, as reported to peers.
@@ -199,6 +202,8 @@ pub struct HeartbeatAnswer {
     pub elsewhere: Voters,
     /// One entry for each group of the heartbeat.
     pub groups: Vec<GroupBeatAnswer>,
+    /// The replies to the heartbeat's assignments. A version without support for address changes sends none.
+    pub assignments: Vec<(Assignment, AssignmentReply)>,
 }
 
 /// A voter's answer about one group.

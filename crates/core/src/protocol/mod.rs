@@ -3,6 +3,7 @@
 
 pub(crate) mod address_kind;
 pub(crate) mod arbiter;
+pub(crate) mod assignment;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod drain;

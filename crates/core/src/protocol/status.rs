@@ -62,6 +62,20 @@ pub struct Status {
     pub followed: Option<LvsSyncProgress>,
     /// The drill in progress, if any.
     pub drill: Option<Drill>,
+    /// The added groups and addresses that are not in use yet. `groups` omits them, and removed ones too.
+    pub pending: Vec<Pending>,
+}
+
+/// An added group or address that waits for other nodes.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Pending {
+    /// The group.
+    pub group: GroupId,
+    /// The address; `None` if the group itself has not started.
+    pub address: Option<AddressId>,
+    /// The nodes that have not confirmed it, including this node while it completes an earlier removal. Empty if only
+    /// a membership change is awaited.
+    pub waits_for: Vec<NodeId>,
 }
 
 /// How many of the connections through a master's LVS have been synchronized to a standby.

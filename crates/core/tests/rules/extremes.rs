@@ -148,6 +148,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                 alarms: Vec::new(),
                 leaves_in: dice.b().then(|| dice.d()),
                 declining: dice.b().then(|| dice.b()),
+                assignments: Vec::new(),
             })))
         }
         3 | 4 => request(Request::Vote(VoteRequest {
@@ -203,6 +204,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                 agreed: dice.b(),
                 invites: dice.b(),
                 contested: dice.b(),
+                assignments: Vec::new(),
                 elsewhere: Voters::default(),
                 groups,
             }))

@@ -281,6 +281,7 @@ impl Rig {
             agreed: self.agreed,
             invites: false,
             contested: false,
+            assignments: Vec::new(),
             elsewhere: Voters::default(),
             groups: groups.collect(),
         };
@@ -401,6 +402,7 @@ impl Rig {
             alarms: Vec::new(),
             leaves_in: None,
             declining: None,
+            assignments: Vec::new(),
         })
     }
 

@@ -99,6 +99,7 @@ fn steps_down_when_another_was_elected_in_a_higher_term_by_any_news() {
                 agreed: true,
                 invites: false,
                 contested: false,
+                assignments: Vec::new(),
                 elsewhere: Voters::default(),
                 groups,
             };

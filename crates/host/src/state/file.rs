@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
-    Admission, Digest, Membership, NodeId, PersistentState, Reference, ReferenceVersion, Term,
-    Voters,
+    Admission, Assignment, Digest, Membership, NodeId, PersistentState, Reference,
+    ReferenceVersion, Term, Voters,
 };
 
 use super::{MachineId, StateOwner};
@@ -60,6 +60,8 @@ pub(super) struct StateFile {
     /// Without a membership: peers that belong to a different cluster. With one: peers that removed this node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     elsewhere: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    addresses: Option<AddressesState>,
     /// What another version wrote beside: it is kept for that one.
     #[serde(flatten)]
     others: Map<String, Value>,
@@ -89,6 +91,16 @@ struct AdmissionState {
     over: String,
 }
 
+/// The addresses that this node may serve without asking its peers.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct AddressesState {
+    /// The file's `ceiling` when this was written. An earlier version copies this entry without updating it, but raises
+    /// the ceiling whenever it starts.
+    ceiling: u64,
+    /// Pairs of a group and an address.
+    active: Vec<(String, String)>,
+}
+
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 struct GroupState {
     /// The highest term known to have been elected.
@@ -114,6 +126,7 @@ impl Default for StateFile {
             former_voters: None,
             further_voters: Vec::new(),
             elsewhere: BTreeMap::new(),
+            addresses: None,
             others: Map::new(),
         }
     }
@@ -188,6 +201,7 @@ impl StateFile {
             former_voters: None,
             further_voters: Vec::new(),
             elsewhere: BTreeMap::new(),
+            addresses: None,
             ..self
         }
     }
@@ -205,6 +219,8 @@ impl StateFile {
             let version = ReferenceVersion { term: Term(state.term), count: state.count };
             Some(Reference { version, digest: state.digest.parse::<Digest>().ok()? })
         });
+        let addresses = self.addresses.as_ref().filter(|it| it.ceiling == self.ceiling);
+        let assignment = |(group, address): (String, String)| Assignment { address, group };
         PersistentState {
             ceiling: Term(self.ceiling),
             elected: groups.iter().map(elected).collect(),
@@ -219,6 +235,7 @@ impl StateFile {
                     .collect(),
             }),
             elsewhere: self.elsewhere.clone().into_iter().collect(),
+            addresses: addresses.map(|it| it.active.iter().cloned().map(assignment).collect()),
             order: 0,
         }
     }
@@ -269,6 +286,10 @@ impl StateFile {
                 .map(|(_, between)| between.iter().map(Voters::to_map).collect())
                 .unwrap_or_default(),
             elsewhere: durable.elsewhere.to_map(),
+            addresses: durable.addresses.as_ref().map(|active| AddressesState {
+                ceiling: durable.ceiling.0,
+                active: active.iter().map(|it| (it.group.clone(), it.address.clone())).collect(),
+            }),
             others: self.others.clone(),
         }
     }

@@ -37,6 +37,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         maintenance: false,
         membership: None,
         elsewhere: Voters::default(),
+        addresses: None,
         order: 0,
     }
 }
@@ -334,4 +335,22 @@ fn a_file_with_absurd_numbers_is_no_state() {
         assert!(lost.contains("9007199254740992"), "{lost}");
         *file.pointer_mut(path).unwrap() = before;
     }
+}
+
+#[tokio::test]
+async fn active_addresses_are_kept_unless_an_earlier_version_has_run_since() {
+    let dir = tempfile::tempdir().unwrap();
+    let reopen = || open_as(dir.path(), owner("web-test", "lb-a"));
+    let active = vipward_core::Assignment { address: "10.0.0.60".into(), group: "web".into() };
+    let state = PersistentState { addresses: Some(vec![active].into()), ..whole() };
+    let _ = write(reopen().0, state.clone()).await;
+    assert_eq!(reopen().1.durable.unwrap().addresses, state.addresses);
+
+    // An earlier version reserves more terms, and copies the entry that it does not know.
+    let path = dir.path().join("state.json");
+    let mut file: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    file["ceiling"] = 1_100.into();
+    std::fs::write(&path, file.to_string()).unwrap();
+    assert_eq!(reopen().1.durable.unwrap().addresses, None);
 }

@@ -159,6 +159,7 @@ fn heartbeat(send: u64) -> Request {
         alarms: Vec::new(),
         leaves_in: None,
         declining: None,
+        assignments: Vec::new(),
         hears: vec![A, B],
         ceiling: Term(100),
         groups: vec![GroupBeat {
@@ -191,6 +192,7 @@ fn answer_to(beat: &Heartbeat) -> Answer {
         agreed: true,
         invites: false,
         contested: false,
+        assignments: Vec::new(),
         elsewhere: Voters::default(),
         groups: vec![GroupBeatAnswer {
             group: GroupId(0),

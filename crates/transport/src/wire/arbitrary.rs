@@ -181,6 +181,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     take_backs: back,
                     leaves_in: lvs.1,
                     declining: lvs.2,
+                    assignments: replies(at).into_iter().map(|(it, _)| it).collect(),
                     alarms: lvs.3,
                     director: lvs
                         .0
@@ -379,9 +380,17 @@ fn beat_answer() -> impl Strategy<Value = HeartbeatAnswer> {
                 elsewhere,
                 invites: agreed && at % 2 == 0,
                 contested: !agreed && at % 2 == 0,
+                assignments: replies(at),
                 groups,
             }
         })
+}
+
+/// Up to three replies about assignments, one of each kind.
+fn replies(seed: u64) -> Vec<(Assignment, AssignmentReply)> {
+    let all = [AssignmentReply::Confirmed, AssignmentReply::Missing, AssignmentReply::Conflict];
+    let assignment = |host| Assignment { address: format!("10.0.0.{host}"), group: "new".into() };
+    (0..seed % 4).map(assignment).zip(all).collect()
 }
 
 pub(super) fn answer() -> impl Strategy<Value = Answer> {

@@ -11,6 +11,7 @@ use vipward_core::{
     Timestamp, Voters,
 };
 
+use super::assignment::WireAssignment;
 use super::consistency::{WireAdmission, WireReference};
 use super::election::WireWithdrawal;
 use super::json_cache::Json;
@@ -63,6 +64,8 @@ pub(super) struct WireHeartbeat<'a> {
     declining: Option<bool>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     alarms: Vec<WireAlarm>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    assignments: Vec<WireAssignment>,
 }
 
 /// An active alarm of the sender.
@@ -206,6 +209,7 @@ impl<'a> WireHeartbeat<'a> {
                 .collect::<Result<_, _>>()?,
             leaves_in_us: beat.leaves_in.map(micros),
             declining: beat.declining,
+            assignments: beat.assignments.iter().map(WireAssignment::question).collect(),
             alarms: beat.alarms.iter().map(WireAlarm::encode).collect(),
             director: beat.director.map(|DirectorBeat { connections, complete }| WireDirector {
                 connections,
@@ -239,6 +243,7 @@ impl<'a> WireHeartbeat<'a> {
             take_backs: WireWithdrawal::decode_known(self.take_backs, names)?,
             leaves_in: self.leaves_in_us.map(Duration::from_micros),
             declining: self.declining,
+            assignments: WireAssignment::decode_questions(self.assignments),
             alarms: self.alarms.iter().take(MAX_ALARMS).map(WireAlarm::decode).collect(),
             director: self.director.map(|WireDirector { connections, complete }| DirectorBeat {
                 connections,
@@ -323,6 +328,8 @@ pub(super) struct WireHeartbeatAnswer<'a> {
     clock_ms: Option<u64>,
     #[serde(borrow)]
     groups: Vec<WireGroupAnswer<'a>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    assignments: Vec<WireAssignment>,
 }
 
 #[allow(clippy::disallowed_methods, reason = "the receiver compares it with its own, for an alarm")]
@@ -389,6 +396,7 @@ impl<'a> WireHeartbeatAnswer<'a> {
             contested: answer.contested,
             elsewhere: answer.elsewhere.to_map(),
             clock_ms: wall_ms(),
+            assignments: answer.assignments.iter().map(WireAssignment::reply).collect(),
             groups: answer
                 .groups
                 .iter()
@@ -422,6 +430,7 @@ impl<'a> WireHeartbeatAnswer<'a> {
             agreed: !self.proposed,
             invites: self.invites,
             contested: self.contested,
+            assignments: WireAssignment::decode_replies(self.assignments),
             elsewhere: self.elsewhere.into_iter().collect(),
             groups: self
                 .groups

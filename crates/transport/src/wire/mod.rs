@@ -7,6 +7,7 @@
 
 #[cfg(test)]
 pub(super) mod arbitrary;
+mod assignment;
 mod bounds;
 #[cfg(test)]
 mod compat_tests;

@@ -34,30 +34,29 @@ impl Ownership {
     /// Whether this master's claims fail so persistently that another node should try. If it has some of the VIPs,
     /// its preflight must fail too: a VIP that no node can claim must not keep the others moving.
     pub(crate) fn claims_fail(&self, preflight_ok: bool) -> bool {
-        let fails = |(id, address): (AddressId, &Address)| {
+        let fails = |(id, address): (&AddressId, &Address)| {
             // A fenced claim starts with a read.
-            let reader = self.readers.iter().find(|reader| reader.addresses.contains(&id));
+            let reader = self.readers.iter().find(|reader| reader.addresses.contains(id));
             let reads = reader.filter(|_| address.observed.is_none()).map_or(0, |it| it.failures);
             let pending = matches!(address.plan, Plan::Claim { .. });
             pending
                 && (address.denied
                     || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER)
         };
-        let all = (0..=u8::MAX).map(AddressId).zip(&self.addresses);
-        let mut addresses = all.filter(|(_, address)| !address.is_announced());
+        let mut addresses = self.addresses.iter().filter(|(_, address)| !address.is_announced());
         addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
     }
 
     /// A master reports that it has every VIP.
     pub(crate) fn note_holder(&mut self, node: NodeId) {
         self.addresses
-            .iter_mut()
+            .values_mut()
             .for_each(|address| address.last_holder = Some(Holder::Node(node)));
     }
 
     /// Whether the cloud or a master last reported every VIP on `node`.
     pub(crate) fn was_last_seen_at(&self, node: NodeId) -> bool {
-        self.addresses.iter().all(|address| address.last_holder == Some(Holder::Node(node)))
+        self.addresses.values().all(|address| address.last_holder == Some(Holder::Node(node)))
     }
 
     /// Orders the calls that are due.
@@ -86,7 +85,7 @@ impl Ownership {
         let Some(LeaseState { term, cause, lease_until, confirmed, is_ending }) = of.lead else {
             return;
         };
-        let Some(address) = self.addresses.get_mut(id.index()) else { return };
+        let Some(address) = self.addresses.get_mut(&id) else { return };
         let Plan::Claim { permit, why } = address.plan else { return };
         if address.is_announced() {
             return; // The kernel serves it, or will.
@@ -186,7 +185,7 @@ impl Ownership {
     pub(crate) fn fence_calls(&mut self, cx: &mut Cx<'_>, of: &Authority) {
         let term = of.lead.map(|lead| lead.term);
         let until = of.lead.map_or(Timestamp::default(), |lead| lead.lease_until);
-        for address in &mut self.addresses {
+        for address in self.addresses.values_mut() {
             let Some(calling) = &mut address.calling else { continue };
             let over = Some(calling.term) != term || until < calling.not_after;
             if over && !calling.revoked {
@@ -219,12 +218,14 @@ impl Ownership {
         if self.on_read(cx, of, call, outcome, request_id, took) {
             return true;
         }
-        let found = self.addresses.iter_mut().enumerate().find_map(|(index, address)| {
+        let found = self.addresses.iter_mut().find_map(|(id, address)| {
             let calling = address.calling.take_if(|calling| calling.call == call)?;
-            Some((index, calling))
+            Some((*id, address.kind, calling))
         });
-        let Some((index, calling)) = found else { return false };
-        let id = AddressId(u8::try_from(index).unwrap_or(u8::MAX));
+        let abandoned = self.abandoned.iter().position(|(_, _, calling)| calling.call == call);
+        let found = found.or_else(|| Some(self.abandoned.remove(abandoned?)));
+        let Some((id, address_kind, calling)) = found else { return false };
+        cx.s.busy_queues.retain(|queue| Some(*queue) != address_kind.queue());
         let kind = EventKind::CallFinished {
             call,
             operation: calling.operation.as_str(),
@@ -248,10 +249,9 @@ impl Ownership {
         outcome: &CallOutcome,
     ) {
         let now = cx.now;
-        let Some(address) = self.addresses.get_mut(id.index()) else { return };
+        let Some(address) = self.addresses.get_mut(&id) else { return };
         let before = address.known.name();
         address.changed_at = now;
-        cx.s.busy_queues.retain(|queue| Some(*queue) != address.kind.queue());
         if !matches!(outcome, CallOutcome::Busy | CallOutcome::NotStarted) {
             address.busy_since = None;
         }

@@ -1,5 +1,6 @@
 //! Schedules the read calls of a group: retries, polling and the rate limit (rule: read backoff).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Address, MIN_RETRY_DELAY, Plan, poll_delay};
@@ -7,7 +8,6 @@ use crate::addresses::authority::Authority;
 use crate::cluster::rate_limit::CallPriority;
 use crate::cluster::shared::Cx;
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::config::GroupConfig;
 use crate::protocol::input::{CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Operation, Output};
 use crate::protocol::types::{AddressId, CallId, Term, Timestamp};
@@ -47,27 +47,35 @@ pub(super) enum Demand {
 }
 
 impl Reader {
-    /// The readers of a group, the most important first.
-    pub(super) fn all_of(config: &GroupConfig) -> Vec<Self> {
+    /// The readers of a group, the most important first. Each continues the state of its counterpart in `before`.
+    pub(super) fn all_of(addresses: &BTreeMap<AddressId, Address>, before: &[Self]) -> Vec<Self> {
         let mut readers = Vec::new();
         for kind in AddressKind::ALL {
-            let all = config.address_ids().zip(&config.addresses);
-            let ids: Vec<_> = all.filter(|(_, it)| it.is_read_as(kind)).map(|(id, _)| id).collect();
+            let of_kind = addresses.iter().filter(|(_, it)| it.kind.is_read_as(kind));
+            let ids: Vec<AddressId> = of_kind.map(|(id, _)| *id).collect();
             // The failure of one program says nothing about the other addresses.
             let together = if kind.is_command() { 1 } else { ids.len().max(1) };
-            readers.extend(ids.chunks(together).map(|addresses| Self {
-                kind,
-                addresses: addresses.to_vec(),
-                pending: None,
-                failures: 0,
-                demand: None,
-                not_before: Timestamp::default(),
-                retry_at: Timestamp::NEVER,
-                paced_until: Timestamp::default(),
-                changing_since: None,
-            }));
+            for chunk in ids.chunks(together) {
+                let same = |it: &&Self| it.addresses.iter().any(|id| chunk.contains(id));
+                let known = before.iter().find(same).cloned().unwrap_or_else(|| Self::new(kind));
+                readers.push(Self { addresses: chunk.to_vec(), ..known });
+            }
         }
         readers
+    }
+
+    fn new(kind: AddressKind) -> Self {
+        Self {
+            kind,
+            addresses: Vec::new(),
+            pending: None,
+            failures: 0,
+            demand: None,
+            not_before: Timestamp::default(),
+            retry_at: Timestamp::NEVER,
+            paced_until: Timestamp::default(),
+            changing_since: None,
+        }
     }
 
     /// The reader of an address. An announced address has none.
@@ -92,10 +100,10 @@ impl Reader {
     }
 
     /// When the next read may begin.
-    pub(super) fn due_at(&self, addresses: &[Address]) -> Timestamp {
+    pub(super) fn due_at(&self, addresses: &BTreeMap<AddressId, Address>) -> Timestamp {
         // A program runs once at a time per address, so the read would only wait for the move and time out.
         let moving = |id: &AddressId| {
-            addresses.get(id.index()).is_some_and(|address| {
+            addresses.get(id).is_some_and(|address| {
                 address.calling.is_some() || address.prepaid && address.plan != Plan::Settled
             })
         };
@@ -143,7 +151,8 @@ impl Reader {
         cx.s.budget.take(cx.now, throttle, 1);
         if cx.now < cx.s.budget.ready_at(throttle, CallPriority::Failing, 2) {
             // Tokens are scarce, so the reads of all addresses share half of the rate equally.
-            let all: usize = cx.s.config.groups.iter().map(|group| group.addresses.len()).sum();
+            let all: usize =
+                cx.s.config.groups.iter().map(|group| group.address_ids().count()).sum();
             self.paced_until = cx.now + throttle.interval() * 2 * u32::try_from(all).unwrap_or(1);
         }
         true

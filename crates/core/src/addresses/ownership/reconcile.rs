@@ -46,7 +46,7 @@ impl Ownership {
             None => now + reconcile,
         };
         // The previous master's release may still be in progress, which not every cloud shows.
-        let releases = self.addresses.iter().any(|address| !address.kind.reassigns());
+        let releases = self.addresses.values().any(|address| !address.kind.reassigns());
         if releases && elapsed < config.move_timeout {
             return next.min(now + CONFIRMATION_INTERVAL);
         }
@@ -111,7 +111,7 @@ impl Ownership {
 
     /// A read showed an operation in progress, so the owner is unknown until that ends (rule: busy address).
     fn observe_change(&mut self, cx: &mut Cx<'_>, of: &Authority, began: Timestamp, id: AddressId) {
-        let Some(address) = self.addresses.get_mut(id.index()) else { return };
+        let Some(address) = self.addresses.get_mut(&id) else { return };
         if address.calling.is_some() || began < address.changed_at {
             return;
         }
@@ -126,7 +126,7 @@ impl Ownership {
         let id = seen.address;
         let me = cx.s.config.me;
         let master = of.lead.is_some();
-        let Some(address) = self.addresses.get_mut(id.index()) else { return };
+        let Some(address) = self.addresses.get_mut(&id) else { return };
         address.ip = seen.ip.or(address.ip);
         if address.calling.is_some() {
             address.seen_during_call = seen.association.as_ref().map(|it| it.id.clone());
@@ -195,7 +195,7 @@ impl Ownership {
     fn repair(&mut self, cx: &mut Cx<'_>, of: &Authority, id: AddressId) {
         let now = cx.now;
         let most = usize::try_from(cx.s.config.repairs).unwrap_or(usize::MAX);
-        let Some(address) = self.addresses.get_mut(id.index()) else { return };
+        let Some(address) = self.addresses.get_mut(&id) else { return };
         if matches!(address.plan, Plan::Claim { .. }) {
             return; // Being claimed already.
         }

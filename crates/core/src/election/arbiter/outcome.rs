@@ -117,10 +117,10 @@ impl Group {
 
     /// Notes for which list the record votes.
     fn note_listed(&self, cx: &mut Cx<'_>) {
-        if let Some(fenced) = cx.s.records_fenced.get_mut(self.id.index()) {
+        if let Some(fenced) = cx.s.records_fenced.get_mut(&self.id) {
             *fenced = self.record.is_fenced;
         }
-        if let Some(listed) = cx.s.records_listed.get_mut(self.id.index()) {
+        if let Some(listed) = cx.s.records_listed.get_mut(&self.id) {
             *listed = self.record.content().and_then(|record| record.voters.clone());
         }
     }
@@ -172,7 +172,7 @@ impl Group {
     fn was_told(&mut self, cx: &mut Cx<'_>, sent_at: crate::protocol::types::Timestamp) {
         self.record.failures = 0;
         cx.s.arbiter_problem = None;
-        if let Some(told) = cx.s.records_told.get_mut(self.id.index()) {
+        if let Some(told) = cx.s.records_told.get_mut(&self.id) {
             *told = (*told).max(Some(sent_at));
         }
     }

@@ -398,8 +398,7 @@ impl Node {
                 None => "the cloud has not confirmed the claim yet",
             });
         }
-        let kinds = s.config.group(group.id).map_or(&[][..], |group| &group.addresses);
-        if kinds.iter().any(|kind| kind.is_command()) {
+        if s.config.group(group.id).is_some_and(|it| it.kinds().any(|kind| kind.is_command())) {
             advice.try_this(format!(
                 "on {name}: `sudo vipward events` shows the provider program's errors; check its credentials, \
                  the cloud's limits and cloud.move_timeout"
@@ -464,7 +463,7 @@ impl Node {
 
     /// What is moved: by its IP where that was read.
     fn what(&self, group: &Group) -> String {
-        let mut ips = group.ownership.addresses.iter().filter_map(|address| address.ip);
+        let mut ips = group.ownership.addresses.values().filter_map(|address| address.ip);
         match (ips.next(), ips.count()) {
             (None, _) => self.group_name(group).into(),
             (Some(ip), 0) => ip.to_string(),
@@ -509,7 +508,7 @@ impl Node {
             Some(Holder::Node(node)) if *node == self.s.config.me => {
                 // By then the others may have taken over.
                 let until = self.s.answered_at() + self.s.lease() * 2;
-                let told = group.ownership.addresses.iter().filter_map(|it| it.verified_at).max();
+                let told = group.ownership.addresses.values().filter_map(|it| it.verified_at).max();
                 match told.is_some_and(|at| at > until) {
                     true => format!(". The cloud reports that {what} is still on this node"),
                     false => format!(

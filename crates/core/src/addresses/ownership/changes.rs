@@ -1,0 +1,67 @@
+//! Adds and removes addresses of a running group, and leaves the state of the others as it is.
+
+use super::reader::{Demand, Reader};
+use super::{Address, CallAuthorization, Ownership, Plan};
+use crate::cluster::shared::{Cx, Shared};
+use crate::protocol::address_kind::AddressKind;
+use crate::protocol::event::AlarmName;
+use crate::protocol::output::Output;
+use crate::protocol::types::{AddressId, GroupId};
+
+impl Ownership {
+    /// Adds the group's active addresses that are missing, and returns their IDs.
+    pub(super) fn add_active(&mut self, s: &Shared, group: GroupId) -> Vec<AddressId> {
+        let kinds = s.config.group(group).map_or(&[][..], |it| it.addresses.as_slice());
+        let mut added = Vec::new();
+        for (id, kind) in (0..=u8::MAX).map(AddressId).zip(kinds) {
+            if s.is_active((group, id)) && !self.addresses.contains_key(&id) {
+                self.addresses.insert(id, Address::new(*kind, s.now));
+                added.push(id);
+            }
+        }
+        let importance = |id: &AddressId| {
+            let kind = kinds.get(id.index())?;
+            AddressKind::ALL.iter().position(|other| other.is_read_as(*kind))
+        };
+        self.order = self.addresses.keys().copied().collect();
+        self.order.sort_by_key(importance);
+        for (rank, id) in self.order.iter().enumerate() {
+            if let Some(address) = self.addresses.get_mut(id) {
+                address.rank = rank;
+            }
+        }
+        self.readers = Reader::all_of(&self.addresses, &self.readers);
+        added
+    }
+
+    /// Follows a change of the active addresses. A master claims the new ones. The cloud keeps its association of a
+    /// removed one (rule: removed address).
+    pub(crate) fn follow_changes(&mut self, cx: &mut Cx<'_>, group: GroupId, is_master: bool) {
+        let removed = self.addresses.keys().copied().filter(|id| !cx.s.is_active((group, *id)));
+        for id in removed.collect::<Vec<_>>() {
+            let Some(address) = self.addresses.remove(&id) else { continue };
+            if let Some(calling) = address.calling {
+                if !calling.revoked {
+                    cx.out.push(Output::Revoke { call: calling.call });
+                }
+                self.abandoned.push((id, address.kind, calling));
+            }
+            cx.clear(AlarmName::ClaimFailing(group, id));
+            cx.clear(AlarmName::AddressFight(group, id));
+            cx.clear(AlarmName::AddressTaken(group, id));
+        }
+        for id in self.add_active(cx.s, group) {
+            if let Some(reader) = Reader::of(&mut self.readers, id) {
+                reader.request(Demand::Urgent);
+            }
+            if is_master && let Some(address) = self.addresses.get_mut(&id) {
+                address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why: "added" };
+            }
+        }
+    }
+
+    /// Whether a call for a removed address is still in flight.
+    pub(crate) fn awaits_abandoned(&self, id: AddressId) -> bool {
+        self.abandoned.iter().any(|(address, _, _)| *address == id)
+    }
+}

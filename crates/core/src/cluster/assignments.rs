@@ -1,0 +1,211 @@
+//! Which addresses this node may use in which group.
+//!
+//! Leases exclude a second master per group. This excludes a second group per address: a node lists an assignment
+//! before it asks its peers, and reports it until it has stopped using it. Of two nodes with different groups for one
+//! address, at least one therefore learns of the other.
+//!
+//! rule: confirmed address
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::cluster::shared::Shared;
+use crate::protocol::assignment::{Assignment, AssignmentReply};
+use crate::protocol::config::Config;
+use crate::protocol::types::{AddressId, GroupId, NodeId, SendNumber};
+
+/// The position of an address in the configuration.
+pub(crate) type Slot = (GroupId, AddressId);
+
+/// This node's assignments. A witness has none.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Assignments {
+    /// The assignments that this node may use. They are stored on disk.
+    pub(crate) active: Arc<[Assignment]>,
+    /// The assignments that the heartbeats ask about.
+    questions: Vec<Question>,
+    /// Former assignments that may still have a call in flight, a kernel address or an entry on disk. Those of an
+    /// earlier process have no slot.
+    retiring: Vec<(Assignment, Option<Slot>)>,
+}
+
+/// An assignment that not every load balancer has replied to as required.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+struct Question {
+    slot: Slot,
+    assignment: Assignment,
+    /// Whether it is active until a peer reports a conflict (rule: first addresses). Otherwise it is pending.
+    presumed: bool,
+    /// Only replies to later messages count.
+    since: SendNumber,
+    replies: BTreeMap<NodeId, AssignmentReply>,
+}
+
+impl Question {
+    fn new(slot: Slot, assignment: Assignment, presumed: bool, since: SendNumber) -> Self {
+        Self { slot, assignment, presumed, since, replies: BTreeMap::new() }
+    }
+}
+
+/// The assignments that `config` gives to this node.
+fn listed(config: &Config) -> Vec<(Slot, Assignment)> {
+    if config.is_balancer(config.me) { config.assignments() } else { Vec::new() }
+}
+
+impl Assignments {
+    /// The state at startup, given the assignments that an earlier process stored.
+    pub(crate) fn new(config: &Config, stored: Option<&[Assignment]>) -> Self {
+        let (mut active, mut questions) = (Vec::new(), Vec::new());
+        for (slot, assignment) in listed(config) {
+            let known = stored.map(|stored| stored.contains(&assignment));
+            if known != Some(false) {
+                active.push(assignment.clone());
+            }
+            if known != Some(true) {
+                questions.push(Question::new(slot, assignment, known.is_none(), SendNumber(0)));
+            }
+        }
+        let former = stored.unwrap_or_default().iter().filter(|it| !active.contains(it));
+        let retiring = former.map(|it| (it.clone(), None)).collect();
+        Self { active: active.into(), questions, retiring }
+    }
+
+    /// Follows a reload. `since` is the last message sent before it.
+    pub(crate) fn reload(&mut self, current: &Config, new: &Config, since: SendNumber) {
+        let (before, after) = (listed(current), listed(new));
+        for (slot, assignment) in before.iter().filter(|it| !after.contains(it)) {
+            self.questions.retain(|question| question.slot != *slot);
+            self.retire(*slot, assignment);
+        }
+        for (slot, assignment) in after.into_iter().filter(|it| !before.contains(it)) {
+            self.questions.push(Question::new(slot, assignment, false, since));
+        }
+    }
+
+    fn retire(&mut self, slot: Slot, assignment: &Assignment) {
+        if self.active.contains(assignment) {
+            self.active = self.active.iter().filter(|it| *it != assignment).cloned().collect();
+            self.retiring.push((assignment.clone(), Some(slot)));
+        }
+    }
+
+    /// Whether no change is in progress.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.questions.is_empty() && self.retiring.is_empty()
+    }
+
+    /// Whether a configured address must not be used yet.
+    pub(crate) fn is_pending(&self, slot: Slot) -> bool {
+        self.questions.iter().any(|question| question.slot == slot && !question.presumed)
+    }
+
+    /// The questions of the next heartbeat. They take turns if there are too many for one.
+    pub(crate) fn next_questions(&mut self) -> Vec<Assignment> {
+        let count = self.questions.len().min(Assignment::MAX_PER_HEARTBEAT);
+        let asked = self.questions.iter().take(count).map(|it| it.assignment.clone()).collect();
+        self.questions.rotate_left(count);
+        asked
+    }
+
+    /// The reply to a peer's question.
+    pub(crate) fn reply(&self, asked: &Assignment) -> AssignmentReply {
+        let mut used = self.active.iter().chain(self.retiring.iter().map(|(it, _)| it));
+        if used.any(|it| it.address == asked.address && it.group != asked.group) {
+            AssignmentReply::Conflict
+        } else if self.active.contains(asked)
+            || self.questions.iter().any(|question| question.assignment == *asked)
+        {
+            AssignmentReply::Confirmed
+        } else {
+            AssignmentReply::Missing
+        }
+    }
+
+    /// Discards `peer`'s replies that its own questions show to be outdated. Returns whether there were any.
+    pub(crate) fn note_questions(&mut self, peer: NodeId, asked: &[Assignment]) -> bool {
+        let mut outdated = false;
+        for question in self.questions.iter_mut().filter(|it| asked.contains(&it.assignment)) {
+            if question.replies.get(&peer) == Some(&AssignmentReply::Missing) {
+                question.replies.remove(&peer);
+                outdated = true;
+            }
+        }
+        outdated
+    }
+
+    /// Records `peer`'s replies to the heartbeat `send`.
+    pub(crate) fn note_replies(
+        &mut self,
+        peer: NodeId,
+        send: SendNumber,
+        replies: &[(Assignment, AssignmentReply)],
+    ) {
+        for question in self.questions.iter_mut().filter(|question| send > question.since) {
+            if let Some((_, reply)) = replies.iter().find(|(it, _)| *it == question.assignment) {
+                question.replies.insert(peer, *reply);
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// Whether this node may claim or announce an address as the master of its group.
+    pub(crate) fn is_active(&self, (group, address): Slot) -> bool {
+        self.config.group(group).is_some_and(|it| it.has(address))
+            && !self.assignments.is_pending((group, address))
+    }
+
+    /// The pending addresses, each with the nodes that it waits for.
+    pub(crate) fn pending_addresses(&self) -> Vec<(Slot, Vec<NodeId>)> {
+        let pending = self.assignments.questions.iter().filter(|question| !question.presumed);
+        let mut pending: Vec<_> = pending.map(|it| (it.slot, self.awaited_for(it))).collect();
+        pending.sort_unstable();
+        pending
+    }
+
+    fn awaited_for(&self, question: &Question) -> Vec<NodeId> {
+        let address = &question.assignment.address;
+        let retiring = self.assignments.retiring.iter().any(|(it, _)| it.address == *address);
+        let unconfirmed =
+            |node: &NodeId| question.replies.get(node) != Some(&AssignmentReply::Confirmed);
+        let peers = self.other_balancers().filter(unconfirmed);
+        peers.chain(retiring.then_some(self.config.me)).collect()
+    }
+
+    /// Completes removals and evaluates replies. `is_cleared` says whether an address has left the kernel and has no
+    /// call in flight. Returns whether the active addresses have changed.
+    pub(crate) fn update_assignments(&mut self, is_cleared: impl Fn(Slot) -> bool) -> bool {
+        if self.is_written() {
+            let stored = self.disk.addresses.as_deref().unwrap_or_default();
+            self.assignments.retiring.retain(|(assignment, slot)| {
+                stored.contains(assignment) || slot.is_some_and(|slot| !is_cleared(slot))
+            });
+        }
+        // During a membership change, a load balancer that is not asked can still be elected.
+        let members = &self.members;
+        let asks_all = members.agreed
+            && members.in_force.is_settled()
+            && members.in_force.voters == members.wanted;
+        let mut changed = false;
+        for mut question in std::mem::take(&mut self.assignments.questions) {
+            let conflict = question.replies.values().any(|it| *it == AssignmentReply::Conflict);
+            if question.presumed && conflict {
+                question.presumed = false;
+                self.assignments.retire(question.slot, &question.assignment);
+                changed = true;
+            }
+            if question.presumed {
+                if self.other_balancers().any(|node| !question.replies.contains_key(&node)) {
+                    self.assignments.questions.push(question);
+                }
+            } else if asks_all && self.awaited_for(&question).is_empty() {
+                let active = self.assignments.active.iter().cloned();
+                self.assignments.active = active.chain([question.assignment]).collect();
+                changed = true;
+            } else {
+                self.assignments.questions.push(question);
+            }
+        }
+        changed
+    }
+}

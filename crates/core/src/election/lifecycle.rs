@@ -1,0 +1,94 @@
+//! Starts and ends a group on a running node, and applies changes of its addresses.
+
+use crate::cluster::shared::{Cx, Shared};
+use crate::election::arbiter::Record;
+use crate::election::candidate_order::ElectionWait;
+use crate::election::group::{Group, Role};
+use crate::protocol::event::{AlarmName, RoleName};
+use crate::protocol::output::{Hook, HookPoint, Output};
+use crate::protocol::types::{AddressId, Cause, GroupId, NodeId};
+
+/// The group with that ID.
+pub(crate) fn find(groups: &[Group], id: GroupId) -> Option<&Group> {
+    groups.iter().find(|group| group.id == id)
+}
+
+/// The group with that ID.
+pub(crate) fn find_mut(groups: &mut [Group], id: GroupId) -> Option<&mut Group> {
+    groups.iter_mut().find(|group| group.id == id)
+}
+
+impl Group {
+    /// Applies a change of the configured or active addresses.
+    pub(crate) fn follow_addresses(&mut self, cx: &mut Cx<'_>) {
+        let is_master = matches!(self.role, Role::Master(_));
+        self.ownership.follow_changes(cx, self.id, is_master);
+        self.kernel.follow_changes(cx.s, self.id);
+        self.permitted.follow_changes(cx, self.id);
+    }
+
+    /// Whether an address that is no longer active has left the kernel and has no call in flight.
+    pub(crate) fn has_cleared(&self, address: AddressId) -> bool {
+        !self.ownership.awaits_abandoned(address) && !self.kernel.may_have(address)
+    }
+
+    /// The nodes that a new group waits for; empty if it can start (rule: new group).
+    pub(crate) fn start_awaits(&self, s: &Shared) -> Vec<NodeId> {
+        let mut awaited = Vec::new();
+        for node in s.config.peers() {
+            let Some(beat) = s.live_beat(node) else { continue };
+            if beat.groups.iter().any(|it| it.group == self.id) {
+                return Vec::new();
+            }
+            if beat.shared != s.config.shared {
+                awaited.push(node);
+            }
+        }
+        awaited
+    }
+
+    /// Starts a group that a reload added. If it ran before, its voter still has its promises and terms.
+    pub(crate) fn start(&mut self, cx: &mut Cx<'_>) {
+        if cx.s.config.priority(self.id, cx.s.config.me).is_some() {
+            self.role = Role::Backup;
+        }
+        self.wait = ElectionWait::for_start(cx.s);
+        self.record = Record::default();
+        cx.s.records_told.insert(self.id, None);
+        cx.s.records_listed.insert(self.id, None);
+        cx.s.records_fenced.insert(self.id, false);
+        cx.s.beat_now = true;
+    }
+
+    /// Ends a group that a reload removed (rule: removed address).
+    pub(crate) fn end(&mut self, cx: &mut Cx<'_>) {
+        let reason = "the group was removed from the configuration";
+        self.give_up(cx, reason);
+        self.resign(cx, None, Cause::Resigned);
+        self.follow_addresses(cx);
+        if !matches!(self.role, Role::None) {
+            self.kernel.order(cx, self.id, |_, _| None);
+        }
+        self.change_role(cx, Cause::Resigned, reason, |group, _| group.role = Role::None);
+        if matches!(self.hooks_told.take(), Some(RoleName::Master | RoleName::Holding)) {
+            cx.out.push(Output::Hook(Hook {
+                point: HookPoint::Backup,
+                group: Some(self.id),
+                role: Some(RoleName::Backup),
+                term: Some(self.term()),
+                cause: None,
+                drill: None,
+            }));
+        }
+        cx.s.records_told.remove(&self.id);
+        cx.s.records_listed.remove(&self.id);
+        cx.s.records_fenced.remove(&self.id);
+        if let Some(failure) = cx.s.vip_failures.get_mut(self.id.index()) {
+            *failure = None;
+        }
+        let of_group = |name: &AlarmName| name.group() == Some(self.id);
+        cx.s.troubles.retain(|name, _| !of_group(name));
+        let alarms: Vec<AlarmName> = cx.s.alarms.keys().copied().filter(of_group).collect();
+        alarms.into_iter().for_each(|name| cx.clear(name));
+    }
+}

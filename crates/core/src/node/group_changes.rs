@@ -1,0 +1,166 @@
+//! Adds and removes groups and addresses while the node runs, and refuses unsafe changes.
+
+use std::time::Duration;
+
+use super::Node;
+use crate::cluster::shared::Cx;
+use crate::election::group::{Group, Role};
+use crate::election::lifecycle::find;
+use crate::protocol::config::{Config, GroupConfig};
+use crate::protocol::event::AlarmName;
+use crate::protocol::output::Output;
+use crate::protocol::status::Pending;
+use crate::protocol::types::{GroupId, Timestamp};
+
+/// How long an addition may wait before an alarm is raised. A rollout normally takes less.
+const PENDING_ALARM_DELAY: Duration = Duration::from_secs(60);
+
+impl Node {
+    /// Applies the groups and addresses of the configuration that has just replaced `before`.
+    pub(super) fn reload_groups(&mut self, now: Timestamp, before: &Config, out: &mut Vec<Output>) {
+        let s = &mut self.s;
+        s.assignments.reload(before, &s.config, s.last_send);
+        s.vip_failures.resize(s.config.groups.len(), None);
+        for id in s.config.group_ids().skip(before.groups.len()) {
+            self.idle.push(Group { role: Role::None, ..Group::new(s, id) });
+        }
+        let mut cx = Cx { now, s, out };
+        while let Some(index) = self.groups.iter().position(|it| !cx.s.config.has_group(it.id)) {
+            let mut group = self.groups.remove(index);
+            group.end(&mut cx);
+            self.idle.push(group);
+        }
+        self.follow_addresses(now, out);
+    }
+
+    fn follow_addresses(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        let mut cx = Cx { now, s: &mut self.s, out };
+        for group in self.groups.iter_mut().chain(&mut self.idle) {
+            group.follow_addresses(&mut cx);
+        }
+    }
+
+    /// Activates the addresses and starts the groups that wait for no node any more.
+    pub(super) fn advance_group_changes(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        if !self.s.assignments.is_settled() {
+            let (groups, idle) = (&self.groups, &self.idle);
+            let changed = self.s.update_assignments(|(group, address)| {
+                let group = find(groups, group).or_else(|| find(idle, group));
+                group.is_none_or(|group| group.has_cleared(address))
+            });
+            if changed {
+                self.follow_addresses(now, out);
+            }
+        }
+        while let Some(index) = self.idle.iter().position(|group| self.may_start(group)) {
+            let mut group = self.idle.remove(index);
+            group.start(&mut Cx { now, s: &mut self.s, out });
+            self.groups.push(group);
+            self.groups.sort_by_key(|group| group.id);
+        }
+    }
+
+    fn may_start(&self, group: &Group) -> bool {
+        self.s.config.has_group(group.id) && group.start_awaits(&self.s).is_empty()
+    }
+
+    /// The added groups and addresses that are not in use yet.
+    pub(super) fn pending(&self) -> Vec<Pending> {
+        let s = &self.s;
+        let groups = self.idle.iter().filter(|group| s.config.has_group(group.id));
+        let groups =
+            groups.map(|it| Pending { group: it.id, address: None, waits_for: it.start_awaits(s) });
+        let addresses = s.pending_addresses().into_iter().map(|((group, address), waits_for)| {
+            Pending { group, address: Some(address), waits_for }
+        });
+        groups.chain(addresses).collect()
+    }
+
+    /// Raises `address-pending`.
+    pub(super) fn judge_pending(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        let pending = self.pending();
+        let message = pending.first().map(|first| {
+            let config = &self.s.config;
+            let group = config.group(first.group);
+            let group_name = group.map_or("?", |group| group.name.as_str());
+            let address = first.address.and_then(|id| group?.address_names.get(id.index()));
+            let what = match address {
+                Some(address) => format!("{address} in group {group_name}"),
+                None => format!("group {group_name}"),
+            };
+            let more = match pending.len() - 1 {
+                0 => String::new(),
+                more => format!(" (and {more} more)"),
+            };
+            let nodes: Vec<&str> = first.waits_for.iter().map(|node| config.name(*node)).collect();
+            let why = if nodes.is_empty() {
+                "it waits for the membership change to complete".to_owned()
+            } else {
+                format!(
+                    "it waits for {}; run this version with the same file there, or remove a dead node from \
+                     [[nodes]]",
+                    nodes.join(", ")
+                )
+            };
+            format!("{what}{more} is not served by this node yet: {why}")
+        });
+        let mut cx = Cx { now, s: &mut self.s, out };
+        cx.alarm_lasting(AlarmName::AddressPending, PENDING_ALARM_DELAY, message);
+    }
+
+    /// Why groups that `new` removes cannot end at the moment.
+    pub(super) fn group_removal_refusals(&self, new: &Config) -> Vec<String> {
+        let busy = self.groups.iter().filter(|it| it.handover.is_some() && !new.has_group(it.id));
+        let refusal = |group: &GroupConfig| {
+            let name = &group.name;
+            format!(
+                "[[groups]]: cannot remove {name} during its switchover: reload again afterwards"
+            )
+        };
+        busy.filter_map(|group| self.s.config.group(group.id)).map(refusal).collect()
+    }
+}
+
+/// The changes to groups and addresses that no single reload may make, each with the safe procedure.
+pub(super) fn group_refusals(current: &Config, new: &Config) -> Vec<String> {
+    let keeps_ids = |(old, new): (&GroupConfig, &GroupConfig)| {
+        let named = new.address_names.len() == new.addresses.len();
+        let (before, after) = (old.addresses.len(), new.addresses.len());
+        old.name == new.name
+            && new.address_names.starts_with(&old.address_names)
+            && (after == before || after > before && named)
+    };
+    if new.groups.len() < current.groups.len()
+        || !current.groups.iter().zip(&new.groups).all(keeps_ids)
+    {
+        return vec![
+            "[[groups]]: the order of the groups and their addresses cannot be changed by a reload; restart the \
+             daemon"
+                .into(),
+        ];
+    }
+    let mut refusals = Vec::new();
+    if let Some(first) = current.groups.first().filter(|_| !new.has_group(GroupId(0))) {
+        refusals.push(format!(
+            "[[groups]]: cannot remove or rename {}, because the master of the first group sets the reference \
+             configuration: keep the group, and remove only its addresses",
+            first.name
+        ));
+    }
+    let before = current.assignments();
+    for (slot, after) in new.assignments() {
+        let moved = before.iter().find(|(other, it)| it.address == after.address && *other != slot);
+        let Some((_, before)) = moved else { continue };
+        let (address, from, to) = (&after.address, &before.group, &after.group);
+        let change = if from == to {
+            format!("change {address} in {from}")
+        } else {
+            format!("move {address} from {from} to {to}")
+        };
+        refusals.push(format!(
+            "[[groups]]: cannot {change} in one reload: remove the address and reload every node, then add it to \
+             {to} and reload every node again"
+        ));
+    }
+    refusals
+}

@@ -1,0 +1,46 @@
+//! Wire format of the questions about address assignments, and of the replies. Both are omitted when empty, and
+//! earlier versions ignore them.
+
+use serde::{Deserialize, Serialize};
+use vipward_core::{Assignment, AssignmentReply};
+
+/// An assignment in a heartbeat, or with `reply` in its response.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct WireAssignment {
+    address: String,
+    group: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reply: Option<String>,
+}
+
+impl WireAssignment {
+    pub(super) fn question(Assignment { address, group }: &Assignment) -> Self {
+        Self { address: address.clone(), group: group.clone(), reply: None }
+    }
+
+    pub(super) fn reply((assignment, reply): &(Assignment, AssignmentReply)) -> Self {
+        let reply = match reply {
+            AssignmentReply::Confirmed => "confirmed",
+            AssignmentReply::Missing => "missing",
+            AssignmentReply::Conflict => "conflict",
+        };
+        Self { reply: Some(reply.into()), ..Self::question(assignment) }
+    }
+
+    pub(super) fn decode_questions(all: Vec<Self>) -> Vec<Assignment> {
+        Self::decode_replies(all).into_iter().map(|(assignment, _)| assignment).collect()
+    }
+
+    /// An unknown reply confirms nothing.
+    pub(super) fn decode_replies(all: Vec<Self>) -> Vec<(Assignment, AssignmentReply)> {
+        let decode = |Self { address, group, reply }: Self| {
+            let reply = match reply.as_deref() {
+                Some("confirmed") => AssignmentReply::Confirmed,
+                Some("conflict") => AssignmentReply::Conflict,
+                Some(_) | None => AssignmentReply::Missing,
+            };
+            (Assignment { address, group }, reply)
+        };
+        all.into_iter().take(Assignment::MAX_PER_HEARTBEAT).map(decode).collect()
+    }
+}
