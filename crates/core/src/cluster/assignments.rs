@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use vipward_faults::fault;
+
 use crate::cluster::shared::Shared;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::config::Config;
@@ -54,6 +56,7 @@ fn listed(config: &Config) -> Vec<(Slot, Assignment)> {
 
 impl Assignments {
     /// The state at startup, given the assignments that an earlier process stored.
+    #[fault(StoredAddressesIgnored: known = None)]
     pub(crate) fn new(config: &Config, stored: Option<&[Assignment]>) -> Self {
         let (mut active, mut questions) = (Vec::new(), Vec::new());
         for (slot, assignment) in listed(config) {
@@ -174,6 +177,7 @@ impl Shared {
 
     /// Completes removals and evaluates replies. `is_cleared` says whether an address has left the kernel and has no
     /// call in flight. Returns whether the active addresses have changed.
+    #[fault(AddressUnconfirmed: confirmed = true)]
     pub(crate) fn update_assignments(&mut self, is_cleared: impl Fn(Slot) -> bool) -> bool {
         if self.is_written() {
             let stored = self.disk.addresses.as_deref().unwrap_or_default();
@@ -194,11 +198,12 @@ impl Shared {
                 self.assignments.retire(question.slot, &question.assignment);
                 changed = true;
             }
+            let confirmed = asks_all && self.awaited_for(&question).is_empty();
             if question.presumed {
                 if self.other_balancers().any(|node| !question.replies.contains_key(&node)) {
                     self.assignments.questions.push(question);
                 }
-            } else if asks_all && self.awaited_for(&question).is_empty() {
+            } else if confirmed {
                 let active = self.assignments.active.iter().cloned();
                 self.assignments.active = active.chain([question.assignment]).collect();
                 changed = true;

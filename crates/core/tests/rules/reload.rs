@@ -32,7 +32,7 @@ fn refuses_what_a_running_node_cannot_change_of_the_nodes() {
 }
 
 #[test]
-fn refuses_a_change_of_groups_and_addresses_by_name() {
+fn refuses_groups_and_addresses_that_do_not_keep_their_ids() {
     type Change = fn(&mut Config);
     let changes: [Change; 3] = [
         |config| config.groups[0].name = "mail".into(),

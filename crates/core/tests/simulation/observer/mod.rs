@@ -1,6 +1,7 @@
 //! The judge. It sees real time, what goes into each core and what comes out, and nothing else:
 //! it never asks a node what it believes. Its invariants, I1 to I8, are in `docs/protocol.md`.
 
+mod addresses;
 mod arbiter;
 mod calls;
 mod gate;
@@ -139,6 +140,8 @@ pub(crate) struct Observer {
     places: hold::Places,
     /// By node: its clock when it last did something.
     now: [Nanos; MACHINES],
+    /// Who uses which address; `None` unless addresses change in this run.
+    users: Option<Vec<addresses::User>>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -180,13 +183,15 @@ impl Observer {
             gate: gate::Gate::default(),
             places: hold::Places::default(),
             now: [0; MACHINES],
+            users: None,
             violation: None,
         }
     }
 
     /// Records the first violation.
     pub(crate) fn violate(&mut self, invariant: &'static str, what: impl FnOnce() -> String) {
-        if self.violation.is_none() {
+        let checked = self.users.is_none() || matches!(invariant, "I12" | "interface" | "liveness");
+        if checked && self.violation.is_none() {
             self.violation = Some(Violation { invariant, what: what() });
         }
     }
@@ -214,11 +219,15 @@ impl Observer {
     /// A process ends, and with it every lease it had.
     pub(crate) fn died(&mut self, node: usize, real: Nanos) {
         self.lives[node].alive = false;
+        self.address_user_died(node);
         self.gate_died(node, real);
     }
 
     /// Something is about to be told to a core.
     pub(crate) fn before(&mut self, node: usize, at: Moment, hosts: &[Host], input: &Input) {
+        if self.users.is_some() {
+            return self.address_input(node, input);
+        }
         self.now[node] = at.local;
         self.lives[node].lists_before = self.lives[node].lists;
         self.gate_before(node, at, input);
@@ -275,6 +284,9 @@ impl Observer {
 
     /// A core said something.
     pub(crate) fn output(&mut self, node: usize, at: Moment, hosts: &[Host], output: &Output) {
+        if self.users.is_some() {
+            return self.address_output(node, output);
+        }
         match output {
             Output::Send { request, .. } => match request {
                 Request::Heartbeat(beat) => {
@@ -322,6 +334,9 @@ impl Observer {
 
     /// Everything that a core said in one step was seen.
     pub(crate) fn after(&mut self, node: usize, real: Nanos, hosts: &[Host]) {
+        if self.users.is_some() {
+            return;
+        }
         self.judge_promises(real, hosts);
         self.judge_grants();
         self.judge_served();

@@ -1,0 +1,285 @@
+//! Addresses and groups change while the cluster runs (rule: confirmed address).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::network::Net;
+use crate::reading::*;
+use crate::scenes::*;
+use crate::storage::pair;
+
+const API: GroupId = GroupId(1);
+const SECOND: AddressId = AddressId(1);
+/// Long enough for a confirmation and a claim, or for a failover.
+const SETTLE: Duration = Duration::from_secs(15);
+
+type File = fn(NodeId) -> Config;
+
+/// Gives `config` these groups, each with Elastic IPs of these names. A leading `-` marks a removed group or address.
+fn with_groups(mut config: Config, groups: &[(&str, &[&str])]) -> Config {
+    let template = config.groups[0].clone();
+    let plain = |name: &str| name.trim_start_matches('-').to_owned();
+    config.groups.clear();
+    for (name, addresses) in groups {
+        let ids = (0..).map(AddressId).zip(addresses.iter());
+        config.groups.push(GroupConfig {
+            name: plain(name),
+            addresses: vec![AddressKind::ElasticIp; addresses.len()],
+            address_names: addresses.iter().map(|it| plain(it)).collect(),
+            removed: ids.filter(|(_, it)| it.starts_with('-')).map(|(id, _)| id).collect(),
+            gone: name.starts_with('-'),
+            ..template.clone()
+        });
+    }
+    config
+}
+
+/// A file whose digest differs from the first one's.
+fn edited(config: Config) -> Config {
+    with(config, |config| config.shared = Digest([9; 32]))
+}
+
+fn one(base: Config) -> Config {
+    with_groups(base, &[("web", &["x"])])
+}
+
+fn two(base: Config) -> Config {
+    edited(with_groups(base, &[("web", &["x", "y"])]))
+}
+
+fn settled(configs: impl IntoIterator<Item = Config>) -> Net {
+    let mut net = Net::new(configs);
+    net.run(Duration::from_secs(30));
+    assert_eq!(net.masters(), [A]);
+    net.forget();
+    net
+}
+
+fn reload(net: &mut Net, node: NodeId, config: Config) {
+    assert_eq!(net.tell(node, config), [""; 0]);
+    net.run(SETTLE);
+}
+
+/// The mutating calls since the last [`Net::forget`].
+fn claims(net: &Net) -> Vec<(NodeId, GroupId, AddressId)> {
+    let claims = net.journal.iter().filter_map(|(_, node, event)| {
+        let EventKind::CallStarted { address, .. } = event.kind else { return None };
+        Some((*node, event.group?, address?))
+    });
+    claims.collect()
+}
+
+fn waiting(group: GroupId, address: Option<AddressId>, node: NodeId) -> Pending {
+    Pending { group, address, waits_for: vec![node] }
+}
+
+#[test]
+fn an_added_address_is_claimed_once_every_load_balancer_has_it() {
+    for base in [config as File, pair] {
+        for (first, last) in [(A, B), (B, A)] {
+            let mut net =
+                settled(base(A).members().map(|node| one(base(node))).collect::<Vec<_>>());
+            reload(&mut net, first, two(base(first)));
+            assert_eq!(net.whole(first).pending, [waiting(WEB, Some(SECOND), last)]);
+            assert_eq!(claims(&net), []);
+
+            reload(&mut net, last, two(base(last)));
+            assert_eq!(claims(&net), [(A, WEB, SECOND)]);
+            assert_eq!(net.role_changes(), []);
+            assert!(net.whole(A).pending.is_empty() && net.whole(B).pending.is_empty());
+        }
+    }
+}
+
+#[test]
+fn existing_addresses_fail_over_halfway_through_an_addition() {
+    for base in [config as File, pair] {
+        for reloaded in [A, B] {
+            let mut net =
+                settled(base(A).members().map(|node| one(base(node))).collect::<Vec<_>>());
+            reload(&mut net, reloaded, two(base(reloaded)));
+            net.kill(A);
+            net.run(SETTLE);
+            assert_eq!(net.masters(), [B]);
+            assert_eq!(claims(&net), [(B, WEB, EIP)]);
+        }
+    }
+}
+
+#[test]
+fn a_dead_load_balancer_delays_an_addition_and_the_alarm_names_it() {
+    let mut net = settled([A, B, W].map(|node| one(config(node))));
+    net.kill(B);
+    reload(&mut net, A, two(config(A)));
+    net.run(Duration::from_secs(60));
+    let alarms = net.whole(A).alarms;
+    let alarm = alarms.iter().find(|(name, _, _)| *name == AlarmName::AddressPending).unwrap();
+    assert!(alarm.2.contains("y in group web") && alarm.2.contains("lb-b"), "{}", alarm.2);
+    assert_eq!(claims(&net), []);
+
+    net.refile(B, two(config(B)));
+    net.start(B);
+    net.run(SETTLE);
+    assert_eq!(claims(&net), [(A, WEB, SECOND)]);
+    assert!(!net.alarms(A).contains(&AlarmName::AddressPending));
+}
+
+#[test]
+fn a_peer_that_does_not_reply_to_the_question_confirms_nothing() {
+    // The rig's peers renew the lease, but know no assignments, like the previous release.
+    let mut rig = master_of(one(config(A)));
+    let mut out = rig.give(Input::Reload(Arc::new(two(config(A)))));
+    out.extend(rig.pass(SETTLE));
+    assert_eq!(rig.role(), RoleName::Master);
+    assert_eq!(mutating(&out), []);
+    assert_eq!(rig.node.status(rig.now).pending, [waiting(WEB, Some(SECOND), B)]);
+}
+
+#[test]
+fn heartbeats_ask_nothing_while_nothing_changes() {
+    let active = Assignment { address: "x".into(), group: "web".into() };
+    let disk = PersistentState { addresses: Some(vec![active].into()), ..Default::default() };
+    let mut rig = Rig::start(one(config(A)), 2, Some(disk), at(0));
+    assert_eq!(next_beat(&mut rig, B).assignments, []);
+}
+
+fn in_web(node: NodeId) -> Config {
+    with_groups(config(node), &[("web", &["x"]), ("api", &[])])
+}
+
+/// The digest stays the same, as if an operator had admitted the node.
+fn in_api(node: NodeId) -> Config {
+    with_groups(config(node), &[("web", &[]), ("api", &["x"])])
+}
+
+#[test]
+fn a_restart_with_a_moved_address_does_not_use_it_until_every_load_balancer_agrees() {
+    let mut net = settled([A, B, W].map(in_web));
+    net.kill(B);
+    net.refile(B, in_api(B));
+    net.cut(A, B);
+    net.start(B);
+    net.run(SETTLE);
+    assert_eq!(net.whole(B).pending, [waiting(API, Some(EIP), A)]);
+
+    net.heal();
+    net.kill(A);
+    net.run(SETTLE);
+    assert_eq!(net.whole(B).groups[1].role, RoleName::Master);
+    assert_eq!(claims(&net), []);
+
+    net.refile(A, in_api(A));
+    net.start(A);
+    net.run(SETTLE);
+    assert_eq!(claims(&net), [(B, API, EIP)]);
+}
+
+#[test]
+fn a_node_without_state_stops_trusting_its_file_when_a_peer_reports_a_conflict() {
+    let mut net = settled([A, B, W].map(in_web));
+    net.kill(B);
+    net.lose_disk(B);
+    net.refile(B, in_api(B));
+    net.start(B);
+    net.run(SETTLE);
+    assert_eq!(net.whole(B).pending, [waiting(API, Some(EIP), A)]);
+}
+
+#[test]
+fn a_removal_is_complete_only_when_it_is_on_disk() {
+    let removed = |node| with_groups(config(node), &[("web", &["-x"]), ("api", &[])]);
+    let moved = |node| with_groups(config(node), &[("web", &["-x"]), ("api", &["x"])]);
+    let mut net = settled([A, B, W].map(in_web));
+    net.unwritable.insert(B);
+    for node in [A, B] {
+        reload(&mut net, node, removed(node));
+        reload(&mut net, node, moved(node));
+    }
+    // After a restart with its first file, lb-b would use the address in web at once.
+    assert_eq!(net.whole(A).pending, [waiting(API, Some(EIP), B)]);
+    assert_eq!(claims(&net), []);
+}
+
+fn of_kind(kind: AddressKind, address: &str) -> Config {
+    let file = with_groups(config(A), &[("web", &[address])]);
+    with(file, |config| config.groups[0].addresses = vec![kind])
+}
+
+#[test]
+fn a_removal_revokes_the_call_and_is_reported_only_after_the_call_and_the_kernel() {
+    let (mut rig, out) = elected_of(of_kind(AddressKind::SecondaryIp, "x"));
+    let call = mutation(&out);
+    let is =
+        |presence| Input::Kernel { group: WEB, address: SIP, state: KernelState::Is(presence) };
+    rig.give(is(Presence::Present));
+    let reply = |rig: &mut Rig| {
+        let assignments = vec![Assignment { address: "x".into(), group: "api".into() }];
+        let beat = Heartbeat { assignments, ..(*rig.heartbeat(B, Beat::idle())).clone() };
+        beat_answers(&rig.request(B, Request::Heartbeat(Arc::new(beat))))[0].assignments[0].1
+    };
+
+    let out = rig.give(Input::Reload(Arc::new(of_kind(AddressKind::SecondaryIp, "-x"))));
+    assert!(out.contains(&Output::Revoke { call: call.id }));
+    assert_eq!(kernel_orders(&out), [(SIP, Presence::Absent)]);
+    assert_eq!(rig.group().addresses, []);
+
+    let out = rig.finish(&call, CallOutcome::NotStarted);
+    assert_eq!(mutating(&out), []);
+    assert_eq!(reply(&mut rig), AssignmentReply::Conflict);
+    rig.give(is(Presence::Absent));
+    assert_eq!(reply(&mut rig), AssignmentReply::Missing);
+    assert_eq!(rig.role(), RoleName::Master);
+}
+
+#[test]
+fn removing_the_last_announced_address_closes_the_permit() {
+    let (mut rig, _) = elected_over(of_kind(AddressKind::Announced, "x"), None);
+    let out = rig.give(Input::Reload(Arc::new(of_kind(AddressKind::Announced, "-x"))));
+    assert!(out.contains(&Output::Permit { group: WEB, permit: Permit::Close }));
+    assert_eq!(kernel_orders(&out), [(SIP, Presence::Absent)]);
+}
+
+#[test]
+fn a_group_is_added_removed_and_added_again_without_disturbing_the_first() {
+    for base in [config as File, pair] {
+        let nodes: Vec<NodeId> = base(A).members().collect();
+        let added = |node| edited(with_groups(base(node), &[("web", &["x"]), ("api", &["y"])]));
+        let removed = |node| with_groups(base(node), &[("web", &["x"]), ("-api", &["y"])]);
+        let mut net = settled(nodes.iter().map(|node| one(base(*node))));
+        for _ in 0..2 {
+            reload(&mut net, B, added(B));
+            let status = net.whole(B);
+            assert_eq!((status.groups.len(), status.pending[0].address), (1, None));
+            assert!(status.pending[0].waits_for.contains(&A));
+            nodes.iter().for_each(|node| reload(&mut net, *node, added(*node)));
+            assert!(nodes.iter().all(|node| net.whole(*node).pending.is_empty()));
+            let master = net.whole(A).groups[1].master.expect("the new group has a master");
+            assert_eq!(net.whole(master).groups[1].addresses[0].ownership, OwnershipName::Owned);
+
+            nodes.iter().rev().for_each(|node| reload(&mut net, *node, removed(*node)));
+            for status in nodes.iter().map(|node| net.whole(*node)) {
+                assert_eq!(status.groups.len(), 1);
+                assert!(status.alarms.iter().all(|(name, _, _)| name.group() != Some(API)));
+            }
+        }
+        let moved = |event: &Event| {
+            event.group == Some(WEB) && matches!(event.kind, EventKind::RoleChanged { .. })
+        };
+        assert!(!net.journal.iter().any(|(_, _, event)| moved(event)));
+    }
+}
+
+#[test]
+fn unsafe_changes_are_refused_with_the_safe_sequence() {
+    let refusals = |groups: &[(&str, &[&str])]| {
+        reload_refusals(&in_web(A), &with_groups(config(A), groups)).join("\n")
+    };
+    let moved = refusals(&[("web", &["-x"]), ("api", &["x"])]);
+    assert!(moved.contains("move x from web to api") && moved.contains("remove the address"));
+    assert!(refusals(&[("web", &["-x", "x"]), ("api", &[])]).contains("change x in web"));
+    assert!(refusals(&[("-web", &["x"]), ("api", &[])]).contains("first group"));
+    assert_eq!(refusals(&[("web", &["-x", "y"]), ("-api", &[]), ("mail", &["z"])]), "");
+}
