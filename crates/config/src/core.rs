@@ -23,8 +23,7 @@ impl Config {
             links: count(me.links_to(node).count()),
             gone: node.gone,
         });
-        let addresses = self.groups.iter().flat_map(|group| &group.addresses);
-        let queues: Vec<&str> = addresses.filter_map(Address::queue).collect();
+        let queues = self.queues();
         let groups = self.groups.iter().map(|group| core::GroupConfig {
             name: group.name.clone(),
             priorities: group.priorities.clone(),
@@ -33,6 +32,9 @@ impl Config {
             on_isolation: group.on_isolation,
             seamless: group.seamless.is_some(),
             addresses: group.addresses.iter().map(|address| address.kind(&queues)).collect(),
+            address_names: group.addresses.iter().map(Address::name).collect(),
+            removed: group.removed.clone(),
+            gone: group.gone,
         });
         let checks = self.checks_of(id).map(|check| core::CheckConfig {
             name: check.name.clone(),
@@ -79,11 +81,11 @@ impl Config {
 }
 
 impl Address {
-    fn queue(&self) -> Option<&str> {
+    pub(super) fn queue(&self) -> Option<&str> {
         if let Self::Command { queue, .. } = self { queue.as_deref() } else { None }
     }
 
-    /// A queue is numbered by its first position in `queues`.
+    /// A queue is numbered by its position in `queues`.
     fn kind(&self, queues: &[&str]) -> core::AddressKind {
         match self {
             Self::ElasticIp { .. } => core::AddressKind::ElasticIp,

@@ -12,6 +12,7 @@
 //! * `syntax`, `shell`: hints for invalid TOML, and for shell syntax in commands.
 //! * `validate`: constraints between keys, and unsupported features.
 //! * `core`: conversion to the core's configuration.
+//! * `stable_ids`: the IDs of groups and addresses across reloads.
 //! * `effective`: the configuration with defaults filled in.
 //! * `digest`: the digest that nodes compare.
 //! * `vips`: the configured VIPs, and checks that connect to one.
@@ -30,6 +31,7 @@ mod read;
 mod scalars;
 mod schema;
 mod shell;
+mod stable_ids;
 mod syntax;
 mod typed;
 mod validate;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use vipward_core::{
-    CheckEffect, ClaimMode, Digest, DrillKind, Fencing, GroupId, NodeId, OnIsolation, OnStop,
-    Priority, Timing,
+    AddressId, CheckEffect, ClaimMode, Digest, DrillKind, Fencing, GroupId, NodeId, OnIsolation,
+    OnStop, Priority, Timing,
 };
 use vipward_sys::http::HttpTarget;
 
@@ -37,8 +37,10 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// All voters, indexed by [`NodeId`]. Sorted by name, unless reordered by [`Config::with_node_ids_of`].
     pub nodes: Vec<Node>,
-    /// The groups, in file order. The first determines the reference configuration (rule: reference).
+    /// The groups, indexed by [`GroupId`]. In file order, unless reordered by [`Config::with_ids_of`].
     pub groups: Vec<Group>,
+    /// The name of the file's first group, which determines the reference configuration (rule: reference).
+    pub first_group: String,
     /// The cloud API settings.
     pub cloud: Cloud,
     /// The tiebreaker for two load balancers without a witness, if configured.
@@ -70,6 +72,8 @@ pub struct Config {
     /// Problems that do not prevent the configuration from being used.
     pub warnings: Vec<ConfigProblem>,
     pub(super) locations: KeyLocations,
+    /// The queue names that were in use before a reload, which keep their numbers.
+    pub(super) earlier_queues: Vec<String>,
 }
 
 /// How the local node is identified.
@@ -134,8 +138,12 @@ pub struct Group {
     pub seamless: Option<ConnectionDraining>,
     /// The end-to-end probe of the group's VIP, if configured.
     pub probe: Option<VipProbe>,
-    /// The group's addresses.
+    /// The group's addresses, indexed by [`AddressId`], including removed ones; see [`Group::current_addresses`].
     pub addresses: Vec<Address>,
+    /// The addresses that were removed from the file while this process was running.
+    pub removed: Vec<AddressId>,
+    /// Whether the group was removed from the file while this process was running. It then has no priorities.
+    pub gone: bool,
 }
 
 /// An end-to-end probe of a VIP, run by every node except the master.

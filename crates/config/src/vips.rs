@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use crate::typed::{Address, Check, CheckKind, Config};
+use crate::typed::{Address, Check, CheckKind, Config, Group};
 
 impl Config {
     /// The VIPs whose IP address is in the file. That of an Elastic IP is known only to the cloud.
     pub fn vips(&self) -> impl Iterator<Item = IpAddr> {
-        let addresses = self.groups.iter().flat_map(|group| &group.addresses);
-        addresses.filter_map(|address| match address {
+        let addresses = self.groups.iter().flat_map(Group::current_addresses);
+        addresses.filter_map(|(_, address)| match address {
             Address::SecondaryIp { ip, .. } => Some(IpAddr::V4(*ip)),
             Address::Announced { ip, .. } => Some(*ip),
             Address::Route { destination, .. } => destination.host().map(IpAddr::V4),

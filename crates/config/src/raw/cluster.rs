@@ -152,12 +152,12 @@ pub(crate) enum RawRole {
 pub(crate) struct RawGroup {
     /// The name of the group.
     #[schemars(required, extend("x-kind" = Kind::Name))]
-    #[schemars(extend("x-change" = "restart"))]
+    #[schemars(extend("x-change" = "reload; the first group: restart"))]
     pub name: Option<String>,
     /// The priority of each load balancer that may become master. The highest wins, and the lexicographically first
     /// name breaks a tie.
     #[schemars(required)]
-    #[schemars(extend("x-change" = "reload; a node's first: restart"))]
+    #[schemars(extend("x-change" = "reload"))]
     pub priority: Option<BTreeMap<String, RawPriority>>,
     /// Whether a higher-priority node takes over from a running master (failback).
     #[schemars(extend("x-change" = "reload"))]
@@ -186,7 +186,7 @@ pub(crate) struct RawGroup {
     pub probe: Option<super::RawProbe>,
     /// The group's VIPs. A group without addresses still elects a master.
     #[schemars(length(max = 250))]
-    #[schemars(extend("x-change" = "restart"))]
+    #[schemars(extend("x-change" = "reload"))]
     pub addresses: Vec<RawAddress>,
 }
 
@@ -231,7 +231,7 @@ pub(crate) enum RawAddress {
         #[schemars(required, extend("x-kind" = Kind::AllocationId))]
         allocation_id: Option<String>,
         /// The secondary private IP to associate on each node. Default: the primary private IP.
-        #[schemars(extend("x-change" = "restart; of other nodes: reload"))]
+        #[schemars(extend("x-change" = "reload; the node itself: restart"))]
         private_ip: Option<BTreeMap<String, String>>,
     },
     /// A secondary private IPv4 address in the load balancers' subnet.

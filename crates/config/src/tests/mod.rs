@@ -9,6 +9,7 @@ mod good;
 mod host_checks;
 mod http;
 mod lvs;
+mod reloads;
 mod schemas;
 mod typos;
 

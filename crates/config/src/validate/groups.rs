@@ -109,6 +109,8 @@ fn group(raw: &RawGroup, nodes: &[Node], addresses: Vec<Address>) -> Option<Grou
             .then(|| ConnectionDraining { drain: raw.drain.0, ports: raw.ports.clone() }),
         probe: None,
         addresses,
+        removed: Vec::new(),
+        gone: false,
     })
 }
 

@@ -66,6 +66,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         key_file: raw.security.key_file.clone(),
         tls,
         nodes,
+        first_group: groups.first().map(|group| group.name.clone()).unwrap_or_default(),
         groups,
         cloud: cloud?,
         arbiter,
@@ -86,6 +87,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         canonical,
         warnings: diagnostics.warnings.clone(),
         locations: diagnostics.locations.clone(),
+        earlier_queues: Vec::new(),
     };
     drills::allow_for_slow_moves(raw.drills.as_ref(), &mut config);
     config.warn_about_checks_of_vips();
