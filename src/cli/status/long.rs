@@ -37,6 +37,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
     for group in &status.groups {
         write_group(text, group)?;
     }
+    short::write_pending(text, status)?;
     short::write_probes(text, &status.groups)?;
     if let Some(lvs) = &status.lvs {
         write_lvs(text, lvs)?;

@@ -78,6 +78,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     if let Some(draining) = &status.draining {
         write_draining(page, draining)?;
     }
+    write_pending(page, status)?;
     write_probes(page, groups)?;
     write_reasons(page, &status.checks)?;
     write_alarms(page, &status.alarms, groups.len() > 1)?;
@@ -123,6 +124,19 @@ fn roles(groups: &[GroupDocument]) -> String {
 fn write_draining(page: &mut String, draining: &DrainingDocument) -> fmt::Result {
     let DrainingDocument { node, connections, left_s } = draining;
     writeln!(page, "\n{node}: {connections} connections left, {left_s} s")
+}
+
+/// New groups and addresses, and the nodes that they wait for.
+pub(super) fn write_pending(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    for pending in &status.pending {
+        let what = pending.address.as_deref().unwrap_or("the group");
+        let awaited = match pending.waits_for.as_slice() {
+            [] => "the membership change".to_owned(),
+            nodes => nodes.join(", "),
+        };
+        writeln!(page, "{FAINT}pending{FAINT:#} {}: {what} waits for {awaited}", pending.group)?;
+    }
+    Ok(())
 }
 
 /// The result of this node's probe of each VIP.

@@ -4,6 +4,7 @@
 //! `#[serde(default)]`, and enumerated values are strings so that unknown ones parse.
 
 mod lvs;
+mod pending;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use lvs::*;
+pub use pending::PendingDocument;
 use serde::{Deserialize, Serialize};
 use vipward_core::{
     AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, GroupStatus,
@@ -51,8 +53,11 @@ pub struct StatusDocument {
     /// The reference configuration, which a node must match to become master; null while unknown.
     #[serde(default)]
     pub reference: Option<ReferenceDocument>,
-    /// The groups, in configuration order.
+    /// The groups, in configuration order. Those that a reload added come last.
     pub groups: Vec<GroupDocument>,
+    /// New groups and addresses that this node does not serve yet.
+    #[serde(default)]
+    pub pending: Vec<PendingDocument>,
     /// All other nodes, in configuration order.
     pub peers: Vec<PeerDocument>,
     /// This node's health checks.
@@ -474,6 +479,7 @@ impl StatusDocument {
                     GroupDocument { verdict, ..around.group(group) }
                 })
                 .collect(),
+            pending: status.pending.iter().map(|it| PendingDocument::new(it, names)).collect(),
             peers: status.peers.iter().map(|peer| around.peer(peer)).collect(),
             failing: status.failing.as_deref().map(str::to_owned),
             checks: checks

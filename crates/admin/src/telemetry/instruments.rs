@@ -3,6 +3,8 @@
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter};
 
+use super::group_gauge::GroupGauge;
+
 /// From a round trip within a machine to a call that timed out, in seconds.
 const BUCKETS: [f64; 16] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
@@ -22,13 +24,13 @@ pub(super) struct Instruments {
 
 /// What is so now.
 pub(super) struct Gauges {
-    pub(super) role: Gauge<u64>,
-    pub(super) term: Gauge<u64>,
-    pub(super) lease_remaining: Gauge<f64>,
+    pub(super) role: GroupGauge<u64>,
+    pub(super) term: GroupGauge<u64>,
+    pub(super) lease_remaining: GroupGauge<f64>,
     pub(super) standing: Gauge<u64>,
-    pub(super) quorum: Gauge<u64>,
+    pub(super) quorum: GroupGauge<u64>,
     pub(super) peer_up: Gauge<u64>,
-    pub(super) address_owned: Gauge<u64>,
+    pub(super) address_owned: GroupGauge<u64>,
     pub(super) preflight_ok: Gauge<u64>,
     pub(super) credentials_expiry: Gauge<f64>,
     pub(super) certificate_expiry: Gauge<f64>,
@@ -40,8 +42,8 @@ pub(super) struct Gauges {
     pub(super) probe_state: Gauge<i64>,
     pub(super) alarms: Gauge<u64>,
     pub(super) info: Gauge<u64>,
-    pub(super) verdict: Gauge<u64>,
-    pub(super) standby_able: Gauge<u64>,
+    pub(super) verdict: GroupGauge<u64>,
+    pub(super) standby_able: GroupGauge<u64>,
     pub(super) lvs_connections: Gauge<u64>,
     pub(super) lvs_connection_rate: Gauge<u64>,
     pub(super) lvs_byte_rate: Gauge<u64>,
@@ -86,21 +88,40 @@ impl Instruments {
 }
 
 impl Gauges {
+    /// Exports the series of groups and addresses that were recorded since the last call, and drops all others.
+    pub(super) fn publish_groups(&self) {
+        let Self { role, term, quorum, address_owned, verdict, standby_able, .. } = self;
+        for gauge in [role, term, quorum, address_owned, verdict, standby_able] {
+            gauge.publish();
+        }
+        self.lease_remaining.publish();
+    }
+
     fn new(meter: &Meter) -> Self {
+        let per_group = |name: &'static str, help: &'static str| {
+            let (gauge, instrument) = GroupGauge::attach(meter.u64_observable_gauge(name));
+            instrument.with_description(help).build();
+            gauge
+        };
+        let seconds_per_group = |name: &'static str, help: &'static str| {
+            let (gauge, instrument) = GroupGauge::attach(meter.f64_observable_gauge(name));
+            instrument.with_description(help).with_unit("s").build();
+            gauge
+        };
         let gauge = |name, help| meter.u64_gauge(name).with_description(help).build();
         let seconds =
             |name, help| meter.f64_gauge(name).with_description(help).with_unit("s").build();
         Self {
-            role: gauge("vipward_role", "1 for the node's role in the group, 0 for the others."),
-            term: gauge("vipward_term", "The highest term known to have been elected."),
-            lease_remaining: seconds(
+            role: per_group("vipward_role", "1 for the node's role in the group, 0 for the others."),
+            term: per_group("vipward_term", "The highest term known to have been elected."),
+            lease_remaining: seconds_per_group(
                 "vipward_lease_remaining_seconds",
                 "Remaining time of this node's lease; 0 unless it is master.",
             ),
             standing: gauge("vipward_standing", "1 for the node's eligibility state, 0 for the others."),
-            quorum: gauge("vipward_quorum", "1 if a majority of voters is reachable."),
+            quorum: per_group("vipward_quorum", "1 if a majority of voters is reachable."),
             peer_up: gauge("vipward_peer_up", "1 if the peer is reachable on the link."),
-            address_owned: gauge(
+            address_owned: per_group(
                 "vipward_address_owned",
                 "1 if the cloud reports this node as the owner of the address.",
             ),
@@ -124,11 +145,11 @@ impl Gauges {
             alarm: gauge("vipward_alarm", "1 while the alarm is active."),
             alarms: gauge("vipward_alarms", "Number of active alarms, by severity."),
             info: gauge("vipward_info", "1, with the cluster, the node and its version."),
-            verdict: gauge(
+            verdict: per_group(
                 "vipward_verdict",
                 "1 for the group's health status as this node assesses it, 0 for the other levels.",
             ),
-            standby_able: gauge(
+            standby_able: per_group(
                 "vipward_standby_able",
                 "1 if a standby can take over the group.",
             ),

@@ -195,6 +195,7 @@ impl Metrics {
         for verdict in &status.verdict {
             self.verdict(verdict, names);
         }
+        all.gauges.publish_groups();
         if let Some(followed) = status.followed.filter(|it| it.of > 0) {
             let share = f64::from(followed.known) / f64::from(followed.of);
             all.gauges.lvs_synced.record(share.min(1.0), &[]);

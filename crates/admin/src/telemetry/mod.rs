@@ -7,6 +7,7 @@
 //!            └──> /metrics
 //! ```
 
+mod group_gauge;
 mod instruments;
 mod log;
 mod log_targets;

@@ -43,6 +43,7 @@ fn status() -> Status {
         }),
         consistent: Some(true),
         drift_since: None,
+        pending: Vec::new(),
         groups: vec![GroupStatus {
             group: GroupId(0),
             role: RoleName::Master,
@@ -332,6 +333,18 @@ fn every_metric_of_an_earlier_version_is_there_with_its_type_and_labels() {
             assert!(series(&text, name).any(|it| it.contains(&label)), "{name} has no {label}");
         }
     }
+}
+
+#[test]
+fn a_removed_group_has_no_gauges() {
+    let metrics = observed();
+    let gauges = ["vipward_role{", "vipward_verdict{", "vipward_address_owned{"];
+    let before = metrics.render();
+    assert!(gauges.iter().all(|gauge| before.contains(gauge)), "{before}");
+    metrics
+        .observe_status(&Status { groups: Vec::new(), verdict: Vec::new(), ..status() }, &names());
+    let after = metrics.render();
+    assert!(!gauges.iter().any(|gauge| after.contains(gauge)), "{after}");
 }
 
 #[test]

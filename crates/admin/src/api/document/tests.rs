@@ -33,6 +33,11 @@ pub(in crate::api) fn status() -> Status {
         }),
         consistent: Some(true),
         drift_since: None,
+        pending: vec![vipward_core::Pending {
+            group: GroupId(0),
+            address: Some(AddressId(0)),
+            waits_for: vec![NodeId(1)],
+        }],
         groups: vec![GroupStatus {
             group: GroupId(0),
             role: RoleName::Master,
@@ -197,6 +202,7 @@ fn the_document_is_the_contracts() {
             "verdict":verdict,"probe":null,
             "addresses":[{"kind":"elastic-ip","id":"eipalloc-0abc","address":"198.51.100.10",
                 "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}],
+        "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
         "peers":[
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,
                 "failing":"nginx (status 503)","preflight_ok":false,"preflight_reason":"no credentials",
