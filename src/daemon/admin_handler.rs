@@ -16,6 +16,7 @@ use vipward_cloud::AddressProvider;
 use vipward_core::{CheckId, NodeId, Status, Timestamp};
 use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::ConsistencyChecker;
+use vipward_host::kernel::AnnouncedAddresses;
 use vipward_host::lvs;
 use vipward_host::seamless::DrainStatus;
 use vipward_manifest::DiffDocument;
@@ -70,6 +71,13 @@ impl AdminHandler {
     /// Applies new nodes, keys and timeouts to the links. Returns false if the daemon is stopping.
     pub(crate) async fn set_links(&self, settings: transport::Settings) -> bool {
         self.core.send(CoreRequest::Links(Box::new(settings))).await.is_ok()
+    }
+
+    /// Applies new layer 2 VIPs, and waits until this and all earlier requests are done. Returns false if the daemon is
+    /// stopping.
+    pub(crate) async fn set_announced(&self, addresses: AnnouncedAddresses) -> bool {
+        let (reply, done) = oneshot::channel();
+        self.core.send(CoreRequest::Announced(addresses, reply)).await.is_ok() && done.await.is_ok()
     }
 
     /// Returns the core's reasons for rejecting `config` now, or `None` if the daemon is stopping.

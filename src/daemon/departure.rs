@@ -23,9 +23,10 @@ impl Departure {
     /// Derives the departure from the status before the command. `None` if the command moves no traffic.
     pub(super) fn of(command: Command, status: &Status) -> Option<Self> {
         let (node, only) = match command {
-            Command::Switchover(it) => {
-                (status.groups.get(it.group.index())?.master?, Some(it.group))
-            }
+            Command::Switchover(it) => (
+                status.groups.iter().find(|group| group.group == it.group)?.master?,
+                Some(it.group),
+            ),
             Command::Maintenance(node, true) => (node, None),
             Command::Maintenance(_, false)
             | Command::Admit(_)

@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, oneshot};
 use vipward_cloud as cloud;
 use vipward_core::{
     ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillCommand, Event, EventKind, Explanation,
-    GroupId, Input, Node, NodeId, OperatorId, OperatorResult, Output, Permit, Status, Switchover,
-    Timestamp,
+    GroupId, Input, KernelState, Node, NodeId, OperatorId, OperatorResult, Output, Permit,
+    Presence, Status, Switchover, Timestamp,
 };
 use vipward_host::consistency;
-use vipward_host::kernel::Permits;
+use vipward_host::kernel::{AnnouncedAddresses, Permits};
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Transport};
 
@@ -35,6 +35,8 @@ pub(crate) enum CoreRequest {
     Refusals(Arc<vipward_core::Config>, oneshot::Sender<Vec<String>>),
     /// Applies new nodes, keys and timeouts to the links.
     Links(Box<transport::Settings>),
+    /// Applies new layer 2 VIPs to the permits, and replies when that is done.
+    Announced(AnnouncedAddresses, oneshot::Sender<()>),
 }
 
 /// An operator command for the core.
@@ -154,6 +156,11 @@ impl EventLoop {
                 let _ = reply.send(self.node.reload_refusals(&config)); // As above.
                 None
             }
+            CoreRequest::Announced(addresses, reply) => {
+                self.outputs.permits.reload(addresses);
+                let _ = reply.send(()); // As above.
+                None
+            }
             CoreRequest::Links(settings) => {
                 self.outputs.transport.set_nodes(&settings);
                 self.outputs.transport.set_keys(settings.keys);
@@ -169,6 +176,9 @@ impl EventLoop {
             && !self.pending_calls.finish(*call)
         {
             return false; // It was revoked, and the core has heard so.
+        }
+        if let Input::Kernel { group, address, state: KernelState::Is(Presence::Absent) } = &input {
+            self.outputs.permits.left_kernel(*group, *address);
         }
         let mut stopped = false;
         for output in self.node.step(clock::now(), input) {

@@ -28,9 +28,9 @@ pub(crate) struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Renumbers the nodes so that they keep the IDs that they have in `before`.
+    /// Renumbers the nodes, groups and addresses so that they keep the IDs that they have in `before`.
     pub(crate) fn in_places_of(self, before: &Self) -> Self {
-        let config = self.config.with_node_ids_of(&before.config);
+        let config = self.config.with_ids_of(&before.config);
         let me = config.node(&self.name).map_or(self.me, |(me, _)| me);
         Self { config, me, ..self }
     }

@@ -19,6 +19,7 @@
 //! | | `translate` | Derives this node's settings from the configuration |
 //! | | `subsystems` | Starts, reloads and stops everything on the main runtime |
 //! | | `reload`, `reload_limits` | Unix signals and reloads; the settings that require a restart |
+//! | | `reload_addresses` | Passes reloaded groups and addresses to the adapters |
 //! | Heartbeat thread | `heartbeat_thread`, `realtime` | Starts the thread and sets its priority |
 //! | | `event_loop`, `timer` | Runs the core and wakes it at its deadlines |
 //! | | `queues` | Carries the core's outputs to the subsystems |
@@ -56,6 +57,7 @@ pub(crate) mod providers;
 mod queues;
 mod realtime;
 mod reload;
+mod reload_addresses;
 mod reload_limits;
 mod repeat_filter;
 mod start;

@@ -1,11 +1,12 @@
 //! Routes each cloud call to the provider that manages the address: EC2 or an external program.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 use vipward_admin::api::{CheckFinding, FindingSeverity};
-use vipward_aws::ec2::{self, CloudStartError, Ec2, Mac};
+use vipward_aws::ec2::{self, CloudStartError, Ec2};
 use vipward_cloud::command::{self, CommandProvider};
 use vipward_cloud::fence::Fence;
 use vipward_cloud::{AddressProvider, CallExecutor, PreflightNotes, ProviderResponse};
@@ -28,7 +29,8 @@ pub(crate) struct Settings {
 /// The address providers of one configuration. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ProviderSet {
-    ec2: Option<Ec2>,
+    /// Started at startup, or by the reload that adds the first EC2 address.
+    ec2: Arc<SetOnce<Ec2>>,
     programs: CommandProvider,
 }
 
@@ -39,43 +41,59 @@ impl ProviderSet {
     ///
     /// [`CloudStartError`] if the settings cannot work, regardless of the state of the cloud.
     pub(crate) async fn connect(settings: Settings) -> Result<Self, CloudStartError> {
-        let ec2 = match settings.ec2 {
-            Some(settings) => Some(Ec2::connect(settings).await?),
-            None => None,
+        let programs = CommandProvider::new(settings.programs.clone());
+        let providers = Self { ec2: Arc::new(SetOnce::new()), programs };
+        providers.start_ec2(settings).await?;
+        Ok(providers)
+    }
+
+    /// Starts the EC2 provider if it is needed and not yet running. Returns whether it did.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::connect`].
+    pub(crate) async fn start_ec2(&self, settings: Settings) -> Result<bool, CloudStartError> {
+        let Some(settings) = settings.ec2.filter(|_| self.ec2().is_none()) else {
+            return Ok(false);
         };
-        Ok(Self { ec2, programs: CommandProvider::new(settings.programs) })
+        Ok(self.ec2.set(Ec2::connect(settings).await?).is_ok())
+    }
+
+    /// Returns the reason why a reload cannot apply `settings`, if there is one.
+    pub(crate) fn refusal(&self, settings: &Settings) -> Option<String> {
+        let unchanged = self.ec2()?.uses_api_of(settings.ec2.as_ref()?);
+        let keys = "cloud.provider, cloud.region and cloud.endpoint_url";
+        (!unchanged).then(|| format!("{keys} cannot be changed by a reload; restart the daemon"))
+    }
+
+    /// Waits until there is an EC2 provider, which may be never.
+    pub(crate) async fn wait_for_ec2(&self) -> Ec2 {
+        self.ec2.wait().await.clone()
     }
 
     /// Returns the EC2 provider, if there is one, for operations that only EC2 has.
     #[must_use]
     pub(crate) fn ec2(&self) -> Option<&Ec2> {
-        self.ec2.as_ref()
+        self.ec2.get()
     }
 
     /// Applies the settings of a reloaded configuration.
     pub(crate) fn reload(&self, settings: Settings) {
-        if let (Some(ec2), Some(settings)) = (&self.ec2, settings.ec2) {
+        if let (Some(ec2), Some(settings)) = (self.ec2(), settings.ec2) {
             ec2.reload(settings.cluster);
         }
         self.programs.reload(settings.programs);
     }
 
-    /// Watches the MAC address of this node's ENI, which is `None` until it is known.
-    #[must_use]
-    pub(crate) fn own_mac(&self) -> watch::Receiver<Option<Mac>> {
-        // Without a sender it stays so.
-        self.ec2.as_ref().map_or_else(|| watch::channel(None).1, Ec2::own_mac)
-    }
-
     /// Runs the preflight check on every address, and returns the problems that would prevent a failover. Meant for
     /// one-off checks.
     pub(crate) async fn full_preflight(&self) -> Vec<String> {
-        join_messages(self.ec2.as_ref().map(Ec2::full_preflight), self.programs.preflight()).await
+        join_messages(self.ec2().map(Ec2::full_preflight), self.programs.preflight()).await
     }
 
     /// Returns the findings of the last preflight that do not prevent a failover.
     pub(crate) fn preflight_notes(&self) -> PreflightNotes {
-        let mut notes = self.ec2.as_ref().map(Ec2::preflight_notes).unwrap_or_default();
+        let mut notes = self.ec2().map(Ec2::preflight_notes).unwrap_or_default();
         notes.extend(self.programs.preflight_notes());
         notes
     }
@@ -94,7 +112,7 @@ impl ProviderSet {
 
     /// Returns one line for each resource that the providers discover.
     pub(crate) async fn discover(&self) -> Vec<String> {
-        join_messages(self.ec2.as_ref().map(Ec2::discover), self.programs.discover()).await
+        join_messages(self.ec2().map(Ec2::discover), self.programs.discover()).await
     }
 }
 
@@ -115,7 +133,7 @@ fn no_provider<T>() -> ProviderResponse<T> {
 
 impl AddressProvider for ProviderSet {
     async fn wait_ready(&self, at_most: Duration) -> bool {
-        match &self.ec2 {
+        match self.ec2() {
             Some(ec2) => ec2.wait_ready(at_most).await,
             None => self.programs.wait_ready(at_most).await,
         }
@@ -126,7 +144,7 @@ impl AddressProvider for ProviderSet {
     }
 
     fn address_name(&self, group: GroupId, address: AddressId) -> Option<String> {
-        let of_ec2 = || self.ec2.as_ref()?.address_name(group, address);
+        let of_ec2 = || self.ec2()?.address_name(group, address);
         self.programs.address_name(group, address).or_else(of_ec2)
     }
 
@@ -136,7 +154,7 @@ impl AddressProvider for ProviderSet {
         kind: AddressKind,
         addresses: &[AddressId],
     ) -> ProviderResponse<Vec<Observation>> {
-        match (kind, &self.ec2) {
+        match (kind, self.ec2()) {
             (AddressKind::Command { .. }, _) => self.programs.observe(group, kind, addresses).await,
             (_, Some(ec2)) => ec2.observe(group, kind, addresses).await,
             (_, None) => no_provider(),
@@ -150,7 +168,7 @@ impl AddressProvider for ProviderSet {
         only: Condition,
         fence: Fence,
     ) -> ProviderResponse<AssociationId> {
-        match &self.ec2 {
+        match self.ec2() {
             _ if self.programs.manages(group, address) => {
                 self.programs.claim(group, address, only, fence).await
             }
@@ -166,7 +184,7 @@ impl AddressProvider for ProviderSet {
         held: &AssociationId,
         fence: Fence,
     ) -> ProviderResponse<()> {
-        match &self.ec2 {
+        match self.ec2() {
             _ if self.programs.manages(group, address) => {
                 self.programs.release(group, address, held, fence).await
             }
@@ -176,6 +194,6 @@ impl AddressProvider for ProviderSet {
     }
 
     async fn preflight(&self) -> Vec<String> {
-        join_messages(self.ec2.as_ref().map(Ec2::preflight), self.programs.preflight()).await
+        join_messages(self.ec2().map(Ec2::preflight), self.programs.preflight()).await
     }
 }

@@ -23,7 +23,7 @@ use super::reload_limits::restart_only_changes;
 use super::start::{Daemon, RunError, read_keys};
 use super::startup_checks::machine_problems;
 use super::subsystems::Subsystems;
-use super::translate;
+use super::{reload_addresses, translate};
 
 /// How often the configuration file is read again after a rejected reload.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -235,6 +235,7 @@ impl Reloader<'_> {
         if new.config.nodes.len() > transport::MAX_NODE_IDS {
             refusals.push("[[nodes]]: too many membership changes since the daemon started; restart the daemon".into());
         }
+        refusals.extend(reload_addresses::refusals(self.daemon, &new).await);
         refusals.extend(of_core.ok_or("the daemon is stopping")?);
         if !refusals.is_empty() {
             return Err(refusals.join("\n"));
@@ -269,6 +270,7 @@ impl Reloader<'_> {
         );
         let links = transport::Settings { tls: self.daemon.certificates.subscribe(), ..links };
         let applied = self.subsystems.handler.set_links(links).await
+            && reload_addresses::install(self.daemon, self.subsystems, &new).await
             && self.daemon.context.inputs.send(Input::Reload(core)).await.is_ok();
         if !applied {
             return Err("the daemon is stopping".into());

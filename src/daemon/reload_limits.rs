@@ -1,19 +1,26 @@
 //! Detects configuration changes that a reload cannot apply, because a subsystem reads them only at startup.
 
-use vipward_config::{self as config, Address, Config};
-use vipward_core::NodeId;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
-/// Returns whether the node needs a subsystem that it did not start in order to hold the group's addresses: kernel
-/// address management, or the preflight check, which a node without any group does not run.
-fn needs_restart_to_hold(config: &Config, group: &config::Group, me: NodeId) -> bool {
-    let holds = |group: &config::Group| group.includes(me);
-    let elastic = |address: &Address| matches!(address, Address::ElasticIp { private_ip, .. } if private_ip.is_empty());
-    let only_elastic = group.addresses.iter().all(elastic);
-    let served = holds(group) || only_elastic && config.groups.iter().any(holds);
-    !served
+use vipward_config::{Address, Config, Group};
+
+/// The number of groups, and of addresses in a group, that IDs can distinguish. Removed ones keep their IDs.
+const MAX_IDS: usize = 255;
+
+/// Returns each Elastic IP's allocation ID, with the private IP that it is associated with on `node`.
+fn private_ips<'a>(config: &'a Config, node: &str) -> BTreeMap<&'a str, Option<Ipv4Addr>> {
+    let mut ips = BTreeMap::new();
+    for (_, address) in config.groups.iter().flat_map(Group::current_addresses) {
+        if let Address::ElasticIp { allocation_id, private_ip } = address {
+            ips.insert(allocation_id.as_str(), private_ip.get(node).copied());
+        }
+    }
+    ips
 }
 
 /// Returns the changes that a reload cannot apply on the node `name`. Each is one sentence that names the key.
+/// `new` must have the IDs of `current` ([`Config::with_ids_of`]).
 pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -> Vec<String> {
     let mut refusals = Vec::new();
     let mut refuse = |key: &str, same: bool| {
@@ -22,33 +29,27 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
         }
     };
     refuse("cluster", current.cluster == new.cluster);
-    // To which address of each node an elastic IP is bound matters to that node: others come and go.
-    let own = |address: &Address| {
-        let mut address = address.clone();
-        if let Address::ElasticIp { private_ip, .. } = &mut address {
-            private_ip.retain(|node, _| node == name);
-        }
-        address
-    };
-    let addresses = |config: &Config| -> Vec<(String, Vec<Address>)> {
-        let of = |group: &config::Group| group.addresses.iter().map(own).collect();
-        config.groups.iter().map(|group| (group.name.clone(), of(group))).collect()
-    };
-    refuse("[[groups]] (their names and addresses)", addresses(current) == addresses(new));
-    if let (Ok((me, before)), Ok((then, after))) = (current.node(name), new.node(name)) {
+    refuse("which of [[groups]] is first", current.first_group == new.first_group);
+    let before = private_ips(current, name);
+    for (id, ip) in private_ips(new, name) {
+        let same = before.get(id).is_none_or(|before| *before == ip);
+        refuse(&format!("this node's `private_ip` for {id}"), same);
+    }
+    if let (Ok((_, before)), Ok((_, after))) = (current.node(name), new.node(name)) {
         refuse("`listen` of this node", before.listen == after.listen);
-        for (before, after) in current.groups.iter().zip(&new.groups) {
-            let first = after.includes(then) && needs_restart_to_hold(current, before, me);
-            refuse(&format!("the first priority of this node in {}", after.name), !first);
-        }
     }
     refuse("security.key_file", current.key_file == new.key_file);
-    refuse("cloud.provider, cloud.endpoint_url", current.cloud.provider == new.cloud.provider);
-    refuse("cloud.region", current.cloud.region == new.cloud.region);
     refuse("[arbiter]", current.arbiter == new.arbiter);
     refuse("[admin]", current.admin == new.admin);
     refuse("[state]", current.state == new.state);
     refuse("[telemetry]", current.telemetry == new.telemetry);
+    if new.groups.len() > MAX_IDS || new.groups.iter().any(|it| it.addresses.len() > MAX_IDS) {
+        refusals.push(
+            "[[groups]]: too many groups or addresses were added since the daemon started; restart the daemon with \
+             the previous file, then reload this one"
+                .into(),
+        );
+    }
     refusals
 }
 
@@ -56,38 +57,59 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_reload_changes_what_the_other_nodes_have_and_nothing_that_an_edge_got_at_the_start() {
-        let text = r#"cluster = "c"
+    const NODES: &str = r#"cluster = "c"
 nodes = [
   { name = "a", links = ["10.0.1.10:1"] },
   { name = "b", links = ["10.0.1.11:1"] },
   { name = "d", links = ["10.0.1.12:1"] },
 ]
-[[groups]]
-name = "g"
+"#;
+    const WEB: &str = r#"[[groups]]
+name = "web"
 priority = { a = 2, b = 1 }
 addresses = [{ kind = "elastic-ip", allocation_id = "eipalloc-0a", private_ip = { a = "10.0.1.20", b = "10.0.1.21" } }]
-[[groups]]
-name = "h"
-priority = { a = 2, b = 1 }
-addresses = [{ kind = "elastic-ip", allocation_id = "eipalloc-0b" }]
 "#;
-        let config = |text: &str| config::parse(text, "vipward.toml").unwrap();
-        let refusals = |text: &str, from: &str, to: &str, name: &str| {
-            let changed = text.replace(from, to);
-            assert_ne!(changed, text);
-            restart_only_changes(&config(text), &config(&changed), name)
+    const MAIL: &str = r#"[[groups]]
+name = "mail"
+priority = { a = 2, d = 1 }
+addresses = [{ kind = "secondary-ip", ip = "10.0.1.50" }]
+"#;
+
+    fn refusals(before: &[&str], after: &[&str], node: &str) -> Vec<String> {
+        let parse = |groups: &[&str]| {
+            let text = format!("{NODES}{}", groups.concat());
+            vipward_config::parse(&text, "vipward.toml").unwrap()
         };
-        // Another node's address is its own business; this node's is not.
-        assert_eq!(refusals(text, "10.0.1.21", "10.0.1.22", "a"), [""; 0]);
-        assert_eq!(refusals(text, "10.0.1.21", "10.0.1.22", "b").len(), 1);
-        // Who begins to hold addresses needs more than the core.
-        let first =
-            "b = 1 }\naddresses = [{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0b\"";
-        let with_d = first.replacen("b = 1", "b = 1, d = 3", 1);
-        assert_eq!(refusals(text, first, &with_d, "a"), [""; 0]);
-        let told = refusals(text, first, &with_d, "d");
-        assert!(told[0].starts_with("the first priority of this node in h cannot"), "{told:?}");
+        let before = parse(before);
+        restart_only_changes(&before, &parse(after).with_ids_of(&before), node)
+    }
+
+    #[test]
+    fn groups_come_and_go_but_the_first_stays_first() {
+        for node in ["a", "b", "d"] {
+            assert_eq!(refusals(&[WEB], &[WEB, MAIL], node), [""; 0]);
+            assert_eq!(refusals(&[WEB, MAIL], &[WEB], node), [""; 0]);
+            assert_eq!(refusals(&[WEB, MAIL], &[MAIL, WEB], node).len(), 1);
+            assert_eq!(refusals(&[WEB, MAIL], &[MAIL], node).len(), 1);
+        }
+    }
+
+    #[test]
+    fn only_the_private_ip_of_another_node_can_change() {
+        let changed = WEB.replace("10.0.1.21", "10.0.1.22");
+        assert_eq!(refusals(&[WEB], &[changed.as_str()], "a"), [""; 0]);
+        assert_eq!(refusals(&[WEB], &[changed.as_str()], "b").len(), 1);
+    }
+
+    #[test]
+    fn ids_do_not_run_out() {
+        let filled = |network: u8| {
+            let entry =
+                |host| format!("{{ kind = \"secondary-ip\", ip = \"10.0.{network}.{host}\" }}");
+            let addresses = (10..150).map(entry).collect::<Vec<_>>().join(", ");
+            MAIL.replace(r#"{ kind = "secondary-ip", ip = "10.0.1.50" }"#, &addresses)
+        };
+        let refused = refusals(&[filled(2).as_str()], &[filled(3).as_str()], "a");
+        assert!(refused[0].starts_with("[[groups]]: too many"), "{refused:?}");
     }
 }

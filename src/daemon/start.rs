@@ -140,6 +140,8 @@ pub(super) struct Daemon {
     pub(super) names: watch::Sender<Arc<Names>>,
     /// The node names under which the state file stores its data.
     pub(super) nodes: watch::Sender<Vec<String>>,
+    /// The group names under which the state file stores its data.
+    pub(super) groups: watch::Sender<Vec<String>>,
     pub(super) telemetry: Telemetry,
     pub(super) journal: Journal,
     pub(super) cloud: Cloud,
@@ -169,7 +171,9 @@ impl Daemon {
         let telemetry = vipward_admin::telemetry::init(&translate::telemetry(config, name))?;
         let (nodes, node_names) = watch::channel(translate::node_names(config));
         let machine = state::MachineId::find();
-        let (store, loaded) = state::open(translate::state(config, name, machine, node_names))?;
+        let (groups, group_names) = watch::channel(translate::group_names(config));
+        let settings = translate::state(config, name, machine, node_names, group_names);
+        let (store, loaded) = state::open(settings)?;
         let journal = Journal::open(translate::journal(config, name, boot));
         journal.write(Record::started(crate::VERSION));
         if let Some(lost) = &loaded.lost {
@@ -205,6 +209,7 @@ impl Daemon {
             boot,
             names,
             nodes,
+            groups,
             telemetry,
             journal,
             cloud,

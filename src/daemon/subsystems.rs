@@ -38,7 +38,8 @@ pub(super) struct Subsystems {
     check_watch: watch::Sender<Arc<Config>>,
     consistency: consistency::Handle<peer_queries::LinkPeers>,
     drills: drill::ObserverHandle,
-    hooks: hooks::Handle,
+    pub(super) hooks: hooks::Handle,
+    pub(super) kernel: kernel::Handle,
     lvs: lvs::Handle,
     /// Whether EC2's scheduled events are acted on.
     notices: watch::Sender<bool>,
@@ -64,7 +65,7 @@ impl Subsystems {
         spawn_cloud(daemon, outputs.calls);
         spawn_arbiter(daemon, outputs.arbiter);
         spawn_link_watchers(daemon);
-        kernel::spawn(context, config, daemon.cloud.provider().own_mac(), outputs.kernel);
+        let kernel = kernel::spawn(context, config, follow_own_mac(daemon), outputs.kernel);
         let checks = checks::spawn(context, config, outputs.run_checks);
         let peers = peer_queries::LinkPeers(fetcher.clone());
         let consistency = consistency::spawn(context, config, peers, notifier, outputs.consistency);
@@ -110,7 +111,7 @@ impl Subsystems {
                 fetcher: fetcher.clone(),
             },
             drills: Archive::of(&config.state.directory),
-            member: config.is_candidate(context.me),
+            member: config.nodes.get(context.me.index()).is_some_and(|node| !node.witness),
             probes: probe_view,
             draining: drain_view,
             preflight_at: Mutex::default(),
@@ -142,6 +143,7 @@ impl Subsystems {
             consistency,
             drills,
             hooks,
+            kernel,
             lvs,
             notices,
             prevention,
@@ -150,11 +152,11 @@ impl Subsystems {
         })
     }
 
+    /// Follows the core's reload. What must precede it is in `reload_addresses`.
     pub(super) fn reload(&mut self, config: &Config) {
         self.checks.reload(config);
         self.check_watch.send_replace(Arc::new(config.clone()));
         update_if_changed(&self.probes, vip_probe::configured(config));
-        self.hooks.reload(config);
         self.consistency.reload(config);
         self.lvs.reload(config);
         self.seamless.reload(config);
@@ -178,6 +180,20 @@ fn spawn_cloud(daemon: &Daemon, calls: mpsc::Receiver<cloud::QueuedCall>) {
         cloud.provider().wait_ready(CLOUD_READY_TIMEOUT).await;
         cloud::run(cloud, calls, inputs, Arc::new(clock::now)).await;
     });
+}
+
+/// Watches the MAC address of this node's ENI, which is `None` until an EC2 provider has found it.
+fn follow_own_mac(daemon: &Daemon) -> kernel::MacReceiver {
+    let providers = daemon.cloud.provider().clone();
+    let (mac, receiver) = watch::channel(None);
+    daemon.context.spawn(async move {
+        let mut found = providers.wait_for_ec2().await.own_mac();
+        found.mark_changed();
+        while found.changed().await.is_ok() {
+            mac.send_replace(*found.borrow_and_update());
+        }
+    });
+    receiver
 }
 
 fn spawn_arbiter(daemon: &Daemon, calls: mpsc::Receiver<ArbiterCall>) {
@@ -214,9 +230,10 @@ fn spawn_prevention(daemon: &Daemon) -> (prevention::Handle, watch::Sender<bool>
     let observer = host_metrics::SignalRecorder(daemon.journal.clone());
     let handle = prevention::spawn(context, config, Arc::new(heartbeats), Arc::new(observer));
     let (notices, enabled) = watch::channel(config.prevention.notices);
-    if let Some(ec2) = daemon.cloud.provider().ec2().cloned() {
-        context.spawn(host_metrics::watch_notices(ec2, enabled, context.inputs.clone()));
-    }
+    let (providers, inputs) = (daemon.cloud.provider().clone(), context.inputs.clone());
+    context.spawn(async move {
+        host_metrics::watch_notices(providers.wait_for_ec2().await, enabled, inputs).await;
+    });
     (handle, notices)
 }
 
@@ -268,9 +285,8 @@ fn spawn_preflight(daemon: &Daemon, handler: &Arc<AdminHandler>) {
         }
     });
     context.spawn(cloud::run_preflight(cloud.clone(), results));
-    if let Some(ec2) = cloud.provider().ec2().cloned() {
-        context.spawn(ec2.watch_metadata(context.inputs.clone()));
-    }
+    let (providers, inputs) = (cloud.provider().clone(), context.inputs.clone());
+    context.spawn(async move { providers.wait_for_ec2().await.watch_metadata(inputs).await });
 }
 
 async fn spawn_admin(daemon: &Daemon, handler: &Arc<AdminHandler>) -> Result<(), RunError> {

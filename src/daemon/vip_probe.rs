@@ -89,7 +89,7 @@ impl VipProbes {
         let mut tracker = Tracker::new(group.settings.alarm_after);
         let mut recorded: Vec<Timestamp> = Vec::new();
         let (alarm, mut alarm_changes) = watch::channel(Alarms::default());
-        let can_probe = || obstacle(groups.borrow().get(group.id.index()));
+        let can_probe = || obstacle(groups.borrow().iter().find(|it| it.group == group.id));
         let probing = probe::run(&group.settings, can_probe, |sample| {
             let now = sample.ended;
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));

@@ -6,7 +6,7 @@ use vipward_aws::arbiter;
 use vipward_aws::ec2;
 use vipward_cloud::command;
 use vipward_config::{self as config, Address, Config, Destination};
-use vipward_core::NodeId;
+use vipward_core::{AddressId, NodeId};
 
 use super::listed;
 use crate::daemon::providers;
@@ -32,10 +32,13 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
             .map(|group| ec2::GroupAddresses {
                 name: group.name.clone(),
                 eligible: group.includes(me),
-                addresses: group
-                    .addresses
-                    .iter()
-                    .map(|address| match address {
+                addresses: (0..=u8::MAX)
+                    .map(AddressId)
+                    .zip(&group.addresses)
+                    .map(|(id, address)| match address {
+                        _ if group.removed.contains(&id) => {
+                            ec2::AddressIds::Unmanaged(address.name())
+                        }
                         Address::ElasticIp { allocation_id, private_ip } => {
                             ec2::AddressIds::ElasticIp {
                                 allocation_id: allocation_id.clone(),
@@ -60,8 +63,9 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
                                 },
                             })
                         }
-                        Address::Command { id, .. } => ec2::AddressIds::Unmanaged(id.clone()),
-                        Address::Announced { ip, .. } => ec2::AddressIds::Unmanaged(ip.to_string()),
+                        Address::Command { .. } | Address::Announced { .. } => {
+                            ec2::AddressIds::Unmanaged(address.name())
+                        }
                     })
                     .collect(),
             })
@@ -98,7 +102,11 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
     let group = |group: &config::Group| command::Group {
         name: group.name.clone(),
         eligible: group.includes(me),
-        addresses: group.addresses.iter().map(address).collect(),
+        addresses: (0..=u8::MAX)
+            .map(AddressId)
+            .zip(&group.addresses)
+            .map(|(id, entry)| address(entry).filter(|_| !group.removed.contains(&id)))
+            .collect(),
     };
     command::Settings {
         me,
@@ -110,7 +118,7 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
 }
 
 /// Returns the EC2 settings, or `None` if no address is in EC2 and there is no arbiter. The arbiter's storage uses the
-/// same credentials.
+/// same credentials. Removed addresses count, so that removing one neither starts nor abandons a client.
 fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
     let mut addresses = config.groups.iter().flat_map(|group| &group.addresses).peekable();
     let elsewhere =
@@ -156,6 +164,6 @@ pub(crate) fn record_names(config: &Config, node: &str) -> arbiter::RecordNames 
     arbiter::RecordNames {
         cluster: config.cluster.clone(),
         node: node.into(),
-        groups: config.groups.iter().map(|group| group.name.clone()).collect(),
+        groups: super::group_names(config),
     }
 }

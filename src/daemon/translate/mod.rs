@@ -45,33 +45,23 @@ pub(crate) fn names(config: &Config, me: NodeId, boot: BootId) -> Names {
             .iter()
             .map(|group| GroupNames {
                 name: group.name.clone(),
-                addresses: group
-                    .addresses
-                    .iter()
-                    .map(|address| match address {
-                        Address::ElasticIp { allocation_id, .. } => {
-                            AddressNames { kind: "elastic-ip", id: allocation_id.clone() }
-                        }
-                        Address::SecondaryIp { ip, .. } => {
-                            AddressNames { kind: "secondary-ip", id: ip.to_string() }
-                        }
-                        Address::Route { destination, route_table, .. } => AddressNames {
-                            kind: "route",
-                            id: format!("{route_table}_{destination}"),
-                        },
-                        Address::Announced { ip, .. } => {
-                            AddressNames { kind: "announced", id: ip.to_string() }
-                        }
-                        Address::Command { id, .. } => {
-                            AddressNames { kind: "command", id: id.clone() }
-                        }
-                    })
-                    .collect(),
+                addresses: group.addresses.iter().map(address_names).collect(),
             })
             .collect(),
         checks: config.checks_of(me).map(|check| check.name.clone()).collect(),
         check_targets: config.checks_of(me).map(|check| check_target(&check.kind)).collect(),
     }
+}
+
+fn address_names(address: &Address) -> AddressNames {
+    let kind = match address {
+        Address::ElasticIp { .. } => "elastic-ip",
+        Address::SecondaryIp { .. } => "secondary-ip",
+        Address::Route { .. } => "route",
+        Address::Announced { .. } => "announced",
+        Address::Command { .. } => "command",
+    };
+    AddressNames { kind, id: address.name() }
 }
 
 /// Describes what a check tests. The status is public, so queries and arguments, which may be secret, are omitted.
@@ -124,7 +114,7 @@ pub(crate) fn links(
         boot,
         nodes: config.nodes.iter().map(links).collect(),
         listen: listen.to_vec(),
-        groups: config.groups.iter().map(|group| group.name.clone()).collect(),
+        groups: group_names(config),
         keys,
         // Without a sender it stays so: who has a certificate says so by another.
         tls: watch::Sender::default().subscribe(),
@@ -149,12 +139,13 @@ pub(crate) fn state(
     name: &str,
     machine: Option<state::MachineId>,
     nodes: watch::Receiver<Vec<String>>,
+    groups: watch::Receiver<Vec<String>>,
 ) -> state::Settings {
     let (cluster, node) = (config.cluster.clone(), name.to_owned());
     state::Settings {
         directory: config.state.directory.clone(),
         owner: state::StateOwner { cluster, node, machine },
-        groups: config.groups.iter().map(|group| group.name.clone()).collect(),
+        groups,
         nodes,
     }
 }
@@ -162,6 +153,11 @@ pub(crate) fn state(
 /// Returns the node names, indexed by node ID.
 pub(crate) fn node_names(config: &Config) -> Vec<String> {
     config.nodes.iter().map(|node| node.name.clone()).collect()
+}
+
+/// Returns the group names, indexed by group ID.
+pub(crate) fn group_names(config: &Config) -> Vec<String> {
+    config.groups.iter().map(|group| group.name.clone()).collect()
 }
 
 pub(crate) fn journal(config: &Config, node: &str, boot: BootId) -> journal::JournalSettings {
@@ -188,7 +184,6 @@ pub(crate) fn telemetry(config: &Config, node: &str) -> telemetry::TelemetrySett
 mod tests {
     use std::net::IpAddr;
 
-    use tokio::sync::watch;
     use vipward_aws::ec2;
     use vipward_core::{AddressId, GroupId};
     use vipward_host::kernel;
@@ -218,9 +213,8 @@ priority = { b = 1 }
 addresses = [{ kind = "secondary-ip", ip = "10.0.1.51" }]
 "#;
         let config = config::parse(text, "vipward.toml").unwrap();
-        let mac = watch::channel(None).1;
         // then its kernel may have its own ones, each when it should,
-        let settings = kernel::Settings::for_node(&config, NodeId(0), mac);
+        let addresses = kernel::local_addresses(&config, NodeId(0));
         let own = |ip: [u8; 4], interface: Option<&str>, keep, id| kernel::LocalAddress {
             ip: IpAddr::from(ip),
             interface_selector: interface.map_or(kernel::InterfaceSelector::Cloud, |it| {
@@ -236,7 +230,7 @@ addresses = [{ kind = "secondary-ip", ip = "10.0.1.51" }]
             // an overlay address once, for all tables of its route,
             own([172, 31, 255, 1], Some("lo"), ordered, 2),
         ];
-        assert_eq!(settings.addresses, expected);
+        assert_eq!(addresses, expected);
         // and the cloud knows every group, and which are its own.
         let groups = super::cloud::cluster(&config, NodeId(0)).groups;
         assert_eq!(groups.iter().map(|group| group.eligible).collect::<Vec<_>>(), [true, false]);

@@ -63,7 +63,7 @@ pub enum AddressIds {
     },
     /// A route in a VPC route table.
     Route(RouteIds),
-    /// The name of an address that EC2 does not manage.
+    /// The name of an address that EC2 does not manage, or that a reload has removed.
     Unmanaged(String),
 }
 

@@ -70,6 +70,10 @@ impl Context {
         self.cluster.send_replace(Arc::new(cluster));
     }
 
+    pub(super) fn watch_cluster(&self) -> watch::Receiver<Arc<Cluster>> {
+        self.cluster.subscribe()
+    }
+
     pub(super) fn cluster(&self) -> Arc<Cluster> {
         Arc::clone(&self.cluster.borrow())
     }

@@ -16,8 +16,6 @@ use super::subnet;
 /// The initial backoff between lookups of the interface. It doubles up to [`MAX_RETRY_DELAY`].
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// How often to check whether a reload has added the first secondary address.
-const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Learns what this node's interface is: its MAC for the kernel, its subnet for reads, its primary
 /// address for the preflight. Only where there is a secondary address, or one may come.
@@ -27,12 +25,12 @@ pub(super) async fn learn_own(context: &Context) {
     if ids.wait_for(|own| own.interface_id.is_some()).await.is_err() {
         return;
     }
+    let mut cluster = context.watch_cluster();
+    if cluster.wait_for(|it| it.has(AddressKind::SecondaryIp) || it.binds_private()).await.is_err()
+    {
+        return;
+    }
     loop {
-        let cluster = context.cluster();
-        if !cluster.has(AddressKind::SecondaryIp) && !cluster.binds_private() {
-            tokio::time::sleep(CONFIG_POLL_INTERVAL).await;
-            continue;
-        }
         if learn_once(context).await {
             return;
         }

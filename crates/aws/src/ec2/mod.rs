@@ -94,6 +94,14 @@ impl Ec2 {
         self.context.settings.provider == Provider::Simulated
     }
 
+    /// Whether `settings` name the API that this provider uses, which a reload cannot change.
+    #[must_use]
+    pub fn uses_api_of(&self, settings: &Settings) -> bool {
+        let own = &self.context.settings;
+        (own.provider, &own.region, &own.endpoint_url)
+            == (settings.provider, &settings.region, &settings.endpoint_url)
+    }
+
     /// Applies the nodes and groups of a reloaded configuration.
     pub fn reload(&self, cluster: Cluster) {
         self.context.reload(cluster);

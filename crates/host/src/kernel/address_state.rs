@@ -83,6 +83,8 @@ impl AddressError {
 pub(super) struct AddressState {
     pub(super) address: LocalAddress,
     pub(super) announcements: Announcements,
+    /// Whether the address has left this node's configuration.
+    removed: bool,
     /// Until this time an unknown MAC address is not reported.
     mac_deadline: Instant,
     wanted: Option<Presence>,
@@ -105,6 +107,7 @@ impl AddressState {
         Self {
             address,
             announcements: Announcements::default(),
+            removed: false,
             mac_deadline: Instant::now() + MAC_LOOKUP_TIMEOUT,
             wanted: None,
             reached: false,
@@ -129,15 +132,31 @@ impl AddressState {
         }
     }
 
+    /// Notes whether the address is in this node's configuration. After a change, its state is reported again.
+    pub(super) fn set_configured(&mut self, configured: bool) {
+        if self.removed == configured {
+            (self.removed, self.reported, self.reached) = (!configured, None, false);
+        }
+    }
+
+    /// Whether the address has left both the configuration and the kernel. Another group or program may then use it.
+    pub(super) fn is_retired(&self) -> bool {
+        self.removed && !self.is_wanted() && self.reported == Some(Presence::Absent)
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        self.wanted == Some(Presence::Present)
+    }
+
     /// Whether the kernel was as wanted when it was last seen.
     pub(super) fn is_settled(&self) -> bool {
-        self.wanted.is_none() || self.reached
+        self.wanted.is_none() || self.reached || self.is_retired()
     }
 
     /// Reports a change in whether the interface of an announced VIP can carry traffic.
     pub(super) fn check_interface(&mut self, seen: &ObservedAddress) -> Option<KernelState> {
         let problem: Option<Arc<str>> = match &seen.link {
-            _ if self.address.policy != AddressPolicy::Announced => None,
+            _ if self.removed || self.address.policy != AddressPolicy::Announced => None,
             Ok(link) if link.running => None,
             Ok(link) => Some(format!("{} is down or has no carrier", link.name).into()),
             Err(missing) => Some(missing.to_string().into()),

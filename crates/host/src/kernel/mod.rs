@@ -8,10 +8,12 @@ mod address_state;
 mod announce;
 mod egress;
 mod interface;
+mod inventory;
 mod permit;
 mod reconciler;
 mod repair_limit;
 mod settings;
+mod support;
 #[cfg(test)]
 mod tests;
 
@@ -20,16 +22,17 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 pub use egress::{EgressMismatch, egress_mismatches};
-pub use permit::{PermitError, Permits};
+pub use permit::{AnnouncedAddresses, PermitError, Permits};
 use reconciler::Reconciler;
-pub use settings::announced_addresses;
+pub use settings::{announced_addresses, announced_at_reload, local_addresses};
+pub use support::missing_support;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use vipward_config::Config;
-use vipward_core::{AddressId, GroupId, Input, Presence};
+use vipward_core::{AddressId, GroupId, Input, NodeId, Presence};
 
-use crate::Context;
+use crate::{Context, update_if_changed};
 
 /// Whether the core wants each address present or absent. Addresses that are not listed are left unchanged.
 pub type DesiredAddresses = BTreeMap<(GroupId, AddressId), Presence>;
@@ -38,12 +41,13 @@ pub type DesiredAddresses = BTreeMap<(GroupId, AddressId), Presence>;
 pub type MacReceiver = watch::Receiver<Option<[u8; 6]>>;
 
 /// The configuration of the address reconciler.
-#[derive(Clone, Debug)]
-pub struct Settings {
+struct Settings {
     /// The addresses that may be configured on this node.
-    pub addresses: Vec<LocalAddress>,
+    addresses: watch::Receiver<Vec<LocalAddress>>,
     /// Identifies the interface for addresses that use [`InterfaceSelector::Cloud`].
-    pub mac: MacReceiver,
+    mac: MacReceiver,
+    /// The VIPs that this or an earlier process has added.
+    inventory: watch::Sender<inventory::Inventory>,
 }
 
 /// An address that vipward may configure on a local interface.
@@ -81,43 +85,51 @@ pub enum AddressPolicy {
     Always,
 }
 
-impl Settings {
-    /// Creates settings without any addresses.
-    #[must_use]
-    pub fn new(mac: MacReceiver) -> Self {
-        Self { addresses: Vec::new(), mac }
-    }
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self::new(watch::channel(None).1)
-    }
-}
-
 /// How long the final reconciliation at shutdown may take.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Starts keeping the kernel's addresses as `wanted` says. A reload cannot change the set of addresses.
+/// The running address reconciler.
+pub struct Handle {
+    me: NodeId,
+    addresses: watch::Sender<Vec<LocalAddress>>,
+}
+
+impl Handle {
+    /// Applies the addresses of `config`. A removed VIP is still managed until the core has taken it off its interface.
+    pub fn reload(&self, config: &Config) {
+        update_if_changed(&self.addresses, local_addresses(config, self.me));
+    }
+}
+
+/// Starts keeping the kernel's addresses as `wanted` says, and removes the VIPs of an earlier configuration.
+#[must_use]
 pub fn spawn(
     context: &Context,
     config: &Config,
     mac: MacReceiver,
     wanted: watch::Receiver<DesiredAddresses>,
-) {
-    let settings = Settings::for_node(config, context.me, mac);
+) -> Handle {
+    let path = config.state.directory.join(inventory::FILE_NAME);
+    let (inventory, changes) = watch::channel(inventory::load(&path));
+    context.spawn(inventory::store(path, changes));
+    let (addresses, current) = watch::channel(local_addresses(config, context.me));
+    let settings = Settings { addresses: current, mac, inventory };
     context.tasks.spawn(run(settings, wanted, context.inputs.clone(), context.stop.clone()));
+    Handle { me: context.me, addresses }
 }
 
 /// Keeps the kernel as wanted until `stop`, and then once more. What it has then, it keeps.
 async fn run(
-    settings: Settings,
+    mut settings: Settings,
     wanted: watch::Receiver<DesiredAddresses>,
     inputs: mpsc::Sender<Input>,
     stop: CancellationToken,
 ) {
-    if settings.addresses.is_empty() {
-        return;
+    if settings.addresses.borrow().is_empty() && settings.inventory.borrow().is_empty() {
+        let needed = async { settings.addresses.wait_for(|all| !all.is_empty()).await.is_ok() };
+        if stop.run_until_cancelled(needed).await != Some(true) {
+            return;
+        }
     }
     let mut reconciler = Reconciler::new(settings, wanted, inputs);
     let _ = stop.run_until_cancelled(reconciler.run()).await;

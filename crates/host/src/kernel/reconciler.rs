@@ -15,7 +15,9 @@ use vipward_sys::netlink::{
 use super::address_state::{Action, AddressError, AddressState, VIP_LIFETIME, presence};
 use super::announce::{announce, may_announce};
 use super::interface::ObservedAddress;
-use super::{AddressPolicy, DesiredAddresses, MacReceiver, Settings};
+use super::inventory::{Entry, Inventory};
+use super::{AddressPolicy, DesiredAddresses, LocalAddress, MacReceiver, Settings};
+use crate::update_if_changed;
 
 /// How often the kernel's addresses are read when there are no events.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -29,6 +31,8 @@ const SHUTDOWN_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// Reconciles all addresses of this node.
 pub(super) struct Reconciler {
     items: Vec<AddressState>,
+    configured: watch::Receiver<Vec<LocalAddress>>,
+    inventory: watch::Sender<Inventory>,
     wanted: watch::Receiver<DesiredAddresses>,
     mac: MacReceiver,
     inputs: mpsc::Sender<Input>,
@@ -44,8 +48,9 @@ impl Reconciler {
         wanted: watch::Receiver<DesiredAddresses>,
         inputs: mpsc::Sender<Input>,
     ) -> Self {
-        let items = settings.addresses.into_iter().map(AddressState::new).collect();
-        Self { items, wanted, mac: settings.mac, inputs, permitted: true, warned: false }
+        let Settings { addresses: configured, mac, inventory } = settings;
+        let items = Vec::new();
+        Self { items, configured, inventory, wanted, mac, inputs, permitted: true, warned: false }
     }
 
     /// Reconciles forever.
@@ -76,6 +81,7 @@ impl Reconciler {
             tokio::select! {
                 happened = event => happened?,
                 () = changed(&mut self.wanted) => {}
+                () = changed(&mut self.configured) => {}
                 () = changed(&mut self.mac) => {}
                 () = sleep_until(next) => {}
             }
@@ -103,6 +109,9 @@ impl Reconciler {
         let mac = *self.mac.borrow_and_update();
         let mut next = Instant::now() + RESYNC_INTERVAL;
         for item in &mut self.items {
+            if item.is_retired() {
+                continue;
+            }
             let seen = ObservedAddress::of(&item.address, &view, mac);
             let states = reconcile_address(kernel, item, &seen, &view, self.permitted).await;
             let now = Instant::now();
@@ -116,10 +125,60 @@ impl Reconciler {
             let interface = item.check_interface(&seen);
             report(&self.inputs, item, interface.into_iter().chain(states)).await;
         }
+        self.update_inventory(kernel, &view, mac).await;
         Ok(next)
     }
 
+    /// Records the VIPs that are present by the core's order, and removes recorded ones that are no longer configured.
+    async fn update_inventory(
+        &self,
+        kernel: &Netlink,
+        view: &NetworkSnapshot,
+        mac: Option<[u8; 6]>,
+    ) {
+        let mut inventory = Inventory::new();
+        for item in &self.items {
+            if item.is_wanted() && item.address.policy != AddressPolicy::Always {
+                let held = ObservedAddress::of(&item.address, view, mac).held;
+                inventory.extend(held.iter().filter_map(|held| Entry::of(held, view)));
+            }
+        }
+        for held in &view.addresses {
+            let entry = Entry::of(held, view).filter(|it| self.inventory.borrow().contains(it));
+            let Some(entry) = entry else { continue };
+            inventory.insert(entry);
+            let ip = held.ip;
+            if self.items.iter().any(|item| item.address.ip == ip) {
+                continue;
+            }
+            match kernel.remove_address(*held).await {
+                Ok(()) => tracing::info!(%ip, "removed a VIP that is no longer configured"),
+                Err(error) => {
+                    tracing::error!(%ip, %error, "cannot remove a VIP that is no longer configured; \
+                    remove it with `ip address del`")
+                }
+            }
+        }
+        update_if_changed(&self.inventory, inventory);
+    }
+
+    /// Follows a reload. A removed VIP keeps its entry, so that the core's order to remove it is carried out.
+    fn take_addresses(&mut self) {
+        let configured = self.configured.borrow_and_update();
+        self.items.retain_mut(|item| {
+            let is_configured = configured.contains(&item.address);
+            item.set_configured(is_configured);
+            is_configured || item.address.policy != AddressPolicy::Always
+        });
+        for address in configured.iter() {
+            if !self.items.iter().any(|item| item.address == *address) {
+                self.items.push(AddressState::new(address.clone()));
+            }
+        }
+    }
+
     fn take_orders(&mut self) {
+        self.take_addresses();
         let wanted = self.wanted.borrow_and_update();
         for item in &mut self.items {
             item.want(match item.address.policy {
@@ -134,6 +193,9 @@ impl Reconciler {
     async fn report_netlink_error(&mut self, error: &io::Error) {
         self.take_orders();
         for item in &mut self.items {
+            if item.is_retired() {
+                continue;
+            }
             let state = item.fail(&AddressError::Netlink(error.to_string()), Instant::now());
             report(&self.inputs, item, state).await;
         }

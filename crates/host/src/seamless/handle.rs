@@ -121,7 +121,7 @@ impl Settings {
         let mut others = members.filter(|((node, _), priority)| priority.is_some() && *node != me);
         let ((peer, other), _) = others.next()?;
         let own = config.nodes.get(me.index())?;
-        let bound_to = group.addresses.iter().find_map(|address| match address {
+        let bound_to = group.current_addresses().find_map(|(_, address)| match address {
             config::Address::ElasticIp { private_ip, .. } => private_ip.get(&own.name).copied(),
             config::Address::SecondaryIp { .. }
             | config::Address::Route { .. }

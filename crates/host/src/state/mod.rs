@@ -33,8 +33,8 @@ pub struct Settings {
     pub directory: PathBuf,
     /// The cluster, node and machine that the state belongs to.
     pub owner: StateOwner,
-    /// Group names, indexed by `GroupId`. The file stores names.
-    pub groups: Vec<String>,
+    /// Group names, indexed by `GroupId`. The file stores names. Updated when groups are added.
+    pub groups: watch::Receiver<Vec<String>>,
     /// Node names, indexed by `NodeId`. Updated when nodes are added.
     pub nodes: watch::Receiver<Vec<String>>,
 }
@@ -123,8 +123,9 @@ pub fn open(settings: Settings) -> Result<(StateStore, LoadedState), StateError>
         Err(error) => (None, Some(set_aside(&path, &StateFileError::Broken(error.to_string())))),
     };
     let (found, foreign) = found.map_or((None, None), |found| own(&path, found, &settings.owner));
-    let durable =
-        found.as_ref().map(|found| found.durable(&settings.groups, &settings.nodes.borrow()));
+    let durable = found
+        .as_ref()
+        .map(|found| found.durable(&settings.groups.borrow(), &settings.nodes.borrow()));
     let store = StateStore { settings, others: found.unwrap_or_default(), _lock: lock };
     Ok((store, LoadedState { durable, lost, foreign, maintenance }))
 }
@@ -263,7 +264,7 @@ impl StateStore {
         inputs: &mpsc::Sender<Input>,
     ) -> io::Result<()> {
         let Settings { owner, groups, nodes, .. } = &self.settings;
-        let content = Arc::new(self.others.with(durable, owner, groups, &nodes.borrow()));
+        let content = Arc::new(self.others.with(durable, owner, &groups.borrow(), &nodes.borrow()));
         let directory = self.settings.directory.clone();
         let (done, mut written) = oneshot::channel();
         std::thread::Builder::new().name("state".to_owned()).spawn(move || {

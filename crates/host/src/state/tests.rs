@@ -9,7 +9,7 @@ use super::*;
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn settings(directory: &Path, groups: &[&str]) -> Settings {
-    let groups = groups.iter().map(ToString::to_string).collect();
+    let groups = watch::channel(groups.iter().map(ToString::to_string).collect()).1;
     let nodes = watch::channel(["lb-a", "lb-b"].map(str::to_owned).to_vec()).1;
     Settings { directory: directory.to_owned(), owner: owner("web-prod", "lb-a"), groups, nodes }
 }

@@ -4,22 +4,24 @@
 //! Calls are synchronous and run on the event loop's thread, so a permit is closed before any later action runs.
 
 mod batch;
+mod reload;
 mod tables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use batch::{Batch, Family};
+pub use reload::AnnouncedAddresses;
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
 };
 use tables::DropTableMode;
-use vipward_core::{GroupId, Permit, Timestamp};
+use vipward_core::{AddressId, GroupId, Permit, Timestamp};
 use vipward_sys::clock;
 use vipward_sys::netlink::{is_errno, is_permission_denied};
 
@@ -51,10 +53,22 @@ pub enum PermitError {
     Unsupported(io::Error),
 }
 
+impl PermitError {
+    fn of(error: io::Error) -> Self {
+        if is_permission_denied(&error) { Self::NotPermitted } else { Self::Unsupported(error) }
+    }
+}
+
 /// The expiring nftables allow rules for this process's layer 2 VIPs.
 #[derive(Debug, Default)]
 pub struct Permits {
     addresses: BTreeMap<GroupId, Vec<IpAddr>>,
+    /// The VIPs that a reload has removed, but that may still be on an interface.
+    leaving: BTreeSet<IpAddr>,
+    /// The VIP behind each ID, as of the last reload.
+    by_id: BTreeMap<(GroupId, AddressId), IpAddr>,
+    /// When each open permit ends.
+    open: BTreeMap<GroupId, Timestamp>,
     /// `None`: the tables are to be made anew.
     socket: Option<Socket>,
 }
@@ -75,7 +89,7 @@ impl Permits {
     ///
     /// [`PermitError`], only if `addresses` is not empty.
     pub fn new(addresses: BTreeMap<GroupId, Vec<IpAddr>>) -> Result<Self, PermitError> {
-        let mut permits = Self { addresses, socket: None };
+        let mut permits = Self { addresses, ..Self::default() };
         if permits.addresses.is_empty() {
             if let Ok(socket) = Socket::open() {
                 // Mostly there is none, or this process has no say.
@@ -84,13 +98,7 @@ impl Permits {
             }
             return Ok(permits);
         }
-        permits.socket = Some(permits.make().map_err(|error| {
-            if is_permission_denied(&error) {
-                PermitError::NotPermitted
-            } else {
-                PermitError::Unsupported(error)
-            }
-        })?);
+        permits.socket = Some(permits.make().map_err(PermitError::of)?);
         Ok(permits)
     }
 
@@ -98,6 +106,10 @@ impl Permits {
     /// traffic is dropped.
     pub fn apply(&mut self, group: GroupId, permit: Permit) -> bool {
         let addresses = self.addresses.get(&group).cloned().unwrap_or_default();
+        match permit {
+            Permit::Open { until } | Permit::Renew { until } => self.open.insert(group, until),
+            Permit::Close => self.open.remove(&group),
+        };
         let done = match permit {
             Permit::Open { until } => self.serve(&addresses, until, tables::open),
             Permit::Renew { until } => self.serve(&addresses, until, tables::renew),
@@ -152,7 +164,7 @@ impl Permits {
     }
 
     fn all(&self) -> Vec<IpAddr> {
-        self.addresses.values().flatten().copied().collect()
+        self.addresses.values().flatten().chain(&self.leaving).copied().collect()
     }
 
     fn make(&self) -> io::Result<Socket> {

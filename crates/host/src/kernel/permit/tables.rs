@@ -197,6 +197,13 @@ pub(super) fn close(addresses: &[IpAddr]) -> Batch {
     batch
 }
 
+/// Creates a table without rules, which is deleted when its socket closes.
+pub(super) fn test_table() -> Batch {
+    let mut batch = Batch::default();
+    table(&mut batch, "vipward_test", FLAG_OWNER, PERMIT_SETS, HAS_TIMEOUTS);
+    batch
+}
+
 /// Deletes the drop table of one family.
 pub(super) fn delete_drop_table(family: Family) -> Batch {
     let mut batch = Batch::default();

@@ -95,3 +95,39 @@ fn without_such_addresses_nothing_is_asked_of_the_kernel() {
     let mut none = Permits::new(BTreeMap::new()).unwrap();
     assert!(none.apply(WEB, Permit::Close));
 }
+
+#[test]
+fn a_reload_changes_an_open_permit_and_keeps_a_removed_address_fenced_until_it_is_gone() {
+    isolated(None, async {
+        ip("link set lo up");
+        let [first, second] = ["10.0.9.8", "10.0.9.9"].map(|address| {
+            ip(&format!("addr add {address}/32 dev lo"));
+            TcpListener::bind((address, 0)).unwrap()
+        });
+        let (first, second) = (first.local_addr().unwrap(), second.local_addr().unwrap());
+        let configured = |current: &[SocketAddr]| AnnouncedAddresses {
+            current: BTreeMap::from([(WEB, current.iter().map(SocketAddr::ip).collect())]),
+            by_id: BTreeMap::from([
+                ((WEB, AddressId(0)), first.ip()),
+                ((WEB, AddressId(1)), second.ip()),
+            ]),
+        };
+        let mut permits = Permits::new(BTreeMap::new()).unwrap();
+        Permits::check_support().unwrap();
+        permits.reload(configured(&[first]));
+        assert!(permits.apply(WEB, Permit::Open { until: after(60_000) }));
+
+        permits.reload(configured(&[first, second]));
+        assert!(answers(&first) && answers(&second));
+        assert!(permits.apply(WEB, Permit::Renew { until: after(60_000) }));
+
+        permits.reload(configured(&[second]));
+        assert!(permits.apply(WEB, Permit::Renew { until: after(60_000) }));
+        assert!(!answers(&first) && answers(&second));
+
+        permits.left_kernel(WEB, AddressId(0));
+        permits.left_kernel(WEB, AddressId(1));
+        assert!(permits.apply(WEB, Permit::Close));
+        assert!(answers(&first) && !answers(&second));
+    });
+}

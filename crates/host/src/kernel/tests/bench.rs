@@ -11,6 +11,7 @@ use vipward_core::{AddressId, GroupId, Input, KernelState, Presence};
 use vipward_sys::netlink::Netlink;
 use vipward_test_support::namespace::ip;
 
+use super::super::inventory::Inventory;
 use super::super::{
     AddressPolicy, DesiredAddresses, InterfaceSelector, LocalAddress, Settings, run,
 };
@@ -23,6 +24,8 @@ pub(super) const IP: &str = "10.0.1.50";
 /// The edge, and the core's side of it.
 pub(super) struct Bench {
     pub(super) wanted: watch::Sender<DesiredAddresses>,
+    pub(super) addresses: watch::Sender<Vec<LocalAddress>>,
+    pub(super) inventory: watch::Receiver<Inventory>,
     pub(super) mac: watch::Sender<Option<[u8; 6]>>,
     inputs: mpsc::Receiver<Input>,
     stop: CancellationToken,
@@ -44,13 +47,20 @@ pub(super) fn ordered(interface: Option<&str>) -> LocalAddress {
 
 impl Bench {
     pub(super) fn start(addresses: Vec<LocalAddress>) -> Self {
+        Self::restart(addresses, Inventory::new())
+    }
+
+    /// Starts with what an earlier process has recorded.
+    pub(super) fn restart(addresses: Vec<LocalAddress>, inventory: Inventory) -> Self {
+        let (addresses, configured) = watch::channel(addresses);
+        let (recorded, inventory) = watch::channel(inventory);
         let (wanted, orders) = watch::channel(DesiredAddresses::new());
         let (mac, known) = watch::channel(None);
         let (to_core, inputs) = mpsc::channel(64);
         let stop = CancellationToken::new();
-        let settings = Settings { addresses, mac: known };
+        let settings = Settings { addresses: configured, mac: known, inventory: recorded };
         let task = tokio::spawn(run(settings, orders, to_core, stop.clone()));
-        Self { wanted, mac, inputs, stop, task }
+        Self { wanted, addresses, inventory, mac, inputs, stop, task }
     }
 
     pub(super) fn want(&self, presence: Presence) {

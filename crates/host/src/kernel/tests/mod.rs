@@ -2,6 +2,7 @@
 
 mod bench;
 mod errors;
+mod reloads;
 
 use std::net::UdpSocket;
 

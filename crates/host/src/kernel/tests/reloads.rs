@@ -1,0 +1,52 @@
+//! Tests addresses that enter and leave the configuration.
+
+use super::*;
+
+const OWN: &str = "10.0.1.10/24 global";
+const VIP: &str = "10.0.1.50/32 host";
+
+isolated_test! {
+    async fn the_first_address_is_added_by_reload_and_left_alone_after_its_removal() {
+        machine();
+        let mut bench = Bench::start(Vec::new());
+        bench.addresses.send_replace(vec![ordered(Some("eth0"))]);
+        bench.told_is(Absent).await;
+        bench.want(Present);
+        bench.told_is(Present).await;
+
+        bench.addresses.send_replace(Vec::new());
+        bench.told_is(Present).await;
+        bench.want(Absent);
+        bench.told_is(Absent).await;
+        until_addresses("eth0", &[OWN]).await;
+
+        // Another program may now use it.
+        ip("addr add 10.0.1.50/32 dev eth0");
+        bench.told_nothing().await;
+        until_addresses("eth0", &[OWN, "10.0.1.50/32 global"]).await;
+    }
+}
+
+isolated_test! {
+    async fn a_restart_removes_only_the_vips_that_left_the_configuration() {
+        machine();
+        ip("addr add 10.0.1.77/32 dev eth0");
+        let foreign = "10.0.1.77/32 global";
+        let mut first = Bench::start(vec![ordered(Some("eth0"))]);
+        first.want(Present);
+        until_addresses("eth0", &[OWN, foreign, VIP]).await;
+        let recorded = first.inventory.wait_for(|all| !all.is_empty());
+        let recorded = timeout(TEST_TIMEOUT, recorded).await.unwrap().unwrap().clone();
+        first.stop().await;
+
+        let mut unchanged = Bench::restart(vec![ordered(Some("eth0"))], recorded.clone());
+        unchanged.told_is(Present).await;
+        let kept = unchanged.inventory.clone();
+        unchanged.stop().await;
+        assert_eq!(*kept.borrow(), recorded);
+        until_addresses("eth0", &[OWN, foreign, VIP]).await;
+
+        let _without = Bench::restart(Vec::new(), recorded);
+        until_addresses("eth0", &[OWN, foreign]).await;
+    }
+}
