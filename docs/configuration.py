@@ -53,8 +53,7 @@ BY = {"integer": "node", "string": "node", "array": "fault"}
 # The text to show for each `x-change` that has a condition.
 CHANGES = {
     "reload; the node itself: restart": "reload; restart on that node",
-    "reload; a node's first: restart": "reload; restart to add a node",
-    "restart; of other nodes: reload": "reload; restart on that node",
+    "reload; the first group: restart": "reload; restart for the first group",
 }
 
 

@@ -345,7 +345,7 @@ fn sighup_is_refused_as_a_whole_and_names_what_a_reload_cannot_change() {
         ("cluster = \"test\"", "cluster = \"other\"", "cluster cannot be changed"),
         (&link, "127.0.0.1:7999", "[[nodes]]"),
         ("name = \"web\"", "name = \"mail\"", "[[groups]]"),
-        (ALLOCATION, "eipalloc-0def", "[[groups]]"),
+        ("eu-west-1", "eu-west-2", "cloud.region"),
         ("/state\"", "/elsewhere\"", "[state]"),
         ("log = \"text\"", "log = \"json\"", "[telemetry]"),
         ("lb-b = 100", "lb-x = 100", "groups[0].priority.lb-x"),
@@ -372,6 +372,29 @@ fn sighup_is_refused_as_a_whole_and_names_what_a_reload_cannot_change() {
     cluster.plan.config = good.replace("lb-a = 200", "lb-a = 199");
     reload(&mut cluster, 0);
     cluster.wait_status(0, "reloads", |status| status["groups"][0]["priority"] == 199);
+}
+
+#[test]
+fn a_group_is_added_and_removed_by_reloads() {
+    let mut cluster = Cluster::settled();
+    let without = cluster.plan.config.clone();
+    let mail = "[[groups]]\nname = \"mail\"\npriority = { lb-a = 1, lb-b = 2 }\n[limits]";
+    cluster.plan.config = without.replacen("[limits]", mail, 1);
+    reload(&mut cluster, 0);
+    cluster.wait_status(0, "shows the pending group", |it| it["pending"][0]["group"] == "mail");
+    for node in 1..NAMES.len() {
+        reload(&mut cluster, node);
+    }
+    cluster.wait_status(0, "knows its master", |it| it["groups"][1]["master"].is_string());
+
+    cluster.plan.config = without;
+    for node in 0..NAMES.len() {
+        reload(&mut cluster, node);
+        cluster.wait_status(node, "drops the group", |it| {
+            it["groups"][1].is_null() && it["pending"][0].is_null()
+        });
+    }
+    assert_eq!(cluster.group(0).unwrap()["role"], "master");
 }
 
 #[test]

@@ -47,7 +47,7 @@ class Settings:
     limits: dict = field(default_factory=dict)  # moves_per_hour, repairs
     timing: dict = field(default_factory=dict)  # Further keys of [timing].
     consistency: dict | None = None  # Keys of [consistency], for example CONSISTENCY: the gate compares Nginx's files.
-    cloud: dict = field(default_factory=dict)  # Further keys of [cloud].
+    cloud: dict = field(default_factory=dict)  # Further keys of [cloud]; None omits a key.
     arbiter: dict | None = None  # Keys of [arbiter], for example ARBITER: there is no witness then.
     security: dict = field(default_factory=dict)  # Further keys of [security].
     extra: str = ""  # Further TOML, the same on every node.
@@ -103,7 +103,8 @@ class Settings:
     def cloud_keys(self, world):
         keys = {"provider": "aws", "endpoint_url": f"http://{API}:4566", "call_timeout": f"{self.call_timeout_ms}ms", "claim": self.claim}
         keys["propagation_delay"] = f"{self.propagation_delay_ms}ms"
-        return keys | ({} if self.metadata else {"region": world.region}) | self.cloud
+        keys |= ({} if self.metadata else {"region": world.region}) | self.cloud
+        return {name: value for name, value in keys.items() if value is not None}
 
     def daemon_environment(self, name):
         if self.metadata and name in BALANCERS:

@@ -4,6 +4,7 @@ import json
 from balancer import Truth
 from cloud import Cloud
 from host import BALANCERS, LINK_PORT
+from layouts import Layouts
 from records import Lines, both_clocks, now
 from topology import link_address
 from users import Users
@@ -34,6 +35,7 @@ class Lab:
             if any("process" in check for check in self.settings.checks):
                 host.isolate_processes()
         self.truth = Truth(self.balancers, directory / "configurations.jsonl") if self.settings.consistency else None
+        self.layouts = Layouts(self)
         self.cloud = Cloud(world, directory, self.faults)
         self.users = Users(world.client, directory, self.settings.client_ms)
         self.started, self.clock, self.faults_ended = now(), both_clocks(), None
@@ -231,5 +233,6 @@ class Lab:
         document = {
             "number": self.scenario.number, "title": self.scenario.title, "cluster": "lab", **self.settings.recorded(self.world), "nodes": nodes, "lists": self.lists,
             "started": self.started, "faults_ended": self.faults_ended, "ended": ended, "clock": self.clock, "clock_at_end": both_clocks(), "expect": self.expected,
+            **self.layouts.recorded(),
         }  # fmt: skip
         (self.directory / "scenario.json").write_text(json.dumps(document, indent=1) + "\n", encoding="utf-8")

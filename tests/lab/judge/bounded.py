@@ -31,6 +31,9 @@ def walk(recording, address, made, verdict):
         if call.cloud is None and call.outcome != "ok":
             failed = failed or call.unknown  # It never reached the cloud; the node cannot know that.
             continue
+        added = recording.scenario.layouts.added_at(call.node, call.group, address, call.first.at + tolerances.CLOCK)
+        if settled is not None and added > settled.first.at + tolerances.CLOCK:
+            settled = None  # It was removed and added again, which is a new takeover.
         if settled is not None:
             left = left_since(recording, address, call, settled)
             if left is None:

@@ -35,9 +35,17 @@ def judge(recording, calls, verdict):
         verdict.note(None, f"I3 is not judged: {reason}")
         return
     for group in scenario.groups:
+        if group.final is None:
+            has_no_master(recording, group, verdict)
+            continue
         converged_since = group_converges(recording, group, verdict)
         if converged_since is not None:
             clients_are_served(recording, group, converged_since, verdict)
+
+
+def has_no_master(recording, group, verdict):
+    for master in masters_at(recording, group.name, recording.scenario.ended):
+        verdict.find("I3", recording.scenario.ended, f"{master.node} is still master of {group.name}, which was removed", master.won)
 
 
 def never_calm(recording):
@@ -80,7 +88,7 @@ def group_converges(recording, group, verdict):
         return None
     if recording.holders is None:
         return None
-    settled = [address_converges(recording, group, master, address, verdict) for address in group.addresses]
+    settled = [address_converges(recording, group, master, address, verdict) for address in group.final]
     return None if None in settled else max([master.begin, *settled])
 
 
@@ -97,7 +105,8 @@ def address_converges(recording, group, master, address, verdict):
         sentence = f"{address} of {group.name} is at {holder or 'nobody'}, not at the master {master.node}{left_over(scenario, disturbed)}"
         verdict.find("I3", scenario.ended, sentence, *rows[-1:], master.won)
         return None
-    late = arrived_late(recording, rows, master)
+    added = max(scenario.layouts.added_at(node, group.name, address, scenario.ended) for node in scenario.members)
+    late = arrived_late(recording, rows, master, added)
     if late is not None:
         seconds, reason = bound(scenario)
         row, disturbed = late
@@ -108,9 +117,9 @@ def address_converges(recording, group, master, address, verdict):
     return rows[-1]["at"] + (rows[-1]["lag"] or 0)  # The cloud delivers packets to the new holder only after its lag.
 
 
-def arrived_late(recording, rows, master):
+def arrived_late(recording, rows, master, added):
     """The change by which the address came to the master later than the bound after what disturbed it, and when that was."""
-    disturbed, seconds = faults_ended(recording), bound(recording.scenario)[0]
+    disturbed, seconds = max(faults_ended(recording), added), bound(recording.scenario)[0]
     for row in rows:
         if row["holder"] == master.node and row["by"] == master.node and row["at"] > disturbed + seconds:
             return row, disturbed
@@ -150,7 +159,7 @@ def clients_are_served(recording, group, since, verdict):
     scenario = recording.scenario
     begin = max(since + tolerances.CLIENT_SETTLES, faults_ended(recording), scenario.ended - tolerances.CLIENT_WINDOW)
     master = masters_at(recording, group.name, scenario.ended)[0].node
-    for address in group.addresses:
+    for address in group.final:
         rows = [row for row in recording.client if begin <= row["at"] <= scenario.ended and scenario.address_behind(row["target"]) == address]
         wrong = [row for row in rows if row["server"] not in (master, None)]
         lost = [row for row in rows if row["error"] is not None]

@@ -2,6 +2,8 @@
 import json
 from dataclasses import dataclass
 
+from .layouts import Layouts
+
 
 class Unusable(Exception):
     """scenario.json cannot be used; the text says why."""
@@ -25,7 +27,12 @@ class Group:
 
     name: str
     priorities: dict
+    # All that it had at any time.
     addresses: tuple
+    # Those that no change of a file concerned.
+    steady: tuple
+    # Those that every file has at the end; None if no file has the group then.
+    final: tuple | None
 
 
 @dataclass(frozen=True)
@@ -42,6 +49,7 @@ class Expect:
 class Scenario:
     members: dict
     groups: tuple
+    layouts: Layouts
     heartbeat: float
     misses: int
     fenced: bool
@@ -121,13 +129,17 @@ def slew(first, last):
 
 def build(fields):
     members = {name: member(name, node) for name, node in fields["nodes"].items()}
-    groups = tuple(Group(g["name"], dict(g["priorities"]), tuple(g["addresses"])) for g in fields["groups"])
+    changes = fields.get("layout_changes") or []
+    layouts = Layouts([*members], fields["groups"], changes)
+    versions = [*fields["groups"], *(g for change in changes for g in change["groups"])]
+    groups = tuple(group_of_versions([g for g in versions if g["name"] == name], layouts) for name in dict.fromkeys(g["name"] for g in versions))
     limits, clock, expect = fields.get("limits") or {}, fields["clock"], fields.get("expect") or {}
     started, ended = float(fields["started"]), float(fields["ended"])
     faults_ended = fields.get("faults_ended")
     return Scenario(
         members=members,
         groups=groups,
+        layouts=layouts,
         heartbeat=float(fields["heartbeat_ms"]) / 1000,
         misses=int(fields["misses"]),
         fenced=fields.get("claim") == "fenced",
@@ -151,6 +163,14 @@ def build(fields):
         arbiter=bool(fields.get("arbiter")),
         lists=tuple(frozenset(voters) for voters in fields.get("lists") or [members]),
     )
+
+
+def group_of_versions(versions, layouts):
+    name, last = versions[0]["name"], layouts.at_end()
+    addresses = tuple(dict.fromkeys(address for version in versions for address in version["addresses"]))
+    steady = tuple(address for address in addresses if layouts.always(name, address))
+    final = tuple(address for address in addresses if all(layout.has(name, address) for layout in last))
+    return Group(name, dict(versions[0]["priorities"]), addresses, steady, final if any(name in layout.addresses for layout in last) else None)
 
 
 def member(name, node):

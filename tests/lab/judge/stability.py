@@ -1,7 +1,8 @@
 """I6: a single failure other than the master's own moves nothing; no failure makes a Holding master drop a working address.
 
 Where the scenario says `moves: [0, 0]`, from the first fault on (and the first claim): the holder stays, nobody makes a mutating call, nobody
-else becomes master, no master changes to anything but Holding unless its process ends, and no client loses a request.
+else becomes master, no master changes to anything but Holding unless its process ends, and no client loses a request. Addresses that the
+scenario adds or removes are judged by I3, I7 and I12 instead.
 """
 from . import tolerances
 
@@ -15,7 +16,7 @@ def judge(recording, calls, verdict):
 
 def group_is_stable(recording, group, verdict):
     begin = quiet_from(recording, group)
-    for address in group.addresses:
+    for address in group.steady:
         for row in recording.changes(address)[1]:
             if row["at"] > begin:
                 verdict.find("I6", row["at"], f"{address} went to {row['holder'] or 'nobody'}, where nothing was to move", row)
@@ -23,7 +24,7 @@ def group_is_stable(recording, group, verdict):
         verdict.note(None, f"a switchover of {group.name} was asked for: only that its addresses stay is judged of I6")
         return
     for row in recording.mutations():
-        if row["arrived"] > begin and recording.scenario.group_of(row["address"]) is group:
+        if row["arrived"] > begin and row["address"] in group.steady:
             verdict.find("I6", row["arrived"], f"{row['node']} made a {row['operation']} for {row['address']}, where nothing was to move", row)
     masters_stay(recording, group, begin, verdict)
     no_request_is_lost(recording, group, begin, verdict)
@@ -42,7 +43,7 @@ def quiet_from(recording, group):
     """The first fault, but not before the first claim: that is no move."""
     first = recording.faults.first()
     started = recording.scenario.started
-    held = [next((row["at"] for row in sum(recording.changes(address), []) if row["holder"]), started) for address in group.addresses]
+    held = [next((row["at"] for row in sum(recording.changes(address), []) if row["holder"]), started) for address in group.steady]
     return max([started if first is None else first] + [at + tolerances.CLOCK for at in held])
 
 
@@ -74,7 +75,7 @@ def no_request_is_lost(recording, group, begin, verdict):
     lost = [
         row
         for row in recording.client
-        if row["error"] is not None and begin < row["at"] <= scenario.ended and scenario.address_behind(row["target"]) in group.addresses
+        if row["error"] is not None and begin < row["at"] <= scenario.ended and scenario.address_behind(row["target"]) in group.steady
     ]
     if len(lost) > allowed:
         sentence = f"clients lost {len(lost)} requests to {group.name}, where nothing was to move (allowed: {allowed:g})"
