@@ -92,7 +92,7 @@ async fn move_here(identified: &NodeIdentity, id: &str) -> Exit {
     let mut tell = |line| match line {
         command::ContractCheck::Passed(what) => findings.good(what),
         command::ContractCheck::Failed(what) => findings.problem(&what),
-        command::ContractCheck::Skipped(what) => err(format_args!("warning: not tried: {what}")),
+        command::ContractCheck::Skipped(what) => err(format_args!("warning: not tested: {what}")),
     };
     if let Err(why) = command::try_move(&settings, id, &mut tell).await {
         return report_run_error(&RunError::Usage(format!("error: --try-move: {why}")));

@@ -13,7 +13,7 @@ pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
         Ok(document) => match serde_json::to_string(&document) {
             Ok(text) => print::out(text),
             Err(error) => {
-                print::err(format_args!("error: the document cannot be written: {error}"));
+                print::err(format_args!("error: cannot format the JSON document: {error}"));
                 Exit::Failed
             }
         },

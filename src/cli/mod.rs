@@ -444,7 +444,7 @@ fn keygen() -> Exit {
     match transport::Keys::generate() {
         Ok(key) => print::out(key.trim_end()),
         Err(error) => {
-            print::err(format_args!("error: the system has no random numbers: {error}"));
+            print::err(format_args!("error: cannot generate random numbers: {error}"));
             Exit::Failed
         }
     }

@@ -28,7 +28,7 @@ pub(super) async fn signals(socket: &Path, json: bool) -> Exit {
     if json {
         return match serde_json::to_string(&document) {
             Ok(text) => print::out(text),
-            Err(error) => report_error(format_args!("the document cannot be written: {error}")),
+            Err(error) => report_error(format_args!("cannot format the JSON document: {error}")),
         };
     }
     print::out(table(&document).trim_end())
@@ -181,23 +181,25 @@ fn format_replay(own: &[RecordedSample], found: &[ReplayEvent]) -> String {
     for ReplayEvent { at, signal, description: what, outcome: follows } in found {
         let follows = match (follows, signal) {
             (ReplayOutcome::Switchover(Some(theirs)), _) => {
-                format!("would move: the other node has {theirs}")
+                format!("would switch over: the peer is at {theirs}")
             }
             (ReplayOutcome::Switchover(None), _) => {
-                "would move if the other node is better off".into()
+                "would switch over if the peer is healthier".into()
             }
             (ReplayOutcome::PeerNotHealthier(theirs), _) => {
                 format!(
-                    "stays: the other node has {}",
-                    theirs.map_or("no such number".into(), |it: Permille| it.to_string())
+                    "no switchover: the peer's value is {}",
+                    theirs.map_or("unknown".into(), |it: Permille| it.to_string())
                 )
             }
             (ReplayOutcome::RateLimited, _) => {
-                "stays: it has moved twice that day, or a moment ago".into()
+                "no switchover: the last was too recent, or the daily limit is reached".into()
             }
-            (ReplayOutcome::AlarmOnly, Signal::Load(_)) => "an alarm: load moves nothing".into(),
+            (ReplayOutcome::AlarmOnly, Signal::Load(_)) => {
+                "alarm only: load never triggers a switchover".into()
+            }
             (ReplayOutcome::AlarmOnly, Signal::Degradation(_)) => {
-                "an alarm: it is no reason to move".into()
+                "alarm only: this signal triggers no switchover".into()
             }
         };
         // Writing to a string cannot fail.
@@ -208,7 +210,7 @@ fn format_replay(own: &[RecordedSample], found: &[ReplayEvent]) -> String {
     let span = std::time::Duration::try_from(last.duration_since(*first)).unwrap_or_default();
     let _ = writeln!(
         text,
-        "{} samples of {}, from {first:.0} on: raised {} times, moved {moves} times",
+        "{} samples over {}, starting at {first:.0}; signals raised: {}; switchovers: {moves}",
         own.len(),
         format_duration(span),
         found.len(),

@@ -84,7 +84,8 @@ fn page(document: &TuningDocument) -> String {
     if changes {
         let _ = writeln!(
             text,
-            "\nIn vipward.toml of every node, and then `sudo systemctl reload vipward` on one after the other:\n\n\
+            "\nSet this in vipward.toml on every node, then run `sudo systemctl reload vipward` \
+             on one node at a time:\n\n\
              [timing]\nheartbeat_interval = \"{}ms\"\nmisses = {}",
             better.heartbeat_interval_ms, better.misses
         );

@@ -256,7 +256,7 @@ impl Daemon {
 
     /// Writes the last journal record, and flushes the journal and telemetry.
     async fn flush(self) {
-        self.journal.write(Record::stopped("asked to"));
+        self.journal.write(Record::stopped("shutdown requested"));
         let (journal, telemetry) = (self.journal, self.telemetry);
         let last = tokio::task::spawn_blocking(move || {
             journal.flush(SHUTDOWN_TIMEOUT);

@@ -48,7 +48,7 @@ impl Forwarder {
             let listener = TcpListener::bind(outer)
                 .await
                 .with_context(|| format!("the demo's forwarder cannot listen on {outer}"))?;
-            own = listener.local_addr().context("a listener without an address")?;
+            own = listener.local_addr().context("cannot read the listener's address")?;
             let task = tokio::spawn(accept(listener, inner, cut.subscribe()));
             tasks.push(AbortOnDropHandle::new(task));
         }

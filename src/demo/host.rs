@@ -69,7 +69,7 @@ impl Host {
             .append(true)
             .open(&spec.log)
             .with_context(|| format!("cannot write {}", spec.log.display()))?;
-        let group = i32::try_from(service.id()).context("a process id out of range")?;
+        let group = i32::try_from(service.id()).context("the process ID is out of range")?;
         let mut command = Command::new(&spec.program);
         command.args(["run", "--config"]).arg(&spec.config).args(["--node", &spec.name]);
         for listen in &spec.listen_links {
@@ -91,7 +91,7 @@ impl Host {
     }
 
     fn signal_group(&self, signal: Signal) -> anyhow::Result<()> {
-        let group = self.group().context("a host without a process group")?;
+        let group = self.group().context("the host has no process group")?;
         kill_process_group(group, signal)
             .with_context(|| format!("cannot signal {}", self.spec.name))
     }

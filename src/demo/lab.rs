@@ -122,7 +122,7 @@ struct AddressPlan {
 impl AddressPlan {
     /// Picks a random part of 127.0.0.0/8, which is unlikely to be in use.
     fn random() -> anyhow::Result<Self> {
-        let drawn = getrandom::u32().context("the system has no random numbers")?.to_le_bytes();
+        let drawn = getrandom::u32().context("cannot generate random numbers")?.to_le_bytes();
         Ok(Self { network: [64 + drawn[0] % 128, drawn[1]] })
     }
 
@@ -143,9 +143,9 @@ impl Lab {
         let directory = tempfile::Builder::new()
             .prefix("vipward-demo-")
             .tempdir()
-            .context("cannot make a temporary directory")?;
+            .context("cannot create a temporary directory")?;
         let cloud = start_cloud(settings).await?;
-        let keys = Keys::generate().context("the system has no random numbers")?;
+        let keys = Keys::generate().context("cannot generate random numbers")?;
         write_private(&directory.path().join("cluster.key"), &keys)?;
         write_compared(directory.path(), settings.compared_files)?;
         let mut forwarders = Vec::new();
@@ -318,7 +318,7 @@ fn start_host(
 ) -> anyhow::Result<Host> {
     let name = HOST_NAMES.get(host).copied().unwrap_or_default();
     let state = directory.join(name);
-    std::fs::create_dir(&state).context("cannot make a host's directory")?;
+    std::fs::create_dir(&state).context("cannot create a host's directory")?;
     let config = directory.join(format!("{name}.toml"));
     std::fs::write(&config, config_text(settings, plan, directory, host, endpoint))
         .context("cannot write a host's configuration")?;
@@ -453,11 +453,12 @@ level = "info"
 /// Files for the gate to compare: the same for every host.
 fn write_compared(directory: &Path, files: usize) -> anyhow::Result<()> {
     let directory = directory.join("compared");
-    std::fs::create_dir(&directory).context("cannot make a directory to compare")?;
+    std::fs::create_dir(&directory)
+        .context("cannot create the directory for the consistency check")?;
     for file in 0..files {
         let text = format!("# {file}\n").repeat(512);
         std::fs::write(directory.join(format!("{file}.conf")), text)
-            .context("cannot write a file to compare")?;
+            .context("cannot write a file for the consistency check")?;
     }
     Ok(())
 }

@@ -86,26 +86,25 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<bool> {
         }
     };
     tell(&format!(
-        "\n  vipward demo: {} and {} in front of one elastic IP, {} to vote with\n",
+        "\n  vipward demo: {} and {} share one Elastic IP, and {} is the tiebreaker\n",
         HOST_NAMES[0], HOST_NAMES[1], HOST_NAMES[2]
     ));
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
+    let program =
+        std::env::current_exe().context("cannot determine the path of the vipward executable")?;
     let settings = LabSettings {
         profile: args.cloud,
         forwarded: fault == Fault::Partition,
         ..LabSettings::new(program)
     };
-    tell("  … three daemons and a simulated EC2 start on loopback, heartbeat 100 ms");
+    tell("  … starting three daemons and a simulated EC2 API on loopback, with 100 ms heartbeats");
     tell(&describe_delays(&args.cloud.faults()?));
     let mut lab = Lab::start(&settings).await?;
     let master = lab.wait_until_ready(Duration::from_secs(30)).await?;
     let name = HOST_NAMES.get(master).copied().unwrap_or_default();
-    tell(&format!(
-        "  … {name} is elected, holds the address and serves; the standby is proven able"
-    ));
+    tell(&format!("  … {name} is master and serves the VIP; the standby has passed its preflight"));
     // It is a crash first, and then comes back.
     let befalls = if fault == Fault::Rejoin { Fault::Crash } else { fault };
-    tell(&format!("  … now: {} of {name}, the master", befalls.as_str()));
+    tell(&format!("  … injecting the fault: {} of {name}, the master", befalls.as_str()));
     let mut trial = trial::run(&lab, master, fault).await?;
     if fault == Fault::Rejoin {
         if !args.json {
@@ -144,10 +143,10 @@ fn print(trial: &Trial, json: bool) -> anyhow::Result<()> {
 
 fn rejoin_summary(trial: &Trial) -> String {
     let Some(rejoin) = &trial.rejoin else { return String::new() };
-    let (old, new) = (&trial.old_master, trial.new_master.as_deref().unwrap_or("nobody"));
+    let (old, new) = (&trial.old_master, trial.new_master.as_deref().unwrap_or("no node"));
     let sign = if rejoin.passed() { "✔" } else { "✘" };
     format!(
-        "\n  {sign} {new} served all the time: {} requests lost and {} calls made since {old} came back",
+        "\n  {sign} {new} kept serving: {} requests lost and {} API calls since {old} returned",
         rejoin.lost, rejoin.calls
     )
 }

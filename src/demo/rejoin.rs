@@ -63,7 +63,7 @@ pub(crate) async fn run(
     let other = HOST_NAMES.get(1 - host.min(1)).copied().unwrap_or_default();
     edit(lab, host, CURRENT, OUTDATED)?;
     tokio::time::sleep(RESTART_GRACE_PERIOD + Duration::from_millis(500)).await;
-    tell(&format!("  … {name} comes back, with last month's file: {OUTDATED}"));
+    tell(&format!("  … {name} restarts with an outdated configuration: {OUTDATED}"));
     let back = clock::now();
     lab.restart(host)?;
     let (quarantined, status) = reached(lab, host, "quarantined", back).await?;
@@ -73,20 +73,20 @@ pub(crate) async fn run(
     tell(&format!("                {reason}\n"));
     let refusal = ask(lab, host, &["switchover", "web", "--to", name]).await;
     let refusal = match refusal {
-        Ok(_) => bail!("{name} was switched to while it was quarantined"),
+        Ok(_) => bail!("the switchover to {name} succeeded despite its quarantine"),
         Err(error) => error.to_string(),
     };
     tell(&format!("  $ vipward switchover web --to {name}\n  {refusal}\n"));
     let diff = ask(lab, host, &["diff", other]).await?;
     tell(&format!("  $ vipward diff {other}\n{}\n", indented(&diff)));
-    tell("  … the file is put right, and read again by SIGHUP");
+    tell("  … correcting the file and reloading it (SIGHUP)");
     let repaired = clock::now();
     edit(lab, host, OUTDATED, CURRENT)?;
     lab.reload(host)?;
     let (probation, _) = reached(lab, host, "probation", repaired).await?;
     let probation_ms = ms(probation.since(repaired));
     tell(&format!(
-        "\n  {probation_ms:>9.1} ms  {name} is on probation: last in line, for {PROBATION_PERIOD:?}"
+        "\n  {probation_ms:>9.1} ms  {name} is on probation, and ranks last for {PROBATION_PERIOD:?}"
     ));
     let (ready, _) = reached(lab, host, "ready", probation).await?;
     let ready_ms = ms(ready.since(probation));
@@ -131,7 +131,7 @@ async fn reached(
         }
         if clock::now().since(since) > STAGE_TIMEOUT {
             let name = HOST_NAMES.get(host).copied().unwrap_or_default();
-            bail!("{name} is not {standing} within {STAGE_TIMEOUT:?}");
+            bail!("{name} did not reach the state {standing} within {STAGE_TIMEOUT:?}");
         }
         tokio::time::sleep(REQUEST_INTERVAL).await;
     }

@@ -71,9 +71,9 @@ fn lanes(text: &mut String, trial: &Trial) -> std::fmt::Result {
     let fault = usize::try_from(before).unwrap_or(0);
     let (old, shown) = (&trial.old_master, ms(column));
     write!(text, "  {:<8} {:>fault$}{LOST}▲{LOST:#} {}", "", "", trial.fault)?;
-    write!(text, "  {FAINT}requests by the time of their sending, a column is {shown:.1} ms")?;
+    write!(text, "  {FAINT}requests by send time, {shown:.1} ms per column")?;
     if late {
-        write!(text, "\n  {:<8} {:>fault$}▒ answered late, when {old} was back", "", "")?;
+        write!(text, "\n  {:<8} {:>fault$}▒ delayed until {old} resumed", "", "")?;
     }
     writeln!(text, "{FAINT:#}\n")
 }
@@ -126,13 +126,13 @@ impl Mark {
 /// What vipward did, each stage with its share of the whole as a bar.
 fn stages(text: &mut String, trial: &Trial) -> std::fmt::Result {
     let old = &trial.old_master;
-    let new = trial.new_master.as_deref().unwrap_or("nobody");
+    let new = trial.new_master.as_deref().unwrap_or("no node");
     let what = match trial.fault {
         "crash" | "rejoin" => "SIGKILL to daemon and web server",
         "freeze" => "SIGSTOP to daemon and web server",
-        "partition" => "its links, clients and cloud are cut",
+        "partition" => "isolated from peers, clients and EC2",
         "stop" => "SIGTERM to the daemon",
-        _ => "is asked to hand over",
+        _ => "switchover requested",
     };
     writeln!(
         text,
@@ -141,16 +141,16 @@ fn stages(text: &mut String, trial: &Trial) -> std::fmt::Result {
         "+0.0", "fault", "", "▲"
     )?;
     let detected = match trial.cause.as_deref() {
-        Some("master-crashed") => format!("every link refused: {old} is dead"),
-        Some("master-silent") => "silence for the master-down interval".to_owned(),
+        Some("master-crashed") => format!("connections refused: {old} crashed"),
+        Some("master-silent") => "heartbeat timeout".to_owned(),
         Some("switchover" | "resigned") => format!("{old} resigned in its favour"),
-        _ => "no master any more".to_owned(),
+        _ => "the group has no master".to_owned(),
     };
     let elected = format!("elected by a majority in term {}", trial.term.unwrap_or(0));
     let call = trial.calls.iter().find(|call| call.outcome == "ok");
     let claimed = call.map_or_else(String::new, |call| {
         let id: String = call.request_id.chars().take(8).collect();
-        format!("EC2 answers {} {id}…", call.operation)
+        format!("EC2 accepts {} {id}…", call.operation)
     });
     let stages = [
         ("detect", trial.detect_ms, detected),
@@ -203,7 +203,7 @@ fn summary(text: &mut String, trial: &Trial) -> std::fmt::Result {
     let quiet = trial.calls.iter().all(|call| call.node != trial.old_master);
     if comes_back(trial) && quiet {
         let old = &trial.old_master;
-        writeln!(text, "  {old} was back after the takeover, and made no call to the cloud")?;
+        writeln!(text, "  {old} returned after the failover, and made no cloud API call")?;
     }
     writeln!(
         text,
@@ -211,9 +211,9 @@ fn summary(text: &mut String, trial: &Trial) -> std::fmt::Result {
         trial.keepalived_ms / 1e3,
     )?;
     let verdict = if trial.passed() {
-        format!("  {NEW}✔ the address moved by itself, once, and is served again{NEW:#}")
+        format!("  {NEW}✔ the VIP failed over exactly once, and clients are served again{NEW:#}")
     } else {
-        format!("  {LOST}✘ not as it should be: see the calls with --json{LOST:#}")
+        format!("  {LOST}✘ the failover did not go as expected: --json lists the API calls{LOST:#}")
     };
     writeln!(text, "{verdict}")
 }

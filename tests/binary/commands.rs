@@ -115,7 +115,7 @@ fn without_a_daemon_its_commands_end_with_3_and_a_sentence() {
         let ran = vipward(args.iter().copied().chain(["--socket", nowhere])).exits(3);
         assert_eq!(ran.stdout, "", "{args:?}");
         let sentence = ran.sentence();
-        assert!(sentence.contains(nowhere) && sentence.contains("vipward run"), "{sentence}");
+        assert!(sentence.contains(nowhere) && sentence.contains("--socket"), "{sentence}");
     }
 }
 

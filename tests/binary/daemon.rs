@@ -231,7 +231,7 @@ fn a_watched_status_survives_a_restart_and_ends_at_a_signal() {
     wait_until("it shows the status", || boots().len() == 1);
     cluster.kill(1);
     wait_until("it says that nobody answers", || {
-        std::fs::read_to_string(&said).unwrap().contains("no daemon answers")
+        std::fs::read_to_string(&said).unwrap().contains("cannot reach the daemon")
     });
     cluster.start_again(1);
     wait_until("it shows the next life", || boots().len() == 2);

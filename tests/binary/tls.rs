@@ -205,7 +205,7 @@ fn certificates_are_renewed_by_their_files_alone_and_a_broken_one_is_an_alarm() 
     write(&cluster.plan, "lb-a/tls.key", &KeyPair::generate().unwrap().serialize_pem());
     let status = cluster.wait_status(0, "an alarm", |status| alarm(status).is_some());
     let told = alarm(&status).unwrap();
-    assert!(told.contains("security.tls.key") && told.contains("is not the key of"), "{told}");
+    assert!(told.contains("security.tls.key") && told.contains("does not match"), "{told}");
     write(&cluster.plan, "lb-a/tls.key", &good);
     cluster.wait_status(0, "no alarm", |status| alarm(status).is_none());
     assert_eq!(losses(&cluster), before);

@@ -76,7 +76,8 @@ pub(crate) fn running(pid_file: &Path) -> BalancerState {
     let text = match read(pid_file, MAX_PID_FILE_SIZE) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let sentence = format!("there is no pid file {shown}: no balancer is known to run");
+            let sentence =
+                format!("there is no pid file {shown}, so the load balancer may not be running");
             return BalancerState::Nothing(sentence);
         }
         Err(error) => {
@@ -101,10 +102,10 @@ pub(crate) fn running(pid_file: &Path) -> BalancerState {
             BalancerState::Since(Load { balancer: pid, started })
         }
         ProcessLookup::Ended => BalancerState::Nothing(format!(
-            "process {number} of pid file {shown} has ended: no balancer is known to run"
+            "process {number} of pid file {shown} has exited, so the load balancer may not be running"
         )),
         ProcessLookup::Hidden => {
-            BalancerState::Unknown(format!("process {number} is not shown in /proc"))
+            BalancerState::Unknown(format!("process {number} is not visible in /proc"))
         }
     }
 }

@@ -152,7 +152,7 @@ fn is_protected() -> bool {
 fn set_oom_score_adj(program: Pid, score: i32) {
     let path = format!("/proc/{}/oom_score_adj", program.as_raw_nonzero());
     if let Err(error) = fs::write(&path, score.to_string()) {
-        tracing::debug!(%error, path, "a program keeps the daemon's protection from the kernel's out-of-memory killer");
+        tracing::debug!(%error, path, "cannot reset a child process's oom_score_adj; it inherits the daemon's");
     }
 }
 
@@ -276,7 +276,7 @@ async fn run_started(
     let started = tokio::select! {
         started = start => started,
         () = sleep(limits.timeout) => Err(io::Error::other("it did not start in time")),
-        () = cancel.cancelled() => Err(io::Error::other("the daemon ended")),
+        () = cancel.cancelled() => Err(io::Error::other("the daemon stopped")),
     };
     let (mut program, mut pipe) = match started {
         Ok(started) => started,
@@ -284,8 +284,8 @@ async fn run_started(
     };
     let ended = tokio::select! {
         status = tail.read_until_exit(&mut program, &mut pipe, limits) => Ok(status),
-        () = sleep(limits.timeout) => Err("it ran longer than its limit"),
-        () = cancel.cancelled() => Err("the daemon ended"),
+        () = sleep(limits.timeout) => Err("it exceeded its timeout"),
+        () = cancel.cancelled() => Err("the daemon stopped"),
     };
     let end = match ended {
         Ok(Ok(Some(status))) => ProcessOutcome::Exited(status),

@@ -30,7 +30,7 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
 /// connecting. A failure is only logged, since most networks do not need the limit.
 pub fn limit_segment_size(socket: &TcpSocket) {
     if let Err(error) = SockRef::from(socket).set_tcp_mss(MAX_SEGMENT_BYTES) {
-        tracing::debug!(%error, "a connection's packets cannot be kept small");
+        tracing::debug!(%error, "cannot limit the TCP segment size");
     }
 }
 

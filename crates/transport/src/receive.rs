@@ -133,7 +133,10 @@ impl Server {
             return Err(Rejection::Stranger);
         }
         if known.is_some_and(|from| !visit.may_be(from)) {
-            self.log(visit, &format!("presented a certificate that is not for {}", envelope.from));
+            self.log(
+                visit,
+                &format!("presented a certificate that is not valid for {}", envelope.from),
+            );
             return Err(Rejection::Tls);
         }
         let body =

@@ -146,7 +146,7 @@ impl Identity {
         let name = names.clone().find(|name| verify_server_name(&parsed, name).is_ok());
         // Where it is for none of them, the verifier says for whom it is.
         let Some(name) = name.or_else(|| names.next()) else {
-            return Err(cert("is for a node whose name cannot be a DNS name".into()));
+            return Err(cert("cannot match this node, whose name is not a valid DNS name".into()));
         };
         let as_server = |at| servers.verify_server_cert(own, between, &name, &[], at).map(drop);
         let valid = validity(&as_server);
@@ -158,7 +158,7 @@ impl Identity {
 
         let not_its_key = |error: &rustls::Error| {
             let other = matches!(error, rustls::Error::InconsistentKeys(_));
-            let what = "is not the key of security.tls.cert";
+            let what = "does not match security.tls.cert";
             IdentityError::Key(if other { what.into() } else { format!("is unusable: {error}") })
         };
         let no_version = |error: rustls::Error| IdentityError::Key(error.to_string());
@@ -326,16 +326,27 @@ fn describe_certificate_error(error: &rustls::Error) -> String {
         }
         CertificateError::UnknownIssuer => "is not signed by this node's security.tls.ca".into(),
         CertificateError::NotValidForNameContext { expected, presented } => format!(
-            "is not for {}, but for {}; issue it with the node's name as a DNS name \
-             (subjectAltName)",
+            "is not valid for {} (its names: {}); issue it with the node's name as a DNS name (subjectAltName)",
             expected.to_str(),
-            if presented.is_empty() { "no name".into() } else { presented.join(", ") }
+            list_names(presented)
         ),
         CertificateError::InvalidPurposeContext { required, .. } => format!(
             "does not allow the required usage ({required}); issue it for servers and clients (extendedKeyUsage)"
         ),
         other => format!("cannot be accepted: {other}"),
     }
+}
+
+/// Lists a certificate's names for a message. rustls reports a DNS name as `DnsName("lb-a")`.
+fn list_names(presented: &[String]) -> String {
+    let names: Vec<&str> = presented
+        .iter()
+        .map(|name| {
+            let bare = name.strip_prefix("DnsName(\"").and_then(|rest| rest.strip_suffix("\")"));
+            bare.unwrap_or(name.as_str())
+        })
+        .collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 /// All certificates of a file; at least one.

@@ -24,9 +24,7 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
     for (name, tried) in tried {
         match tried {
             CheckOutcome::Passed => findings.good(format_args!("check {name}: passes")),
-            CheckOutcome::Failed(why) => {
-                err(format_args!("warning: check {name}: fails now: {why}"))
-            }
+            CheckOutcome::Failed(why) => err(format_args!("warning: check {name}: fails: {why}")),
             CheckOutcome::NotRunnable(why) => findings.problem(&format!("check {name}: {why}")),
         }
     }

@@ -277,10 +277,7 @@ mod tests {
     fn text_that_is_not_a_status_document_is_an_error() {
         for text in ["", "<html>", "null", "{}", r#"{"groups": 1}"#] {
             let error = parse(text).unwrap_err().to_string();
-            assert!(
-                error.starts_with("admin.sock answers what this vipward does not know: "),
-                "{error}"
-            );
+            assert!(error.starts_with("unexpected response from admin.sock: "), "{error}");
         }
     }
 

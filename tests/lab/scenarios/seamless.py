@@ -77,7 +77,7 @@ def start(lab):
 def is_ready(node):
     """It has tried the tunnel."""
     log = (node.directory / "log").read_text(encoding="utf-8")
-    demand("connections live on" in log, f"{node} does not keep connections")
+    demand("connection draining is ready" in log, f"{node} does not keep connections")
     return True
 
 

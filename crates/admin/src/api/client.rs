@@ -39,7 +39,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 pub enum ClientError {
     /// No daemon responds on the socket.
     #[error(
-        "no daemon answers at {path}: {why}; is `vipward run` running here? --socket names another"
+        "cannot reach the daemon at {path}: {why}; check `systemctl status vipward`, or set --socket"
     )]
     NoDaemon {
         /// The socket path.
@@ -48,7 +48,7 @@ pub enum ClientError {
         why: String,
     },
     /// The user lacks permission to open the socket.
-    #[error("{0} may not be opened: run as root, or as a member of the socket's group")]
+    #[error("permission denied for {0}: run as root, or as a member of the socket's group")]
     Forbidden(PathBuf),
     /// The daemon refused the request, or its response could not be parsed.
     #[error("{0}")]
@@ -282,7 +282,7 @@ impl Client {
         match timeout(RESPONSE_TIMEOUT, Limited::new(body, MAX_RESPONSE_BYTES).collect()).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             Ok(Err(error)) => Err(self.no_daemon(error)),
-            Err(_) => Err(self.no_daemon("its answer breaks off")),
+            Err(_) => Err(self.no_daemon("timed out reading the response")),
         }
     }
 
@@ -300,7 +300,7 @@ impl Client {
                 return Err(ClientError::Forbidden(self.socket.clone()));
             }
             Ok(Err(error)) => return Err(self.no_daemon(error)),
-            Err(_) => return Err(self.no_daemon("no connection in time")),
+            Err(_) => return Err(self.no_daemon("the connection timed out")),
         };
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
         let (mut requests, connection) = handshake.await.map_err(|error| self.no_daemon(error))?;
@@ -317,7 +317,7 @@ impl Client {
             .map_err(|error| self.unexpected(&error))?;
         let answer = match timeout(time_limit, requests.send_request(request)).await {
             Ok(answer) => answer.map_err(|error| self.no_daemon(error))?,
-            Err(_) => return Err(self.no_daemon("no answer in time")),
+            Err(_) => return Err(self.no_daemon("the request timed out")),
         };
         if answer.status() == StatusCode::OK {
             return Ok((answer, driver));
@@ -337,7 +337,7 @@ impl Client {
                 self.no_daemon(message)
             }
             _ if message.is_empty() => {
-                ClientError::Refused(format!("the daemon answered {status}"))
+                ClientError::Refused(format!("the daemon returned {status}"))
             }
             _ => ClientError::Refused(message),
         }
@@ -349,7 +349,7 @@ impl Client {
 
     fn unexpected(&self, why: &dyn std::error::Error) -> ClientError {
         let socket = self.socket.display();
-        ClientError::Refused(format!("{socket} answers what this vipward does not know: {why}"))
+        ClientError::Refused(format!("unexpected response from {socket}: {why}"))
     }
 }
 
@@ -385,7 +385,7 @@ impl EventLines {
                 }
             }
             if self.buffer.len() > MAX_RESPONSE_BYTES {
-                return Err(self.client.no_daemon("a line without end"));
+                return Err(self.client.no_daemon("a line of the response is too long"));
             }
             match timeout(STREAM_IDLE_TIMEOUT, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
@@ -394,9 +394,9 @@ impl EventLines {
                     }
                 }
                 // Whatever ended it, the daemon is not there any more.
-                Ok(Some(Err(_))) => return Err(self.client.no_daemon("it went away")),
+                Ok(Some(Err(_))) => return Err(self.client.no_daemon("the connection was closed")),
                 Ok(None) => return Ok(None),
-                Err(_) => return Err(self.client.no_daemon("its stream is silent")),
+                Err(_) => return Err(self.client.no_daemon("the event stream timed out")),
             }
         }
     }

@@ -237,8 +237,7 @@ impl DaemonHandle {
         let outcome =
             self.ask(COMMAND_TIMEOUT, |reply| AdminRequest::Command { order, by, reply }).await;
         outcome.unwrap_or_else(|| {
-            Err("the outcome is not known: the daemon did not tell it; see `vipward status`"
-                .to_owned())
+            Err("the daemon did not report the command's result; see `vipward status`".to_owned())
         })
     }
 
@@ -249,7 +248,7 @@ impl DaemonHandle {
     /// A message that explains why the comparison failed.
     pub(super) async fn diff(&self, node: String) -> Result<DiffDocument, String> {
         let outcome = self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Diff { node, reply }).await;
-        outcome.unwrap_or_else(|| Err("the daemon did not compare them in time".to_owned()))
+        outcome.unwrap_or_else(|| Err("the comparison timed out".to_owned()))
     }
 
     /// Predicts the effect of each possible failure.
@@ -260,7 +259,7 @@ impl DaemonHandle {
     pub(super) async fn explain(&self, group: Option<String>) -> Result<ExplainDocument, String> {
         let outcome =
             self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Explain { group, reply }).await;
-        outcome.unwrap_or_else(|| Err("the daemon's loop does not answer".to_owned()))
+        outcome.unwrap_or_else(|| Err("the daemon's event loop is not responding".to_owned()))
     }
 
     /// Returns the merged journals of all nodes.
@@ -271,7 +270,7 @@ impl DaemonHandle {
     pub(super) async fn journals(&self, since: Option<String>) -> Result<Vec<String>, String> {
         let outcome =
             self.ask(JOURNALS_TIMEOUT, |reply| AdminRequest::Journals { since, reply }).await;
-        outcome.unwrap_or_else(|| Err("the journals were not read in time".to_owned()))
+        outcome.unwrap_or_else(|| Err("timed out reading the event logs".to_owned()))
     }
 
     /// Returns the failovers and switchovers of the last day.

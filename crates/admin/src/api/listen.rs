@@ -44,13 +44,13 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     /// A different daemon is listening on the socket path.
-    #[error("admin.socket {0} is in use: a vipward runs here already, or set another path")]
+    #[error("admin.socket {0} is in use: stop the other daemon, or set a different path")]
     InUse(PathBuf),
     /// The socket path exists and is not a socket.
-    #[error("admin.socket {0} is there and no socket; remove it, or set another path")]
+    #[error("admin.socket {0} exists but is not a socket; remove it, or set a different path")]
     NotASocket(PathBuf),
     /// The Unix socket cannot be created.
-    #[error("admin.socket {path} cannot be made: {source}; check the directory's permissions")]
+    #[error("admin.socket {path} cannot be created: {source}; check the directory's permissions")]
     Unix {
         /// The socket path.
         path: PathBuf,
@@ -58,7 +58,9 @@ pub enum AdminError {
         source: io::Error,
     },
     /// The TCP port cannot be bound.
-    #[error("admin.listen {address} cannot be used: {source}; free the port, or set another")]
+    #[error(
+        "admin.listen {address} cannot be used: {source}; free the port, or set a different one"
+    )]
     Tcp {
         /// The listen address.
         address: SocketAddr,
@@ -210,7 +212,7 @@ async fn serve(
         let (stream, caller, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "no connection can be taken");
+                tracing::warn!(%error, "cannot accept admin connections; retrying");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -225,8 +227,8 @@ async fn serve(
                 let from = from.map_or_else(|| "admin.socket".to_owned(), |from| from.to_string());
                 tracing::warn!(
                     from,
-                    "too many connections: those that ask nothing are closed; let health checkers and monitoring in, \
-                     and nobody else"
+                    "too many connections, so idle ones are being closed; \
+                     restrict access to health checkers and monitoring"
                 );
             }
         }

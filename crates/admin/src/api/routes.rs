@@ -122,7 +122,7 @@ fn finish(
     routes
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn(move |request: Request, next: Next| async move {
-            let late = (StatusCode::GATEWAY_TIMEOUT, "no answer in time\n");
+            let late = (StatusCode::GATEWAY_TIMEOUT, "the request timed out\n");
             timeout(deadline, next.run(request)).await.unwrap_or_else(|_| late.into_response())
         }))
         .with_state(RouteState { handle, framing, streams })
@@ -131,15 +131,15 @@ fn finish(
 /// The response to a request for a host name that is not allowed.
 fn unknown_host(name: &str) -> Response {
     let why = format!(
-        "{name:?} is no name of this node: ask by IP address, or list in [admin] hosts every DNS name by which \
-         anybody asks it, and restart the daemon\n"
+        "the host name {name:?} is not allowed: use this node's IP address, \
+         or add the name to [admin] hosts and restart the daemon\n"
     );
     (StatusCode::FORBIDDEN, why).into_response()
 }
 
 /// The response when the event loop does not reply.
 fn unresponsive() -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, "the daemon's loop does not answer\n").into_response()
+    (StatusCode::SERVICE_UNAVAILABLE, "the daemon's event loop is not responding\n").into_response()
 }
 
 async fn healthz(State(shared): State<RouteState>) -> Response {
@@ -154,12 +154,12 @@ async fn readyz(State(shared): State<RouteState>) -> Response {
         Some(status) if status.is_ready() => "ready\n".into_response(),
         Some(status) => {
             let StatusDocument { standing, standing_reason, preflight, muted_ms, .. } = status;
-            let mut why = format!("not ready: standing {standing}");
+            let mut why = format!("not ready: the node's state is {standing}");
             if let Some(reason) = standing_reason {
                 why += &format!(" ({reason})");
             }
             if muted_ms > 0 {
-                why += &format!("; votes for nobody for another {muted_ms} ms");
+                why += &format!("; it has just started, and cannot vote for another {muted_ms} ms");
             }
             for problem in preflight.problems {
                 why += &format!("; {problem}");
@@ -236,7 +236,7 @@ async fn drill(
     Json(request): Json<DrillRequest>,
 ) -> Response {
     if !caller.is_root() {
-        let message = "only root makes a drill: run it with sudo".to_owned();
+        let message = "drills require root; use sudo".to_owned();
         return (StatusCode::FORBIDDEN, Json(MessageBody { message })).into_response();
     }
     execute(&shared, caller, OperatorCommand::Drill(request)).await

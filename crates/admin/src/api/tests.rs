@@ -150,7 +150,7 @@ async fn a_name_that_is_not_the_nodes_learns_its_health_only() {
         let request = format!("GET {path} HTTP/1.1");
         let answer = ask_as("evil.example:7401", Some(status()), &request).await;
         assert!(answer.starts_with("HTTP/1.1 403"), "{path}: {answer}");
-        assert!(answer.contains(r#""evil.example:7401" is no name of this node"#), "{answer}");
+        assert!(answer.contains(r#""evil.example:7401" is not allowed"#), "{answer}");
     }
     for (path, code) in [("/healthz", 200), ("/readyz", 503), ("/v1/groups/web/master", 200)] {
         let answer = ask_as("evil.example", Some(status()), &format!("GET {path} HTTP/1.1")).await;

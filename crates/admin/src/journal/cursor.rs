@@ -18,7 +18,7 @@ pub struct JournalCursor {
 
 /// The text is not a valid [`JournalCursor`].
 #[derive(Debug, thiserror::Error)]
-#[error("{0:?} is no record's number and boot")]
+#[error("{0:?} is not a valid event ID (a sequence number and a boot ID)")]
 pub struct JournalCursorError(String);
 
 impl fmt::Display for JournalCursor {

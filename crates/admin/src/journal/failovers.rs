@@ -178,35 +178,39 @@ fn describe(
     records: &[(&Entry, Map<String, Value>)],
 ) -> Vec<String> {
     let FailoverSummary { group, term, to, stages, .. } = failover;
-    let from = failover.from.as_deref().unwrap_or("the master before");
+    let from = failover.from.as_deref().unwrap_or("the previous master");
     let why = match failover.cause.as_deref() {
         Some("master-crashed") => {
-            format!("The process of {from} died: its connections were refused.")
+            format!("The daemon on {from} crashed: its connections were refused.")
         }
         Some("master-silent") => {
             format!(
-                "{from} was silent on every link: its machine, its network or its daemon stood still."
+                "{from} stopped responding on every link: its machine or network failed, or its daemon hung."
             )
         }
-        Some("check-failed") => format!("A fatal check failed on {from}, and {to} was better."),
+        Some("check-failed") => format!("{from} failed a fatal check, so {to} took over."),
         Some("switchover") => match &failover.by {
-            Some(by) => format!("{by} ordered a switchover."),
-            None => "An operator ordered a switchover.".into(),
+            Some(by) => format!("{by} requested a switchover."),
+            None => "An operator requested a switchover.".into(),
         },
         Some("resigned") => {
-            format!("{from} handed {group} over: its daemon stopped, or it went into maintenance.")
+            format!(
+                "{from} handed {group} over because its daemon stopped or it entered maintenance mode."
+            )
         }
         Some("preempt") => {
-            format!("{to} has the higher priority and was well for long enough (preempt = true).")
+            format!("{to} has a higher priority and was healthy for long enough (preempt = true).")
         }
-        Some("preventive") => format!("{from} could not make its cloud calls, and {to} could."),
+        Some("preventive") => format!(
+            "Proactive failover: {from} was degraded, due to be interrupted, or unable to claim the VIPs."
+        ),
         Some("startup") if failover.from.as_deref() == Some(to.as_str()) => {
-            format!("The daemon of {to} had restarted; the addresses stayed where they were.")
+            format!("The daemon on {to} restarted; the VIPs did not move.")
         }
         Some("startup") => "The cluster started, and had no master yet.".into(),
-        Some("majority-regained") => format!("{to} had lost its majority, and has one again."),
+        Some("majority-regained") => format!("{to} lost quorum and then regained it."),
         Some(other) => format!("The cause was {other}."),
-        None => "No journal tells the cause.".into(),
+        None => "No event log records the cause.".into(),
     };
     let mut story = vec![why];
     let mut voters: Vec<&str> = records
@@ -318,7 +322,7 @@ mod tests {
         assert_eq!(
             moves[0].story,
             [
-                "The process of lb-a died: its connections were refused.",
+                "The daemon on lb-a crashed: its connections were refused.",
                 "lb-b started an election 2.0 ms after the last message from lb-a, and won term 7 with the vote of \
                  witness within 1.5 ms.",
                 "Its claim was acknowledged 65.5 ms after the election; verifying the claim took another 1.2 s.",
@@ -366,7 +370,7 @@ mod tests {
         assert_eq!(moves[0].by.as_deref(), Some("alice"));
         assert_eq!(
             moves[0].story,
-            ["alice ordered a switchover.", "lb-b started an election, and won term 8."]
+            ["alice requested a switchover.", "lb-b started an election, and won term 8."]
         );
     }
 }

@@ -100,7 +100,7 @@ impl Journal {
                 }
             });
         if let Err(error) = reading {
-            tracing::warn!(%error, "no thread to read the journal");
+            tracing::warn!(%error, "cannot start a thread to read the event log");
         }
         loop {
             let next = tokio::select! {

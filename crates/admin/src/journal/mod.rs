@@ -125,7 +125,7 @@ impl Journal {
         let sender = match thread.spawn(move || run(writer, &items)) {
             Ok(_) => Some(sender),
             Err(error) => {
-                tracing::error!(%error, "no thread for the journal; its records are lost");
+                tracing::error!(%error, "cannot start the event log's thread; events will not be saved");
                 None
             }
         };

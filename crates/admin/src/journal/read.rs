@@ -30,14 +30,14 @@ pub type Since = Timestamp;
 /// A `--since` that is neither a time nor a duration.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0:?} is neither a time (\"2026-12-18 21:30\", \"21:30\", in UTC as all that vipward prints), nor a day \
-     (2026-12-18, today, yesterday), nor so long before now (10m, 2h)"
+    "{0:?} is not a valid time; use a UTC time (\"2026-12-18 21:30\", \"21:30\"), \
+     a day (2026-12-18, today, yesterday) or a duration (10m, 2h)"
 )]
 pub struct SinceError(String);
 
 /// A journal file cannot be opened, or none exists.
 #[derive(Debug, thiserror::Error)]
-#[error("the journal {path} cannot be read: {source}; check [state] directory and permissions")]
+#[error("the journal {path} cannot be read: {source}; check state.directory and its permissions")]
 pub struct ReadError {
     path: PathBuf,
     source: io::Error,
@@ -168,7 +168,7 @@ fn open(path: &Path) -> Result<Option<File>, ReadError> {
     // Looked at before it is opened: a pipe would wait for a writer, a device never ends.
     let opened = fs::metadata(path).and_then(|metadata| match metadata.is_file() {
         true => File::open(path),
-        false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no regular file")),
+        false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file")),
     });
     match opened {
         Ok(file) => Ok(Some(file)),

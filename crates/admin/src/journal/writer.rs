@@ -96,7 +96,7 @@ impl Writer {
                     self.failing = true;
                     let directory = self.directory.display();
                     tracing::error!(%error, "the journal in {directory} cannot be written; \
-                         its records are lost until there is room and permission");
+                         events are not saved until you free disk space or fix its permissions");
                 }
             }
         }

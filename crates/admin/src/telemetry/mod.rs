@@ -50,7 +50,7 @@ pub struct TelemetrySettings {
 pub enum TelemetryError {
     /// The log level is invalid: the value and the reason.
     #[error(
-        "telemetry.level {0:?} is neither a level (error, warn, info, debug, trace) nor directives: {1}"
+        "telemetry.level {0:?} is not a log level (error, warn, info, debug, trace) or a valid filter: {1}"
     )]
     Level(String, String),
     /// The OTLP endpoint is unusable: the value and the reason.
@@ -62,10 +62,10 @@ pub enum TelemetryError {
     #[error("the metrics cannot be set up: {0}")]
     Metrics(String),
     /// A background thread cannot be started.
-    #[error("no thread for telemetry: {0}")]
+    #[error("cannot start the telemetry thread: {0}")]
     Thread(#[from] std::io::Error),
     /// A global logger is already installed.
-    #[error("logging is set up already")]
+    #[error("logging is already initialized")]
     AlreadyInitialized,
 }
 

@@ -51,13 +51,11 @@ pub(super) fn resource(settings: &TelemetrySettings) -> Resource {
 /// Whether a collector can be there.
 pub(super) fn check(endpoint: &str) -> Result<(), TelemetryError> {
     let wrong = |why: &str| TelemetryError::Endpoint(endpoint.to_owned(), why.to_owned());
-    let uri: Uri = endpoint.parse().map_err(|_| wrong("it is no URL"))?;
+    let uri: Uri = endpoint.parse().map_err(|_| wrong("it is not a valid URL"))?;
     match (uri.scheme_str(), uri.host()) {
         (Some("http"), Some(host)) if !host.is_empty() => Ok(()),
-        (Some("https"), _) => {
-            Err(wrong("TLS is not in this version; send to a collector on this machine"))
-        }
-        _ => Err(wrong("it names no server")),
+        (Some("https"), _) => Err(wrong("https is not supported; export to a local collector")),
+        _ => Err(wrong("the scheme or host is invalid")),
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn describe(context: &Context) -> Option<String> {
     Some(match asked {
         Ok(Ok(identity)) => format!(
             "the IAM identity is {} in account {}",
-            identity.arn().unwrap_or("nobody"),
+            identity.arn().unwrap_or("unknown"),
             identity.account().unwrap_or("?")
         ),
         Ok(Err(_)) if plain.is_some() => {

@@ -39,26 +39,25 @@ pub(super) fn hint(program: &str, error: &io::Error) -> String {
     let hidden = SANDBOXED_DIRECTORIES.iter().find(|(directory, _)| program.starts_with(directory));
     if let Some((directory, wall)) = hidden {
         return format!(
-            "; if it is there, vipward's unit hides {directory} from it ({wall}): put it elsewhere, such as \
-             /usr/local/bin"
+            "; vipward's systemd unit hides {directory} ({wall}): move the program elsewhere, such as /usr/local/bin"
         );
     }
     let is_there = Path::new(program).exists();
     match error.kind() {
         _ if Path::new(program).is_dir() => "; it is a directory".to_owned(),
         io::ErrorKind::NotFound if is_there => {
-            "; the interpreter in its first line is missing, or that line ends as on Windows (`sed -i 's/\\r$//'`)"
+            "; the interpreter in its first line is missing, or it has Windows line endings (`sed -i 's/\\r$//'`)"
                 .to_owned()
         }
         io::ErrorKind::NotFound if program.contains('/') => "; correct the path, or install it".to_owned(),
         io::ErrorKind::NotFound => {
-            "; it is in no directory of the service's PATH: install it, or name its path".to_owned()
+            "; it is not in the service's PATH: install it, or use its full path".to_owned()
         }
         io::ErrorKind::PermissionDenied => {
-            format!("; vipward's user must be able to run it: `chmod a+rx {program}`, and to reach its directory")
+            format!("; vipward's user needs access to it and its directory: `chmod a+rx {program}`")
         }
         _ if is_errno(error, Errno::NOEXEC) => {
-            "; a script begins with a line that names its interpreter, such as #!/bin/sh".to_owned()
+            "; a script must begin with an interpreter line, such as #!/bin/sh".to_owned()
         }
         _ => String::new(),
     }
@@ -88,7 +87,7 @@ impl CommandCheck {
             }
             ProcessOutcome::Terminated(why) => Err(std::io::Error::other(why).into()),
             ProcessOutcome::OutputLimitExceeded => {
-                Err(std::io::Error::other("it said too much").into())
+                Err(std::io::Error::other("it exceeded the output limit").into())
             }
             ProcessOutcome::NotStarted(error) => {
                 let program = self.argv.first().cloned().unwrap_or_default();

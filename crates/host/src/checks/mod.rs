@@ -33,7 +33,7 @@ use crate::Context;
 /// Why a check did not pass.
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
-    #[error("no verdict within {0:?}")]
+    #[error("timed out after {0:?}")]
     Timeout(Duration),
     #[error("{0}")]
     Http(#[from] HttpError),
@@ -49,13 +49,13 @@ enum CheckError {
     NotRun { program: String, error: std::io::Error },
     #[error("{0}")]
     Unit(#[from] UnitError),
-    #[error("no process of that name runs")]
+    #[error("no process with that name is running")]
     NoProcess,
     #[error("there is no interface of that name")]
     NoInterface,
     #[error("the interface is down or has no carrier")]
     LinkDown,
-    #[error("the process list has not been read since the last run")]
+    #[error("the previous scan of the process list has not finished")]
     Stuck,
 }
 

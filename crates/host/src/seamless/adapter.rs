@@ -207,7 +207,9 @@ impl<A: DrainContext> Adapter<A> {
         {
             tracing::warn!("{}", describe(problem));
         } else if status.ready && !before.ready {
-            tracing::info!("connections live on when the group moves as planned");
+            tracing::info!(
+                "connection draining is ready: connections live on after a planned move"
+            );
         }
         match (before.bridging, status.bridging) {
             (false, true) => tracing::info!("bridge started: new connections go to the new master"),

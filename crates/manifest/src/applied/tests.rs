@@ -334,7 +334,7 @@ fn nginx_and_what_it_has_loaded() {
     nginx.master.wait().unwrap();
     assert!(nginx.scanner.reloaded());
     assert_eq!(nginx.unapplied(), none, "nothing runs");
-    assert!(nginx.scanner.remarks()[0].contains("no balancer is known to run"));
+    assert!(nginx.scanner.remarks()[0].contains("may not be running"));
 }
 
 /// A connection keeps an old worker alive: it lingers, shutting down, and does not count.

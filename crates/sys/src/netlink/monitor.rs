@@ -50,7 +50,7 @@ impl ChangeMonitor {
         self.buffer.clear();
         match self.socket.recv(&mut self.buffer).await {
             Err(error) if is_errno(&error, Errno::NOBUFS) => {
-                tracing::debug!("the kernel's events came too fast; the state is read anew");
+                tracing::debug!("netlink events were lost; reading the kernel's state again");
                 Ok(())
             }
             received => received,

@@ -22,7 +22,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 pub async fn is_shutting_down() -> bool {
     let stopping = query_shutdown(&system_bus(), Path::new(RUNTIME_DIRECTORY).exists()).await;
     if stopping {
-        tracing::info!("the machine shuts down, or systemd does not say that it does not");
+        tracing::info!("the machine is shutting down, or systemd did not report its state");
     }
     stopping
 }
@@ -41,7 +41,7 @@ async fn query_shutdown(bus: &Path, booted: bool) -> bool {
             false
         }
         Ok(Err(error)) => {
-            tracing::warn!(%error, "systemd cannot be asked whether the machine shuts down");
+            tracing::warn!(%error, "cannot query systemd for a shutdown in progress");
             booted
         }
         Err(_) => booted,

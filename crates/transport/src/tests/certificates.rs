@@ -68,7 +68,7 @@ fn what_no_peer_would_accept_is_told_in_a_sentence() {
     assert_eq!(told(&good, &other.pem), "is not signed by this node's security.tls.ca");
 
     let of_b = told(&authority.issue(&["b", "b.example"], |_| {}), &authority.pem);
-    assert!(of_b.starts_with("is not for a, but for ") && of_b.contains("b.example"), "{of_b}");
+    assert!(of_b.starts_with("is not valid for a (its names: b, b.example)"), "{of_b}");
     let servers = authority.issue(&["a"], |params| {
         params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
     });
@@ -77,7 +77,7 @@ fn what_no_peer_would_accept_is_told_in_a_sentence() {
 
     let mixed = Issued { key: authority.issue(&["a"], |_| {}).key, ..good };
     let error = mixed.identity(&authority.pem, "a").unwrap_err();
-    assert_eq!(error, IdentityError::Key("is not the key of security.tls.cert".into()));
+    assert_eq!(error, IdentityError::Key("does not match security.tls.cert".into()));
     let none = Issued { cert: "no certificate".into(), ..mixed };
     assert_eq!(told(&none, &authority.pem), "has no certificate in PEM form");
     let no_key = Issued { key: String::new(), ..authority.issue(&["a"], |_| {}) };

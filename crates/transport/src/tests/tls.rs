@@ -146,7 +146,7 @@ async fn who_does_not_prove_its_name_is_refused_counted_and_told_about() {
         // The certificate of another node of the cluster.
         (
             |ours, _| Tls::Required(ours.identity("c")),
-            "presented a certificate that is not for b, but for",
+            "presented a certificate that is not valid for b (its names: c)",
         ),
         (
             |_, _| Tls::Off,

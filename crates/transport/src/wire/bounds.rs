@@ -26,7 +26,7 @@ pub(super) fn term(value: u64) -> Result<Term, WireError> {
 
 /// The version of a reference, or of what an operator admitted.
 pub(super) fn version(term: u64, count: u64) -> Result<ReferenceVersion, WireError> {
-    let count = number("reference's version", count)?;
+    let count = number("reference version", count)?;
     Ok(ReferenceVersion { term: self::term(term)?, count })
 }
 
@@ -37,7 +37,7 @@ pub(super) fn lease(micros: u64) -> Result<Duration, WireError> {
 
 /// Validates the time for which the master role is reserved.
 pub(super) fn reservation(micros: u64) -> Result<Duration, WireError> {
-    duration("place kept", micros, MAX_RESERVATION_PERIOD)
+    duration("restart reservation", micros, MAX_RESERVATION_PERIOD)
 }
 
 /// For how long a drill is open.

@@ -47,7 +47,7 @@ pub(super) enum WireError {
     #[error("no group is named {0:?} here; the group lists differ")]
     UnknownGroup(String),
     /// Something of a later version, which is not compared here.
-    #[error("{0:?} is not known here")]
+    #[error("{0:?} is not supported by this version")]
     Unknown(String),
     /// An id of ours that names nothing.
     #[error("node or group {0} is not in the settings")]
@@ -59,7 +59,7 @@ pub(super) enum WireError {
     #[error(transparent)]
     Digest(#[from] DigestError),
     /// Not 32 hex digits.
-    #[error("a boot id is 32 hex digits, not {0:?}")]
+    #[error("a boot ID must be 32 hex digits, not {0:?}")]
     Boot(String),
     /// The sender is a different machine with a member's name: its predecessor or its replacement.
     #[error("the node of that name listens at {at}; the node lists differ")]
