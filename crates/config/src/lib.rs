@@ -68,7 +68,8 @@ pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigErrors> {
     let mut diagnostics = Diagnostics::new(file_name);
     let config =
         read::read(text, &mut diagnostics).and_then(|raw| validate::apply(&raw, &mut diagnostics));
-    if let (Some(config), true) = (config, diagnostics.errors.is_empty()) {
+    if let (Some(mut config), true) = (config, diagnostics.errors.is_empty()) {
+        problem::truncate_warnings(&mut config.warnings, file_name);
         return Ok(config);
     }
     if diagnostics.errors.is_empty() {

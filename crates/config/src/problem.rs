@@ -65,16 +65,26 @@ impl ConfigErrors {
     }
 }
 
-/// Longer lists are truncated, because the first errors usually cause the rest.
-const MAX_DISPLAYED_ERRORS: usize = 50;
+/// Longer lists of errors or warnings are truncated, because their entries usually share a cause.
+const MAX_DISPLAYED_PROBLEMS: usize = 50;
+
+/// Replaces the warnings beyond [`MAX_DISPLAYED_PROBLEMS`] with one that counts them.
+pub(super) fn truncate_warnings(warnings: &mut Vec<ConfigProblem>, file: &str) {
+    let more = warnings.len().saturating_sub(MAX_DISPLAYED_PROBLEMS);
+    if more > 0 {
+        warnings.truncate(MAX_DISPLAYED_PROBLEMS);
+        let message = format!("{more} more not shown; fix the warnings above first");
+        warnings.push(ConfigProblem::of_file(file, message));
+    }
+}
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, problem) in self.0.iter().enumerate().take(MAX_DISPLAYED_ERRORS) {
+        for (index, problem) in self.0.iter().enumerate().take(MAX_DISPLAYED_PROBLEMS) {
             let newline = if index == 0 { "" } else { "\n" };
             write!(f, "{newline}error: {problem}")?;
         }
-        match self.0.len().saturating_sub(MAX_DISPLAYED_ERRORS) {
+        match self.0.len().saturating_sub(MAX_DISPLAYED_PROBLEMS) {
             0 => Ok(()),
             more => write!(f, "\nerror: {more} more not shown; fix the errors above first"),
         }

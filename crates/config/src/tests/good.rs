@@ -402,3 +402,17 @@ fn an_endpoint_and_a_region_that_cannot_be_meant_are_warned_of() {
     let config = good(&config_with("provider = \"aws\"", "region = \"us-gov-west-1 \""));
     assert_eq!((config.cloud.region.as_deref(), config.warnings.len()), (Some("us-gov-west-1"), 0));
 }
+
+#[test]
+fn a_long_list_of_warnings_is_truncated() {
+    let with_warnings = |count: usize| {
+        let patterns = vec!["\"^\""; count].join(", ");
+        good(&format!("{VALID_CONFIG}[consistency]\nignore = [{patterns}]\n")).warnings
+    };
+    let all = with_warnings(50);
+    assert_eq!((all.len(), all[49].path()), (50, "consistency.ignore[49]"));
+    let truncated = with_warnings(60);
+    assert_eq!(truncated.len(), 51);
+    assert_eq!(truncated[..50], all[..]);
+    assert!(truncated[50].message().starts_with("10 more"), "{}", truncated[50]);
+}
