@@ -1,14 +1,15 @@
 # Tests of the alert rules: `promtool test rules vipward.rules.test.yml`, in this directory.
 #
 # One job scrapes two clusters that have a group of the same name. In each test something is wrong in web-prod, and
-# mail-prod is well: an alert that names mail-prod, or counts its nodes, fails the test.
+# mail-prod is healthy: an alert that names mail-prod, or counts its nodes, fails the test. A runbook URL may point to
+# mail-prod only if no daemon of web-prod is running.
 rule_files:
   - vipward.rules.yml
 
 evaluation_interval: 15s
 
 tests:
-  - name: all is well, and no rule fires
+  - name: no rule fires in a healthy cluster
     interval: 15s
     input_series:
       - {series: 'up{job="vipward",instance="web-a"}', values: '1x80'}
@@ -47,7 +48,7 @@ tests:
       - {eval_time: 18m, alertname: VipwardMessagesRefused, exp_alerts: []}
       - {eval_time: 18m, alertname: VipwardCallsFail, exp_alerts: []}
 
-  - name: a takeover is shorter than any patience, an outage is not
+  - name: a brief failover does not page, but an outage does
     interval: 15s
     input_series:
       - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x40'}
@@ -65,9 +66,9 @@ tests:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
               summary: "web-prod: clients of group web are not served; run `sudo vipward status` on any node"
-              runbook_url: "http://mail-a/runbook#status-down"
+              runbook_url: "http://web-a/runbook#status-down"
 
-  - name: nobody could take over
+  - name: no standby can take over
     interval: 15s
     input_series:
       - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x40'}
@@ -82,9 +83,9 @@ tests:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
               summary: "web-prod: the next failure may cause an outage of group web; run `sudo vipward status` on any node"
-              runbook_url: "http://mail-a/runbook#status-at-risk"
+              runbook_url: "http://web-a/runbook#status-at-risk"
 
-  - name: a master is cut off and another one leads, so its own page alarm wakes nobody
+  - name: an isolated former master does not page while a new master serves
     interval: 15s
     input_series:
       - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x40'}
@@ -106,7 +107,7 @@ tests:
               summary: "web-prod: lb-a has no quorum; run `sudo vipward status` there to see which links are down"
               runbook_url: "http://web-a/runbook#status-cut-off"
 
-  - name: a node has another key
+  - name: a node has a different key
     interval: 15s
     input_series:
       - {series: 'vipward_info{job="vipward",instance="web-b",cluster="web-prod",node="lb-b",version="1"}', values: '1x40'}
@@ -142,9 +143,9 @@ tests:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, severity: page}
             exp_annotations:
               summary: "web-prod: group web has no master, so its VIPs cannot move; run `sudo vipward status` on any node"
-              runbook_url: "http://mail-a/runbook#the-group-has-no-master"
+              runbook_url: "http://web-a/runbook#the-group-has-no-master"
 
-  - name: Prometheus does not reach the master, and a standby hears it
+  - name: a standby reaches the master, but Prometheus does not
     interval: 15s
     input_series:
       - {series: 'up{job="vipward",instance="web-a"}', values: '0x40'}
@@ -164,7 +165,7 @@ tests:
               summary: "Prometheus cannot scrape web-a; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
               runbook_url: "http://web-b/runbook#the-daemon-is-not-running"
 
-  - name: two nodes of one cluster lead
+  - name: two nodes of one cluster are master
     interval: 15s
     input_series:
       - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x40'}
@@ -315,7 +316,7 @@ tests:
           - exp_labels: {job: vipward, cluster: web-prod, group: web, cause: master-crashed, severity: ticket}
             exp_annotations:
               summary: "web-prod: group web failed over (master-crashed); run `sudo vipward explain --last` on any node"
-              runbook_url: "http://mail-a/runbook#an-unplanned-failover-happened"
+              runbook_url: "http://web-a/runbook#an-unplanned-failover-happened"
       - {eval_time: 15m, alertname: VipwardFailover, exp_alerts: []}
 
   - name: lasting probe losses are reported, but a short outage is not

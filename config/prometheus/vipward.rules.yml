@@ -1,7 +1,8 @@
 # Prometheus alert rules for vipward. See docs/monitoring.md.
 #
 # Each alert gets its `cluster` label from `vipward_info`. One job, whose name contains "vipward", must scrape all nodes
-# of a cluster. Each `runbook_url` points to the runbook that a running daemon serves.
+# of a cluster. Each `runbook_url` points to the runbook on a running daemon of the alert's cluster, or on any other
+# daemon if that cluster has none.
 #
 # Every node reports every group's health in `vipward_verdict`. The levels cut-off and refused describe the reporting
 # node, so they are tickets: if the group is affected, a different node reports it, or VipwardNoMaster fires.
@@ -18,7 +19,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.cluster }}: clients of group {{ $labels.group }} are not served; run `sudo vipward status` on any node"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-down'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-down'
 
       # Suppressed during planned maintenance, when the master's no-standby alarm does not page.
       - alert: VipwardAtRisk
@@ -40,7 +41,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.cluster }}: the next failure may cause an outage of group {{ $labels.group }}; run `sudo vipward status` on any node"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-at-risk'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-at-risk'
 
       - alert: VipwardCutOff
         expr: |
@@ -52,7 +53,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has no quorum; run `sudo vipward status` there to see which links are down"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-cut-off'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-cut-off'
 
       - alert: VipwardRefused
         expr: |
@@ -64,7 +65,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is rejected by its peers; run `sudo vipward status` there to see the mismatch"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-refused'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#status-refused'
 
       # Does not fire if only Prometheus cannot reach the master.
       - alert: VipwardNoMaster
@@ -81,7 +82,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.cluster }}: group {{ $labels.group }} has no master, so its VIPs cannot move; run `sudo vipward status` on any node"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-group-has-no-master'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-group-has-no-master'
 
       # Scrapes during a switchover can briefly show two masters.
       - alert: VipwardTwoMasters
@@ -94,7 +95,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.cluster }}: split brain: {{ $value }} nodes are master of group {{ $labels.group }}; compare [[nodes]] in their configuration files"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#two-nodes-are-master-split-brain'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#two-nodes-are-master-split-brain'
 
       # VipwardCutOff and VipwardRefused cover nodes without quorum.
       - alert: VipwardPageAlarm
@@ -106,7 +107,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has an urgent alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
 
       # The delay allows a configuration rollout to finish.
       - alert: VipwardTicketAlarm
@@ -117,7 +118,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has an alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
 
       # The cluster name comes from the last successful scrape within a day, if there was one.
       - alert: VipwardSilent
@@ -131,7 +132,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}Prometheus cannot scrape {{ $labels.instance }}; run `systemctl status vipward` there, and `sudo vipward status` on a different node"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
 
       # The second condition covers a day without any successful scrape.
       - alert: VipwardUnwatched
@@ -146,7 +147,7 @@ groups:
           severity: page
         annotations:
           summary: "{{ with $labels.cluster }}{{ . }}: no daemon{{ else }}No vipward daemon{{ end }} can be scraped, so an outage would raise no alert; run `sudo vipward status` on any node"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#the-daemon-is-not-running'
 
       # The alarm `refused` covers known peers. It suppresses this alert until its rejections have left the window.
       - alert: VipwardMessagesRefused
@@ -160,7 +161,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is rejecting messages ({{ $labels.reason }}); if `sudo vipward status` there names no peer, look for a sender outside the cluster"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#refused'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#refused'
 
       # The outcome "refused" is excluded, because a conditional write that loses a race has it too.
       - alert: VipwardCallsFail
@@ -173,7 +174,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: cloud API calls are failing on {{ $labels.node }} ({{ $labels.operation }}: {{ $labels.outcome }}); run `sudo vipward status` there"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#claim-failing'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#claim-failing'
 
       - alert: VipwardFailover
         expr: |
@@ -188,7 +189,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: group {{ $labels.group }} failed over ({{ $labels.cause }}); run `sudo vipward explain --last` on any node"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#an-unplanned-failover-happened'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#an-unplanned-failover-happened'
 
       # A probe that fails continuously pages through VipwardDown. This alert covers intermittent failures.
       - alert: VipwardProbeLosses
@@ -201,4 +202,4 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $labels.cluster }}: requests from {{ $labels.node }} to the VIP of group {{ $labels.group }} are failing; run `sudo vipward status` there"
-          runbook_url: 'http://{{ with query "vipward_info" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#vip-unreachable'
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#vip-unreachable'
