@@ -64,7 +64,7 @@ fn page(document: &TuningDocument) -> String {
         "\n\n{FAINT}{:<28}{:<12}{}{FAINT:#}",
         "",
         "now",
-        if changes { "better" } else { "" }
+        if changes { "recommended" } else { "" }
     );
     columns(&mut text, "heartbeat_interval", &|it| milliseconds(it.heartbeat_interval_ms));
     columns(&mut text, "misses", &|it| it.misses.to_string());

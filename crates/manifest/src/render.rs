@@ -19,7 +19,10 @@ impl DiffDocument {
     pub fn render(&self, colour: bool) -> String {
         let mut page = Renderer { text: String::new(), colour };
         if self.equal {
-            page.line(PLAIN, &format!("{} and {} are equal", self.here, self.there));
+            page.line(
+                PLAIN,
+                &format!("{} and {} have the same configuration", self.here, self.there),
+            );
         }
         for (index, entry) in self.entries.iter().enumerate() {
             if index > 0 {
