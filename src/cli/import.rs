@@ -4,16 +4,21 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use vipward_import::{DiskResolver, ImportOptions, ImportOutput, ImportProvider, NodeConf};
+use vipward_import::{
+    DiskResolver, ImportOptions, ImportOutput, ImportProvider, NodeConf, Note, NoteKind,
+};
 
 use super::{Exit, print};
+
+/// The maximum number of notes on stderr. The generated file contains all of them.
+const MAX_DISPLAYED_NOTES: usize = 50;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {
     /// Each node's keepalived.conf, prefixed with the node's name, or one file for all nodes.
     #[arg(value_name = "[NAME=]FILE", required = true)]
     files: Vec<String>,
-    /// A copy of the machine's `/`, used to resolve included files and scripts. Default: the directory of FILE.
+    /// A copy of a node's file system, used to find included files and scripts. Default: the directory of FILE.
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
     /// A node's own IP address, if the files do not contain it.
@@ -41,7 +46,7 @@ fn link(text: &str) -> Result<(String, IpAddr), String> {
     Ok((name.to_owned(), ip))
 }
 
-/// Prints the file that vipward makes of keepalived's.
+/// Prints the generated file to stdout, and its notes to stderr.
 pub(super) fn import(args: ImportArgs) -> Exit {
     let options = ImportOptions {
         links: args.link.into_iter().collect(),
@@ -53,9 +58,7 @@ pub(super) fn import(args: ImportArgs) -> Exit {
     };
     match convert(&args.files, args.root, &options) {
         Ok(ImportOutput { toml, findings, gaps }) => {
-            for finding in findings {
-                print::err(finding);
-            }
+            print_notes(&findings);
             let printed = print::out(toml.trim_end());
             if printed == Exit::Done && gaps > 0 { Exit::Failed } else { printed }
         }
@@ -66,19 +69,37 @@ pub(super) fn import(args: ImportArgs) -> Exit {
     }
 }
 
+/// Prints the notes in their original order. If there are too many, gaps and warnings take precedence.
+fn print_notes(notes: &[Note]) {
+    let mut displayed: Vec<(usize, &Note)> = notes.iter().enumerate().collect();
+    displayed.sort_by_key(|(_, note)| match note.kind {
+        NoteKind::Gap(_) => 0_u8,
+        NoteKind::Warning => 1,
+        NoteKind::Info | NoteKind::Comment => 2,
+    });
+    displayed.truncate(MAX_DISPLAYED_NOTES);
+    displayed.sort_by_key(|(index, _)| *index);
+    for (_, note) in displayed {
+        print::err(note);
+    }
+    if let more @ 1.. = notes.len().saturating_sub(MAX_DISPLAYED_NOTES) {
+        print::err(format_args!("{more} more not shown; see the comments in the generated file"));
+    }
+}
+
 fn convert(
     files: &[String],
     root: Option<PathBuf>,
     options: &ImportOptions,
 ) -> Result<ImportOutput, String> {
-    // A path may have a = too, but no node's name a /.
+    // A path may contain `=`, but a node name cannot contain `/`.
     let named = |file: &'_ String| match file.split_once('=') {
         Some((name, path)) if !name.contains('/') => (Some(name.to_owned()), PathBuf::from(path)),
         Some(_) | None => (None, PathBuf::from(file)),
     };
     let files: Vec<(Option<String>, PathBuf)> = files.iter().map(named).collect();
     if let Some(root) = root.as_ref().filter(|root| !root.is_dir()) {
-        return Err(format!("--root {}: there is no such folder", root.display()));
+        return Err(format!("--root {}: no such directory", root.display()));
     }
     let read = |(node, path): &(Option<String>, PathBuf)| {
         let text =

@@ -1,4 +1,4 @@
-//! `vipward import`: what it writes `vipward check` takes, and what it cannot read it refuses.
+//! `vipward import`: its output passes `vipward check`, and unreadable input is rejected.
 
 use std::path::{Path, PathBuf};
 
@@ -43,16 +43,31 @@ fn what_it_writes_check_takes() {
 fn what_it_cannot_read_is_one_sentence_and_no_file() {
     let template = sample("08-template-not-rendered.conf").display().to_string();
     for (arguments, says) in [
-        (
-            vec![template.as_str()],
-            ".conf:3: \"{{ vrrp_name | default('VI_1') }}\" is a placeholder",
-        ),
-        (vec!["lb-a=/nowhere/a.conf"], "/nowhere/a.conf cannot be read"),
-        (vec!["--root", "/nowhere", "a.conf"], "there is no such folder"),
+        (vec![template.as_str()], ".conf:3: \"{{ vrrp_name | default('VI_1') }}\""),
+        (vec!["lb-a=/nowhere/a.conf"], "/nowhere/a.conf"),
+        (vec!["--root", "/nowhere", "a.conf"], "--root /nowhere"),
     ] {
         let ran = vipward(["import"].into_iter().chain(arguments)).exits(2);
         assert!(ran.sentence().starts_with("error: ") && ran.sentence().contains(says), "{ran:#?}");
         assert_eq!(ran.stdout, "");
     }
     vipward(["import"]).exits(2);
+}
+
+#[test]
+fn a_long_list_of_notes_is_capped_on_stderr_and_complete_in_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keepalived.conf");
+    // The warning about the priority comes after 200 notes about unknown keywords.
+    let mut lines: Vec<String> = (0..200).map(|number| format!("unknown_{number}")).collect();
+    lines.push("vrrp_instance a {\nvirtual_router_id 1\npriority 999\n}\n".to_owned());
+    std::fs::write(&file, lines.join("\n")).unwrap();
+
+    let ran = vipward(["import", file.to_str().unwrap()]).exits(1);
+    assert_eq!(ran.stderr.lines().count(), 51, "{ran:#?}");
+    assert!(ran.stderr.contains("GAP 1: ") && ran.stderr.contains(":203: WARNING: "), "{ran:#?}");
+    assert!(!ran.stderr.contains("unknown_199"), "{ran:#?}");
+    for number in 0..200 {
+        assert!(ran.stdout.contains(&format!("\"unknown_{number}\"")), "{number}: {ran:#?}");
+    }
 }

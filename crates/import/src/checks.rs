@@ -43,8 +43,8 @@ pub(crate) fn found(run: &ScriptCommand, reverse: bool) -> TranslatedCheck {
     let needs_shell = operator(&run.line);
     let warning = needs_shell.map(|operator| {
         format!(
-            "keepalived starts no shell, so \"{operator}\" was an argument, and this never did \
-             what it says. Here it does"
+            "keepalived does not use a shell, so it passed \"{operator}\" as a literal argument. \
+             The converted check treats it as shell syntax"
         )
     });
     if reverse {
@@ -55,7 +55,10 @@ pub(crate) fn found(run: &ScriptCommand, reverse: bool) -> TranslatedCheck {
         ]);
         return TranslatedCheck {
             warning,
-            ..TranslatedCheck::remarked(command, "\"reverse\": it fails while the command passes")
+            ..TranslatedCheck::remarked(
+                command,
+                "with \"reverse\", the check fails when the command succeeds",
+            )
         };
     }
     let inner = of_shell(&run.words);
@@ -77,7 +80,10 @@ pub(crate) fn found(run: &ScriptCommand, reverse: bool) -> TranslatedCheck {
 /// What of a command vipward's unit does not see.
 pub(crate) fn hidden(line: &str) -> Option<String> {
     let folder = ["/root/", "/home/", "/tmp/"].into_iter().find(|folder| line.contains(folder))?;
-    Some(format!("vipward's unit does not see {folder}: put it elsewhere, like /usr/local/bin"))
+    Some(format!(
+        "vipward's systemd sandbox hides {folder}; move the files to another directory, such as \
+         /usr/local/bin"
+    ))
 }
 
 /// Which shell understands a line.
@@ -146,7 +152,7 @@ fn piped(line: &str) -> Option<TranslatedCheck> {
     let port = ports
         .next()
         .filter(|_| lists && filters && !filter.contains("-v") && ports.next().is_none())?;
-    let guess = "guessed from the pipe: a connection is tried instead of reading the list";
+    let guess = "converted to a TCP connection check; the port was guessed from the grep pattern";
     Some(TranslatedCheck::remarked(
         CheckKind::Tcp(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), port)),
         guess,
@@ -302,7 +308,8 @@ fn curl(arguments: &[&str]) -> Option<TranslatedCheck> {
         }
     }
     let kind = CheckKind::Http(http(url?)?);
-    let remark = "curl without -f passes on every answer, this on 2xx and 3xx";
+    let remark = "curl without -f accepts any HTTP status, but this check accepts only 2xx and \
+                  3xx";
     let found =
         if fails { TranslatedCheck::of(kind) } else { TranslatedCheck::remarked(kind, remark) };
     Some(TranslatedCheck { timeout, ..found })

@@ -34,10 +34,10 @@ pub(crate) fn plan(
         let file = shown(sources.first().map_or("", |source| source.text.name.as_str()));
         let why = match nodes.iter().any(|node| !node.servers.is_empty()) {
             true => {
-                "has virtual_server alone, which stays with keepalived; what moves addresses is \
-                 vrrp_instance"
+                "has virtual_server blocks but no vrrp_instance, so there is no VIP to import; \
+                 virtual_server stays in keepalived"
             }
-            false => "has no vrrp_instance that keepalived knows: is it the right file?",
+            false => "has no vrrp_instance; check that it is the right file",
         };
         return Err(ImportError::whole(format!("{file} {why}")));
     };
@@ -45,7 +45,8 @@ pub(crate) fn plan(
         nodes.iter().zip(sources).find(|(node, _)| node.instances.is_empty())
     {
         let why = format!(
-            "{}, the file of {}, has no vrrp_instance that keepalived knows, and others have: is it the right file?",
+            "{} (node {}) has no vrrp_instance, unlike the other files; check that it is the \
+             right file",
             shown(&source.text.name),
             node.name
         );
@@ -53,7 +54,8 @@ pub(crate) fn plan(
     }
     if units.len() > MAX_GROUPS {
         let why = format!(
-            "{} groups, and vipward has at most {MAX_GROUPS}: make several clusters of them",
+            "the files define {} groups, but vipward supports at most {MAX_GROUPS}; split them \
+             into several clusters",
             units.len()
         );
         return Err(ImportError::whole(why));
@@ -67,8 +69,7 @@ pub(crate) fn plan(
         options.links.keys().find(|name| !voters.iter().any(|it| it.name.value == **name))
     {
         let names: Vec<&str> = voters.iter().map(|it| it.name.value.as_str()).collect();
-        let why =
-            format!("--link {unknown}=...: there is no such node; there are {}", names.join(", "));
+        let why = format!("--link {unknown}=...: unknown node; the nodes are {}", names.join(", "));
         return Err(ImportError::whole(why));
     }
     if holders == 2 {
@@ -78,8 +79,11 @@ pub(crate) fn plan(
         voters.push(witness(&voters, &moving, first, options, &mut gaps)?);
     }
     if voters.len() > MAX_VOTERS {
-        let why =
-            format!("{} nodes, and vipward has at most {MAX_VOTERS}: leave some out", voters.len());
+        let why = format!(
+            "the files describe {} nodes, but vipward supports at most {MAX_VOTERS}; remove some \
+             nodes",
+            voters.len()
+        );
         return Err(ImportError::whole(why));
     }
     let balancers = voters.get(..holders).unwrap_or(&voters).to_vec();
@@ -94,10 +98,10 @@ pub(crate) fn plan(
     let mut provider = Annotated::new("aws");
     match (place, aws) {
         (Some(gap), _) => {
-            let why = "or another way to move the addresses";
+            let why = "confirm the provider that moves the VIPs";
             provider = provider.note(Note { kind: gap, ..Note::aside(why) });
         }
-        (None, Some(why)) => provider = provider.aside(&format!("from {why}")),
+        (None, Some(why)) => provider = provider.aside(&format!("based on {why}")),
         (None, None) => {}
     }
     let checks = checks(&units, &nodes, &all, &mut gaps)?;
@@ -121,16 +125,16 @@ pub(crate) fn plan(
     };
     let key = nodes.iter().flat_map(|node| &node.dropped).find(|it| it.keyword == "authentication");
     let key = key.map_or_else(
-        || Annotated::new(()).aside("make it once: `vipward keygen`"),
+        || Annotated::new(()).aside("generate it with `vipward keygen`"),
         |it| {
             Annotated::new(())
                 .lines(&it.at, it.end)
-                .aside("auth_pass is not used; make a key once: `vipward keygen`")
+                .aside("replaces auth_pass; generate it with `vipward keygen`")
         },
     );
     Ok(Plan {
         cluster: Annotated::new(name(&first.name, &[]))
-            .aside(&format!("guessed: the name of the first {what}")),
+            .aside(&format!("guessed from the name of the first {what}")),
         heartbeat,
         misses,
         key,
@@ -152,15 +156,15 @@ fn nodes(sources: &[NodeConf], resolver: &dyn FileResolver) -> Result<Vec<Node>,
     for source in sources {
         let names = match (&source.node, sources.len()) {
             (Some(node), _) if name(node, &[]) != *node => {
-                let why = "is no name of a node: take 1 to 63 letters, digits, '.', '-' or '_', \
-                           the first a letter or digit";
+                let why = "is not a valid node name; use 1 to 63 letters, digits, '.', '-' or \
+                           '_', starting with a letter or digit";
                 return Err(ImportError::whole(format!("{} {why}", shown(node))));
             }
             (Some(node), _) => vec![node.clone()],
             (None, 1) => lines(&source.text, "", resolver)?.names,
             (None, _) => {
                 let why = format!(
-                    "whose file is {}? With several files write NAME=FILE for each",
+                    "{} has no node name; with several files, pass each as NAME=FILE",
                     shown(&source.text.name)
                 );
                 return Err(ImportError::whole(why));
@@ -172,21 +176,23 @@ fn nodes(sources: &[NodeConf], resolver: &dyn FileResolver) -> Result<Vec<Node>,
         for name in names {
             if nodes.iter().any(|node| node.name == name) {
                 return Err(ImportError::whole(format!(
-                    "{} is given twice: each node has one file",
+                    "node {} is given twice; pass one file per node",
                     shown(&name)
                 )));
             }
             let mut node = node(&source.text, &name, resolver)?;
             if nobody {
                 let at = ConfLocation { file: source.text.name.as_str().into(), line: 1 };
-                let why =
-                    format!("whose file this is was not said, so {name} is a guess: NAME=FILE");
+                let why = format!(
+                    "no node name was given for this file, so {name} is used; set the name with \
+                     NAME=FILE"
+                );
                 node.notes.push(Note::info(&at, why));
             }
             nodes.push(node);
             if nodes.len() > MAX_VOTERS {
                 return Err(ImportError::whole(format!(
-                    "more than {MAX_VOTERS} nodes, vipward's most: leave some out"
+                    "vipward supports at most {MAX_VOTERS} nodes; remove some nodes"
                 )));
             }
         }
@@ -208,27 +214,27 @@ fn witness(
     let six = voters.first().and_then(|it| it.links.value.first()).is_some_and(|it| it.is_ipv6());
     let fault = |ip: IpAddr| {
         if linked(ip) {
-            Some("is a balancer's own address, and the third vote is a third machine's")
+            Some("this address belongs to a load balancer, but the witness must be a separate host")
         } else if moving.contains(&ip) {
-            Some("is one of the addresses that move")
+            Some("this address is a VIP; use the witness's own address")
         } else if ip.is_ipv6() != six {
-            Some("is not of the kind of the balancers' own addresses")
+            Some("the witness and the load balancers must use the same IP version")
         } else if !usable(ip) {
-            Some("is no machine's own address")
+            Some("this is not a usable host address; use the witness's own address")
         } else {
             None
         }
     };
     if let Some((ip, why)) = options.witness.and_then(|ip| Some((ip, fault(ip)?))) {
-        return Err(ImportError::whole(format!("--witness {ip}: that {why}")));
+        return Err(ImportError::whole(format!("--witness {ip}: {why}")));
     }
     let free = (1..=254).map(|host| example(host, six)).find(|ip| fault(*ip).is_none());
     let ip = options.witness.or(free).unwrap_or_else(|| example(1, six));
     let mut links = Annotated::new(vec![std::net::SocketAddr::new(ip, PORT)]);
     if options.witness.is_none() {
-        let why = "the address of the third vote, which no keepalived.conf has: a small machine, \
-                   or any that runs already; an \
-                   [arbiter] does as well";
+        let why = "two nodes need a tiebreaker. Enter the address of a witness (`--witness IP`), \
+                   which can be any small or existing host, or replace this node with an \
+                   [arbiter]";
         links = links.note(Note::new(gaps.next(), first.first().map(|part| &part.at), why));
     }
     Ok(Voter { name: Annotated::new(name("witness", &taken)), witness: true, links })
@@ -250,19 +256,21 @@ fn timing(nodes: &[Node], in_cloud: bool) -> (Annotated<Duration>, Option<Annota
     };
     let mut heartbeat = Annotated::new(value).at(first.interval.at.as_ref());
     heartbeat = match &first.interval.at {
-        None if for_cloud => heartbeat.aside("vipward's default; keepalived's is \"1s\""),
+        None if for_cloud => heartbeat.aside("vipward's default; keepalived's default is \"1s\""),
         Some(at) if for_cloud => {
-            let why =
-                "advert_int is shorter, which saves little in a cloud and risks false failovers";
+            let why = "advert_int was increased, because a shorter interval gains little in a \
+                       cloud and risks false failovers";
             heartbeat.note(Note::info(at, why))
         }
-        None => heartbeat.aside("keepalived's default advert_int; vipward's is \"200ms\""),
-        Some(at) if wanted != value => heartbeat.note(Note::info(at, "vipward's longest")),
+        None => heartbeat.aside("keepalived's default advert_int; vipward's default is \"200ms\""),
+        Some(at) if wanted != value => heartbeat
+            .note(Note::info(at, "advert_int was reduced to vipward's maximum heartbeat_interval")),
         Some(_) => heartbeat.aside("advert_int; vipward's default is \"200ms\""),
     };
     if let Some(other) = instances().find(|it| it.interval.value != wanted) {
         let why = format!(
-            "{} has another advert_int: a cluster has one, and the shortest is taken",
+            "{} has a different advert_int; a cluster has one heartbeat_interval, so the \
+             shortest is used",
             shown(&other.name)
         );
         heartbeat =
@@ -273,11 +281,14 @@ fn timing(nodes: &[Node], in_cloud: bool) -> (Annotated<Duration>, Option<Annota
         Some(it) => {
             let value = it.misses.value.clamp(MISSES_RANGE.0, MISSES_RANGE.1);
             let noted = Annotated::new(value).at(it.misses.at.as_ref()).aside("down_timer_adverts");
-            let bounds = format!("vipward takes {} to {}", MISSES_RANGE.0, MISSES_RANGE.1);
+            let bounds = format!(
+                "down_timer_adverts was adjusted to the range of misses, {} to {}",
+                MISSES_RANGE.0, MISSES_RANGE.1
+            );
             let at = it.misses.at.as_ref().filter(|_| value != it.misses.value);
             Some(noted.note(at.map(|at| Note::info(at, bounds))))
         }
-        None => (value < Duration::from_secs(1)).then(|| Annotated::new(3).aside("VRRP's")),
+        None => (value < Duration::from_secs(1)).then(|| Annotated::new(3).aside("VRRP's default")),
     };
     (heartbeat, misses)
 }
@@ -290,21 +301,20 @@ fn lvs(nodes: &[Node], holders: usize) -> Option<Lvs> {
         notes.push(Note::info(
             first,
             format!(
-                "virtual_server (to line {end}) stays in keepalived.conf, and keepalived runs \
-                 beside vipward as a checker alone: \
-                 take vrrp_instance out of the file, and start keepalived with --check \
-                 --dont-release-ipvs"
+                "virtual_server (up to line {end}) stays in keepalived.conf, because keepalived \
+                 still runs the real server health checks. Remove vrrp_instance from that file, \
+                 and start keepalived with --check --dont-release-ipvs"
             ),
         ));
     }
     let sync = node.sync_daemon.as_ref().map(|at| {
         if holders == 2 {
-            let why = "lvs_sync_daemon: vipward's own sync needs no multicast, but UDP port 4789 \
-                       between the directors";
+            let why = "replaces lvs_sync_daemon; requires UDP port 4789 between the directors, \
+                       but no multicast";
             Annotated::new(true).at(Some(at)).aside(why)
         } else {
-            let why = "lvs_sync_daemon: vipward tells two directors of each other's connections, \
-                       no more";
+            let why = "lvs_sync_daemon is not converted: vipward synchronizes connections only \
+                       between two directors";
             Annotated::new(false).note(Note::warning(at, why))
         }
     });
@@ -312,8 +322,9 @@ fn lvs(nodes: &[Node], holders: usize) -> Option<Lvs> {
     let other = nodes.iter().find(|it| it.server_text != node.server_text);
     if let (Some(other), Some((at, _))) = (other, node.servers.first()) {
         let why = format!(
-            "virtual_server differs between {} and {}. vipward compares this file, and lets no node lead whose file is \
-             another: make them the same, or leave `file` out of [lvs]",
+            "virtual_server differs between {} and {}, so `file` is omitted from [lvs]. Make the \
+             files identical before you add it: a node with a different file cannot become \
+             master",
             node.name, other.name
         );
         notes.push(Note::warning(at, why));
@@ -343,7 +354,7 @@ fn dropped(
                 notes.push(Note::new(
                     gaps.next(),
                     Some(at),
-                    format!("{keyword} is not translated: {why}"),
+                    format!("{keyword} is not converted: {why}"),
                 ));
             }
         }
@@ -366,30 +377,30 @@ fn meaning(keyword: &str) -> DropImpact {
     match keyword {
         "authentication" => DropImpact::Elsewhere,
         "virtual_routes" | "virtual_rules" => {
-            DropImpact::Missing("let a command of [hooks] set what the master needs")
+            DropImpact::Missing("add the routes and rules with a command in [hooks]")
         }
         "use_vmac" | "use_vmac_addr" | "use_ipvlan" => DropImpact::Missing(
-            "vipward gives addresses to the interface itself, with its own MAC address",
+            "vipward adds VIPs directly to the interface, and uses the interface's MAC address",
         ),
         "track_file" | "vrrp_track_file" => {
-            DropImpact::Missing("take a check with a command that reads the file")
+            DropImpact::Missing("add a command check that reads the file")
         }
-        "track_bfd" | "bfd_instance" => {
-            DropImpact::Missing("vipward has no BFD; its own heartbeats see a dead node")
-        }
+        "track_bfd" | "bfd_instance" => DropImpact::Missing(
+            "vipward does not support BFD; it detects failed nodes with its own heartbeats",
+        ),
         "static_ipaddress" | "static_routes" | "static_rules" => DropImpact::Missing(
-            "what is always there belongs to the network configuration of the machine",
+            "move static addresses, routes and rules to the host's network configuration",
         ),
         "script_user" | "enable_script_security" => {
-            DropImpact::None(Some("vipward runs as its own user, not root"))
+            DropImpact::None(Some("vipward runs commands as its own user, not as root"))
         }
         "notification_email"
         | "notification_email_from"
         | "smtp_server"
         | "smtp_connect_timeout"
-        | "smtp_alert" => DropImpact::None(Some("see hooks.on_alarm")),
+        | "smtp_alert" => DropImpact::None(Some("use hooks.on_alarm for notifications")),
         _ if keyword.contains("garp") => {
-            DropImpact::None(Some("vipward announces an address by itself"))
+            DropImpact::None(Some("vipward sends gratuitous ARP automatically"))
         }
         _ => DropImpact::None(None),
     }
@@ -427,7 +438,7 @@ pub(crate) fn findings(plan: &Plan) -> Vec<Note> {
     all.extend(plan.notes.iter().cloned());
     all.extend(plan.dropped.iter().map(|(keyword, (at, _), why)| {
         let why = why.map_or_else(String::new, |why| format!(": {why}"));
-        Note::info(at, format!("{keyword} is not translated{why}"))
+        Note::info(at, format!("{keyword} is not converted{why}"))
     }));
     all.retain(|note| note.kind != NoteKind::Comment);
     all

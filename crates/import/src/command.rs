@@ -60,13 +60,20 @@ pub(crate) fn notifies(entry: &Entry) -> Result<Vec<Notify>, ImportError> {
 
 /// The program and its arguments in a line like `script "..."`, and what stands behind them.
 pub(crate) fn command(entry: &Entry) -> Result<(ScriptCommand, String), ImportError> {
-    let broken =
-        || ImportError::at(&entry.at, format!("a quote is not closed in {}", shown(&entry.text)));
+    let broken = || {
+        ImportError::at(
+            &entry.at,
+            format!("unclosed quote in {}; add the closing quote", shown(&entry.text)),
+        )
+    };
     let line = split(&entry.text).ok_or_else(broken)?;
     let whole = line.get(1).map_or("", String::as_str);
     let words = split(whole).ok_or_else(broken)?;
     if words.first().is_none_or(String::is_empty) {
-        return Err(ImportError::at(&entry.at, format!("{} names no program", shown(&entry.text))));
+        return Err(ImportError::at(
+            &entry.at,
+            format!("{} has an empty command; specify a program", shown(&entry.text)),
+        ));
     }
     Ok((
         ScriptCommand { line: whole.trim().to_owned(), words },

@@ -27,16 +27,16 @@ pub enum ConfReadError {
     #[error("cannot be read: {0}")]
     Io(std::io::Error),
     /// The path is a directory.
-    #[error("is a folder: name the file in it")]
+    #[error("is a directory; specify a file")]
     Directory,
     /// The file is larger than 1 MiB.
-    #[error("has more than 1 MiB: is it the right file?")]
+    #[error("is larger than 1 MiB; check that it is the right file")]
     TooLarge,
     /// The file starts with a UTF-16 byte order mark.
-    #[error("is UTF-16 text: save it as UTF-8")]
+    #[error("is encoded as UTF-16; save it as UTF-8")]
     Utf16,
     /// The file contains a NUL byte.
-    #[error("is no text: is it the right file?")]
+    #[error("is not a text file; check that it is the right file")]
     Binary,
 }
 
@@ -44,12 +44,12 @@ pub enum ConfReadError {
 #[derive(Debug, thiserror::Error)]
 pub enum IncludeError {
     /// The resolver provides no files.
-    #[error("there is nothing to include from here")]
+    #[error("includes are not available for this input")]
     Unsupported,
     /// No file matches the pattern.
     #[error(
-        "there is no such file {}, and keepalived would go on without it; give --root DIR, a copy \
-         of the machine's /, or take the line out",
+        "no matching file {}; use --root DIR to search a copy of the node's file system, or \
+         remove the line if the file is also missing on the node",
         searched(.root.as_deref())
     )]
     NotFound {
@@ -57,7 +57,7 @@ pub enum IncludeError {
         root: Option<PathBuf>,
     },
     /// The pattern uses unsupported syntax or an undefined variable, or selects too much.
-    #[error("the pattern is not supported, or matches too much")]
+    #[error("the pattern is not supported, or its matches are too many or too large")]
     TooComplex,
     /// A path that the pattern selects cannot be read.
     #[error("{} {error}", shown(&.path.display().to_string()))]
@@ -71,8 +71,8 @@ pub enum IncludeError {
 
 fn searched(root: Option<&Path>) -> String {
     match root {
-        Some(root) => format!("below {}", shown(&root.display().to_string())),
-        None => "beside the file".to_owned(),
+        Some(root) => format!("under {}", shown(&root.display().to_string())),
+        None => "in the configuration's directory".to_owned(),
     }
 }
 

@@ -63,15 +63,19 @@ impl<'a> GroupPlanner<'a> {
         let movers = units.iter().map(|unit| AddressHooks::of(unit, self.resolver));
         let aws = |it: AddressHooks| it.elastic.is_some() || it.route.is_some() || it.secondary;
         if !self.announced && movers.into_iter().any(aws) {
-            self.aws.get_or_insert("the hook");
+            self.aws.get_or_insert("the notify command");
         }
     }
 
     pub(crate) fn group(&mut self, unit: &MergedGroup<'_>) -> Result<Group, ImportError> {
-        let first = unit.first().ok_or_else(|| ImportError::whole("a group has no instance"))?;
+        let first =
+            unit.first().ok_or_else(|| ImportError::whole("a group has no vrrp_instance"))?;
         let mut named = Annotated::new(name(&unit.name, &self.names)).lines(&first.at, first.end);
         if named.value != unit.name {
-            let why = format!("{} is no name for vipward, or taken", shown(&unit.name));
+            let why = format!(
+                "group {} was renamed, because its name is invalid or already in use",
+                shown(&unit.name)
+            );
             named = named.note(Note::info(&first.at, why));
         }
         self.names.push(named.value.clone());
@@ -83,7 +87,8 @@ impl<'a> GroupPlanner<'a> {
         let addresses = self.addresses(unit, first, &priority.value, &mut notes);
         if addresses.len() > MAX_ADDRESSES {
             let why = format!(
-                "has {} addresses, and a group of vipward at most {MAX_ADDRESSES}: make two of it",
+                "this group has {} VIPs, but vipward supports at most {MAX_ADDRESSES} per group; \
+                 split the group",
                 addresses.len()
             );
             return Err(ImportError::at(&first.at, why));
@@ -114,8 +119,8 @@ impl<'a> GroupPlanner<'a> {
                 part.instances.iter().find(|it| it.priority.value != instance.priority.value)
             {
                 let why = format!(
-                    "{} has priority {}, and {} {}: what moves together has one, so the first \
-                     counts",
+                    "{} has priority {}, but {} has {}; a group has one priority per node, so \
+                     the first is used",
                     instance.name, instance.priority.value, other.name, other.priority.value
                 );
                 noted =
@@ -128,8 +133,8 @@ impl<'a> GroupPlanner<'a> {
                 if !told.contains(&track.name) {
                     told.push(track.name.clone());
                     let why = format!(
-                        "{} adds {} while it passes, so {own} is {}; vipward subtracts it while it \
-                         fails",
+                        "{} adds {} while it passes, so priority {own} becomes {}; vipward \
+                         subtracts that weight while the check fails",
                         shown(&track.name),
                         strength(track),
                         own + strength(track)
@@ -140,10 +145,12 @@ impl<'a> GroupPlanner<'a> {
             if instance.priority.at.is_none() {
                 let why = match instance.master {
                     true => format!(
-                        "{} has state MASTER and no priority: keepalived takes 255",
+                        "{} has state MASTER and no priority, so keepalived uses 255",
                         voter.name.value
                     ),
-                    false => format!("{} has no priority: keepalived takes 100", voter.name.value),
+                    false => {
+                        format!("{} has no priority, so keepalived uses 100", voter.name.value)
+                    }
                 };
                 noted = noted.note(Note::info(&instance.at, why));
             }
@@ -160,7 +167,7 @@ impl<'a> GroupPlanner<'a> {
         }
         let highest = values.iter().map(|(_, value)| *value).max().unwrap_or_default();
         if highest > MAX_PRIORITY {
-            noted = noted.aside("vipward's highest is 254; the order is kept");
+            noted = noted.aside("lowered to vipward's maximum of 254, in the same order");
         }
         noted.value = in_bounds(&values);
         noted
@@ -184,7 +191,7 @@ impl<'a> GroupPlanner<'a> {
             return (preempt.aside("nopreempt"), None);
         }
         let preempt = preempt.aside(&format!(
-            "keepalived's default; vipward's is false: each return of {node} is a second outage"
+            "keepalived's default; set false to avoid the outage of each failback to {node}"
         ));
         let delay =
             Annotated::new(instance.preempt_delay.value).at(instance.preempt_delay.at.as_ref());
@@ -231,13 +238,14 @@ impl<'a> GroupPlanner<'a> {
         }
         if let Some((at, cloud)) = movers.other {
             let why = format!(
-                "this command seems to move an address by {cloud}: vipward calls a program for that, \
-                 by {{ kind = \"command\" }}; then take this one out of [hooks]"
+                "this command appears to move a VIP through the {cloud} API. Configure a \
+                 provider program with {{ kind = \"command\" }}, and remove the command from \
+                 [hooks]"
             );
             notes.push(Note::new(self.gaps.next(), Some(&at), why));
         }
         if all.is_empty() {
-            let why = "no file says which address moves: name it here";
+            let why = "the files define no VIP for this group; add one to `addresses`";
             notes.push(Note::new(self.gaps.next(), Some(&first.at), why));
         }
         let is_placed = |it: &Annotated<Option<PlannedAddress>>| {
@@ -257,8 +265,9 @@ impl<'a> GroupPlanner<'a> {
         if self.aws.is_none() && !self.announced && self.place.is_none() {
             let gap = self.gaps.next();
             self.place = Some(gap);
-            let why = "where is this? As written, on a network that heeds gratuitous ARP. In EC2 it \
-                       takes the other lines: say which, by `--provider announced` or `--provider aws`";
+            let why = "choose the VIP type with `--provider announced` or `--provider aws`. The \
+                       generated file assumes a LAN that supports gratuitous ARP; on EC2, use \
+                       its commented-out secondary-ip entries instead";
             notes.push(Note::new(gap, Some(&first.at), why));
         }
         let mut subnets: Vec<[u8; 3]> = self
@@ -275,14 +284,14 @@ impl<'a> GroupPlanner<'a> {
         subnets.dedup();
         if subnets.len() > 1 && self.aws.is_none() {
             notes.push(Note::aside(
-                "The nodes seem to be in several subnets, and an announced address is at home on one wire",
+                "The nodes appear to be in different subnets, but an announced VIP works only \
+                 within one layer 2 segment",
             ));
         } else if subnets.len() > 1 {
             notes.push(Note::aside(
-                "The nodes seem to be in several subnets, and a secondary address is at home in \
-                 one. Across subnets it \
-                 takes a route: { kind = \"route\", destination = \"IP/32\", route_tables = \
-                 [\"rtb-...\"] }",
+                "The nodes appear to be in different subnets, but a secondary IP can move only \
+                 within one subnet. Use a route instead: { kind = \"route\", destination = \
+                 \"IP/32\", route_tables = [\"rtb-...\"] }",
             ));
         }
     }
@@ -308,7 +317,7 @@ impl<'a> GroupPlanner<'a> {
         if ip.is_ipv6() && self.aws.is_some() {
             return refused(
                 self.gaps,
-                format!("{ip} is an IPv6 address; in EC2 vipward moves none"),
+                format!("{ip} is omitted: vipward cannot move IPv6 addresses on EC2"),
             );
         }
         let special = match ip {
@@ -320,13 +329,13 @@ impl<'a> GroupPlanner<'a> {
         if special || ip.is_loopback() || ip.is_multicast() {
             return refused(
                 self.gaps,
-                format!("{ip} is no address that can move between interfaces"),
+                format!("{ip} is omitted: a reserved address cannot be a VIP"),
             );
         }
         let is_link = |voter: &&Voter| voter.links.value.iter().any(|link| link.ip() == address.ip);
         if let Some(voter) = self.voters.iter().find(is_link) {
             let why = format!(
-                "{ip} is the own address of {}, which cannot move: give another",
+                "{ip} is omitted: it is the node address of {}; choose a different VIP",
                 voter.name.value
             );
             return refused(self.gaps, why);
@@ -343,20 +352,21 @@ impl<'a> GroupPlanner<'a> {
         };
         let moved = self.kind(address.ip, own.filter(|_| equal).filter(is_name).cloned());
         if self.is_taken(address.ip, &BTreeMap::new()) {
-            let why = format!("{ip} is in another group already, and an address belongs to one");
+            let why = format!("{ip} is omitted: it already belongs to another group");
             return refused(self.gaps, why);
         }
         self.seen.push(moved.clone());
         let mut noted = Annotated::new(Some(moved)).at(Some(&address.at));
         if !equal {
-            let why = "its interface has another name on each node, so it is left out: that of the \
-                       node's own link is taken";
+            let why = "`interface` is omitted, because its name differs between the nodes; each \
+                       node uses the interface of its own link";
             noted = noted.note(Note::info(&address.at, why));
         }
         if let Some(length) = self.network_alone(address) {
             let why = format!(
-                "keepalived adds it with its /{length}, which is a way to the neighbours; vipward adds the address alone, \
-                 and no node has another one there: give the interface one, or a route"
+                "keepalived adds {ip}/{length}, which also creates a route to that subnet. \
+                 vipward adds only the address, and no node has another known address in that \
+                 subnet; add one to the interface, or add a route"
             );
             noted = noted.note(Note::warning(&address.at, why));
         }
@@ -371,7 +381,8 @@ impl<'a> GroupPlanner<'a> {
             .collect();
         if !without.is_empty() {
             let why = format!(
-                "it is not in the file of {}; with vipward all addresses go to whoever leads",
+                "{ip} is missing from the file of {}; vipward assigns all VIPs of a group to its \
+                 master",
                 without.join(", ")
             );
             noted = noted.note(Note::warning(&address.at, why));
@@ -380,13 +391,16 @@ impl<'a> GroupPlanner<'a> {
             own.filter(|own| instance.interface.as_ref().is_some_and(|speaks| speaks != *own));
         let other = unit.first().and_then(|part| part.instances.first()?.interface.as_ref());
         if self.aws.is_some() && (own.is_some() || instance.interface.as_ref() != other) {
-            let why = "on EC2 addresses move to one network interface of each node, and this is on \
-                       another";
+            let why = "this VIP uses a different interface, but on EC2 vipward moves all VIPs to \
+                       one network interface (ENI) per node";
             noted = noted.note(Note::info(&address.at, why));
         }
         if !address.dropped.is_empty() {
             let words = address.dropped.join(", ");
-            noted = noted.note(Note::info(&address.at, format!("{words}: no meaning here")));
+            noted = noted.note(Note::info(
+                &address.at,
+                format!("unsupported address options are omitted: {words}"),
+            ));
         }
         noted
     }
@@ -419,11 +433,10 @@ impl<'a> GroupPlanner<'a> {
         destinations: Vec<String>,
     ) -> Vec<Annotated<Option<PlannedAddress>>> {
         if tables.is_empty() || destinations.is_empty() {
-            let missing = if tables.is_empty() { "its route table" } else { "its destination" };
+            let missing = if tables.is_empty() { "route table" } else { "destination" };
             let why = format!(
-                "a route moves it; {missing} is not in the hook: {{ kind = \"route\", destination \
-                 = \"IP/32\", route_tables = \
-                 [\"rtb-...\"] }}"
+                "this command moves a route, but its {missing} was not found. Add {{ kind = \
+                 \"route\", destination = \"IP/32\", route_tables = [\"rtb-...\"] }}"
             );
             return vec![Annotated::new(None).note(Note::new(self.gaps.next(), Some(at), why))];
         }
@@ -434,7 +447,7 @@ impl<'a> GroupPlanner<'a> {
             let moved = PlannedAddress::Route { destination, tables: tables.to_vec() };
             if !taken && !self.seen.contains(&moved) {
                 self.seen.push(moved.clone());
-                all.push(Annotated::new(Some(moved)).at(Some(at)).aside("from the hook"));
+                all.push(Annotated::new(Some(moved)).at(Some(at)).aside("from the notify command"));
             }
         }
         all
@@ -458,8 +471,9 @@ impl<'a> GroupPlanner<'a> {
             };
             if self.seen.iter().any(same) {
                 if unknown {
-                    let why = "the hook moves an elastic IP; write { kind = \"elastic-ip\", \
-                               allocation_id = \"eipalloc-...\" }";
+                    let why = "this command moves an Elastic IP, but its allocation ID was not \
+                               found. Add { kind = \"elastic-ip\", allocation_id = \
+                               \"eipalloc-...\" }";
                     all.push(Annotated::new(None).note(Note::new(self.gaps.next(), Some(at), why)));
                 }
                 continue;
@@ -470,19 +484,19 @@ impl<'a> GroupPlanner<'a> {
             self.seen.push(moved.clone());
             let mut noted = Annotated::new(Some(moved));
             if second {
-                let why = "EC2 binds one elastic IP to a private address, and a node can come to \
-                           have two: assign a second \
-                           private address to each node's interface, and name them here";
+                let why = "a node may own several Elastic IPs, and EC2 requires a separate \
+                           private address for each. Assign a secondary private address to each \
+                           node's interface, and enter it in private_ip";
                 noted = noted.note(Note::new(self.gaps.next(), Some(at), why));
             }
             noted = match unknown {
                 true => noted.note(Note::new(
                     self.gaps.next(),
                     Some(at),
-                    "the allocation of the elastic IP that the hook moves",
+                    "enter the allocation ID of the Elastic IP that the notify command moves",
                 )),
                 false if second => noted.at(Some(at)),
-                false => noted.at(Some(at)).aside("from the hook"),
+                false => noted.at(Some(at)).aside("from the notify command"),
             };
             all.push(noted);
         }

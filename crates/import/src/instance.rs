@@ -193,8 +193,8 @@ pub(crate) fn instance(
             "unicast_src_ip" | "mcast_src_ip" => match address(entry.value()?) {
                 Some((ip, prefix)) => {
                     if prefix {
-                        let why = "the prefix behind the address has no meaning; keepalived drops \
-                                   it as well";
+                        let why = "the prefix length of the source address is ignored, as in \
+                                   keepalived";
                         notes.push(Note::info(&entry.at, why));
                     }
                     it.source = Some(Located::here(ip, &entry.at));
@@ -218,7 +218,7 @@ pub(crate) fn instance(
 fn ignored(entry: &Entry, wanted: &str) -> Note {
     Note::warning(
         &entry.at,
-        format!("{} is not {wanted}, so keepalived ignores the line", shown(&entry.text)),
+        format!("keepalived ignores {}, because the value is not {wanted}", shown(&entry.text)),
     )
 }
 
@@ -229,10 +229,8 @@ impl VrrpInstance {
             "BACKUP" => {}
             other => {
                 self.master = false;
-                let why = format!(
-                    "state {} is unknown to keepalived, which takes it as BACKUP",
-                    shown(other)
-                );
+                let why =
+                    format!("state {} is invalid; keepalived treats it as BACKUP", shown(other));
                 notes.push(Note::info(&entry.at, why));
             }
         }
@@ -248,7 +246,7 @@ impl VrrpInstance {
             }
             if entry.words.get(1).is_some_and(|word| address(word).is_some()) {
                 let why = format!(
-                    "{}: of several in one line keepalived takes the first only",
+                    "{}: keepalived uses only the first address on a line",
                     shown(&entry.text)
                 );
                 notes.push(Note::warning(&entry.at, why));
@@ -275,7 +273,7 @@ impl VrrpInstance {
                     }
                     other if address(other).is_some() => {
                         let why = format!(
-                            "{}: of several in one line keepalived takes the first only",
+                            "{}: keepalived uses only the first address on a line",
                             shown(&entry.text)
                         );
                         notes.push(Note::warning(&entry.at, why));
@@ -303,9 +301,8 @@ impl VrrpInstance {
         let master = self.master || self.priority.value == u8::MAX;
         self.master |= master && !state;
         if let (true, false, Some(at)) = (master, self.preempt.value, &self.preempt.at) {
-            let why = "keepalived ignores nopreempt beside state MASTER or priority 255: a better \
-                       node takes the address back. For the \
-                       other behaviour write preempt = false";
+            let why = "keepalived ignores nopreempt with state MASTER or priority 255, so \
+                       failback is enabled. To disable it, set preempt = false";
             notes.push(Note::warning(at, why));
             self.preempt = Located::default(true);
         }
@@ -313,9 +310,7 @@ impl VrrpInstance {
             && (self.master || !self.preempt.value)
         {
             let beside = if self.master { "state MASTER" } else { "nopreempt" };
-            let why = format!(
-                "preempt_delay has no meaning beside {beside}; keepalived resets it as well"
-            );
+            let why = format!("preempt_delay is ignored with {beside}, as in keepalived");
             notes.push(Note::info(&at, why));
             self.preempt_delay = Located::default(Duration::ZERO);
         }
@@ -331,7 +326,8 @@ impl VrrpInstance {
         if let (true, Some(at)) = (rounded != millis, &self.interval.at) {
             let rounded = Duration::from_millis(rounded);
             let why = format!(
-                "keepalived makes {rounded:?} of it: less than a second takes vrrp_version 3"
+                "keepalived rounds advert_int to {rounded:?}; fractions of a second require \
+                 vrrp_version 3"
             );
             notes.push(Note::warning(at, why));
             self.interval.value = rounded;
@@ -344,7 +340,7 @@ fn priority(entry: &Entry, notes: &mut Vec<Note>) -> Result<Located<u8>, ImportE
         Ok(value @ 1..=u8::MAX) => value,
         Ok(_) | Err(_) => {
             let why =
-                format!("{} is not between 1 and 255, so keepalived takes 100", shown(&entry.text));
+                format!("{} is not between 1 and 255, so keepalived uses 100", shown(&entry.text));
             notes.push(Note::warning(&entry.at, why));
             100
         }
@@ -385,13 +381,14 @@ pub(crate) fn tracks(
             let name = entry.keyword().to_owned();
             if what == TrackKind::Interface && interface == Some(name.as_str()) {
                 let why = format!(
-                    "{name} is the instance's own interface, which keepalived looks at anyway"
+                    "{name} is the instance's own interface, which keepalived always tracks"
                 );
                 notes.push(Note::info(&entry.at, why));
                 continue;
             }
             if seen.contains(&(what, name.clone())) {
-                let why = format!("{} is tracked already; the first counts", shown(&name));
+                let why =
+                    format!("{} is already tracked; only the first entry is used", shown(&name));
                 notes.push(Note::info(&entry.at, why));
                 continue;
             }
@@ -402,9 +399,8 @@ pub(crate) fn tracks(
             };
             let Some((mut weight, mut reverse)) = defined else {
                 let why = format!(
-                    "no {} is defined before this line, so keepalived never looked at it. Left \
-                     out; to have it, move its \
-                     definition up and import again",
+                    "{} is not defined before this line, so keepalived ignores it and it is \
+                     omitted. To include it, define it earlier in the file and import again",
                     shown(&name)
                 );
                 notes.push(Note::warning(&entry.at, why));
@@ -436,9 +432,8 @@ pub(crate) fn tracks(
                 let because =
                     if owner { "the priority is 255" } else { "the instance is in a sync group" };
                 let why = format!(
-                    "{name} has a weight, and {because}: keepalived ignores it then. Left out; \
-                     with fatal = true it \
-                     would move the address"
+                    "{name} is omitted: keepalived ignores a check with a weight when {because}. \
+                     To make it trigger a failover, add it with fatal = true"
                 );
                 notes.push(Note::warning(&entry.at, why));
                 continue;

@@ -127,23 +127,28 @@ impl<'a> Lexer<'a> {
         self.files += 1;
         if depth > MAX_DEPTH || self.files > MAX_FILES {
             let why = format!(
-                "{} includes too much: at most {MAX_FILES} files, {MAX_DEPTH} deep; does a file \
-                 include itself?",
+                "too many includes at {}: the limits are {MAX_FILES} files and {MAX_DEPTH} \
+                 levels; check for an include loop",
                 shown(&text.name)
             );
             return Err(ImportError::whole(why));
+        }
+        if self.is_strict() && has_only_cr_line_ends(&text.text) {
+            let why = "the file has CR-only line ends; convert them to LF, for example with \
+                       `tr '\\r' '\\n'`";
+            return Err(ImportError::at(&ConfLocation { file, line: 1 }, why));
         }
         for (index, line) in text.text.split('\n').enumerate() {
             let at = ConfLocation { file: Arc::clone(&file), line: index + 1 };
             let line = line.trim_end_matches('\r');
             // Editors of Windows begin a file with it.
-            let line = line.strip_prefix('\u{feff}').filter(|_| self.is_strict()).map_or(line, |rest| {
-                let why = "the line begins with a byte order mark, and so keepalived does not know \
-                           its first word; read \
-                           without it";
-                self.done.notes.push(Note::warning(&at, why));
-                rest
-            });
+            let line =
+                line.strip_prefix('\u{feff}').filter(|_| self.is_strict()).map_or(line, |rest| {
+                    let why = "the line starts with a byte order mark, so keepalived does not \
+                               recognise its first word; the import ignores the mark";
+                    self.done.notes.push(Note::warning(&at, why));
+                    rest
+                });
             let (mut line, goes_on) = without_comment(line);
             if !self.is_strict() && line.matches('"').count() % 2 == 1 {
                 // An unclosed quote must not hide the braces or the comment after it.
@@ -175,20 +180,25 @@ impl<'a> Lexer<'a> {
         if self.steps > self.max_steps() || self.work > MAX_WORK {
             return Err(ImportError::at(
                 at,
-                format!("more than {MAX_LINES} lines: is it the right file?"),
+                format!(
+                    "the configuration is too large (the limit is {MAX_LINES} lines); check that \
+                     it is the right file"
+                ),
             ));
         }
         if line.len() > MAX_LINE_LENGTH && (self.is_strict() || line.contains('$')) {
-            let why =
-                format!("a line of more than {} KiB: is it the right file?", MAX_LINE_LENGTH >> 10);
+            let why = format!(
+                "the line is longer than {} KiB; check that it is the right file",
+                MAX_LINE_LENGTH >> 10
+            );
             return Err(ImportError::at(at, why));
         }
         // What stands behind a brace was looked at with its line, but for what is replaced in it.
         let is_new = !std::mem::take(&mut self.is_rest) || line.contains(['$', '@']);
         let Some(line) = self.resolved(at, line)? else { return Ok(()) };
         if self.is_strict() && line.starts_with("<<<<<<< ") {
-            let why = "a merge was left undecided here, and keepalived reads both sides: correct the \
-                       file, and import it again";
+            let why = "unresolved merge conflict: keepalived reads both versions; resolve it and \
+                       import again";
             self.done.notes.push(Note::warning(at, why));
         }
         if self.is_strict()
@@ -216,10 +226,7 @@ impl<'a> Lexer<'a> {
                 let words = words(text).ok_or_else(|| {
                     ImportError::at(
                         at,
-                        format!(
-                            "a quote is not closed in {}: put the same at its end",
-                            shown(text)
-                        ),
+                        format!("unclosed quote in {}; add the closing quote", shown(text)),
                     )
                 })?;
                 Token::Words(words, text.to_owned())
@@ -265,7 +272,9 @@ impl<'a> Lexer<'a> {
                     name.strip_prefix('^').map_or((false, name), |name| (true, name));
                 if !name.is_empty() && !self.done.names.iter().any(|known| known == name) {
                     if !self.is_strict() && self.done.names.len() == MAX_VISIT_HOSTS {
-                        let why = format!("conditions for more than {MAX_VISIT_HOSTS} hosts");
+                        let why = format!(
+                            "the file has @ conditions for more than {MAX_VISIT_HOSTS} hosts"
+                        );
                         return Err(ImportError::at(at, why));
                     }
                     self.done.names.push(name.to_owned());
@@ -286,8 +295,8 @@ impl<'a> Lexer<'a> {
             }
             let repeats = line.starts_with("~SEQ") || line.starts_with("~LST");
             if repeats && (self.is_strict() || may_repeat_servers(&line)) {
-                let why = "repeats itself, which is not read here: write the lines out that it \
-                           stands for";
+                let why = "uses ~SEQ or ~LST, which is not supported; replace it with the lines \
+                           that it generates";
                 return Err(ImportError::at(at, format!("{} {why}", shown(&line))));
             }
             let replaced = self.replaced(at, &line);
@@ -301,14 +310,14 @@ impl<'a> Lexer<'a> {
             {
                 return Err(ImportError::at(
                     at,
-                    "the definitions in this line never end: does one contain itself?",
+                    "variable expansion exceeds the limit; check for a recursive definition",
                 ));
             }
             self.steps += 1;
             if self.steps > self.max_steps() {
                 return Err(ImportError::at(
                     at,
-                    "the definitions in this line never end: does one contain itself?",
+                    "variable expansion exceeds the limit; check for a recursive definition",
                 ));
             }
             if !changed {
@@ -369,6 +378,12 @@ impl<'a> Lexer<'a> {
             _ => None,
         }
     }
+}
+
+/// Whether carriage returns separate the lines. A final line feed, which editors add, is ignored.
+fn has_only_cr_line_ends(text: &str) -> bool {
+    let text = text.trim_end();
+    text.contains('\r') && !text.contains('\n')
 }
 
 /// Whether a `~SEQ` or `~LST` line could affect the virtual servers.

@@ -61,8 +61,8 @@ pub(crate) fn balancers(
             None => Annotated::new(free_name(&taken)).note(Note::new(
                 gaps.next(),
                 own.first().and_then(|(_, at)| at.as_ref()).or(first),
-                "its file was not given, so its name and priority are guessed; better import again \
-                 with NAME=FILE of each node",
+                "no file was given for one node, so its name and priority are guessed; import \
+                 again with NAME=FILE for every node",
             )),
         };
         taken.push(voter.value.clone());
@@ -166,7 +166,9 @@ fn links_of(
     let own = own.into_iter().filter(|(ip, _)| !mixed || ip.is_ipv6() == six);
     for (ip, at) in own.take(MAX_LINKS) {
         if used.contains(&ip) {
-            let why = format!("{ip} is another node's address too: was the same file given twice?");
+            let why = format!(
+                "two nodes have the address {ip}; check whether the same file was given twice"
+            );
             links = links.note(at.map(|at| Note::warning(&at, why)));
             continue;
         }
@@ -176,7 +178,9 @@ fn links_of(
     }
     if links.value.is_empty() {
         links.value.push(SocketAddr::new(example(index + 11, six), PORT));
-        let why = format!("the address of {node}, which no file has: `--link {node}=IP`");
+        let why = format!(
+            "the files do not contain the address of {node}; set it with `--link {node}=IP`"
+        );
         links = links.note(Note::new(gaps.next(), None, why));
     }
     links
@@ -199,9 +203,8 @@ fn families(voters: &[Voter]) -> Result<(), ImportError> {
         let Some((first, link)) = links.next() else { break };
         if let Some((other, _)) = links.find(|(_, other)| other.is_ipv4() != link.is_ipv4()) {
             let why = format!(
-                "of the addresses of {first} and {other} one is IPv4 and one IPv6, and the two \
-                 speak to each other: give \
-                 both of one kind, `--link {other}=IP`"
+                "the addresses of {first} and {other} have different IP versions, so the nodes \
+                 cannot connect; use `--link {other}=IP` to give both the same version"
             );
             return Err(ImportError::whole(why));
         }

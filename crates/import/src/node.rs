@@ -160,8 +160,10 @@ impl Node {
     /// Whether that name is taken; keepalived keeps the first.
     fn is_second(&mut self, entry: &Entry, taken: bool) -> bool {
         if taken {
-            let why =
-                format!("{} is defined already: keepalived keeps the first", shown(&entry.text));
+            let why = format!(
+                "{} is already defined; keepalived uses the first definition",
+                shown(&entry.text)
+            );
             self.notes.push(Note::warning(&entry.at, why));
         }
         taken
@@ -175,7 +177,8 @@ impl Node {
     ) -> Result<(), ImportError> {
         let [_, name] = entry.words.as_slice() else {
             let why = format!(
-                "{} has not one name, so keepalived passes over it: give it one word",
+                "keepalived ignores {}, because an instance needs exactly one name; use a single \
+                 word",
                 shown(&entry.text)
             );
             return Err(ImportError::at(&entry.at, why));
@@ -189,7 +192,7 @@ impl Node {
         let instance = instance(entry, &around, &mut notes)?;
         if instance.router_id.is_none() {
             let why = format!(
-                "{name} has no virtual_router_id, and keepalived does not run it like that"
+                "{name} has no virtual_router_id, so keepalived does not run this instance"
             );
             notes.push(Note::warning(&entry.at, why));
         }
@@ -291,7 +294,7 @@ impl Node {
             }
         }
         if script.command.words.is_empty() {
-            let why = format!("{} has no script, so keepalived takes it out", shown(&entry.text));
+            let why = format!("{} has no script, so keepalived ignores it", shown(&entry.text));
             self.notes.push(Note::warning(&entry.at, why));
         } else {
             self.scripts.push(script);
@@ -343,8 +346,7 @@ impl Node {
             }
         }
         if process.process.is_empty() {
-            let why =
-                format!("{} names no process, so keepalived takes it out", shown(&entry.text));
+            let why = format!("{} has no process, so keepalived ignores it", shown(&entry.text));
             self.notes.push(Note::warning(&entry.at, why));
         } else {
             self.processes.push(process);
@@ -361,13 +363,14 @@ impl Node {
         let value =
             text.get(..end).and_then(|text| text.parse::<f64>().ok()).filter(|value| *value > 0.0);
         let Some(value) = value else {
-            let why = format!("{} is not above 0, so keepalived takes 1 s", shown(&entry.text));
+            let why =
+                format!("{} is not a positive number, so keepalived uses 1 s", shown(&entry.text));
             self.notes.push(Note::warning(&entry.at, why));
             return Ok(SECOND);
         };
         if value < 1.0 {
-            let why = "below a second: versions of keepalived up to 2.2.7 take 1 s, later ones \
-                       what is written";
+            let why = "keepalived 2.2.7 and earlier raise values below 1 s to 1 s; the import \
+                       keeps the value, as later versions do";
             self.notes.push(Note::info(&entry.at, why));
         }
         Ok(Duration::from_secs_f64(value.min(DAY)))

@@ -10,8 +10,8 @@ const COMMANDS: [&str; 5] = ["script", "notify", "misc_path", "startup_script", 
 /// The whole file is refused: of a template nothing is known.
 pub(crate) fn unfilled(at: &ConfLocation, placeholder: &str) -> ImportError {
     let why = format!(
-        "{} is a placeholder: this is a template, not a configuration; take \
-         /etc/keepalived/keepalived.conf of a machine where it runs",
+        "{} is a placeholder, so this file is an unrendered template; import \
+         /etc/keepalived/keepalived.conf from a running node instead",
         shown(placeholder)
     );
     ImportError::at(at, why)
@@ -89,7 +89,7 @@ mod tests {
             "x %VIP%",
         ] {
             let told = first(line).unwrap_or_default();
-            assert!(told.contains("is a placeholder"), "{line}: {told}");
+            assert!(told.contains("placeholder"), "{line}: {told}");
         }
         for line in [
             "script \"docker inspect -f '{{.State.Running}}' x\"",

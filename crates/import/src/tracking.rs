@@ -80,7 +80,8 @@ pub(crate) fn checks(
     }
     if wanted.len() > MAX_CHECKS {
         let why = format!(
-            "{} checks, and vipward has at most {MAX_CHECKS}: put several into one script",
+            "the files define {} checks, but vipward supports at most {MAX_CHECKS}; combine \
+             several into one script",
             wanted.len()
         );
         return Err(ImportError::whole(why));
@@ -133,7 +134,10 @@ fn check(
     if named.value != track.name {
         named = named.note(Note::info(
             &track.at,
-            format!("{} is no name for vipward, or taken", shown(&track.name)),
+            format!(
+                "check {} was renamed, because its name is invalid or already in use",
+                shown(&track.name)
+            ),
         ));
     }
     let mut check = match track.what {
@@ -156,8 +160,8 @@ fn check(
     check.effect = effect(wanted);
     if !wanted.others.is_empty() {
         let why = format!(
-            "{} does not look at this in its own file; vipward's file is the same on all nodes, so it has to pass \
-             there as well",
+            "this check is not tracked in the file of {}. All nodes share one vipward.toml, so \
+             the check must pass on every load balancer",
             wanted.others.join(", ")
         );
         check.name = check.name.note(Note::warning(&track.at, why));
@@ -200,7 +204,8 @@ fn reversed(kind: Annotated<CheckKind>, track: &Track) -> Annotated<CheckKind> {
         }
     };
     let command = CheckKind::Command(vec!["/bin/sh".to_owned(), "-c".to_owned(), line]);
-    Annotated { value: command, ..kind }.aside("\"reverse\": it fails while this is there")
+    Annotated { value: command, ..kind }
+        .aside("with \"reverse\", the check fails while the process or interface is up")
 }
 
 fn of_script(name: Annotated<String>, script: &Script, track: &Track, nodes: &[Node]) -> Check {
@@ -217,8 +222,8 @@ fn of_script(name: Annotated<String>, script: &Script, track: &Track, nodes: &[N
         let other = node.scripts.iter().find(|it| it.name == script.name);
         if let Some(other) = other.filter(|it| it.command.words != script.command.words) {
             let why = format!(
-                "{} has another command: {}. vipward's file is the same on all nodes: make it one \
-                 script",
+                "{} uses a different command, {}. All nodes share one vipward.toml, so use one \
+                 script that works on all of them",
                 node.name,
                 shown(&other.command.line)
             );
@@ -227,16 +232,22 @@ fn of_script(name: Annotated<String>, script: &Script, track: &Track, nodes: &[N
     }
     let mut interval = Annotated::new(script.interval.min(MAX_INTERVAL));
     if interval.value < script.interval {
-        interval = interval.note(Note::info(&script.at, "longer than vipward's longest, an hour"));
+        interval = interval.note(Note::info(
+            &script.at,
+            "the interval was reduced to vipward's maximum of one hour",
+        ));
     }
     let wanted = found.timeout.or(script.timeout).unwrap_or(interval.value);
     let mut timeout = Annotated::new(wanted.min(interval.value).min(MAX_TIMEOUT));
     if found.timeout.is_some() {
-        timeout = timeout.aside("the command's own limit");
+        timeout = timeout.aside("from the command's timeout option");
     } else if script.timeout.is_some_and(|wanted| wanted > timeout.value) {
-        timeout = timeout.note(Note::info(&script.at, "vipward's timeout is at most the interval"));
+        timeout = timeout.note(Note::info(
+            &script.at,
+            "the timeout was reduced, because it cannot exceed the interval or 10 minutes",
+        ));
     } else if script.timeout.is_none() {
-        timeout = timeout.aside("keepalived's default: the interval");
+        timeout = timeout.aside("keepalived's default: equal to the interval");
     }
     let (rise, fall) = (script.rise.min(MAX_RISE_FALL), script.fall.min(MAX_RISE_FALL));
     Check { timeout: Some(timeout), rise, fall, ..plain(name, kind, interval) }
@@ -248,13 +259,17 @@ fn of_process(name: Annotated<String>, process: &Process, track: &Track, gaps: &
     let mut kind = reversed(Annotated::new(CheckKind::Process(program.to_owned())), track);
     if process.quorum > 1 {
         let why = format!(
-            "quorum {}: vipward asks for one process; take a command that counts",
+            "quorum {} is not converted: a process check requires only one process; use a \
+             command check that counts them",
             process.quorum
         );
         kind = kind.note(Note::new(gaps.next(), Some(&process.at), why));
     }
     if process.process.len() > 1 {
-        kind = kind.note(Note::info(&process.at, "its arguments are not compared, only its name"));
+        kind = kind.note(Note::info(
+            &process.at,
+            "the process is matched by name only; its arguments are ignored",
+        ));
     }
     let second = Duration::from_secs(1);
     let interval = match process.fork_delay.as_ref().filter(|delay| delay.value >= second) {
@@ -265,9 +280,8 @@ fn of_process(name: Annotated<String>, process: &Process, track: &Track, gaps: &
     };
     let grace = match &process.terminate_delay {
         Some(delay) => Annotated::new(delay.value.min(MAX_INTERVAL)).at(delay.at.as_ref()),
-        None => {
-            Annotated::new(Duration::ZERO).aside("as in keepalived, an exit counts immediately")
-        }
+        None => Annotated::new(Duration::ZERO)
+            .aside("as in keepalived, an exit is detected immediately"),
     };
     // A reversed check is a command, which can only be polled.
     Check { grace: Some(grace).filter(|_| !track.reverse), ..plain(name, kind, interval) }
@@ -278,13 +292,13 @@ fn effect(wanted: &SharedCheck<'_>) -> Annotated<Effect> {
     let mut noted = Annotated::new(wanted.effect);
     let Effect::Weight(weight) = wanted.effect else {
         let why = match wanted.track.implicit {
-            true => "an instance speaks by it: keepalived gives the address up while it fails",
-            false => "no weight: keepalived gives the address up while it fails",
+            true => "keepalived releases the VIP when the instance's interface fails",
+            false => "without a weight, keepalived releases the VIP when the check fails",
         };
         return noted.aside(why);
     };
     if wanted.track.own_weight {
-        noted = noted.at(Some(&wanted.track.at)).aside("the weight where it is tracked counts");
+        noted = noted.at(Some(&wanted.track.at)).aside("the tracking line overrides the weight");
     }
     for group in &wanted.groups {
         let mut order = group.priority.value.clone();
@@ -293,13 +307,14 @@ fn effect(wanted: &SharedCheck<'_>) -> Annotated<Effect> {
         if !group.preempt.value && group.others_preempt && moves {
             // Only the better node has nopreempt: the other takes over from it, and keeps the address.
             noted.value = Effect::Fatal;
-            let why = "a weight that moved the address, as the other node has no nopreempt: here that takes fatal = true";
+            let why = "the weight is converted to fatal = true: it caused a failover in \
+                       keepalived, because only the highest-priority node has nopreempt";
             noted = noted.note(Note::info(&wanted.track.at, why));
             continue;
         }
         if !group.preempt.value {
             let why = format!(
-                "with preempt = false, as {} has it, a weight only orders who is next",
+                "group {} has preempt = false, so the weight affects only the next election",
                 group.name.value
             );
             noted = noted.note(Note { at: Some(wanted.track.at.clone()), ..Note::aside(why) });
@@ -314,9 +329,9 @@ fn effect(wanted: &SharedCheck<'_>) -> Annotated<Effect> {
                 String::new()
             };
             let why = format!(
-                "this check has never moved the address: {best} - {weight} is still above {next}'s \
-                 {second}. Translated as \
-                 it is. If it was meant to: fatal = true{or}"
+                "this check cannot trigger a failover, in keepalived or after the import: \
+                 priority {best} - {weight} is still higher than {next}'s {second}. To trigger \
+                 one, set fatal = true{or}"
             );
             let note = Note::warning(&wanted.track.at, why);
             noted = if noted.notes.contains(&note) { noted } else { noted.note(note) };
@@ -350,7 +365,10 @@ pub(crate) fn hooks(
             if !notify.user.is_empty() {
                 notes.push(Note::info(
                     &notify.at,
-                    format!("the user {} behind the command is dropped", shown(&notify.user)),
+                    format!(
+                        "the command's user {} is ignored; hooks run as vipward's user",
+                        shown(&notify.user)
+                    ),
                 ));
             }
             let unseen = hidden(&notify.command.line);
@@ -372,8 +390,8 @@ pub(crate) fn hooks(
             own.map(|(notify, _)| notify.command.words.clone()).collect()
         };
         for other in unit.parts.iter().flatten().filter(|other| commands(other) != commands(part)) {
-            let why = "its commands differ from those of the first file, which are taken: \
-                       vipward's file is the same on all nodes";
+            let why = "these notify commands differ from those in the first file. All nodes \
+                       share one vipward.toml, so only the first file's commands are used";
             notes.push(Note::warning(&other.at, why));
         }
     }
@@ -383,7 +401,8 @@ pub(crate) fn hooks(
         let list = if on_master { &mut hooks.on_master } else { &mut hooks.on_backup };
         if list.len() == MAX_HOOKS {
             let why = format!(
-                "left out: vipward runs at most {MAX_HOOKS} commands; put several into one script"
+                "this command is omitted: vipward runs at most {MAX_HOOKS} commands per hook; \
+                 combine several into one script"
             );
             notes.push(Note { kind: NoteKind::Warning, text: why, ..note });
             continue;
@@ -396,8 +415,8 @@ pub(crate) fn hooks(
     }
     if !hooks.on_master.is_empty() || !hooks.on_backup.is_empty() {
         hooks.notes.push(Note::aside(
-            "keepalived ran these as root, or as its script_user; vipward's hooks run as its own \
-             user, and have no sudo.",
+            "keepalived ran these commands as root or script_user. vipward runs them as its own \
+             user, without sudo.",
         ));
     }
     hooks
@@ -416,8 +435,8 @@ fn command(
     let more = if event == NotifyEvent::Any { more.to_vec() } else { Vec::new() };
     if let Some(operator) = operator(&run.line) {
         let why = format!(
-            "keepalived starts no shell, so \"{operator}\" was an argument. Here it does what it \
-             says"
+            "keepalived does not use a shell, so it passed \"{operator}\" as a literal argument. \
+             The converted hook treats it as shell syntax"
         );
         let mut words = vec![shell(&run.line).to_owned(), "-c".to_owned(), run.line.clone()];
         if !more.is_empty() {
@@ -427,7 +446,8 @@ fn command(
     }
     let why = match event {
         NotifyEvent::Any => {
-            "with the arguments that \"notify\" adds; the last is this file's priority"
+            "includes the arguments that \"notify\" appends; the last is a fixed priority from \
+             the first file"
         }
         NotifyEvent::Master | NotifyEvent::Backup => "",
     };

@@ -54,7 +54,7 @@ impl Entry {
     pub(crate) fn value(&self) -> Result<&str, ImportError> {
         self.words.get(1).map(String::as_str).ok_or_else(|| {
             let why = format!(
-                "{} has no value, and keepalived does not start with that: give it one",
+                "{} has no value, which prevents keepalived from starting; add a value",
                 self.keyword()
             );
             ImportError::at(&self.at, why)
@@ -245,7 +245,7 @@ impl Tree {
         } else {
             self.notes.push(Note::info(
                 &around.at,
-                format!("{} has no {{ behind it; read as if it had", shown(&around.text)),
+                format!("missing {{ after {}; the import assumes one", shown(&around.text)),
             ));
         }
     }
@@ -263,14 +263,11 @@ impl Tree {
                 Token::Words(words, text) => (words, text),
                 Token::Close if around.is_some() => return Ok(true),
                 Token::Close => {
-                    self.notes.push(Note::info(&line.at, "a } too many; keepalived ignores it"));
+                    self.notes.push(Note::info(&line.at, "unmatched }; keepalived ignores it"));
                     continue;
                 }
                 Token::Open => {
-                    self.notes.push(Note::info(
-                        &line.at,
-                        "a { that belongs to nothing; keepalived ignores it",
-                    ));
+                    self.notes.push(Note::info(&line.at, "unexpected {; keepalived ignores it"));
                     continue;
                 }
             };
@@ -290,7 +287,8 @@ impl Tree {
                     let mut body = Vec::new();
                     if !self.block(inner, Some(&entry), &mut body)? {
                         let why = format!(
-                            "{} has no }} at its end; read as if the file's end were it",
+                            "missing }} for {}; the import closes the block at the end of the \
+                             file",
                             shown(&entry.text)
                         );
                         self.notes.push(Note::warning(&entry.at, why));
@@ -313,7 +311,7 @@ impl Tree {
                 }
                 Some(Syntax::Values) | None => {
                     let why = format!(
-                        "{} is unknown to keepalived, which ignores the line",
+                        "unknown keyword {}; keepalived ignores the line",
                         shown(entry.keyword())
                     );
                     self.notes.push(Note::info(&entry.at, why));
@@ -332,8 +330,8 @@ impl Tree {
             |word: &&String| known.iter().any(|(names, _)| names.contains(&word.as_str()));
         if let Some(second) = entry.words.iter().skip(1).find(is_keyword) {
             let why = format!(
-                "{}: keepalived reads one keyword in a line, and ignores \"{second}\" and what follows; \
-                 kept as it is, give it a line of its own if it was meant",
+                "{}: keepalived reads one keyword per line, so \"{second}\" and the rest of the \
+                 line are ignored. To apply it, move it to its own line and import again",
                 shown(&entry.text)
             );
             self.notes.push(Note::warning(&entry.at, why));
@@ -347,26 +345,23 @@ impl Tree {
             // Nothing is around it: what it has is unknown as well, and its end ends nothing.
             self.next();
             self.nested(&mut Vec::new());
-            let why = format!(
-                "{} is unknown to keepalived, which ignores this block",
-                shown(entry.keyword())
-            );
+            let why =
+                format!("unknown keyword {}; keepalived ignores the block", shown(entry.keyword()));
             self.notes.push(Note::warning(&entry.at, why));
             return Ok(());
         };
         let is_top = TOP.iter().any(|(names, _)| names.contains(&entry.keyword()));
         let why = if is_top {
             format!(
-                "{} stands inside of {} (line {}): put the missing }} before it",
+                "{} is inside {} (line {}); add the missing }} before it",
                 shown(&entry.text),
                 shown(&around.text),
                 around.at.line
             )
         } else {
             format!(
-                "keepalived knows no block {} in {}: it ends {} at the next }} and loses the rest; \
-                 correct the name, or \
-                 take the block out",
+                "unknown block {} in {}: keepalived ends {} at the next }} and ignores its \
+                 remaining settings; correct the name, or remove the block",
                 shown(entry.keyword()),
                 around.keyword(),
                 shown(&around.text)

@@ -6,8 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use vipward_import::{
-    DiskResolver, FileResolver as _, ImportError, ImportOptions, ImportOutput, NodeConf, import,
-    read_conf,
+    ConfReadError, DiskResolver, FileResolver as _, ImportError, ImportOptions, ImportOutput,
+    NodeConf, import, read_conf,
 };
 
 /// A folder that is gone after the test.
@@ -66,10 +66,7 @@ fn included_files_are_found_beside_the_file_and_below_the_root() {
     let file = folder.write("keepalived.conf", "include /srv/*.conf\n");
     assert!(made(&file, Some(&root.0)).unwrap().toml.contains("10.0.0.1"));
     let why = made(&file, None).unwrap_err().to_string();
-    assert!(
-        why.contains(":1: include \"/srv/*.conf\": there is no such file beside the file"),
-        "{why}"
-    );
+    assert!(why.contains(":1: include \"/srv/*.conf\"") && why.contains("--root"), "{why}");
 }
 
 #[test]
@@ -87,7 +84,7 @@ fn nothing_outside_is_read() {
         assert_eq!(DiskResolver::new(None, [file.as_path()]).script(&pattern), None);
     }
     let file = folder.write("keepalived.conf", "include keepalived.conf\n");
-    assert!(made(&file, None).unwrap_err().to_string().contains("include itself"));
+    assert!(made(&file, None).unwrap_err().text.contains("include loop"));
 }
 
 #[test]
@@ -108,17 +105,34 @@ fn a_hooks_script_says_what_it_moves() {
 }
 
 #[test]
-fn what_is_no_text_is_refused_with_what_to_do() {
+fn unreadable_files_are_rejected_with_their_cause() {
     let folder = Folder::new("text");
     let why = |bytes: &[u8]| {
         fs::write(folder.0.join("x"), bytes).unwrap();
-        read_conf(&folder.0.join("x")).unwrap_err().to_string()
+        read_conf(&folder.0.join("x")).unwrap_err()
     };
-    assert!(why(b"\xff\xfev\0r\0").contains("UTF-16"));
-    assert!(why(b"\x7fELF\0").contains("right file"));
-    assert!(why(&vec![b'#'; 2 << 20]).contains("1 MiB"));
-    assert!(read_conf(&folder.0).unwrap_err().to_string().contains("folder"));
-    assert!(read_conf(&folder.0.join("none")).unwrap_err().to_string().contains("cannot be read"));
+    assert!(matches!(why(b"\xff\xfev\0r\0"), ConfReadError::Utf16));
+    assert!(matches!(why(b"\x7fELF\0"), ConfReadError::Binary));
+    assert!(matches!(why(&vec![b'#'; 2 << 20]), ConfReadError::TooLarge));
+    assert!(matches!(read_conf(&folder.0), Err(ConfReadError::Directory)));
+    assert!(matches!(read_conf(&folder.0.join("none")), Err(ConfReadError::Io(_))));
     fs::write(folder.0.join("x"), b"# caf\xe9\n").unwrap();
     assert!(read_conf(&folder.0.join("x")).is_ok());
+}
+
+#[test]
+fn cr_only_line_ends_are_named_as_the_cause() {
+    let folder = Folder::new("line-ends");
+    let cr_only = INSTANCE.replace('\n', "\r");
+    for text in [format!("# comment\r{cr_only}"), format!("{cr_only}\n"), cr_only] {
+        let file = folder.write("cr.conf", &text);
+        let including = folder.write("keepalived.conf", "\ninclude cr.conf\n");
+        for file in [file, including] {
+            let error = made(&file, None).unwrap_err();
+            assert!(error.text.contains("CR-only"), "{error}");
+            assert!(error.at.is_some_and(|at| at.file.ends_with("cr.conf") && at.line == 1));
+        }
+    }
+    folder.write("crlf.conf", &INSTANCE.replace('\n', "\r\n"));
+    assert!(made(&folder.write("keepalived.conf", "include crlf.conf\r\n"), None).is_ok());
 }

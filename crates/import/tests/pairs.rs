@@ -1,7 +1,8 @@
 //! Pairs of inconsistent or misleading files: each is translated as keepalived reads it, or produces a warning.
 #![allow(clippy::unwrap_used, clippy::panic)] // Helpers outside #[test].
 use vipward_import::{
-    ConfFile, ImportOptions, ImportOutput, ImportProvider, NodeConf, NoteKind, NullResolver, import,
+    ConfFile, ConfLocation, ImportOptions, ImportOutput, ImportProvider, NodeConf, NoteKind,
+    NullResolver, import,
 };
 
 fn of(files: [&str; 2], options: &ImportOptions) -> Result<ImportOutput, String> {
@@ -39,10 +40,12 @@ fn made(a: &str, b: &str) -> ImportOutput {
     made
 }
 
+/// Asserts that a warning refers to this line of lb-a's file, and mentions `name`.
 #[track_caller]
-fn warns(made: &ImportOutput, of: &str) {
+fn warns(made: &ImportOutput, line: usize, name: &str) {
+    let at = Some(ConfLocation { file: "lb-a.conf".into(), line });
     let mut warnings = made.findings.iter().filter(|it| it.kind == NoteKind::Warning);
-    assert!(warnings.any(|it| it.text.contains(of)), "no warning of {of:?}: {:#?}", made.findings);
+    assert!(warnings.any(|it| it.at == at && it.text.contains(name)), "{:#?}", made.findings);
 }
 
 #[test]
@@ -50,7 +53,7 @@ fn a_check_that_one_node_has_is_warned_of() {
     let script = "vrrp_script gw {\n script \"/usr/local/bin/gw\"\n}\n";
     let tracks = format!("{VIP} track_script {{\n  gw\n }}\n");
     let a = format!("{script}{}", instance("VI", 5, 10, 150, &tracks));
-    warns(&made(&a, &instance("VI", 5, 11, 100, VIP)), "lb-b does not look at this");
+    warns(&made(&a, &instance("VI", 5, 11, 100, VIP)), 16, "lb-b");
 }
 
 #[test]
@@ -87,8 +90,8 @@ fn instances_belong_together_by_their_number() {
 fn addresses_and_networks_that_only_one_node_has_are_warned_of() {
     let both = " virtual_ipaddress {\n  10.0.1.50\n  203.0.113.10/28 dev eth0\n }\n";
     let made = made(&instance("VI", 5, 10, 150, both), &instance("VI", 5, 11, 100, VIP));
-    warns(&made, "it is not in the file of lb-b");
-    warns(&made, "keepalived adds it with its /28");
+    warns(&made, 11, "lb-b");
+    warns(&made, 11, "203.0.113.10/28");
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn servers_that_differ_are_not_compared() {
     let a = instance("VI", 5, 10, 150, VIP) + &server(10);
     let b = instance("VI", 5, 11, 100, VIP) + &server(11);
     let made = made(&a, &b);
-    warns(&made, "virtual_server differs");
+    warns(&made, 13, "virtual_server");
     assert!(!made.toml.contains("\nfile = "), "{}", made.toml);
 }
 
@@ -145,15 +148,15 @@ fn servers_that_differ_are_not_compared() {
 fn what_cannot_be_is_refused_with_its_reason() {
     let (a, b) = (instance("VI", 5, 10, 150, VIP), instance("VI", 5, 11, 100, VIP));
     for (witness, why) in [
-        ("10.0.1.11", "is a balancer's own address"),
-        ("10.0.1.50", "is one of the addresses that move"),
-        ("2001:db8::7", "is not of the kind"),
-        ("0.0.0.0", "is no machine's own address"),
+        ("10.0.1.11", "load balancer"),
+        ("10.0.1.50", "VIP"),
+        ("2001:db8::7", "IP version"),
+        ("0.0.0.0", "host address"),
     ] {
         let options = ImportOptions { witness: Some(witness.parse().unwrap()), ..options() };
         let refused = of([&a, &b], &options).unwrap_err();
-        assert!(refused.contains(why), "{refused}");
+        assert!(refused.starts_with("--witness ") && refused.contains(why), "{refused}");
     }
     let refused = of([&a, "! nothing yet\n"], &options()).unwrap_err();
-    assert!(refused.contains("the file of lb-b, has no vrrp_instance"), "{refused}");
+    assert!(refused.contains("lb-b.conf") && refused.contains("vrrp_instance"), "{refused}");
 }
