@@ -1,5 +1,5 @@
-# What is wrong with the nodes and addresses as EC2 knows them: all of it at once, each in a sentence
-# that tells what to do. Found while planning, where the subnets exist already.
+# Validates the nodes and addresses against EC2, and reports all problems together, each with its remedy.
+# If the subnets already exist, the problems are found at plan time.
 
 # What `vipward check` would refuse in `configuration` at the first boot, as far as names go. The keys are those of vipward's schema.
 locals {
@@ -15,12 +15,12 @@ locals {
   ]
   misspelt = concat(
     [
-      for table in local.tables : "configuration: there is no table ${table.name}. There are ${join(", ", keys(local.keys))}."
+      for table in local.tables : "configuration: unknown table ${table.name}. Valid tables: ${join(", ", keys(local.keys))}."
       if !contains(keys(local.keys), split(".", table.name)[0])
     ],
     flatten([
       for table in local.tables : [
-        for key in table.keys : "configuration: ${table.name} has no key ${key}. It has ${join(", ", local.keys[table.name])}."
+        for key in table.keys : "configuration: unknown key ${key} in ${table.name}. Valid keys: ${join(", ", local.keys[table.name])}."
         if !contains(local.keys[table.name], key)
       ] if contains(keys(local.keys), table.name)
     ]),
@@ -122,54 +122,54 @@ locals {
 
   problems = concat(
     length(data.aws_instances.running["all"].ids) == 0 || local.turning < 2 ? [] : [
-      "This apply would replace the machines of ${local.turning} nodes at once, since self_healing changes for them. Change it for one node an apply, and wait until `vipward status` shows that node as ready. If EC2 is replacing one just now, wait for that."
+      "This apply would replace the instances of ${local.turning} nodes simultaneously, because self_healing changes for them. Change one node per apply, and wait until `vipward status` shows that node as ready. If EC2 is currently replacing an instance, wait until it has finished."
     ],
     local.leaving < 2 ? [] : [
-      "${local.leaving} of ${length(data.aws_instances.running["all"].ids)} running nodes are no longer in nodes, and this apply would end them at once. Take out or rename one node an apply, and run vipward-configure on the others after each: they follow one change at a time."
+      "${local.leaving} of ${length(data.aws_instances.running["all"].ids)} running nodes are no longer in var.nodes, so this apply would terminate them simultaneously. Remove or rename one node per apply, and run vipward-configure on the other nodes after each apply: a cluster accepts one membership change at a time."
     ],
     [
       for name, instance in data.aws_instance.existing :
-      "${name} (${instance.instance_id}) has no instance profile, so vipward would get no credentials there. Attach one: aws ec2 associate-iam-instance-profile."
+      "${name} (${instance.instance_id}) has no instance profile, so vipward would have no AWS credentials. Attach a profile with `aws ec2 associate-iam-instance-profile`."
       if !try(length(instance.iam_instance_profile) > 0, false)
     ],
     [
       for name, type in data.aws_ec2_instance_type.node :
-      "${name} can come to have ${lookup(local.wanted_ips, name, 0)} private addresses, and the interface of a ${type.instance_type} has room for ${type.maximum_ipv4_addresses_per_interface}. Take a larger instance_type, or fewer addresses."
+      "${name} needs up to ${lookup(local.wanted_ips, name, 0)} private IP addresses, but ${type.instance_type} supports only ${type.maximum_ipv4_addresses_per_interface} per network interface. Use a larger instance_type, or fewer VIPs."
       if lookup(local.wanted_ips, name, 0) > type.maximum_ipv4_addresses_per_interface
     ],
     [
       for name, architecture in local.architectures :
-      "${name} is a ${local.instance_types[name]}, whose processor is ${architecture}, and ${var.ami_id} is an image for another one. Take an image for ${architecture}, or leave ami_id out, for Debian's."
+      "${name} uses ${local.instance_types[name]} (${architecture}), but ${var.ami_id} is built for a different architecture. Use an ${architecture} image, or omit ami_id to use Debian's image."
       if var.ami_id == null ? false : length(data.aws_ami_ids.given[architecture].ids) == 0 && length(flatten([for images in data.aws_ami_ids.given : images.ids])) > 0
     ],
     [
       for name, architecture in local.architectures :
-      "${name} is a ${local.instance_types[name]}, whose processor is ${architecture}, and the package is for ${local.package_architecture}. Take the package for ${architecture}, or types with one and the same processor for all nodes."
+      "${name} uses ${local.instance_types[name]} (${architecture}), but the package is built for ${local.package_architecture}. Use the ${architecture} package, or choose ${local.package_architecture} instance types for all nodes."
       if local.package_architecture == null ? false : local.package_architecture != architecture
     ],
     [
       for zone in var.accept_loss_of_zone ? [] : local.fatal_zones :
-      "${join(" and ", [for name, other in local.zones : name if other == zone])} are in ${zone}, and have the majority: when that zone fails, nobody else can take over. Put one of them into a third zone (a witness is no protection in the zone of a balancer). Where there are only two zones, leave the witness out, and let storage that is in no zone have the third vote: arbiter = { kind = \"s3\" }; or set accept_loss_of_zone = true."
+      "${join(" and ", [for name, other in local.zones : name if other == zone])} are in ${zone}. If that availability zone fails, the remaining nodes have no quorum and cannot take over. Move one of these nodes to a third zone; a witness must not share a load balancer's zone. If only two zones are available, replace the witness with arbiter = { kind = \"s3\" }, or set accept_loss_of_zone = true."
     ],
     length(distinct([for subnet in data.aws_subnet.node : subnet.vpc_id])) < 2 ? [] : [
-      "The nodes are in several VPCs (${join(", ", distinct([for name, subnet in data.aws_subnet.node : "${name} in ${subnet.vpc_id}"]))}), between which no elastic IP and no route moves. Choose subnets of one."
+      "The nodes are in different VPCs (${join(", ", distinct([for name, subnet in data.aws_subnet.node : "${name} in ${subnet.vpc_id}"]))}), but vipward moves VIPs only within one VPC. Choose subnets in the same VPC."
     ],
     [
       for key, address in local.secondary_ips :
-      "${key}: ${address.ip} is a secondary-ip, which moves within one subnet, but ${join(", ", [for name in address.holders : "${name} is in ${data.aws_subnet.node[name].id}"])}. Put them into one subnet; or take a route, which moves across zones, or an elastic-ip."
+      "${key}: ${address.ip} is a secondary-ip, which can move only within one subnet, but ${join(", ", [for name in address.holders : "${name} is in ${data.aws_subnet.node[name].id}"])}. Put these nodes in the same subnet, or use a route or an elastic-ip, which can move between zones."
       if length(distinct([for name in address.holders : data.aws_subnet.node[name].id])) > 1
     ],
     flatten([
       for key, address in local.secondary_ips : [
         for cidr in distinct([for name in address.holders : data.aws_subnet.node[name].cidr_block]) :
-        "${key}: ${address.ip} is none that the balancers' subnet, ${cidr}, has to give. Take a free address of it, and not one of the first four or the last, which EC2 keeps."
+        "${key}: ${address.ip} is not a usable address in the load balancers' subnet, ${cidr}. Choose a free address in that subnet; EC2 reserves the first four and the last."
         if cidrhost("${address.ip}/${split("/", cidr)[1]}", 0) != cidrhost(cidr, 0) || contains([for number in [0, 1, 2, 3, -1] : cidrhost(cidr, number)], address.ip)
       ]
     ]),
     flatten([
       for key, address in local.overlays : [
         for cidr in local.vpc_cidrs :
-        "${key}: ${address.destination} is inside of the VPC, ${cidr}, where a route to one address is not allowed. Take one outside of it, like 192.168.255.1/32."
+        "${key}: ${address.destination} is inside the VPC's range, ${cidr}, where EC2 does not allow a route to a single address. Choose a destination outside the VPC, such as 192.168.255.1/32."
         if try(split("/", address.destination)[1] >= split("/", cidr)[1] && cidrhost("${split("/", address.destination)[0]}/${split("/", cidr)[1]}", 0) == cidrhost(cidr, 0), false)
       ]
     ]),
@@ -186,7 +186,7 @@ locals {
   # Known only once the interfaces exist, and so apart.
   unbound = [
     for name, keys in local.bound :
-    "${name} can come to hold ${length(keys)} elastic IPs, each of which is bound to a secondary private address of its own there, and has ${length(local.spare_ips[name])}. Run `aws ec2 assign-private-ip-addresses --network-interface-id ${local.nodes[name].interface_id} --secondary-private-ip-address-count ${length(keys) - length(local.spare_ips[name])}` and apply again."
+    "${name} needs ${length(keys)} secondary private IP addresses, one for each Elastic IP that it can own, but has ${length(local.spare_ips[name])}. Run `aws ec2 assign-private-ip-addresses --network-interface-id ${local.nodes[name].interface_id} --secondary-private-ip-address-count ${length(keys) - length(local.spare_ips[name])}` and apply again."
     if length(keys) > length(local.spare_ips[name])
   ]
 }
@@ -194,11 +194,11 @@ locals {
 check "zones" {
   assert {
     condition     = length(distinct(values(local.zones))) > 1
-    error_message = "All nodes are in one availability zone (${join(", ", distinct(values(local.zones)))}): the cluster outlives the loss of a machine, not of the zone. Put them into three where you can."
+    error_message = "All nodes are in one availability zone (${join(", ", distinct(values(local.zones)))}), so the cluster tolerates an instance failure but not a zone failure. Use three zones if possible."
   }
   assert {
     condition     = length(distinct(values(local.zones))) == 1 || length(local.groups_in_one_zone) == 0
-    error_message = "All balancers of ${join(" and ", local.groups_in_one_zone)} are in one availability zone: when it fails, nobody can take over. Put one of them into another."
+    error_message = "All load balancers of ${join(" and ", local.groups_in_one_zone)} are in one availability zone, so no standby can take over if that zone fails. Move a load balancer to a different zone."
   }
 }
 
@@ -206,7 +206,7 @@ check "zones" {
 check "key" {
   assert {
     condition     = var.kms_key_arn == null ? true : alltrue([for parameter in aws_ssm_parameter.key : parameter.key_id == var.kms_key_arn])
-    error_message = "The cluster's key is still encrypted by another KMS key, and the nodes could not read it. Write it once more with the new one: aws ssm put-parameter --overwrite --type SecureString --key-id ${coalesce(var.kms_key_arn, "-")} --name ${local.key_parameter} --value \"$(aws ssm get-parameter --with-decryption --query Parameter.Value --output text --name ${local.key_parameter})\""
+    error_message = "The cluster key is still encrypted with a different KMS key, so the nodes would be unable to read it. Re-encrypt it with the new key: aws ssm put-parameter --overwrite --type SecureString --key-id ${coalesce(var.kms_key_arn, "-")} --name ${local.key_parameter} --value \"$(aws ssm get-parameter --with-decryption --query Parameter.Value --output text --name ${local.key_parameter})\""
   }
 }
 
@@ -214,6 +214,6 @@ check "key" {
 check "subnets" {
   assert {
     condition     = length(local.elsewhere) == 0
-    error_message = "${join(" and ", local.elsewhere)} stay where they are, and not in the subnets that nodes names now: to move means a new machine at another address. Move one node after the other, and run vipward-configure on the others after each: terraform apply -replace='module.vipward.aws_network_interface.node[\"${try(local.elsewhere[0], "")}\"]'"
+    error_message = "Changing subnet_id does not move ${join(" and ", local.elsewhere)}, because a move requires a new instance with a different IP address. Replace one node at a time, and run vipward-configure on the other nodes after each replacement: terraform apply -replace='module.vipward.aws_network_interface.node[\"${try(local.elsewhere[0], "")}\"]'"
   }
 }

@@ -57,7 +57,7 @@ resource "aws_launch_template" "node" {
   lifecycle {
     precondition {
       condition     = length(local.packed_user_data[each.key]) <= local.most_user_data
-      error_message = "The script of ${each.key}'s first boot has about ${floor(length(local.packed_user_data[each.key]) * 3 / 4)} bytes, packed, and EC2 takes 16384. Shorten setup, or let it fetch what it needs."
+      error_message = "The compressed user data of ${each.key} is about ${floor(length(local.packed_user_data[each.key]) * 3 / 4)} bytes, but EC2 allows at most 16384. Shorten setup, or make it download larger files."
     }
   }
 }

@@ -44,7 +44,7 @@ resource "terraform_data" "first" {
     }
     postcondition {
       condition     = self.input.port == var.port
-      error_message = "The nodes of ${self.input.name} hear each other on port ${self.input.port}, and would not while some have another. Set port = ${self.input.port}."
+      error_message = "The port of cluster ${self.input.name} cannot be changed, because nodes with different ports cannot reach each other. Set port = ${self.input.port}."
     }
   }
 }

@@ -4,7 +4,7 @@ variable "name" {
 
   validation {
     condition     = can(regex("^[a-zA-Z0-9][a-zA-Z0-9._-]{0,31}$", var.name))
-    error_message = "Take 1 to 32 letters, digits, '.', '-' or '_', the first a letter or digit."
+    error_message = "name must have 1 to 32 letters, digits, '.', '-' or '_', and start with a letter or digit."
   }
 }
 
@@ -20,28 +20,28 @@ variable "nodes" {
 
   validation {
     condition     = alltrue([for node in var.nodes : contains(["balancer", "witness"], node.role)])
-    error_message = "A node's role is \"balancer\" or \"witness\"."
+    error_message = "A node's role must be \"balancer\" or \"witness\"."
   }
   validation {
     condition     = alltrue([for name in keys(var.nodes) : can(regex("^[a-zA-Z0-9][a-zA-Z0-9._-]{0,62}$", name))])
-    error_message = "A node's name has 1 to 63 letters, digits, '.', '-' or '_', the first a letter or digit."
+    error_message = "A node name must have 1 to 63 letters, digits, '.', '-' or '_', and start with a letter or digit."
   }
   validation {
     condition = length(distinct([for name in concat(keys(var.nodes), keys(var.existing_nodes)) : lower(name)])) == length(var.nodes) + length(var.existing_nodes)
 
-    error_message = "Two nodes have the same name (upper and lower case count as equal, as in host names). Give every node of nodes and existing_nodes its own."
+    error_message = "Node names must be unique across nodes and existing_nodes, ignoring case."
   }
   validation {
     condition     = length(var.nodes) + length(var.existing_nodes) > 1
-    error_message = "One voter is no cluster: nobody could take over from it. Name two balancers and a witness (role = \"witness\"), or three balancers."
+    error_message = "A cluster needs more than one node. Define two load balancers and a witness (role = \"witness\"), or three load balancers."
   }
   validation {
     condition     = length(var.nodes) + length(var.existing_nodes) != 2 || var.arbiter != null
-    error_message = "Two voters cannot outlive a failure: a majority of two is two. Add a third node with role = \"witness\" (the smallest instance will do), or let an object in S3 have the third vote: arbiter = { kind = \"s3\" }."
+    error_message = "A two-node cluster loses its quorum when either node fails. Add a third node with role = \"witness\" (the smallest instance type is enough), or use S3 as the tiebreaker: arbiter = { kind = \"s3\" }."
   }
   validation {
     condition     = length(var.nodes) + length(var.existing_nodes) == 2 || var.arbiter == null
-    error_message = "An arbiter is for two balancers without a third voter. Take it out: these nodes have a majority of their own."
+    error_message = "An arbiter requires exactly two nodes. Remove arbiter: a larger cluster does not need a tiebreaker."
   }
 }
 
@@ -55,11 +55,11 @@ variable "existing_nodes" {
 
   validation {
     condition     = alltrue([for node in var.existing_nodes : contains(["balancer", "witness"], node.role)])
-    error_message = "A node's role is \"balancer\" or \"witness\"."
+    error_message = "A node's role must be \"balancer\" or \"witness\"."
   }
   validation {
     condition     = length(distinct([for node in var.existing_nodes : node.instance_id])) == length(var.existing_nodes)
-    error_message = "Two nodes are the same instance, which would have two votes and one life. Every node is an instance of its own."
+    error_message = "Each node in existing_nodes must have a different instance_id. Otherwise, one instance failure would lose two votes."
   }
 }
 
@@ -70,7 +70,7 @@ variable "groups" {
 
   validation {
     condition     = try(length(keys(var.groups)) > 0, false)
-    error_message = "Without a group nobody leads. Write groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { public = { kind = \"elastic-ip\" } } } }."
+    error_message = "Define at least one group, for example groups = { web = { priority = { lb-a = 200, lb-b = 100 }, addresses = { public = { kind = \"elastic-ip\" } } } }."
   }
   validation {
     condition = length(flatten([
@@ -79,31 +79,31 @@ variable "groups" {
         [for address in try(values(group.addresses), []) : [for key in keys(address) : key if !contains(["kind", "ip", "destination", "route_tables"], key)]],
       ]
     ])) == 0
-    error_message = "groups has what is no key: ${join(", ", flatten([
+    error_message = "Unknown keys in groups: ${join(", ", flatten([
       for name, group in var.groups : [
         [for key in keys(group) : "${key} in ${name}" if !contains(["priority", "preempt", "preempt_delay", "seamless", "drain", "ports", "probe", "addresses"], key)],
         [for address in try(values(group.addresses), []) : [for key in keys(address) : "${key} in an address of ${name}" if !contains(["kind", "ip", "destination", "route_tables"], key)]],
       ]
-    ]))}. A group has priority, preempt, preempt_delay, seamless, drain, ports, probe and addresses; an address has kind, ip, destination and route_tables."
+    ]))}. A group accepts priority, preempt, preempt_delay, seamless, drain, ports, probe and addresses. An address accepts kind, ip, destination and route_tables."
   }
   validation {
     condition     = alltrue([for name in flatten([for name, group in var.groups : concat([name], try(keys(group.addresses), []))]) : can(regex("^[a-zA-Z0-9][a-zA-Z0-9._-]{0,62}$", name))])
-    error_message = "The name of a group or an address has 1 to 63 letters, digits, '.', '-' or '_', the first a letter or digit."
+    error_message = "A group or address name must have 1 to 63 letters, digits, '.', '-' or '_', and start with a letter or digit."
   }
   validation {
     condition = alltrue([
       for name in flatten([for group in var.groups : try(keys(group.priority), [])]) :
       try(var.nodes[name].role, var.existing_nodes[name].role, "unknown") == "balancer"
     ])
-    error_message = "A priority names a node that is no balancer of nodes or existing_nodes. Correct its name; a witness only votes, and can hold nothing."
+    error_message = "Each key of priority must name a load balancer in nodes or existing_nodes. A witness cannot have a priority, because it only votes."
   }
   validation {
     condition     = alltrue([for group in var.groups : try(length(group.priority) > 1, false)])
-    error_message = "A group that only one node can hold has no standby. Give a second balancer a priority: priority = { lb-a = 200, lb-b = 100 }."
+    error_message = "Each group needs a standby. Give at least two load balancers a priority, for example priority = { lb-a = 200, lb-b = 100 }."
   }
   validation {
     condition     = alltrue([for priority in flatten([for group in var.groups : try(values(group.priority), [])]) : try(priority >= 1 && priority <= 254 && floor(priority) == tonumber(priority), false)])
-    error_message = "A priority is a whole number from 1 (least) to 254 (most)."
+    error_message = "A priority must be an integer from 1 (lowest) to 254 (highest)."
   }
   validation {
     condition = alltrue([
@@ -115,7 +115,7 @@ variable "groups" {
   }
   validation {
     condition     = alltrue([for group in var.groups : try(group.preempt, null) == null || can(tobool(group.preempt))])
-    error_message = "preempt is true or false."
+    error_message = "preempt must be true or false."
   }
   validation {
     condition = alltrue([
@@ -123,7 +123,7 @@ variable "groups" {
       try(group.seamless, null) == null || try(tobool(group.seamless) == false, false) ||
       try(tobool(group.seamless) && length(group.priority) == 2 && [for address in values(group.addresses) : address.kind] == ["elastic-ip"], false)
     ])
-    error_message = "seamless is true or false, and true only for a group with one elastic IP and two balancers."
+    error_message = "seamless must be true or false. seamless = true requires a group with exactly two load balancers and one address, an Elastic IP."
   }
   validation {
     condition = alltrue([
@@ -132,21 +132,21 @@ variable "groups" {
       try(address.kind, "") == "secondary-ip" ? can(cidrnetmask("${address.ip}/32")) && try(address.destination, null) == null :
       try(address.kind, "") == "route" ? try(address.destination, null) != null && try(length(address.route_tables) > 0, false) && try(address.ip, null) == null : false
     ])
-    error_message = "An address is { kind = \"elastic-ip\" }, { kind = \"secondary-ip\", ip = \"10.0.1.50\" } or { kind = \"route\", destination = \"192.168.255.1/32\", route_tables = { a = \"rtb-0abc\" } }."
+    error_message = "An address must have one of these forms: { kind = \"elastic-ip\" }, { kind = \"secondary-ip\", ip = \"10.0.1.50\" } or { kind = \"route\", destination = \"192.168.255.1/32\", route_tables = { a = \"rtb-0abc\" } }."
   }
   validation {
     condition = alltrue([
       for address in flatten([for group in var.groups : try(values(group.addresses), [])]) :
       try(address.kind, "") != "route" || can(cidrnetmask(address.destination)) || can(regex("^pl-", address.destination))
     ])
-    error_message = "The destination of a route is an IPv4 prefix like \"192.168.255.1/32\", or a managed prefix list like \"pl-0abc\"."
+    error_message = "A route's destination must be an IPv4 prefix such as \"192.168.255.1/32\", or a managed prefix list such as \"pl-0abc\"."
   }
   validation {
     condition = length(distinct([
       for address in flatten([for group in var.groups : try(values(group.addresses), [])]) : try(coalesce(try(address.ip, null), try(address.destination, null)), "")
       if try(address.kind, "") != "elastic-ip"
     ])) == length([for address in flatten([for group in var.groups : try(values(group.addresses), [])]) : address if try(address.kind, "") != "elastic-ip"])
-    error_message = "An address belongs to one group, and to it once. Take out the one that is named twice."
+    error_message = "The same ip or destination appears more than once in groups. Remove the duplicate."
   }
 }
 
@@ -157,7 +157,7 @@ variable "allocation_ids" {
 
   validation {
     condition     = alltrue([for key in keys(var.allocation_ids) : try(var.groups[split("/", key)[0]].addresses[split("/", key)[1]].kind, "none") == "elastic-ip"])
-    error_message = "A key of allocation_ids names no elastic IP of groups. Write it \"GROUP/ADDRESS\", like \"web/public\"."
+    error_message = "Each key of allocation_ids must name an elastic-ip address in groups as \"GROUP/ADDRESS\", for example \"web/public\"."
   }
 }
 
@@ -174,7 +174,7 @@ variable "arbiter" {
 
   validation {
     condition     = var.arbiter == null || contains(["s3", "dynamodb"], try(var.arbiter.kind, ""))
-    error_message = "The kind of an arbiter is \"s3\" or \"dynamodb\"."
+    error_message = "arbiter.kind must be \"s3\" or \"dynamodb\"."
   }
 }
 
@@ -185,11 +185,11 @@ variable "api_access" {
 
   validation {
     condition     = contains(["own-address", "endpoint", "network"], var.api_access)
-    error_message = "api_access is \"own-address\", \"endpoint\" or \"network\"."
+    error_message = "api_access must be \"own-address\", \"endpoint\" or \"network\"."
   }
   validation {
     condition     = var.api_access != "own-address" || !anytrue([for node in var.existing_nodes : node.role == "balancer"])
-    error_message = "own-address serves new nodes only: an existing balancer could not take the elastic IP back once it has lost it. Take \"endpoint\"; or \"network\", where each reaches the EC2 API without the address that moves."
+    error_message = "api_access = \"own-address\" does not support load balancers in existing_nodes: after losing the Elastic IP, they would be unable to reach the EC2 API. Use \"endpoint\", or \"network\" if every load balancer can reach the API without the VIP."
   }
 }
 
@@ -204,15 +204,15 @@ variable "package" {
 
   validation {
     condition     = var.package == null || can(regex("^(https|s3)://[^/]+/.+", var.package.url))
-    error_message = "The package's URL begins with https:// or s3://BUCKET/."
+    error_message = "package.url must start with https:// or s3://BUCKET/."
   }
   validation {
     condition     = var.package == null || can(regex("^[0-9a-f]{64}$", var.package.sha256))
-    error_message = "sha256 has 64 digits of 0-9a-f: `sha256sum vipward_*.deb` prints it."
+    error_message = "package.sha256 must be 64 lowercase hexadecimal digits, as printed by `sha256sum vipward_*.deb`."
   }
   validation {
     condition     = var.package != null || var.ami_id != null || length(var.nodes) == 0 || fileexists("${path.module}/packages.json")
-    error_message = "Debian's image has no vipward. Name its package, or an ami_id that has it."
+    error_message = "The default Debian image does not include vipward. Set package, or set ami_id to an image that includes vipward."
   }
 }
 
@@ -223,11 +223,11 @@ variable "configuration" {
 
   validation {
     condition     = !can(regex("(?m)^\\s*(\\[\\[(nodes|groups)\\]\\]|\\[(security|cloud|arbiter)\\])", var.configuration))
-    error_message = "[[nodes]], [[groups]], [security], [cloud] and [arbiter] come from the module's variables. Take them out of configuration."
+    error_message = "The module generates [[nodes]], [[groups]], [security], [cloud] and [arbiter] from its variables. Remove these tables from configuration."
   }
   validation {
     condition     = !can(regex("^(\\s*(#.*)?\\n)*\\s*[a-z_]+\\s*=", var.configuration))
-    error_message = "configuration begins with a key, which would belong to the table before it. Begin with a table, like [timing]."
+    error_message = "configuration must start with a table header, such as [timing]. A key before the first header would become part of a generated table."
   }
 }
 
@@ -304,7 +304,7 @@ variable "kms_key_arn" {
 
   validation {
     condition     = var.kms_key_arn == null || can(regex("^arn:[^:]+:kms:[^:]+:[0-9]+:key/", var.kms_key_arn))
-    error_message = "kms_key_arn is a key's own ARN, like arn:aws:kms:eu-west-1:111122223333:key/0abc: IAM permits nothing by an alias. Take aws_kms_key.x.arn, or target_key_arn of an alias."
+    error_message = "kms_key_arn must be a key ARN, such as arn:aws:kms:eu-west-1:111122223333:key/0abc, because IAM policies cannot grant access by alias ARN. Use aws_kms_key.x.arn, or the alias's target_key_arn."
   }
 }
 
@@ -321,7 +321,7 @@ variable "self_healing" {
 
   validation {
     condition     = length(setsubtract(var.self_healing, keys(var.nodes))) == 0
-    error_message = "self_healing names what is no node of nodes: ${join(", ", setsubtract(var.self_healing, keys(var.nodes)))}."
+    error_message = "self_healing contains names that are not in nodes: ${join(", ", setsubtract(var.self_healing, keys(var.nodes)))}."
   }
 }
 
