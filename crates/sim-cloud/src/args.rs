@@ -16,49 +16,49 @@ use super::resources::{AllocationSpec, AutoCreate, InterfaceSpec, PublicNetwork,
 use super::routes::RouteTableSpec;
 use super::server::{SimulatedCloud, SimulatedCloudOptions};
 
-/// Run a stand-in for the EC2 API, with faults that can be changed while it runs.
+/// Run a mock EC2 API, with faults that can be changed at run time.
 ///
-/// It runs until SIGINT or SIGTERM. Its faults, resources and the record of its calls are at
-/// /_vipward/ on the same address. Without --allocation any id of an elastic IP that a call names
-/// exists, and without --interface any of an interface or instance.
+/// The mock runs until SIGINT or SIGTERM. Its faults, resources and call log are available under
+/// /_vipward/ on the same address. Without --allocation, any Elastic IP allocation ID is accepted.
+/// Without --interface, any network interface or instance ID is accepted.
 #[derive(Args, Clone, Debug)]
 pub struct SimulatedCloudArgs {
-    /// The address to listen at, such as 127.0.0.1:4566; port 0 picks a free one.
+    /// The address to listen on, such as 127.0.0.1:4566. Port 0 selects a free port.
     #[arg(long, value_name = "ADDR")]
     pub listen: SocketAddr,
-    /// The delays to start with. Other options override them.
+    /// The initial set of delays. Other options override individual delays.
     #[arg(long, value_enum, default_value = "instant")]
     pub profile: Profile,
-    /// How long each call takes, such as 200ms.
+    /// The latency of every call, such as 200ms.
     #[arg(long, value_name = "D", value_parser = duration::parse)]
     pub latency: Option<Duration>,
-    /// How much later each call takes effect that changes something, such as 10s.
+    /// An additional delay before each mutating call takes effect, such as 10s.
     #[arg(long, value_name = "D", value_parser = duration::parse)]
     pub late_landing: Option<Duration>,
-    /// The share of calls, 0 to 1, answered with 500 or 503; half of them take effect.
+    /// The fraction of calls, 0 to 1, that fail with 500 or 503. Half of them still take effect.
     #[arg(long, value_name = "R", value_parser = share)]
     pub error_rate: Option<f64>,
-    /// Let BURST calls through at once and RATE a second for long; refuse those above.
+    /// Rate limit: allow a burst of BURST calls, then RATE calls per second.
     #[arg(long, value_name = "BURST,RATE")]
     pub throttle: Option<Throttle>,
-    /// How long a change stays invisible to describe calls, such as 2s.
+    /// The delay before Describe calls show a change, such as 2s.
     #[arg(long, value_name = "D", value_parser = duration::parse)]
     pub stale_reads: Option<Duration>,
-    /// An elastic IP: eipalloc-ID, or eipalloc-ID=IP. May be given again.
+    /// An Elastic IP: eipalloc-ID or eipalloc-ID=IP. Can be repeated.
     #[arg(long, value_name = "ID[=IP]", value_parser = allocation)]
     pub allocation: Vec<AllocationSpec>,
-    /// A network interface: eni-ID=i-ID, followed by its addresses, the primary one first, each
-    /// after a comma. May be given again.
+    /// A network interface: eni-ID=i-ID, optionally followed by comma-separated private IP
+    /// addresses, the primary address first. Can be repeated.
     #[arg(long, value_name = "ENI[=INSTANCE[,IP...]]", value_parser = interface)]
     pub interface: Vec<InterfaceSpec>,
     /// A route table: rtb-ID=DESTINATION=TARGET[,DESTINATION=TARGET...], such as
-    /// rtb-0abc=172.31.255.1/32=eni-0aaa. May be given again.
+    /// rtb-0abc=172.31.255.1/32=eni-0aaa. Can be repeated.
     #[arg(long, value_name = "RTB[=DESTINATION=TARGET,...]", value_parser = route_table)]
     pub route_table: Vec<RouteTableSpec>,
-    /// Where public addresses come from that are not given.
+    /// The address range for Elastic IPs that have no explicit IP address.
     #[arg(long, value_name = "NETWORK", default_value = "203.0.113.0/24")]
     pub public_network: PublicNetwork,
-    /// Refuse every id that was not given by --allocation, --interface or /_vipward/resources.
+    /// Reject IDs not declared with --allocation, --interface, --route-table or /_vipward/resources.
     #[arg(long)]
     pub strict: bool,
 }
@@ -104,10 +104,10 @@ impl SimulatedCloudArgs {
 ///
 /// The address cannot be bound, or the arguments are inconsistent.
 pub async fn run(args: SimulatedCloudArgs) -> anyhow::Result<()> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?;
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
     let listener = TcpListener::bind(args.listen).await.map_err(|error| {
-        anyhow!("cannot listen at {}: {error}; choose another address", args.listen)
+        anyhow!("cannot listen on {}: {error}; choose a different address", args.listen)
     })?;
     let cloud = SimulatedCloud::start(listener, args.options()?)?;
     announce(&cloud)?;
@@ -128,7 +128,7 @@ fn announce(cloud: &SimulatedCloud) -> std::io::Result<()> {
 }
 
 fn share(text: &str) -> Result<f64, ArgumentError> {
-    let wrong = || ArgumentError(format!("{text:?} is not a share from 0 to 1"));
+    let wrong = || ArgumentError(format!("{text:?} is not a number from 0 to 1"));
     let share: f64 = text.parse().map_err(|_| wrong())?;
     if (0.0..=1.0).contains(&share) { Ok(share) } else { Err(wrong()) }
 }
@@ -146,7 +146,7 @@ fn allocation(text: &str) -> Result<AllocationSpec, ArgumentError> {
 }
 
 fn interface(text: &str) -> Result<InterfaceSpec, ArgumentError> {
-    let wrong = || ArgumentError(format!("{text:?} is not eni-ID=i-ID, or eni-ID=i-ID,IP"));
+    let wrong = || ArgumentError(format!("{text:?} is not eni-ID=i-ID or eni-ID=i-ID,IP"));
     let (id, rest) = text.split_once('=').unwrap_or((text, ""));
     let mut rest = rest.split(',').filter(|part| !part.is_empty());
     let instance = rest.next();
@@ -229,7 +229,7 @@ mod tests {
             ("--latency fast", "--latency"),
             ("--error-rate 2", "from 0 to 1"),
             ("--throttle 20", "BURST,RATE"),
-            ("--throttle 20,-1", "calls a second"),
+            ("--throttle 20,-1", "1000000"),
             ("--allocation web", "eipalloc-ID"),
             ("--allocation eipalloc-0a=x", "eipalloc-ID=IP"),
             ("--interface eni-0a=web", "eni-ID=i-ID"),

@@ -246,10 +246,10 @@ fn nonsense_is_refused_and_said_why() {
         (r#"{"latency":"1 parsec"}"#, "1 parsec"),
         (r#"{"latency":"48h"}"#, "at most 24h"),
         (r#"{"error_rate":1.5}"#, "0 to 1"),
-        (r#"{"throttle":{"burst":1,"per_second":-1}}"#, "calls a second"),
+        (r#"{"throttle":{"burst":1,"per_second":-1}}"#, "throttle"),
         (r#"{"throttle":{"burst":1}}"#, "per_second"),
-        ("[]", "no faults"),
-        ("{", "no faults"),
+        ("[]", "invalid faults document"),
+        ("{", "invalid faults document"),
     ] {
         let error = Faults::from_json(text.as_bytes()).unwrap_err().to_string();
         assert!(error.contains(reason), "{text}: {error}");

@@ -136,7 +136,7 @@ impl FromStr for Throttle {
     type Err = ArgumentError;
 
     fn from_str(text: &str) -> Result<Self, ArgumentError> {
-        let wrong = || ArgumentError(format!("{text:?} is not BURST,RATE such as 20,5"));
+        let wrong = || ArgumentError(format!("{text:?} is not BURST,RATE, such as 20,5"));
         let (burst, per_second) = text.split_once(',').ok_or_else(wrong)?;
         let burst = burst.trim().parse().map_err(|_| wrong())?;
         let per_second = per_second.trim().parse().map_err(|_| wrong())?;
@@ -150,13 +150,13 @@ impl FromStr for Throttle {
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum FaultsError {
     /// `error_rate` is not between 0 and 1.
-    #[error("error_rate is {0}; give a share of calls, 0 to 1")]
+    #[error("error_rate is {0}, but must be from 0 to 1")]
     ErrorRate(f64),
     /// The throttle rate is not between 0 and 1,000,000.
-    #[error("throttle has the rate {0}; give calls a second, 0 to 1000000")]
+    #[error("the throttle rate is {0}, but must be from 0 to 1000000 calls per second")]
     Rate(f64),
     /// A duration exceeds 24 hours.
-    #[error("{key} is {given:?}; give at most 24h")]
+    #[error("{key} is {given:?}, but must be at most 24h")]
     TooLong {
         /// The name of the fault.
         key: &'static str,
@@ -164,10 +164,10 @@ pub enum FaultsError {
         given: Duration,
     },
     /// The document has too many rules.
-    #[error("there are {0} rules; give at most {MAX_RULES}")]
+    #[error("the document has {0} rules, but the limit is {MAX_RULES}")]
     TooManyRules(usize),
     /// The JSON is malformed or does not match the schema.
-    #[error("these are no faults: {0}")]
+    #[error("invalid faults document: {0}")]
     Malformed(String),
 }
 

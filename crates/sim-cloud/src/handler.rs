@@ -31,7 +31,7 @@ pub(crate) const UNANSWERED_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Closes the connection without a response.
 #[derive(Debug, thiserror::Error)]
-#[error("closed without an answer")]
+#[error("connection closed without a response")]
 pub(crate) struct ClosedError;
 
 /// Answers one EC2 call.

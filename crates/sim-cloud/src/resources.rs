@@ -60,7 +60,7 @@ pub struct InterfaceSpec {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ResourceError {
     /// The allocation already exists with a different address.
-    #[error("allocation {id} exists already with the address {held}; choose another id")]
+    #[error("allocation {id} already exists with the address {held}; choose a different ID")]
     OtherAddress {
         /// The allocation ID.
         id: String,
@@ -68,7 +68,7 @@ pub enum ResourceError {
         held: Ipv4Addr,
     },
     /// The address belongs to a different allocation.
-    #[error("the address {ip} belongs to {owner} already; choose another")]
+    #[error("the address {ip} already belongs to {owner}; choose a different address")]
     AddressTaken {
         /// The requested address.
         ip: Ipv4Addr,
@@ -76,16 +76,16 @@ pub enum ResourceError {
         owner: String,
     },
     /// The public network has no free address.
-    #[error("no public address is left; choose a larger network with --public-network")]
+    #[error("all public addresses are in use; choose a larger range with --public-network")]
     NoAddressLeft,
     /// A route destination is neither a CIDR prefix nor a prefix list ID.
-    #[error("{text:?} is no destination; give a prefix like 172.31.255.1/32, or pl-ID")]
+    #[error("invalid destination {text:?}; use a prefix such as 172.31.255.1/32, or pl-ID")]
     Destination {
         /// The rejected destination.
         text: String,
     },
     /// The limit on the number of resources is reached.
-    #[error("there are {MAX_RESOURCES} resources already, the most that are kept")]
+    #[error("the limit of {MAX_RESOURCES} resources has been reached")]
     TooMany,
 }
 

@@ -281,7 +281,7 @@ async fn accept(listener: TcpListener, shared: Arc<CloudState>) {
                     shared.tasks.spawn(shared.stop.clone().run_until_cancelled_owned(connection));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a connection cannot be accepted; trying again");
+                    tracing::warn!(%error, "cannot accept a connection; retrying");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
@@ -323,6 +323,6 @@ async fn connection(
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, %source, "a connection ended");
+        tracing::debug!(%error, %source, "connection closed");
     }
 }

@@ -328,7 +328,7 @@ fn resources_are_added_all_or_none() {
         cloud.add(&resources).map_err(|e| e.to_string())
     };
     let error = add(vec![allocation("eipalloc-0new", None), allocation(WEB, Some("203.0.113.9"))]);
-    assert!(error.unwrap_err().contains("exists already"));
+    assert!(error.unwrap_err().contains("already exists"));
     let error = add(vec![allocation("eipalloc-0new", Some("203.0.113.1"))]);
     assert!(error.unwrap_err().contains("belongs to eipalloc-0web"));
     add(vec![allocation(WEB, None), allocation("eipalloc-0new", Some("198.51.100.10"))]).unwrap();
