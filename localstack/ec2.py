@@ -78,4 +78,4 @@ if __name__ == "__main__":
     try:
         print(json.dumps(health(*sys.argv[2:])))
     except OSError as error:
-        sys.exit(f"nothing answers: {error}")
+        sys.exit(f"LocalStack is not responding: {error}")
