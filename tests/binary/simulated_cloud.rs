@@ -53,5 +53,5 @@ fn a_port_in_use_is_one_sentence() {
     let ran = vipward(["simulated-cloud", "--listen", &cloud.at.to_string()]).exits(1);
     let sentence = ran.sentence();
     assert!(sentence.contains(&cloud.at.to_string()) && sentence.contains("in use"), "{sentence}");
-    assert!(sentence.contains("choose another address"), "{sentence}");
+    assert!(sentence.contains("different address"), "{sentence}");
 }
