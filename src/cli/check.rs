@@ -10,7 +10,7 @@ use vipward_admin::api::{CheckFinding, CheckReport, Client, FindingSeverity, Sta
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config};
-use vipward_core::BootId;
+use vipward_core::{BootId, NodeId};
 use vipward_host::consistency;
 use vipward_transport::{self as transport, LinkReport};
 
@@ -73,6 +73,10 @@ pub(super) async fn check(
             groups => format!("{groups} groups"),
         }
     ));
+    // A machine without the cluster key is not a node, and need not have the hooks.
+    if !cloud && config.key_file.exists() {
+        warn_about_hooks(&config, node.and_then(|name| config.node(name).ok()).map(|(id, _)| id));
+    }
     if !cloud || valid != Exit::Done {
         return valid;
     }
@@ -106,6 +110,7 @@ async fn with_cloud(identified: &NodeIdentity) -> Exit {
     let certificates = check_certificate(config, name, &mut findings);
     let daemon = Client::new(&config.admin.socket);
     machine::check_signals(config, *me, &mut findings).await;
+    warn_about_hooks(config, Some(*me));
     let status = daemon.status().await;
     service::check(config, *me, status.as_ref().ok()).await;
     if let (Ok(status), Ok(report)) = (status, daemon.check().await) {
@@ -198,6 +203,13 @@ fn check_files(config: &Config, findings: &mut Findings) {
     }
     for problem in daemon::machine_problems(config) {
         findings.problem(&problem.to_string());
+    }
+}
+
+/// Reports hooks and webhooks that cannot run. These are warnings, because the daemon starts and fails over without them.
+fn warn_about_hooks(config: &Config, node: Option<NodeId>) {
+    for problem in daemon::unusable_hooks(config, node) {
+        err(format_args!("warning: {problem}"));
     }
 }
 
@@ -305,7 +317,8 @@ fn check_with_daemon(
     for remark in &status.remarks {
         err(format_args!("warning: consistency: {remark}"));
     }
-    for alarm in status.alarms.iter().filter(|alarm| alarm.name.starts_with("config-")) {
+    let is_warning = |name: &str| name.starts_with("config-") || name == "hook-failed";
+    for alarm in status.alarms.iter().filter(|alarm| is_warning(&alarm.name)) {
         err(format_args!("warning: {}: {}", alarm.name, alarm.message));
     }
     report.findings.iter().for_each(|finding| findings.cloud(finding));

@@ -12,6 +12,7 @@ mod print;
 mod signals;
 mod status;
 mod style;
+mod test_webhook;
 mod tune;
 mod wrap;
 
@@ -231,6 +232,14 @@ enum Command {
         #[command(flatten)]
         daemon: SocketArgs,
     },
+    /// Send a test message to the configured webhooks.
+    TestWebhook {
+        /// The webhook. Default: all webhooks.
+        name: Option<String>,
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
+        config: PathBuf,
+    },
     /// Print a new cluster key.
     Keygen,
     /// Print the JSON Schema of the configuration file.
@@ -322,6 +331,9 @@ pub fn main() -> ExitCode {
             run(&RunOptions { config, node, listen_links: listen_link, protocol })
         }
         Command::DemoService(args) => exit_from_success(demo::serve(&args).map(|()| true)),
+        Command::TestWebhook { name, config } => {
+            exit_or_report(block_on(test_webhook::run(&config, name.as_deref())))
+        }
         Command::Keygen => keygen(),
         Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),
         Command::Schema => print::out(format_args!("{:#}", config::schema())),

@@ -73,18 +73,18 @@ async fn watch_targets(
 }
 
 /// Sends the problems of one area to the core when they change.
-struct Alarm {
+pub(super) struct Alarm {
     source: ProblemSource,
     inputs: mpsc::Sender<Input>,
     reported: Vec<String>,
 }
 
 impl Alarm {
-    fn new(source: ProblemSource, inputs: mpsc::Sender<Input>) -> Self {
+    pub(super) fn new(source: ProblemSource, inputs: mpsc::Sender<Input>) -> Self {
         Self { source, inputs, reported: Vec::new() }
     }
 
-    async fn set(&mut self, current: Vec<String>) {
+    pub(super) async fn set(&mut self, current: Vec<String>) {
         if current != self.reported {
             let problems = current.iter().map(|problem| problem.as_str().into()).collect();
             // This fails only while the daemon is stopping.

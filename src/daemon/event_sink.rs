@@ -13,6 +13,7 @@ use vipward_host::checks::FailureReasons;
 
 use super::drills::DrillTracker;
 use super::event_loop::TimedEvent;
+use super::notifications::EventFeed;
 use super::repeat_filter::RepeatFilter;
 
 /// Records events until the queue closes. `lost` counts the events that were dropped because the queue was full.
@@ -20,7 +21,7 @@ pub(crate) async fn run(
     mut events: mpsc::Receiver<TimedEvent>,
     names: watch::Receiver<Arc<Names>>,
     journal: Journal,
-    (metrics, traces): (Metrics, Traces),
+    (metrics, traces, notifications): (Metrics, Traces, EventFeed),
     reasons: FailureReasons,
     lost: Arc<AtomicU64>,
     drills: DrillTracker,
@@ -35,6 +36,7 @@ pub(crate) async fn run(
         drills.before(&event);
         metrics.observe_event(&event, &names);
         traces.observe_event(at, &event, &names);
+        notifications.observe(at, &event);
         if !repeats.should_record(&event) {
             continue;
         }

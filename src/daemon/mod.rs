@@ -31,6 +31,7 @@
 //! | | `status_feed`, `lvs_status` | Live status updates; the state of LVS |
 //! | | `admin_overload` | Raises an alarm when the read-only port is over its connection limit |
 //! | Telemetry | `event_sink`, `repeat_filter` | Record the core's events and limit repeated ones |
+//! | | `notifications` | Feeds the webhooks, and reports failed hooks and webhooks |
 //! | | `observers`, `gauges` | Record the activity of subsystems and the daemon's state |
 
 mod admin_handler;
@@ -50,6 +51,7 @@ mod identity;
 mod journals;
 mod listen_watch;
 mod lvs_status;
+mod notifications;
 mod observers;
 mod peer_queries;
 pub(crate) mod providers;
@@ -69,6 +71,7 @@ mod vip_probe;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use identity::{NodeIdentity, identify};
+pub(crate) use notifications::unusable_hooks;
 pub(crate) use start::read_keys;
 pub use start::{ProtocolVersion, RunError, RunOptions, run};
 pub(crate) use startup_checks::{check_startable, machine_problems};

@@ -9,11 +9,12 @@ use vipward_admin::names::Names;
 use vipward_admin::telemetry::{Metrics, Telemetry, Traces};
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud as cloud;
-use vipward_core::{BootId, NodeId};
+use vipward_core::{AlarmName, BootId, NodeId};
 use vipward_host::hooks::{self, HookOutcome, HookResult};
 use vipward_transport::{self as transport, Keys, Rejection, Stats};
 
 use super::identity::NodeIdentity;
+use super::notifications::{ActiveAlarms, Failures};
 use super::start::RunOptions;
 use super::translate;
 
@@ -90,6 +91,8 @@ pub(crate) struct HookObserver {
     pub(crate) journal: Journal,
     pub(crate) metrics: Metrics,
     pub(crate) traces: Traces,
+    pub(crate) alarms: ActiveAlarms,
+    pub(crate) failures: Failures,
 }
 
 impl hooks::HookObserver for HookObserver {
@@ -105,6 +108,7 @@ impl hooks::HookObserver for HookObserver {
             }
             HookOutcome::NotStarted(error) => (None, Some(error.to_string())),
         };
+        self.failures.record_hook(hook, command, reason.as_deref());
         let names = self.names.borrow();
         self.traces.hook((hook.group, hook.term), (point, outcome.as_str()), *took, &names);
         let record =
@@ -119,6 +123,10 @@ impl hooks::HookObserver for HookObserver {
                 .with("ms", u64::try_from(took.as_millis()).unwrap_or(u64::MAX))
                 .with("output", Some(output.as_str()).filter(|output| !output.is_empty())),
         );
+    }
+
+    fn is_alarm_active(&self, name: AlarmName, message: &str) -> bool {
+        self.alarms.contains(name, message)
     }
 }
 

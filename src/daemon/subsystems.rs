@@ -21,6 +21,7 @@ use super::admin_overload::OverloadMonitor;
 use super::gauges::Gauges;
 use super::heartbeat_thread::CoreLinks;
 use super::journals::Journals;
+use super::notifications::Notifications;
 use super::observers::HookObserver;
 use super::queues::OutputReceivers;
 use super::start::{Daemon, RunError};
@@ -42,6 +43,7 @@ pub(super) struct Subsystems {
     lvs: lvs::Handle,
     /// Whether EC2's scheduled events are acted on.
     notices: watch::Sender<bool>,
+    notifications: Notifications,
     prevention: prevention::Handle,
     probes: watch::Sender<Vec<GroupProbe>>,
     pub(super) seamless: seamless::Handle,
@@ -68,11 +70,14 @@ impl Subsystems {
         let checks = checks::spawn(context, config, outputs.run_checks);
         let peers = peer_queries::LinkPeers(fetcher.clone());
         let consistency = consistency::spawn(context, config, peers, notifier, outputs.consistency);
+        let (notifications, event_feed) = Notifications::spawn(daemon);
         let observer = HookObserver {
             names: names.subscribe(),
             journal: journal.clone(),
             metrics: metrics.clone(),
             traces: traces.clone(),
+            alarms: notifications.alarms.clone(),
+            failures: notifications.failures.clone(),
         };
         let hooks = hooks::spawn(context, config, outputs.hooks, Arc::new(observer));
         let lvs = lvs::spawn(context, config);
@@ -82,7 +87,7 @@ impl Subsystems {
             outputs.events,
             names.subscribe(),
             journal.clone(),
-            (metrics.clone(), traces.clone()),
+            (metrics.clone(), traces.clone(), event_feed),
             checks.reasons(),
             outputs.events_lost,
             drills::DrillTracker {
@@ -144,6 +149,7 @@ impl Subsystems {
             hooks,
             lvs,
             notices,
+            notifications,
             prevention,
             probes,
             seamless,
@@ -155,6 +161,7 @@ impl Subsystems {
         self.check_watch.send_replace(Arc::new(config.clone()));
         update_if_changed(&self.probes, vip_probe::configured(config));
         self.hooks.reload(config);
+        self.notifications.reload(config);
         self.consistency.reload(config);
         self.lvs.reload(config);
         self.seamless.reload(config);
@@ -167,7 +174,7 @@ impl Subsystems {
     pub(super) async fn shutdown(self, context: &Context, timeout: Duration) {
         self.seamless.shutdown().await;
         context.shutdown(timeout).await;
-        self.hooks.finish().await;
+        tokio::join!(self.hooks.finish(), self.notifications.finish());
     }
 }
 

@@ -49,7 +49,8 @@ fn the_schema_is_json_and_knows_every_table() {
             "security",
             "state",
             "telemetry",
-            "timing"
+            "timing",
+            "webhooks"
         ]
     );
 }

@@ -22,6 +22,7 @@ mod hostile;
 mod import;
 mod membership;
 mod next_start;
+mod notifications;
 mod preflight;
 mod programs;
 mod secondary;

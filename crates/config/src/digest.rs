@@ -5,7 +5,8 @@ use sha2::{Digest as _, Sha256};
 use vipward_core::Digest;
 
 use super::raw::{
-    RawArbiter, RawCheck, RawConfig, RawConsistency, RawDrills, RawGroup, RawHooks, RawLvs, RawNode,
+    RawArbiter, RawCheck, RawConfig, RawConsistency, RawDrills, RawGroup, RawHooks, RawLvs,
+    RawNode, RawWebhook,
 };
 
 /// The top-level keys that may differ between nodes.
@@ -44,6 +45,7 @@ pub(super) fn canonical(raw: &RawConfig) -> Result<Value, serde_json::Error> {
         ("nodes", serde_json::to_value(RawNode::default())?),
         ("groups", serde_json::to_value(RawGroup::default())?),
         ("checks", serde_json::to_value(RawCheck::default())?),
+        ("webhooks", serde_json::to_value(RawWebhook::default())?),
     ];
     for (list, default) in &defaults {
         for entry in value.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {

@@ -34,6 +34,7 @@ mod syntax;
 mod typed;
 mod validate;
 mod vips;
+mod webhook;
 mod window;
 
 #[cfg(test)]
@@ -54,6 +55,7 @@ pub use problem::{ConfigErrors, ConfigProblem};
 pub use scalars::{Destination, ScalarError, parse_percentage};
 pub use schema::schema;
 pub use typed::*;
+pub use webhook::{Webhook, WebhookFormat};
 pub use window::Window;
 
 /// The maximum size of the file. A complete cluster configuration takes a few kilobytes.

@@ -13,6 +13,7 @@ use vipward_sys::http::HttpTarget;
 
 use super::problem::{ConfigProblem, KeyLocations};
 use super::scalars::Destination;
+use super::webhook::Webhook;
 use super::window::Window;
 use crate::prevention::{Signal, SignalRules, StatusPage};
 
@@ -57,6 +58,8 @@ pub struct Config {
     pub drills: Option<Drills>,
     /// The commands to run on role changes and alarms.
     pub hooks: Hooks,
+    /// The endpoints that are notified of failovers and alarms.
+    pub webhooks: Vec<Webhook>,
     /// The admin API's endpoints.
     pub admin: Admin,
     /// The settings for persistent state.

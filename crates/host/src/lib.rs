@@ -13,5 +13,6 @@ pub mod prevention;
 pub mod probe;
 pub mod seamless;
 pub mod state;
+pub mod webhooks;
 
 pub use context::{Context, update_if_changed};

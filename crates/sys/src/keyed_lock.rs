@@ -6,15 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A set of asynchronous locks, one for each key in use.
-pub(crate) struct KeyedLock(Mutex<BTreeMap<String, Arc<Semaphore>>>);
+#[derive(Default)]
+pub struct KeyedLock(Mutex<BTreeMap<String, Arc<Semaphore>>>);
 
 impl KeyedLock {
-    pub(crate) const fn new() -> Self {
+    /// Creates an empty set.
+    #[must_use]
+    pub const fn new() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }
 
     /// Waits for the lock of `name`. Dropping the permit releases the lock.
-    pub(crate) async fn lock(&self, name: &str) -> Option<OwnedSemaphorePermit> {
+    pub async fn lock(&self, name: &str) -> Option<OwnedSemaphorePermit> {
         let semaphore = {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             locks.retain(|_, semaphore| Arc::strong_count(semaphore) > 1); // The others wait for nobody.

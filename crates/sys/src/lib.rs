@@ -2,8 +2,9 @@
 
 pub mod clock;
 pub mod duration;
+pub mod executable;
 pub mod http;
-mod keyed_lock;
+pub mod keyed_lock;
 pub mod netlink;
 pub mod process;
 pub mod socket;

@@ -4,7 +4,6 @@
 //! which may contain cloud credentials.
 
 use std::collections::VecDeque;
-use std::ffi::OsString;
 use std::fs;
 use std::io::{self, PipeWriter};
 use std::process::{ExitStatus, Stdio};
@@ -21,8 +20,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::keyed_lock::KeyedLock;
 
-/// The search path to use if the daemon's environment has no `PATH`.
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The longest interval between polls for the exit of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a killed process, which may be blocked on disk I/O.
@@ -82,7 +79,7 @@ impl ChildProcess {
             return Err(io::Error::other("the command is empty"));
         };
         let mut command = Command::new(program);
-        let path = std::env::var_os("PATH").unwrap_or_else(|| OsString::from(DEFAULT_PATH));
+        let path = crate::executable::search_path();
         command.args(arguments).process_group(0).kill_on_drop(true);
         command.env_clear().env("PATH", path).envs(environment.iter().cloned());
         command.stdin(Stdio::null()).stdout(output).stderr(errors);

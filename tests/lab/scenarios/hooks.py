@@ -38,6 +38,7 @@ def hooks(lab):
     wait_until("the hooks are told", lambda: told(standby.name, "web", "master", term, "master-crashed"))
     ended = lambda: [event["outcome"] for event in standby.journal("hook-finished", since=since, hook="on_master")]  # noqa: E731
     wait_until("the journal tells how the hooks ended", lambda: ended() == ["ok", "ok", "failed"], within=10)
+    wait_until("the failed hook raises an alarm", lambda: told(standby.name, "hook-failed"))
     # an alarm runs its hook;
     wait_until("the alarm's hook is told", lambda: told(standby.name, "redundancy-lost"))
     # and the dead one, when it is back, is told that it is a backup.

@@ -391,6 +391,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::Certificate
         | AlarmName::ServiceCertificate
         | AlarmName::CheckTarget
+        | AlarmName::HookFailed
         | AlarmName::VotersChanging
         | AlarmName::Unlisted
         | AlarmName::LinkAddress

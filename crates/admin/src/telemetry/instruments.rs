@@ -211,7 +211,10 @@ impl Counters {
                 "Elections after which this node claimed the group's addresses, by cause.",
             ),
             cloud_calls: counter("vipward_cloud_calls_total", "Cloud calls, by outcome."),
-            hooks: counter("vipward_hooks_total", "Hook commands, by outcome."),
+            hooks: counter(
+                "vipward_hooks_total",
+                "Hook commands and webhook requests, by outcome.",
+            ),
             messages_rejected,
             messages_refused: counter(
                 "vipward_messages_refused_total",

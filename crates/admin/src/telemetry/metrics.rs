@@ -299,7 +299,7 @@ impl Metrics {
         self.instruments.histograms.cloud_call.record(took.as_secs_f64(), &labels);
     }
 
-    /// Counts a hook command that finished or was dropped.
+    /// Counts a hook command or webhook request that finished or was dropped.
     pub fn hook(&self, hook: &'static str, outcome: &'static str) {
         let labels = [label("hook", hook), label("outcome", outcome)];
         self.instruments.counters.hooks.add(1, &labels);

@@ -13,6 +13,7 @@ mod http;
 mod local;
 mod lvs;
 mod prevention;
+mod webhooks;
 
 use std::net::SocketAddr;
 
@@ -27,6 +28,7 @@ pub(super) use lvs::*;
 pub(super) use prevention::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+pub(super) use webhooks::*;
 
 use super::scalars::{Command, HumanDuration, Kind};
 
@@ -81,6 +83,11 @@ pub(super) struct RawConfig {
     /// Commands to run on role changes and alarms.
     #[schemars(extend("x-change" = "reload"))]
     pub hooks: Option<RawHooks>,
+    /// HTTP endpoints that are notified of failovers, and of alarms that are raised or cleared.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8))]
+    #[schemars(extend("x-change" = "reload"))]
+    pub webhooks: Vec<RawWebhook>,
     /// The admin socket and the read-only HTTP API.
     #[schemars(extend("x-change" = "restart"))]
     pub admin: RawAdmin,
@@ -110,6 +117,7 @@ impl Default for RawConfig {
             prevention: RawPrevention::default(),
             drills: None,
             hooks: None,
+            webhooks: Vec::new(),
             admin: RawAdmin::default(),
             state: RawState::default(),
             telemetry: RawTelemetry::default(),

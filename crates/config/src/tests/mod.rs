@@ -11,6 +11,7 @@ mod http;
 mod lvs;
 mod schemas;
 mod typos;
+mod webhooks;
 
 use vipward_test_support::sample_config::{VALID_CONFIG, config_with};
 

@@ -10,6 +10,7 @@ mod http;
 mod lvs;
 mod nodes;
 mod prevention;
+mod webhooks;
 
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
     let groups = groups::groups(raw, &nodes, diagnostics);
     let checks = checks::checks(raw, diagnostics);
     let hooks = hooks::hooks(raw, diagnostics);
+    let webhooks = webhooks::webhooks(raw, diagnostics);
     let consistency = consistency_section::consistency(raw, diagnostics);
     let lvs = lvs::lvs(raw, &nodes, &groups, diagnostics);
     let prevention = prevention::prevention(&raw.prevention, diagnostics);
@@ -76,6 +78,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         prevention,
         drills,
         hooks,
+        webhooks,
         admin,
         state: State {
             directory: raw.state.directory.clone(),

@@ -422,6 +422,8 @@ pub enum AlarmName {
     ServiceCertificate,
     /// A health check connects to a VIP, and so may test a different node.
     CheckTarget,
+    /// A hook or webhook cannot run, or has failed.
+    HookFailed,
 }
 
 /// The urgency of an alarm. Sorts most urgent first.
@@ -464,13 +466,14 @@ impl ProblemSource {
             Self::ProbePath(group) => AlarmName::ProbeUnanswered(group),
             Self::ServiceCertificates => AlarmName::ServiceCertificate,
             Self::CheckTargets => AlarmName::CheckTarget,
+            Self::Hooks => AlarmName::HookFailed,
         }
     }
 }
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 39] = {
+    pub const ALL: [Self; 40] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -500,6 +503,7 @@ impl AlarmName {
             Self::Certificate,
             Self::ServiceCertificate,
             Self::CheckTarget,
+            Self::HookFailed,
             Self::ProbeUnanswered(group),
             Self::Lvs,
             Self::Seamless,
@@ -545,6 +549,7 @@ impl AlarmName {
             | Self::Certificate
             | Self::ServiceCertificate
             | Self::CheckTarget
+            | Self::HookFailed
             | Self::ProbeUnanswered(_)
             | Self::Lvs
             | Self::Seamless
@@ -590,6 +595,7 @@ impl AlarmName {
             | Self::Certificate
             | Self::ServiceCertificate
             | Self::CheckTarget
+            | Self::HookFailed
             | Self::VotersChanging
             | Self::Unlisted
             | Self::Refused(_)
@@ -632,6 +638,7 @@ impl AlarmName {
             Self::Certificate => "certificate",
             Self::ServiceCertificate => "service-certificate",
             Self::CheckTarget => "check-target",
+            Self::HookFailed => "hook-failed",
             Self::VipUnreachable(_) => "vip-unreachable",
             Self::ProbeUnanswered(_) => "probe-unanswered",
             Self::VotersChanging => "voters-changing",

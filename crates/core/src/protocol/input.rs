@@ -298,6 +298,8 @@ pub enum ProblemSource {
     ServiceCertificates,
     /// The addresses that health checks connect to.
     CheckTargets,
+    /// The hooks and webhooks.
+    Hooks,
 }
 
 /// The state of an LVS director, the load balancer in the kernel.

@@ -6,10 +6,11 @@
 //! ```
 //!
 //! The daemon never blocks on a hook. Each queue runs its hooks in event order. A hook that hangs delays only its own
-//! queue, until it times out.
+//! queue, until it times out. A failed `on_alarm` command is retried while its alarm lasts.
 
 mod command;
 mod queues;
+mod retries;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ use queues::HookQueues;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Config, Hooks};
-use vipward_core::{Cause, Hook, HookPoint, NodeId, RoleName};
+use vipward_core::{AlarmName, Cause, Hook, HookPoint, NodeId, RoleName};
 
 use crate::Context;
 
@@ -124,6 +125,9 @@ impl HookOutcome {
 pub trait HookObserver: Send + Sync {
     /// Called when a command has ended or was skipped.
     fn finished(&self, finished: &HookResult<'_>);
+
+    /// Whether an alarm is still raised with this message, so that its failed commands should be retried.
+    fn is_alarm_active(&self, name: AlarmName, message: &str) -> bool;
 }
 
 /// The running hook subsystem.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_core::{GroupId, Hook, HookPoint};
 
+use super::retries::{Attempt, Retries};
 use super::{HookObserver, HookOutcome, HookResult, Settings, command};
 
 /// How many hooks may wait in one queue. On overflow the oldest is dropped, because the newest reflects the current
@@ -43,7 +44,9 @@ pub(super) struct HookQueues {
     settings: watch::Receiver<Arc<Settings>>,
     observer: Arc<dyn HookObserver>,
     queues: BTreeMap<QueueKey, HookQueue>,
-    running: JoinSet<QueueKey>,
+    running: JoinSet<Attempt>,
+    /// They run in the alarm queue, but only while no new alarm is waiting.
+    retries: Retries,
     /// Ends what runs.
     ending: CancellationToken,
 }
@@ -54,7 +57,8 @@ impl HookQueues {
         observer: Arc<dyn HookObserver>,
     ) -> Self {
         let ending = CancellationToken::new();
-        Self { settings, observer, queues: BTreeMap::new(), running: JoinSet::new(), ending }
+        let (running, retries) = (JoinSet::new(), Retries::default());
+        Self { settings, observer, queues: BTreeMap::new(), running, retries, ending }
     }
 
     /// Appends a hook to its queue.
@@ -70,10 +74,21 @@ impl HookQueues {
         self.start_next(name);
     }
 
-    /// Waits until a hook finishes, and starts the next in its queue. Never returns while no hook is running.
+    /// Waits until a hook finishes or a retry is due, and starts the next hook in that queue.
     pub(super) async fn advance(&mut self) {
-        match self.running.join_next().await {
-            Some(Ok(name)) => {
+        let is_idle = self.queues.get(&QueueKey::Alarms).is_some_and(|queue| !queue.busy);
+        let due = self.retries.next_due().filter(|_| is_idle);
+        let finished = tokio::select! {
+            Some(finished) = self.running.join_next() => Some(finished),
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => None,
+            else => std::future::pending().await,
+        };
+        match finished {
+            Some(Ok(attempt)) => {
+                let name = QueueKey::of(&attempt.hook);
+                if name == QueueKey::Alarms {
+                    self.retries.schedule(Instant::now(), attempt);
+                }
                 if let Some(queue) = self.queues.get_mut(&name) {
                     queue.busy = false;
                 }
@@ -81,13 +96,14 @@ impl HookQueues {
             }
             // A task that ends otherwise ends the process, by the hook of `main`.
             Some(Err(error)) => tracing::error!(%error, "a hook task failed"),
-            None => std::future::pending().await,
+            None => self.start_next(QueueKey::Alarms),
         }
     }
 
     /// Gives running and queued hooks [`super::HookTimeouts::shutdown`] to finish, then terminates or drops the rest.
     pub(super) async fn shutdown(mut self) {
         let limits = self.settings.borrow().limits;
+        self.retries = Retries::default();
         let all = async {
             while !self.running.is_empty() {
                 self.advance().await;
@@ -108,13 +124,19 @@ impl HookQueues {
 
     fn start_next(&mut self, name: QueueKey) {
         let Some(queue) = self.queues.get_mut(&name).filter(|queue| !queue.busy) else { return };
-        let Some(hook) = queue.waiting.pop_front() else { return };
+        let is_active = |hook: &Hook| matches!(&hook.point, HookPoint::Alarm { name, message } if self.observer.is_alarm_active(*name, message));
+        let next = match queue.waiting.pop_front() {
+            Some(hook) => Some(Attempt { hook, number: 0, failed: Vec::new() }),
+            None if name == QueueKey::Alarms => self.retries.take_due(Instant::now(), is_active),
+            None => None,
+        };
+        let Some(attempt) = next else { return };
         queue.busy = true;
         let settings = Arc::clone(&self.settings.borrow());
         let (observer, ending) = (Arc::clone(&self.observer), self.ending.clone());
         self.running.spawn(async move {
-            run_all(&settings, &hook, &*observer, &ending).await;
-            name
+            let failed = run_all(&settings, &attempt, &*observer, &ending).await;
+            Attempt { failed, ..attempt }
         });
     }
 
@@ -125,23 +147,32 @@ impl HookQueues {
     }
 }
 
-/// The commands of one hook, one after another, whatever becomes of each.
+/// Runs the commands of one attempt in order, and returns those that failed.
 async fn run_all(
     settings: &Settings,
-    hook: &Hook,
+    attempt: &Attempt,
     observer: &dyn HookObserver,
     ending: &CancellationToken,
-) {
+) -> Vec<Vec<String>> {
+    let hook = &attempt.hook;
     let environment = settings.environment(hook);
+    let mut failed = Vec::new();
     for argv in settings.commands(&hook.point) {
+        if attempt.number > 0 && !attempt.failed.contains(argv) {
+            continue;
+        }
         if ending.is_cancelled() {
             report_dropped(observer, hook, argv, "the daemon stopped before the hook could run");
             continue;
         }
         let (outcome, duration, output) =
             command::run(argv, &environment, settings.limits, ending).await;
+        if !matches!(outcome, HookOutcome::Ok) {
+            failed.push(argv.clone());
+        }
         observer.finished(&HookResult { hook, command: argv, outcome, duration, output });
     }
+    failed
 }
 
 fn report_dropped(observer: &dyn HookObserver, hook: &Hook, command: &[String], why: &'static str) {

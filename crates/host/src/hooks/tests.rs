@@ -6,6 +6,7 @@ use vipward_core::{AlarmName, Drill, DrillKind, GroupId, NodeId, Term};
 
 use super::command::MAX_OUTPUT_BYTES;
 use super::queues::QUEUE_CAPACITY;
+use super::retries::{Attempt, Retries};
 use super::*;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,6 +31,10 @@ impl HookObserver for ChannelObserver {
             output: it.output.clone(),
         };
         let _ = self.0.send(seen);
+    }
+
+    fn is_alarm_active(&self, _: AlarmName, message: &str) -> bool {
+        message == "active"
     }
 }
 
@@ -343,4 +348,37 @@ async fn the_end_waits_for_what_was_ordered_but_not_for_ever() {
     let ended = edge.ended().await;
     assert!(began.elapsed() < settings.limits.max_shutdown_time(), "{:?}", began.elapsed());
     assert_eq!(ended.iter().map(|seen| seen.outcome).collect::<Vec<_>>(), ["timeout"]);
+}
+
+#[tokio::test]
+async fn only_the_failed_command_of_an_active_alarm_is_retried() {
+    let mut settings = settings(&[], &[]);
+    settings.commands.on_alarm = vec![vec!["true".to_owned()], vec!["false".to_owned()]];
+    let mut fixture = Fixture::start(settings);
+    fixture.order(alarm("cleared")).await;
+    fixture.order(alarm("active")).await;
+    for (message, outcome) in [
+        ("cleared", "ok"),
+        ("cleared", "failed"),
+        ("active", "ok"),
+        ("active", "failed"),
+        ("active", "failed"),
+    ] {
+        let result = fixture.next().await;
+        assert_eq!((result.hook, result.outcome), (alarm(message), outcome));
+    }
+}
+
+#[test]
+fn a_failed_alarm_hook_is_retried_five_times() {
+    let (mut retries, now) = (Retries::default(), Instant::now());
+    let failed = vec![vec!["false".to_owned()]];
+    retries.schedule(now, Attempt { hook: alarm("active"), number: 0, failed });
+    assert!(retries.take_due(now, |_| true).is_none());
+    for _ in 0..5 {
+        let due = retries.next_due().unwrap();
+        let attempt = retries.take_due(due, |_| true).unwrap();
+        retries.schedule(due, attempt);
+    }
+    assert_eq!(retries.next_due(), None);
 }

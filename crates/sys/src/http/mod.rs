@@ -1,4 +1,4 @@
-//! The HTTP and HTTPS GET client of health checks, the VIP probe and drills. Each request opens a new connection,
+//! The HTTP and HTTPS client of health checks, the VIP probe, drills and webhooks. Each request opens a new connection,
 //! because a reused one would hide that the server has stopped accepting connections.
 
 mod proxy_protocol;
@@ -13,9 +13,9 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, HOST, USER_AGENT};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use target::{HttpOptions, HttpTarget, HttpTargetError, ProxyProtocol, Trust};
@@ -27,7 +27,7 @@ use tokio::time::timeout;
 
 use crate::keyed_lock::KeyedLock;
 
-/// Why a GET request failed.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The server responded with an unexpected status.
@@ -60,6 +60,8 @@ pub enum HttpError {
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// How much of a response body is searched for the expected text.
 const MAX_SEARCHED_BYTES: usize = 256 << 10;
+/// The maximum size of the response to a POST request.
+const MAX_POST_RESPONSE_BYTES: usize = 16 << 10;
 
 /// Allows one lookup per host name at a time: if DNS is down, a lookup outlasts the check that started it.
 static LOOKUP_LOCKS: KeyedLock = KeyedLock::new();
@@ -120,7 +122,7 @@ impl HttpClient {
     /// [`HttpError`] if the request fails, or the response is not the expected one.
     pub async fn get(&self) -> Result<(), HttpError> {
         let HttpOptions { status: accepted, body: expected, .. } = &*self.target.options;
-        self.exchange(|response| async move {
+        self.exchange(None, |response| async move {
             let status = response.status().as_u16();
             let by_default = accepted.is_empty() && (200..400).contains(&status);
             if !by_default && !accepted.contains(&status) {
@@ -134,16 +136,38 @@ impl HttpClient {
         .await
     }
 
+    /// Posts a JSON document, and returns the response's status and body. A body that is too long or incomplete is
+    /// returned as empty.
+    ///
+    /// # Errors
+    ///
+    /// [`HttpError`] if there is no response.
+    pub async fn post_json(&self, json: String) -> Result<(u16, Vec<u8>), HttpError> {
+        self.exchange(Some(json), |response| async move {
+            let status = response.status().as_u16();
+            let body = Limited::new(response.into_body(), MAX_POST_RESPONSE_BYTES).collect().await;
+            Ok((status, body.map(|body| body.to_bytes().to_vec()).unwrap_or_default()))
+        })
+        .await
+    }
+
+    /// Sends a POST request if there is a `json` body, and otherwise a GET request.
     async fn exchange<T, F: Future<Output = Result<T, HttpError>>>(
         &self,
+        json: Option<String>,
         read: impl FnOnce(Response<Incoming>) -> F,
     ) -> Result<T, HttpError> {
         let target = &self.target;
-        let mut request = Request::get(&target.path)
+        let builder = if json.is_some() {
+            Request::post(&target.path).header(CONTENT_TYPE, "application/json; charset=utf-8")
+        } else {
+            Request::get(&target.path)
+        };
+        let mut request = builder
             .header(HOST, target.host_header().as_str())
             .header(USER_AGENT, "vipward")
             .header(CONNECTION, "close")
-            .body(Empty::<Bytes>::new())
+            .body(Full::new(Bytes::from(json.unwrap_or_default())))
             .map_err(io::Error::other)?;
         for (name, value) in &target.options.headers {
             request.headers_mut().insert(name, value.clone());
@@ -221,7 +245,7 @@ async fn search(mut body: Incoming, text: &[u8]) -> Result<(), HttpError> {
 /// If the request fails, the status is not 200, or the body is longer than `max_bytes`.
 pub async fn get_text(target: &HttpTarget, max_bytes: usize) -> io::Result<String> {
     let client = HttpClient::new(target.clone());
-    let text = client.exchange(|response| async move {
+    let text = client.exchange(None, |response| async move {
         if response.status() != StatusCode::OK {
             return Err(HttpError::Status(response.status().as_u16()));
         }
