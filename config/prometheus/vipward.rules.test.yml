@@ -334,3 +334,19 @@ tests:
             exp_annotations:
               summary: "web-prod: requests from lb-a to the VIP of group web are failing; run `sudo vipward status` there"
               runbook_url: "http://web-a/runbook#vip-unreachable"
+
+  - name: a failed hook is reported, unless a retry soon succeeds
+    interval: 15s
+    input_series:
+      - {series: 'vipward_info{job="vipward",instance="web-a",cluster="web-prod",node="lb-a",version="1"}', values: '1x60'}
+      - {series: 'vipward_alarm{job="vipward",instance="web-a",name="hook-failed"}', values: '0x3 1 1 0x9 1x19 0x24'}
+    alert_rule_test:
+      - {eval_time: 1m15s, alertname: VipwardHookFailed, exp_alerts: []}
+      - eval_time: 7m
+        alertname: VipwardHookFailed
+        exp_alerts:
+          - exp_labels: {job: vipward, instance: web-a, cluster: web-prod, node: lb-a, severity: ticket}
+            exp_annotations:
+              summary: "web-prod: a hook or webhook is failing on lb-a; run `sudo vipward status` there"
+              runbook_url: "http://web-a/runbook#hook-failed"
+      - {eval_time: 12m, alertname: VipwardHookFailed, exp_alerts: []}

@@ -109,6 +109,19 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has an urgent alarm ({{ range $i, $alarm := query (printf `vipward_alarm{job=%q,instance=%q} == 1` $labels.job $labels.instance) }}{{ if $i }}, {{ end }}{{ $alarm.Labels.name }}{{ end }}); run `sudo vipward status` there"
           runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#alarms'
 
+      # Earlier than VipwardTicketAlarm, because the node's other notifications may be lost.
+      - alert: VipwardHookFailed
+        expr: |
+          max by (job, instance, cluster, node) (
+            (vipward_alarm{name="hook-failed"} == 1) * on (job, instance) group_left (cluster, node) vipward_info
+          )
+        for: 1m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.cluster }}: a hook or webhook is failing on {{ $labels.node }}; run `sudo vipward status` there"
+          runbook_url: 'http://{{ with query (printf `vipward_info{cluster=%q} or on () vipward_info` $labels.cluster) }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ else }}localhost:7401{{ end }}/runbook#hook-failed'
+
       # The delay allows a configuration rollout to finish.
       - alert: VipwardTicketAlarm
         expr: |
