@@ -124,7 +124,10 @@ impl HookQueues {
 
     fn start_next(&mut self, name: QueueKey) {
         let Some(queue) = self.queues.get_mut(&name).filter(|queue| !queue.busy) else { return };
-        let is_active = |hook: &Hook| matches!(&hook.point, HookPoint::Alarm { name, message } if self.observer.is_alarm_active(*name, message));
+        let is_active = |hook: &Hook| {
+            let HookPoint::Alarm { name, message } = &hook.point else { return false };
+            self.observer.is_alarm_active(*name, message)
+        };
         let next = match queue.waiting.pop_front() {
             Some(hook) => Some(Attempt { hook, number: 0, failed: Vec::new() }),
             None if name == QueueKey::Alarms => self.retries.take_due(Instant::now(), is_active),
