@@ -416,3 +416,13 @@ fn a_long_list_of_warnings_is_truncated() {
     assert_eq!(truncated[..50], all[..]);
     assert!(truncated[50].message().starts_with("10 more"), "{}", truncated[50]);
 }
+
+#[test]
+fn node_names_that_differ_only_in_case_cause_a_warning() {
+    let warned = |text: &str| -> Vec<String> {
+        let paths = good(text).warnings.into_iter().map(|warning| warning.path().to_owned());
+        paths.filter(|path| path.starts_with("nodes")).collect()
+    };
+    assert_eq!(warned(&config_with("name = \"witness\"", "name = \"LB-a\"")), ["nodes[2].name"]);
+    assert_eq!(warned(VALID_CONFIG), [""; 0]);
+}

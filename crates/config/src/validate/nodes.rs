@@ -33,6 +33,7 @@ pub(super) fn nodes(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Vec<Node>
         each("cloud_id", |node| node.cloud_id.as_ref()),
         "each node requires its own cloud_id",
     );
+    similar_names(&nodes, diagnostics);
     links(raw_nodes, diagnostics);
     listens(raw_nodes, diagnostics);
     families(&nodes, diagnostics);
@@ -60,6 +61,19 @@ fn node((index, raw): (usize, &RawNode), diagnostics: &mut Diagnostics) -> Optio
         gone: false,
         path,
     })
+}
+
+/// Warns about names that differ only in case.
+fn similar_names(nodes: &[Node], diagnostics: &mut Diagnostics) {
+    for (index, Node { name, path, .. }) in nodes.iter().enumerate() {
+        let mut earlier = nodes[..index].iter().map(|node| &node.name);
+        if let Some(other) = earlier.find(|it| *it != name && it.eq_ignore_ascii_case(name)) {
+            let message = format!(
+                "{name} and {other} differ only in case, so they are easily confused; rename one of the nodes"
+            );
+            diagnostics.warn(&format!("{path}.name"), message);
+        }
+    }
 }
 
 /// Whether a majority can outlive one failure.
