@@ -10,8 +10,6 @@ Version: %{number}
 Release: %{revision}
 Summary: Hot standby for load balancers on clouds without multicast
 License: Apache-2.0
-# The unit reloads by it.
-Requires: /usr/bin/kill
 Requires: systemd
 Suggests: iproute
 Suggests: nftables

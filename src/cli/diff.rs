@@ -10,13 +10,7 @@ pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
     match Client::new(socket).diff(node).await {
         // Whether stdout takes colours is seen where it is written.
         Ok(document) if !json => print::out(document.render(true).trim_end()),
-        Ok(document) => match serde_json::to_string(&document) {
-            Ok(text) => print::out(text),
-            Err(error) => {
-                print::err(format_args!("error: cannot format the JSON document: {error}"));
-                Exit::Failed
-            }
-        },
+        Ok(document) => print::json(&document),
         Err(error) => operator::report_client_error(&error),
     }
 }

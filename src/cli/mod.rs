@@ -9,16 +9,19 @@ mod import;
 mod manual;
 mod operator;
 mod print;
+mod reload;
 mod signals;
 mod status;
 mod style;
 mod test_webhook;
 mod tune;
+mod wait;
 mod wrap;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use vipward_admin::api::{
@@ -162,6 +165,35 @@ enum Command {
         #[command(subcommand)]
         what: drill::DrillCommand,
     },
+    /// Make the daemon reload its configuration file, cluster key and certificates, and wait for the result.
+    ///
+    /// Lists the changed keys, without their values. If the daemon refuses the file, the previous configuration stays
+    /// active and the exit code is 1.
+    Reload {
+        /// Show what would change and whether the daemon would accept the file, without applying it.
+        #[arg(long)]
+        dry_run: bool,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        daemon: SocketArgs,
+    },
+    /// Wait until a rolling change or upgrade can safely continue with the next node.
+    ///
+    /// Run this on the node that was just reloaded or restarted. It waits until this node is ready and votes, all
+    /// voters are available, and every group has a master that serves it and a standby that can take over.
+    /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
+    Wait {
+        /// Fail after this duration, and show the unmet conditions. `0s` checks once.
+        #[arg(long, value_name = "D", value_parser = humantime::parse_duration, default_value = "5m")]
+        timeout: Duration,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        daemon: SocketArgs,
+    },
     /// Move a group to a different node (planned switchover), and wait for the result.
     Switchover {
         /// The group.
@@ -270,14 +302,20 @@ const DEFAULT_SOCKET: &str = "/run/vipward/admin.sock";
 /// The daemon that a command connects to.
 #[derive(Clone, Debug, clap::Args)]
 struct SocketArgs {
-    /// The daemon's admin socket. Default: `admin.socket` in /etc/vipward/vipward.toml, or /run/vipward/admin.sock.
+    /// The daemon's admin socket. Default: the socket of the running systemd service, `admin.socket` in
+    /// /etc/vipward/vipward.toml, or /run/vipward/admin.sock.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
 }
 
 impl SocketArgs {
+    /// Returns the socket if it does not depend on the configuration file, which may have been edited.
+    fn known_socket(&self) -> Option<PathBuf> {
+        self.socket.clone().or_else(daemon::linked_socket)
+    }
+
     fn socket(&self) -> PathBuf {
-        self.socket.clone().unwrap_or_else(|| {
+        self.known_socket().unwrap_or_else(|| {
             // A file that is missing or wrong is the daemon's business, not this command's.
             config::load(DEFAULT_CONFIG.as_ref())
                 .map_or_else(|_| DEFAULT_SOCKET.into(), |config| config.admin.socket)
@@ -386,6 +424,12 @@ pub fn main() -> ExitCode {
             exit_or_report(block_on(tune::tune(&daemon.socket(), json)))
         }
         Command::Drill { what } => drill::run(what),
+        Command::Reload { dry_run, json, daemon } => {
+            exit_or_report(block_on(reload::reload(&daemon, dry_run, json)))
+        }
+        Command::Wait { timeout, json, daemon } => {
+            exit_or_report(block_on(wait::wait(&daemon, timeout, json)))
+        }
         Command::Switchover { group, to, force, daemon } => send_command(
             &daemon,
             OperatorCommand::Switchover(SwitchoverCommand { group, to, force }),
@@ -489,4 +533,27 @@ fn exit_from_success(outcome: anyhow::Result<bool>) -> Exit {
 /// Returns the command's exit code, or prints the error and fails.
 fn exit_or_report(outcome: anyhow::Result<Exit>) -> Exit {
     outcome.unwrap_or_else(|error| exit_from_success(Err(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn every_command_has_the_same_default_configuration_path() {
+        let mut commands = vec![Cli::command()];
+        let mut checked = Vec::new();
+        while let Some(command) = commands.pop() {
+            for option in command.get_arguments().filter(|it| it.get_long() == Some("config")) {
+                let defaults: Vec<_> =
+                    option.get_default_values().iter().map(|it| it.to_str()).collect();
+                assert_eq!(defaults, [Some(DEFAULT_CONFIG)], "{}", command.get_name());
+                checked.push(command.get_name().to_owned());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+        assert!(checked.iter().any(|name| name == "run"), "{checked:?}");
+    }
 }

@@ -19,6 +19,17 @@ pub(super) fn out(line: impl Display) -> Exit {
     }
 }
 
+/// Writes one JSON document to stdout.
+pub(super) fn json(document: &impl serde::Serialize) -> Exit {
+    match serde_json::to_string(document) {
+        Ok(text) => out(text),
+        Err(error) => {
+            err(format_args!("error: the document cannot be written: {error}"));
+            Exit::Failed
+        }
+    }
+}
+
 /// Writes a line to stderr. If that fails, there is nobody to be told.
 pub(super) fn err(line: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");

@@ -43,6 +43,7 @@ const REQUEST_CAPACITY: usize = 64;
 /// Handles admin requests by querying the core and the subsystems.
 pub(crate) struct AdminHandler {
     pub(super) core: mpsc::Sender<CoreRequest>,
+    pub(super) reloads: mpsc::Sender<api::ReloadRequest>,
     pub(super) names: watch::Receiver<Arc<Names>>,
     pub(super) stats: Arc<Stats>,
     pub(super) cloud: Cloud,
@@ -226,6 +227,10 @@ impl AdminHandler {
             }
             api::AdminRequest::Command { order, by, reply } => {
                 let _ = reply.send(self.order(order, &by).await);
+            }
+            api::AdminRequest::Reload(request) => {
+                // If the queue is full, dropping the request tells the caller that the daemon is busy.
+                let _ = self.reloads.try_send(request);
             }
             api::AdminRequest::Explain { group, reply } => {
                 let _ = reply.send(self.explain(group.as_deref()).await);

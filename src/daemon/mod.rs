@@ -29,6 +29,7 @@
 //! | Admin API | `admin_handler`, `commands` | Handle queries and operator commands |
 //! | | `journals`, `tuning` | Collect the journals and heartbeat statistics of all nodes |
 //! | | `status_feed`, `lvs_status` | Live status updates; the state of LVS |
+//! | | `socket_link` | Lets commands find the admin socket without the configuration file |
 //! | | `admin_overload` | Raises an alarm when the read-only port is over its connection limit |
 //! | Telemetry | `event_sink`, `repeat_filter` | Record the core's events and limit repeated ones |
 //! | | `notifications` | Feeds the webhooks, and reports failed hooks and webhooks |
@@ -60,6 +61,7 @@ mod realtime;
 mod reload;
 mod reload_limits;
 mod repeat_filter;
+mod socket_link;
 mod start;
 mod startup_checks;
 mod status_feed;
@@ -72,6 +74,7 @@ mod vip_probe;
 pub(crate) use certificates::Certificates;
 pub(crate) use identity::{NodeIdentity, identify};
 pub(crate) use notifications::unusable_hooks;
+pub(crate) use socket_link::linked_socket;
 pub(crate) use start::read_keys;
 pub use start::{ProtocolVersion, RunError, RunOptions, run};
 pub(crate) use startup_checks::{check_startable, machine_problems};

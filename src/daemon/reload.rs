@@ -1,6 +1,7 @@
-//! Handles Unix signals: SIGTERM and SIGINT stop the daemon, and SIGHUP reloads the configuration. Also notifies
-//! systemd and its watchdog.
+//! Handles Unix signals: SIGTERM and SIGINT stop the daemon, and SIGHUP reloads the configuration. Also serves
+//! `vipward reload`, and notifies systemd and its watchdog.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use vipward_admin::api::{KeyChangeDocument, ReloadDocument, ReloadRequest};
 use vipward_admin::journal::Record;
 use vipward_config as config;
 use vipward_core::Timestamp;
@@ -20,7 +22,7 @@ use super::admin_handler::AdminHandler;
 use super::certificates::PendingCertificates;
 use super::identity::{NodeIdentity, identify_in};
 use super::reload_limits::restart_only_changes;
-use super::start::{Daemon, RunError, read_keys};
+use super::start::{Daemon, read_keys};
 use super::startup_checks::machine_problems;
 use super::subsystems::Subsystems;
 use super::translate;
@@ -81,7 +83,8 @@ pub(super) async fn handle_signals(
             _ = &mut ended => return reloader.stop_requested.unwrap_or_else(clock::now),
             () = arrived(&mut term) => reloader.stop().await,
             () = arrived(&mut interrupt) => reloader.stop().await,
-            () = arrived(&mut hangup) => reloader.reload().await,
+            () = arrived(&mut hangup) => drop(reloader.reload(false, None).await),
+            Some(request) = reloader.subsystems.reload_requests.recv() => reloader.answer(request).await,
             _ = pace.tick() => reloader.recheck().await,
         }
     }
@@ -130,6 +133,24 @@ async fn from_disk<T: Send + 'static>(
     }
 }
 
+/// Completes `result` with the outcome of reloading the file at `path`.
+fn describe(result: &mut ReloadDocument, outcome: &Result<(), String>, path: &Path) {
+    result.accepted = outcome.is_ok();
+    if let Err(problems) = outcome {
+        let lines = problems.lines().map(|line| line.strip_prefix("error: ").unwrap_or(line));
+        result.problems = lines.map(str::to_owned).collect();
+    }
+    let summary = match (result.accepted, result.dry_run) {
+        (true, false) => "was reloaded",
+        (true, true) => "would be accepted",
+        (false, false) => "was refused, and the previous configuration is still active",
+        (false, true) => "would be refused",
+    };
+    let unchanged = result.accepted && result.changes.is_empty();
+    let detail = if unchanged { "; its settings are unchanged" } else { "" };
+    result.message = format!("{} {summary}{detail}", path.display());
+}
+
 impl Reloader<'_> {
     async fn stop(&mut self) {
         self.stop_requested.get_or_insert_with(clock::now);
@@ -145,9 +166,22 @@ impl Reloader<'_> {
         let _ = self.daemon.context.inputs.send(Input::Stop).await;
     }
 
-    async fn reload(&mut self) {
-        match self.try_reload().await {
+    async fn answer(&mut self, ReloadRequest { command, by, reply }: ReloadRequest) {
+        // A request whose caller has given up must not apply a file at some later time.
+        if !reply.is_closed() {
+            let _ = reply.send(self.reload(command.dry_run, Some(by.as_str())).await);
+        }
+    }
+
+    /// Reloads the configuration for the user `by`, or for SIGHUP. A dry run leaves no event and no alarm.
+    async fn reload(&mut self, dry_run: bool, by: Option<&str>) -> ReloadDocument {
+        let mut result = ReloadDocument { dry_run, ..ReloadDocument::default() };
+        let outcome = self.try_reload(&mut result).await;
+        describe(&mut result, &outcome, &self.daemon.options.config);
+        match outcome {
+            Ok(()) | Err(_) if dry_run => {}
             Ok(()) => {
+                self.daemon.journal.write(Record::new("reloaded").with("by", by));
                 tracing::info!(path = %self.daemon.options.config.display(), "configuration reloaded");
                 self.running = self.text().await;
                 self.report_rejection(None).await;
@@ -160,10 +194,11 @@ impl Reloader<'_> {
                     tracing::error!("reload refused, nothing was changed: {problem}");
                 }
                 let path = self.daemon.options.config.display().to_string();
-                let record = Record::new("reload-refused").with("path", path);
+                let record = Record::new("reload-refused").with("path", path).with("by", by);
                 self.daemon.journal.write(record.with("reason", problems));
             }
         }
+        result
     }
 
     async fn text(&self) -> Option<Vec<u8>> {
@@ -207,22 +242,23 @@ impl Reloader<'_> {
             .await;
     }
 
-    /// A file without this node: its operator has taken it out.
-    fn taken_out(&self, error: RunError) -> String {
-        let RunError::Usage(_) = error else { return error.to_string() };
-        format!(
-            "[[nodes]]: {} is no longer in the file: stop this daemon, which switches its groups over",
-            self.daemon.identified.name
-        )
-    }
-
-    async fn try_reload(&mut self) -> Result<(), String> {
+    /// Validates the file, records its changes and warnings in `result`, and applies it unless this is a dry run.
+    async fn try_reload(&mut self, result: &mut ReloadDocument) -> Result<(), String> {
         let node = self.daemon.options.node.as_deref().unwrap_or(&self.daemon.identified.name);
         let path = self.daemon.options.config.clone();
         let config = from_disk("the configuration", move || config::load(&path)).await?;
         let config = config.map_err(|errors| errors.to_string())?;
+        for (key, change) in config.changes_since(&self.daemon.identified.config) {
+            result.changes.push(KeyChangeDocument { key, change: change.as_str().to_owned() });
+        }
+        result.warnings = config.warnings.iter().map(ToString::to_string).collect();
+        if config.node(node).is_err() {
+            return Err(format!(
+                "[[nodes]]: {node} is no longer in the file: stop this daemon, which switches its groups over"
+            ));
+        }
         let new = identify_in(config, &self.daemon.options.config, Some(node)).await;
-        let new = new.map_err(|error| self.taken_out(error))?;
+        let new = new.map_err(|error| error.to_string())?;
         let new = new.in_places_of(&self.daemon.identified);
         let mut refusals = restart_only_changes(
             &self.daemon.identified.config,
@@ -250,6 +286,10 @@ impl Reloader<'_> {
         let keys = from_disk("the key file", move || read_keys(&path)).await?;
         let keys = keys.map_err(|error| error.to_string())?;
         let certificates = self.read_certificates(&new).await?;
+        // Nothing above this point may have a side effect.
+        if result.dry_run {
+            return Ok(());
+        }
         self.daemon.names.send_replace(Arc::new(translate::names(
             &new.config,
             new.me,

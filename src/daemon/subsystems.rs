@@ -31,10 +31,13 @@ use crate::drill::{self, Archive};
 
 /// How long the first cloud call waits for the node's IDs and credentials.
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of queued `vipward reload` requests.
+const RELOAD_CAPACITY: usize = 16;
 
 /// The handles of the subsystems that a reload or the shutdown concerns.
 pub(super) struct Subsystems {
     pub(super) handler: Arc<AdminHandler>,
+    pub(super) reload_requests: mpsc::Receiver<api::ReloadRequest>,
     checks: checks::Handle,
     check_watch: watch::Sender<Arc<Config>>,
     consistency: consistency::Handle<peer_queries::LinkPeers>,
@@ -100,8 +103,10 @@ impl Subsystems {
 
         let (drain_updates, drain_view) = watch::channel(seamless::DrainStatus::default());
         let (probe_updates, probe_view) = watch::channel(ProbeResults::new());
+        let (reloads, reload_requests) = mpsc::channel(RELOAD_CAPACITY);
         let handler = Arc::new(AdminHandler {
             core: asks,
+            reloads,
             names: names.subscribe(),
             stats: Arc::clone(stats),
             cloud: daemon.cloud.clone(),
@@ -142,6 +147,7 @@ impl Subsystems {
         let probes = spawn_probes(daemon, &handler, probe_updates);
         Ok(Self {
             handler,
+            reload_requests,
             checks,
             check_watch,
             consistency,
@@ -288,6 +294,7 @@ async fn spawn_admin(daemon: &Daemon, handler: &Arc<AdminHandler>) -> Result<(),
     let (handle, answers) =
         admin_handler::handle(Arc::clone(handler), daemon.journal.clone(), gauges);
     let socket = api::bind_unix(&config.socket).await?;
+    super::socket_link::create(&config.socket);
     let listener = api::bind_tcp(config.listen).await?;
     context.spawn(answers);
     let operators = api::operator_routes(handle.clone());

@@ -78,6 +78,7 @@ fn wrong_usage_is_2_and_help_is_0() {
         &["demo", "--fault", "boredom"],
         &["events", "--since", "last week"],
         &["bootstrap", "--force"],
+        &["wait", "--timeout", "soon", "--socket", "/nonexistent/admin.sock"],
         &["simulated-cloud", "--listen", "nowhere"],
         &[],
     ] {
@@ -110,6 +111,7 @@ fn without_a_daemon_its_commands_end_with_3_and_a_sentence() {
         &["status", "--json"],
         &["switchover", "web"],
         &["bootstrap"],
+        &["reload"],
         &["events", "--follow"],
         &["events", "--config", "/nonexistent/vipward.toml"],
     ] {

@@ -14,9 +14,11 @@
 //! * `core`: conversion to the core's configuration.
 //! * `effective`: the configuration with defaults filled in.
 //! * `digest`: the digest that nodes compare.
+//! * `changes`: the keys in which two configurations differ.
 //! * `vips`: the configured VIPs, and checks that connect to one.
 //! * `host`: checks against the local host.
 
+mod changes;
 mod core;
 mod digest;
 mod drill_id;
@@ -44,6 +46,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+pub use changes::KeyChange;
 pub use drill_id::drill_id;
 pub use effective::{EffectiveConfig, RenderError, load_effective};
 pub use host::{

@@ -73,6 +73,8 @@ pub struct Config {
     /// Problems that do not prevent the configuration from being used.
     pub warnings: Vec<ConfigProblem>,
     pub(super) locations: KeyLocations,
+    /// Every key of the file, with defaults filled in.
+    pub(super) effective: serde_json::Value,
 }
 
 /// How the local node is identified.

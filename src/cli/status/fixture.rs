@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use vipward_admin::api::StatusDocument;
 
 /// Adds the required keys that `partial` lacks, and parses the result.
-pub(super) fn document(partial: &Value) -> StatusDocument {
+pub(in crate::cli) fn document(partial: &Value) -> StatusDocument {
     let mut status = partial.clone();
     fill(
         &mut status,

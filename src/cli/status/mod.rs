@@ -1,7 +1,7 @@
 //! `vipward status`: fetches the daemon's status document and prints it as JSON, as a summary or in full.
 
 #[cfg(test)]
-mod fixture;
+pub(super) mod fixture;
 mod long;
 mod short;
 mod watch;

@@ -15,7 +15,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
-use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT};
+use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT, RELOAD_TIMEOUT};
+use super::reload::{ReloadCommand, ReloadDocument};
 use super::routes::MessageBody;
 use super::{
     CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument, StatusDocument,
@@ -147,6 +148,30 @@ impl Client {
         let outcome: MessageBody =
             serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))?;
         Ok(outcome.message)
+    }
+
+    /// Makes the daemon reload its configuration, and returns the result, whether or not the file was accepted.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]; `Refused` if the daemon is too old or does not report a result.
+    pub async fn reload(&self, command: ReloadCommand) -> Result<ReloadDocument, ClientError> {
+        let body = serde_json::to_vec(&command).map_err(|error| self.unexpected(&error))?;
+        let time_limit = RELOAD_TIMEOUT + RESPONSE_TIMEOUT;
+        let (answer, _driver) = self.exchange(Method::POST, "/v1/reload", body, time_limit).await?;
+        let status = answer.status();
+        if status == StatusCode::NOT_FOUND {
+            return Err(ClientError::Refused(
+                "the running daemon is older than this program and does not support `vipward reload`, so nothing \
+                 was reloaded; restart the daemon to finish the upgrade, or send it SIGHUP"
+                    .to_owned(),
+            ));
+        }
+        let bytes = self.read(answer.into_body()).await?;
+        serde_json::from_slice(&bytes).map_err(|error| match status == StatusCode::OK {
+            true => self.unexpected(&error),
+            false => self.refused(status, &bytes),
+        })
     }
 
     /// Compares the daemon's configuration with that of `node`.
@@ -294,6 +319,23 @@ impl Client {
         body: Vec<u8>,
         time_limit: Duration,
     ) -> Result<(Response<Incoming>, Driver), ClientError> {
+        let (answer, driver) = self.exchange(method, path, body, time_limit).await?;
+        if answer.status() == StatusCode::OK {
+            return Ok((answer, driver));
+        }
+        let status = answer.status();
+        let text = self.read(answer.into_body()).await?;
+        Err(self.refused(status, &text))
+    }
+
+    /// Sends a request, and returns the response regardless of its status code.
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        time_limit: Duration,
+    ) -> Result<(Response<Incoming>, Driver), ClientError> {
         let stream = match timeout(RESPONSE_TIMEOUT, UnixStream::connect(&self.socket)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -319,12 +361,7 @@ impl Client {
             Ok(answer) => answer.map_err(|error| self.no_daemon(error))?,
             Err(_) => return Err(self.no_daemon("the request timed out")),
         };
-        if answer.status() == StatusCode::OK {
-            return Ok((answer, driver));
-        }
-        let status = answer.status();
-        let text = self.read(answer.into_body()).await?;
-        Err(self.refused(status, &text))
+        Ok((answer, driver))
     }
 
     fn refused(&self, status: StatusCode, body: &[u8]) -> ClientError {

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
+use super::reload::{ReloadCommand, ReloadDocument, ReloadRequest};
 use super::{DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, TuningDocument};
 use crate::journal::{FailoverSummary, SinceError};
 
@@ -22,6 +23,8 @@ pub(super) const COMMAND_TIMEOUT: Duration =
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(100);
 /// An outer limit: the journals are read in parallel, each with its own timeout.
 pub(super) const JOURNALS_TIMEOUT: Duration = Duration::from_secs(20);
+/// An outer limit: each file that a reload reads has its own timeout. Shorter than the unit's `TimeoutStartSec=60s`.
+pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(50);
 /// For requests that may also query the other nodes.
 const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// An outer limit: the preflight's API calls have their own timeouts.
@@ -44,6 +47,8 @@ pub enum AdminRequest {
         /// Receives the success or failure message.
         reply: oneshot::Sender<Result<String, String>>,
     },
+    /// Reload the configuration.
+    Reload(ReloadRequest),
     /// Compare this node's configuration with a peer's.
     Diff {
         /// The peer's name.
@@ -239,6 +244,16 @@ impl DaemonHandle {
         outcome.unwrap_or_else(|| {
             Err("the daemon did not report the command's result; see `vipward status`".to_owned())
         })
+    }
+
+    /// Reloads the configuration. Returns `None` if the daemon does not report the result.
+    pub(super) async fn reload(
+        &self,
+        command: ReloadCommand,
+        by: String,
+    ) -> Option<ReloadDocument> {
+        let request = |reply| AdminRequest::Reload(ReloadRequest { command, by, reply });
+        self.ask(RELOAD_TIMEOUT, request).await
     }
 
     /// Compares this node's configuration with that of `node`.

@@ -20,6 +20,7 @@ mod explanation;
 mod handle;
 mod listen;
 mod redact;
+mod reload;
 mod routes;
 mod runbook;
 mod signals;
@@ -39,6 +40,7 @@ pub use handle::{
     MetricsSource, OperatorCommand, SwitchoverCommand,
 };
 pub use listen::{AdminError, OperatorSocket, bind_tcp, bind_unix, serve_tcp, serve_unix};
+pub use reload::{KeyChangeDocument, ReloadCommand, ReloadDocument, ReloadRequest};
 pub use routes::{operator_routes, public_routes};
 pub use signals::{SignalDocument, SignalsDocument};
 pub use tuning::{HeartbeatStatsDocument, TimingDocument, TuningDocument};

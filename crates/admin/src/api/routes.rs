@@ -21,6 +21,7 @@ use super::allowed_hosts::AllowedHosts;
 use super::caller::Caller;
 use super::document::RELEASE;
 use super::handle::{COMMAND_TIMEOUT, JOURNALS_TIMEOUT};
+use super::reload::ReloadCommand;
 use super::stream::{EventBody, Framing};
 use super::{
     AdmitCommand, BootstrapCommand, CheckReport, DaemonHandle, DrillRequest, EventQuery,
@@ -98,6 +99,7 @@ pub fn operator_routes(handle: DaemonHandle) -> Router {
         .route("/v1/maintenance", post(maintenance))
         .route("/v1/admit", post(admit))
         .route("/v1/bootstrap", post(bootstrap))
+        .route("/v1/reload", post(reload))
         .route("/v1/drill", post(drill))
         .route("/v1/diff/{node}", get(diff))
         .route("/v1/check", get(check))
@@ -228,6 +230,24 @@ async fn bootstrap(
     Json(order): Json<BootstrapCommand>,
 ) -> Response {
     execute(&shared, caller, OperatorCommand::Bootstrap(order)).await
+}
+
+async fn reload(
+    State(shared): State<RouteState>,
+    Extension(caller): Extension<Caller>,
+    Json(command): Json<ReloadCommand>,
+) -> Response {
+    match shared.handle.reload(command, caller.name().await).await {
+        Some(result) if result.accepted => Json(result).into_response(),
+        Some(result) => (StatusCode::CONFLICT, Json(result)).into_response(),
+        None => {
+            let message =
+                "the result of the reload is unknown, because the daemon is busy or stopping; see \
+                           `vipward events`"
+                    .to_owned();
+            (StatusCode::CONFLICT, Json(MessageBody { message })).into_response()
+        }
+    }
 }
 
 async fn drill(

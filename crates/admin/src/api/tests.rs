@@ -39,6 +39,7 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                     };
                     let _ = reply.send(outcome);
                 }
+                (AdminRequest::Reload(_), _) => {} // tests/binary uses the real daemon.
                 (AdminRequest::Diff { node, reply }, _) => {
                     let _ = reply.send(Err(format!("{node} is not heard")));
                 }
@@ -208,6 +209,7 @@ async fn everybody_may_only_read() {
     for request in [
         "POST /v1/switchover HTTP/1.1",
         "POST /v1/bootstrap HTTP/1.1",
+        "POST /v1/reload HTTP/1.1",
         "POST /v1/status HTTP/1.1",
         "DELETE /v1/events HTTP/1.1",
         "GET /v1/check HTTP/1.1",

@@ -89,6 +89,7 @@ pub(super) fn apply(raw: &RawConfig, diagnostics: &mut Diagnostics) -> Option<Co
         canonical,
         warnings: diagnostics.warnings.clone(),
         locations: diagnostics.locations.clone(),
+        effective: serde_json::to_value(raw).ok()?,
     };
     drills::allow_for_slow_moves(raw.drills.as_ref(), &mut config);
     config.warn_about_checks_of_vips();

@@ -1,0 +1,191 @@
+//! The conditions that `vipward wait` requires of a node's status.
+//!
+//! Configuration drift is not among them: files differ until the last node of a rolling change, and a drifted node can
+//! still take over.
+
+use serde::Serialize;
+use vipward_admin::api::{GroupDocument, StatusDocument, SuccessorDocument};
+
+/// A requirement for continuing with the next node. The names are a stable interface.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Condition {
+    /// The daemon responds.
+    Daemon,
+    /// The last reload was not refused.
+    Reload,
+    /// This node's voting delay is over.
+    VotingDelay,
+    /// All voters are available, and the membership is not changing.
+    Quorum,
+    /// This node is ready, and can take over each of its groups of which it is not master.
+    Eligible,
+    /// Every group has a master that serves it.
+    Master,
+    /// Every group that has standbys has one that can take over.
+    Standby,
+    /// No drill is running.
+    Drill,
+}
+
+/// A condition that does not hold, and the reason.
+#[derive(Debug, Serialize)]
+pub(super) struct Unmet {
+    pub(super) condition: Condition,
+    pub(super) message: String,
+}
+
+/// Returns the conditions that do not hold. It is safe to continue if there are none.
+pub(super) fn unmet(status: &StatusDocument) -> Vec<Unmet> {
+    let node = &status.node;
+    let voting_delay = (status.muted_ms > 0)
+        .then(|| format!("{node} has restarted and does not vote for {} ms", status.muted_ms));
+    let drill = status.drill.as_ref().map(|drill| format!("a drill is running on {}", drill.node));
+    let mut reasons = vec![
+        (Condition::Reload, alarm(status, "reload-refused")),
+        (Condition::VotingDelay, voting_delay),
+        (Condition::Quorum, missing_votes(status)),
+        (Condition::Eligible, not_ready(status)),
+        (Condition::Drill, drill),
+    ];
+    for group in &status.groups {
+        reasons.push((Condition::Master, not_served(group)));
+        reasons.push(no_takeover(node, group));
+    }
+    let reasons = reasons.into_iter();
+    reasons
+        .filter_map(|(condition, message)| Some(Unmet { condition, message: message? }))
+        .collect()
+}
+
+fn alarm(status: &StatusDocument, name: &str) -> Option<String> {
+    status.alarms.iter().find(|alarm| alarm.name == name).map(|alarm| alarm.message.clone())
+}
+
+/// Checks the peers before the alarms, which are delayed after a start.
+fn missing_votes(status: &StatusDocument) -> Option<String> {
+    let unreachable = status.peers.iter().filter(|peer| !peer.links.iter().any(|link| link.up));
+    let unreachable: Vec<&str> = unreachable.map(|peer| peer.name.as_str()).collect();
+    if !unreachable.is_empty() {
+        return Some(format!("{} cannot reach {}", status.node, unreachable.join(", ")));
+    }
+    if status.groups.iter().any(|group| !group.quorum) {
+        return Some(format!("{} has no quorum", status.node));
+    }
+    alarm(status, "redundancy-lost").or_else(|| alarm(status, "voters-changing"))
+}
+
+fn not_ready(status: &StatusDocument) -> Option<String> {
+    let StatusDocument { node, standing, .. } = status;
+    if standing != "ready" {
+        let reason = status.standing_reason.as_deref().unwrap_or("see `vipward status`");
+        return Some(format!("the state of {node} is {standing}: {reason}"));
+    }
+    // Until the first results arrive, the status cannot show that they fail.
+    if status.preflight.checked_ms_ago.is_none() {
+        return Some(format!("{node} has not finished its first preflight"));
+    }
+    let check = status.checks.iter().find(|check| check.state == "unknown")?;
+    Some(format!("check {} on {node} has no result yet", check.name))
+}
+
+fn not_served(group: &GroupDocument) -> Option<String> {
+    let name = &group.name;
+    if let Some(held) = &group.held {
+        return Some(format!("group {name}: its master {} is restarting", held.node));
+    }
+    if group.master.is_none() {
+        return Some(format!("group {name} has no master"));
+    }
+    let verdict = group.verdict.as_ref()?;
+    let is_served = matches!(verdict.level.as_str(), "ok" | "at-risk");
+    (!is_served).then(|| format!("group {name}: {}", verdict.sentence))
+}
+
+/// A standby must itself be able to take over. On any other node, one such standby is enough.
+fn no_takeover(node: &str, group: &GroupDocument) -> (Condition, Option<String>) {
+    let standbys = group.verdict.as_ref().map(|it| it.able.as_slice()).unwrap_or_default();
+    let (condition, standby) = match standbys.iter().find(|it| it.node == node) {
+        Some(own) => (Condition::Eligible, Some(own)),
+        None => (Condition::Standby, standbys.iter().find(|it| it.able).or(standbys.first())),
+    };
+    let describe = |SuccessorDocument { node, why, remedy, .. }: &SuccessorDocument| {
+        let why = why.as_deref().unwrap_or("is not eligible");
+        let remedy = remedy.as_deref().unwrap_or("see `vipward status`");
+        format!("{node} cannot take over group {}, because it {why}; {remedy}", group.name)
+    };
+    (condition, standby.filter(|it| !it.able).map(describe))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cli::status::fixture::document;
+
+    /// Returns the unmet conditions of the healthy standby `lb-b`, after replacing values in its status.
+    fn unmet_with(changes: &[(&str, Value)]) -> Vec<Condition> {
+        let peer = |name: &str| json!({"name": name, "role": "-", "links": [{"up": true}]});
+        let mut status = json!({
+            "node": "lb-b", "standing": "ready", "muted_ms": 0, "alarms": [], "drill": null,
+            "preflight": {"checked_ms_ago": 1}, "reference": {"consistent": true},
+            "checks": [{"state": "passing"}], "peers": [peer("lb-a"), peer("witness")],
+            "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "verdict": {
+                "group": "web", "level": "ok", "sentence": "-", "why": [], "do": [],
+                "able": [{"node": "lb-b", "able": true}]}}],
+        });
+        for (pointer, value) in changes {
+            *status.pointer_mut(pointer).unwrap() = value.clone();
+        }
+        unmet(&document(&status)).iter().map(|it| it.condition).collect()
+    }
+
+    fn alarms(name: &str) -> Value {
+        json!([{"name": name, "message": "-"}])
+    }
+
+    #[test]
+    fn each_condition_alone_prevents_continuing() {
+        assert!(unmet_with(&[]).is_empty());
+        for (pointer, value, condition) in [
+            ("/alarms", alarms("reload-refused"), Condition::Reload),
+            ("/muted_ms", json!(1), Condition::VotingDelay),
+            ("/peers/1/links/0/up", json!(false), Condition::Quorum),
+            ("/groups/0/quorum", json!(false), Condition::Quorum),
+            ("/alarms", alarms("redundancy-lost"), Condition::Quorum),
+            ("/alarms", alarms("voters-changing"), Condition::Quorum),
+            ("/standing", json!("probation"), Condition::Eligible),
+            ("/preflight/checked_ms_ago", Value::Null, Condition::Eligible),
+            ("/checks/0/state", json!("unknown"), Condition::Eligible),
+            ("/groups/0/verdict/able/0/able", json!(false), Condition::Eligible),
+            ("/groups/0/master", Value::Null, Condition::Master),
+            ("/groups/0/held", json!({"node": "lb-a", "left_ms": 1}), Condition::Master),
+            ("/groups/0/verdict/level", json!("down"), Condition::Master),
+            ("/drill", json!({"id": "-", "fault": "-", "node": "lb-a"}), Condition::Drill),
+        ] {
+            assert_eq!(unmet_with(&[(pointer, value)]), [condition], "{pointer}");
+        }
+    }
+
+    #[test]
+    fn drift_during_a_rolling_change_is_accepted() {
+        let drift = [("/reference/consistent", json!(false)), ("/alarms", alarms("config-drift"))];
+        assert!(unmet_with(&drift).is_empty());
+    }
+
+    #[test]
+    fn a_master_or_witness_needs_one_able_standby_if_the_group_has_any() {
+        let standby = |node: &str, able: bool| json!({"node": node, "able": able});
+        let unmet_on = |node: &str, standbys: Value| {
+            unmet_with(&[("/node", json!(node)), ("/groups/0/verdict/able", standbys)])
+        };
+        let one_able = json!([standby("lb-c", true), standby("lb-b", false)]);
+        for node in ["lb-a", "witness"] {
+            assert_eq!(unmet_on(node, json!([standby("lb-b", false)])), [Condition::Standby]);
+            assert!(unmet_on(node, one_able.clone()).is_empty());
+            assert!(unmet_on(node, json!([])).is_empty());
+        }
+        assert_eq!(unmet_on("lb-b", one_able), [Condition::Eligible]);
+    }
+}

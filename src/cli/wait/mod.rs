@@ -1,0 +1,87 @@
+//! `vipward wait`: blocks until a rolling change or upgrade can safely continue with the next node.
+
+mod conditions;
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::{Instant, sleep, timeout};
+use vipward_admin::api::{Client, ClientError};
+
+use self::conditions::{Condition, Unmet};
+use super::operator::report_client_error;
+use super::{Exit, SocketArgs, print};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the conditions must hold, so that a change that has just begun shows in the status.
+const STABLE_PERIOD: Duration = Duration::from_secs(1);
+/// The time that the daemon has to respond even if `--timeout` expires first.
+const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The output of `vipward wait --json`.
+#[derive(Serialize)]
+struct WaitDocument<'a> {
+    safe: bool,
+    waiting_for: &'a [Unmet],
+}
+
+pub(super) async fn wait(daemon: &SocketArgs, limit: Duration, json: bool) -> Exit {
+    let started = Instant::now();
+    let left = || limit.saturating_sub(started.elapsed());
+    let mut safe_since = None;
+    let mut announced = Vec::new();
+    let unmet = loop {
+        let unmet = match poll(daemon, left().max(MIN_RESPONSE_TIMEOUT)).await {
+            Ok(unmet) => unmet,
+            Err(error) => return report_client_error(&error),
+        };
+        safe_since = unmet.is_empty().then(|| safe_since.unwrap_or_else(Instant::now));
+        if left().is_zero() || safe_since.is_some_and(|since| since.elapsed() >= STABLE_PERIOD) {
+            break unmet;
+        }
+        // Messages contain countdowns, so progress is printed once for each condition.
+        for Unmet { condition, message } in unmet {
+            if !announced.contains(&condition) {
+                announced.push(condition);
+                print::err(format_args!("waiting: {message}"));
+            }
+        }
+        sleep(POLL_INTERVAL.min(left())).await;
+    };
+    report(&unmet, limit, json)
+}
+
+/// Returns the unmet conditions, or an error that waiting cannot resolve.
+async fn poll(daemon: &SocketArgs, time_limit: Duration) -> Result<Vec<Unmet>, ClientError> {
+    // A restart may change the socket.
+    let client = Client::new(&daemon.socket());
+    let message = match timeout(time_limit, client.status()).await {
+        Ok(Ok(status)) => return Ok(conditions::unmet(&status)),
+        Ok(Err(error @ ClientError::NoDaemon { .. })) => error.to_string(),
+        Ok(Err(error)) => return Err(error),
+        Err(_) => "the daemon is not responding".to_owned(),
+    };
+    Ok(vec![Unmet { condition: Condition::Daemon, message }])
+}
+
+fn report(unmet: &[Unmet], limit: Duration, json: bool) -> Exit {
+    let safe = unmet.is_empty();
+    let printed = match (json, safe) {
+        (true, _) => print::json(&WaitDocument { safe, waiting_for: unmet }),
+        (false, true) => print::out("it is safe to continue with the next node"),
+        (false, false) => Exit::Done,
+    };
+    if safe {
+        return printed;
+    }
+    let limit = humantime::format_duration(limit);
+    print::err(format_args!("error: timed out after {limit}; do not continue with the next node:"));
+    for Unmet { message, .. } in unmet {
+        print::err(format_args!("  {message}"));
+    }
+    if unmet.iter().any(|it| it.condition == Condition::Daemon) {
+        Exit::NoDaemon
+    } else {
+        Exit::Failed
+    }
+}
