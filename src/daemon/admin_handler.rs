@@ -229,7 +229,7 @@ impl AdminHandler {
                 let _ = reply.send(self.order(order, &by).await);
             }
             api::AdminRequest::Reload(request) => {
-                // If the queue is full, dropping the request tells the caller that the daemon is busy.
+                // If the queue is full, the request is dropped and the caller gets an error.
                 let _ = self.reloads.try_send(request);
             }
             api::AdminRequest::Explain { group, reply } => {

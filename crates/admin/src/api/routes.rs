@@ -242,9 +242,7 @@ async fn reload(
         Some(result) => (StatusCode::CONFLICT, Json(result)).into_response(),
         None => {
             let message =
-                "the result of the reload is unknown, because the daemon is busy or stopping; see \
-                           `vipward events`"
-                    .to_owned();
+                "the daemon did not report the reload's result; see `vipward events`".to_owned();
             (StatusCode::CONFLICT, Json(MessageBody { message })).into_response()
         }
     }
