@@ -1,6 +1,7 @@
 //! The command line: argument parsing, dispatch to the subcommand modules, and exit codes.
 
 mod check;
+mod cleanup;
 mod diff;
 mod drill;
 mod events;
@@ -272,6 +273,14 @@ enum Command {
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
     },
+    /// Remove the addresses, nftables tables, tunnels and routes that vipward has added to this machine's kernel.
+    ///
+    /// The daemon must be stopped. Addresses that were added by other means are kept, and nothing changes in the cloud.
+    Cleanup {
+        /// The configuration file. If it is missing or invalid, the only addresses removed are announced VIPs.
+        #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
+        config: PathBuf,
+    },
     /// Print a new cluster key.
     Keygen,
     /// Print the JSON Schema of the configuration file.
@@ -372,6 +381,7 @@ pub fn main() -> ExitCode {
         Command::TestWebhook { name, config } => {
             exit_or_report(block_on(test_webhook::run(&config, name.as_deref())))
         }
+        Command::Cleanup { config } => exit_or_report(block_on(cleanup::cleanup(&config))),
         Command::Keygen => keygen(),
         Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),
         Command::Schema => print::out(format_args!("{:#}", config::schema())),

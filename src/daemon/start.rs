@@ -17,7 +17,7 @@ use vipward_aws::ec2::CloudStartError;
 use vipward_config::ConfigErrors;
 use vipward_core::{BootId, Input, Node, OperatorId, PersistentState};
 use vipward_host::Context;
-use vipward_host::kernel::{self, PermitError, Permits};
+use vipward_host::kernel::{self, ConflictMonitor, PermitError, Permits};
 use vipward_host::state::{self, StateError};
 use vipward_manifest::InotifyHandle;
 use vipward_sys::clock;
@@ -112,6 +112,7 @@ pub enum RunError {
 /// [`RunError`] if the daemon cannot start. After startup, no external failure stops it.
 pub fn run(options: &RunOptions) -> Result<(), RunError> {
     let notifier = InotifyHandle::open(); // Before any socket.
+    let conflicts = ConflictMonitor::reserve(); // Likewise.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_name("vipward")
@@ -123,7 +124,7 @@ pub fn run(options: &RunOptions) -> Result<(), RunError> {
     // this one stays, and the others may end.
     let (stays, ended) = std::sync::mpsc::channel::<()>();
     runtime.spawn_blocking(move || ended.recv());
-    let ended = runtime.block_on(Daemon::run(options, notifier));
+    let ended = runtime.block_on(Daemon::run(options, notifier, conflicts));
     drop(stays);
     // What still runs has no say any more: a hung disk or a hung check does not hold the end up.
     runtime.shutdown_timeout(Duration::from_millis(200));
@@ -149,7 +150,11 @@ pub(super) struct Daemon {
 }
 
 impl Daemon {
-    async fn run(options: &RunOptions, notifier: InotifyHandle) -> Result<(), RunError> {
+    async fn run(
+        options: &RunOptions,
+        notifier: InotifyHandle,
+        conflicts: ConflictMonitor,
+    ) -> Result<(), RunError> {
         let hangup = reload::listen(SignalKind::hangup()); // It would end a process that does not.
         let identified = identify_at_start(options).await?;
         let NodeIdentity { config, name, me } = &identified;
@@ -212,6 +217,7 @@ impl Daemon {
             stats,
             certificates: Arc::new(certificates),
         };
+        conflicts.spawn(&daemon.context);
         let (senders, outputs) = queues::open();
         let core = daemon.start_core(keys, loaded.durable, core_inputs, senders).await?;
         let mut subsystems =
@@ -224,6 +230,7 @@ impl Daemon {
         if tokio::time::timeout(left, stopped).await.is_err() {
             tracing::warn!("the shutdown timed out; hooks that are still running are abandoned");
         }
+        kernel::remove_unused_fence().await;
         daemon.flush().await;
         Ok(())
     }
@@ -247,7 +254,8 @@ impl Daemon {
             links: transport::Settings { version, tls: self.certificates.subscribe(), ..links },
             inputs: self.context.inputs.clone(),
             stats: Arc::clone(&self.stats),
-            permits: Permits::new(kernel::announced_addresses(config, *me))?,
+            permits: Permits::new(kernel::announced_addresses(config, *me))?
+                .recorded_in(self.context.permits.clone()),
             queues,
             metrics: self.telemetry.metrics().clone(),
         };

@@ -7,6 +7,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use vipward_core::{Input, NodeId};
 
+use crate::kernel::PermitTimes;
+
 /// This node's ID, the core's input queue, and the daemon's tasks. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Context {
@@ -14,6 +16,8 @@ pub struct Context {
     pub me: NodeId,
     /// The core's input queue.
     pub inputs: mpsc::Sender<Input>,
+    /// The layer 2 VIPs that this node may serve at present.
+    pub permits: PermitTimes,
     /// Cancelled when the daemon shuts down.
     pub stop: CancellationToken,
     /// The tasks that the shutdown waits for. A task spawned here directly must observe `stop` itself.
@@ -24,7 +28,8 @@ impl Context {
     /// A context without any tasks.
     #[must_use]
     pub fn new(me: NodeId, inputs: mpsc::Sender<Input>) -> Self {
-        Self { me, inputs, stop: CancellationToken::new(), tasks: TaskTracker::new() }
+        let permits = PermitTimes::default();
+        Self { me, inputs, permits, stop: CancellationToken::new(), tasks: TaskTracker::new() }
     }
 
     /// Runs `task` until the daemon shuts down.

@@ -4,6 +4,7 @@
 //! a `reload` method.
 
 pub mod checks;
+pub mod cleanup;
 pub mod consistency;
 mod context;
 pub mod hooks;

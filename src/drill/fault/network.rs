@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
+use vipward_host::cleanup::DRILL_TABLE as TABLE;
 
-const TABLE: &str = "vipward_drill";
 const SSH_PORT: u16 = 22;
 /// The time limit for each `nft` operation.
 const NFT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -395,6 +395,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::VotersChanging
         | AlarmName::Unlisted
         | AlarmName::LinkAddress
+        | AlarmName::AddressConflict
         | AlarmName::AdminCrowded
         | AlarmName::Lvs
         | AlarmName::LvsServers

@@ -279,7 +279,7 @@ pub enum RoleName {
 
 impl RoleName {
     /// Every role.
-    pub const ALL: [Self; 5] =
+    pub const ALL: [Self; 6] =
         [Self::Master, Self::Backup, Self::Candidate, Self::Holding, Self::None];
 
     /// The name used in the event log.
@@ -354,6 +354,8 @@ pub enum AlarmName {
     ClaimFailing(GroupId, AddressId),
     /// Something repeatedly takes an address away.
     AddressFight(GroupId, AddressId),
+    /// A different host announces a layer 2 VIP that this node serves.
+    AddressConflict,
     /// An address was taken away and reclaimed several times within an hour.
     AddressTaken(GroupId, AddressId),
     /// An address cannot be added to or removed from the kernel.
@@ -439,7 +441,7 @@ pub enum Severity {
 
 impl Severity {
     /// Every severity, most urgent first.
-    pub const ALL: [Self; 3] = [Self::Page, Self::Ticket, Self::Note];
+    pub const ALL: [Self; 4] = [Self::Page, Self::Ticket, Self::Note];
 
     /// The name used in JSON documents, metrics and hooks.
     #[must_use]
@@ -460,6 +462,7 @@ impl ProblemSource {
             Self::LinkAddresses => AlarmName::LinkAddress,
             Self::File => AlarmName::ReloadRefused,
             Self::ReadOnlyPort => AlarmName::AdminCrowded,
+            Self::Announcements => AlarmName::AddressConflict,
             Self::Servers => AlarmName::LvsServers,
             Self::Draining => AlarmName::Seamless,
             Self::Probe(group) => AlarmName::VipUnreachable(group),
@@ -473,7 +476,7 @@ impl ProblemSource {
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 40] = {
+    pub const ALL: [Self; 41] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -481,6 +484,7 @@ impl AlarmName {
             Self::NoCandidate(group),
             Self::ClaimFailing(group, address),
             Self::AddressFight(group, address),
+            Self::AddressConflict,
             Self::NoMajority(group),
             Self::NoStandby(group, Severity::Page),
             Self::RedundancyLost,
@@ -528,6 +532,7 @@ impl AlarmName {
             | Self::NoCandidate(_)
             | Self::ClaimFailing(..)
             | Self::AddressFight(..)
+            | Self::AddressConflict
             | Self::NoMajority(_) => Severity::Page,
             Self::RedundancyLost
             | Self::LinkAddress
@@ -602,6 +607,7 @@ impl AlarmName {
             | Self::ReloadRefused
             | Self::LinkDown(_)
             | Self::LinkAddress
+            | Self::AddressConflict
             | Self::AdminCrowded
             | Self::Lvs
             | Self::Seamless
@@ -622,6 +628,7 @@ impl AlarmName {
             Self::Preflight => "preflight",
             Self::ClaimFailing(..) => "claim-failing",
             Self::AddressFight(..) => "address-fight",
+            Self::AddressConflict => "address-conflict",
             Self::AddressTaken(..) => "address-taken",
             Self::KernelAddress(..) => "kernel-address",
             Self::MovesExhausted(_) => "moves-exhausted",

@@ -288,6 +288,8 @@ pub enum ProblemSource {
     ReadOnlyPort,
     /// The servers in LVS, compared with those in its configuration file.
     Servers,
+    /// Other hosts' announcements of the layer 2 VIPs that this node serves.
+    Announcements,
     /// The tunnel and the rules of connection draining.
     Draining,
     /// The end-to-end probe of a group's VIP.

@@ -123,7 +123,7 @@ pub fn spawn(context: &Context, config: &Config, run_now: watch::Receiver<()>) -
 impl Handle {
     /// Replaces the running checks with those of `config`.
     pub fn reload(&mut self, config: &Config) {
-        let Context { me, inputs, stop, tasks } = &self.context;
+        let Context { me, inputs, stop, tasks, .. } = &self.context;
         std::mem::replace(&mut self.running, stop.child_token()).cancel();
         self.run_now.mark_unchanged();
         let checks = config.checks_of(*me).cloned().collect();

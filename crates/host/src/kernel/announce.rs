@@ -21,6 +21,8 @@ const MAX_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
     begun: Option<(Instant, usize)>,
+    /// Whether any were pending while the address had no permit.
+    withheld: bool,
 }
 
 impl Announcements {
@@ -37,7 +39,16 @@ impl Announcements {
     }
 
     pub(super) fn end(&mut self) {
-        self.begun = None;
+        *self = Self::default();
+    }
+
+    /// Starts again when the address gets its permit, if announcements were withheld for lack of one.
+    pub(super) fn follow_permit(&mut self, open: bool, now: Instant) {
+        if !open {
+            self.withheld |= self.due().is_some();
+        } else if std::mem::take(&mut self.withheld) {
+            self.begin(now);
+        }
     }
 
     /// When the next is due.
@@ -62,7 +73,9 @@ impl Announcements {
 
 /// Says on `link` that it has `ip`, as a request and as an answer: there are neighbours that
 /// heed only one of them. An interface that is no Ethernet says nothing.
-pub(super) fn announce(link: &Link, ip: IpAddr) -> io::Result<()> {
+///
+/// Packet sockets bypass nftables, so `allowed` is evaluated immediately before each frame (rule: permit).
+pub(super) fn announce(link: &Link, ip: IpAddr, allowed: impl Fn() -> bool) -> io::Result<()> {
     let Some(mac) = link.mac else { return Ok(()) };
     let config = Config {
         channel_type: ChannelType::Layer3(0),
@@ -90,7 +103,7 @@ pub(super) fn announce(link: &Link, ip: IpAddr) -> io::Result<()> {
         }
         IpAddr::V6(ip) => vec![advertisement(mac, ip)],
     };
-    let sent = frames.iter().try_for_each(|frame| {
+    let sent = frames.iter().take_while(|_| allowed()).try_for_each(|frame| {
         let sent = sender.send_to(frame, None);
         sent.unwrap_or_else(|| Err(io::ErrorKind::WriteZero.into()))
     });
@@ -191,6 +204,23 @@ mod tests {
         expected[21] = 2;
         expected[32..38].copy_from_slice(&mac);
         assert_eq!(answer, expected);
+    }
+
+    #[test]
+    fn withheld_announcements_start_again_with_the_permit_unless_the_address_was_given_up() {
+        let start = Instant::now();
+        let later = start + Duration::from_millis(10);
+        for given_up in [false, true] {
+            let mut announcements = Announcements::default();
+            announcements.begin(start);
+            announcements.follow_permit(false, start);
+            assert!(announcements.take(start));
+            if given_up {
+                announcements.end();
+            }
+            announcements.follow_permit(true, later);
+            assert_eq!(announcements.take(later), !given_up);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 mod address_state;
 mod announce;
+mod conflicts;
 mod egress;
 mod interface;
 mod permit;
@@ -19,8 +20,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub use conflicts::ConflictMonitor;
 pub use egress::{EgressMismatch, egress_mismatches};
-pub use permit::{PermitError, Permits};
+pub(crate) use permit::{Family, LeftoverTables};
+pub use permit::{PermitError, PermitTimes, Permits, remove_unused_fence};
 use reconciler::Reconciler;
 pub use settings::announced_addresses;
 use tokio::sync::{mpsc, watch};
@@ -106,7 +109,8 @@ pub fn spawn(
     wanted: watch::Receiver<DesiredAddresses>,
 ) {
     let settings = Settings::for_node(config, context.me, mac);
-    context.tasks.spawn(run(settings, wanted, context.inputs.clone(), context.stop.clone()));
+    let (inputs, permits) = (context.inputs.clone(), context.permits.clone());
+    context.tasks.spawn(run(settings, wanted, inputs, permits, context.stop.clone()));
 }
 
 /// Keeps the kernel as wanted until `stop`, and then once more. What it has then, it keeps.
@@ -114,12 +118,13 @@ async fn run(
     settings: Settings,
     wanted: watch::Receiver<DesiredAddresses>,
     inputs: mpsc::Sender<Input>,
+    permits: PermitTimes,
     stop: CancellationToken,
 ) {
     if settings.addresses.is_empty() {
         return;
     }
-    let mut reconciler = Reconciler::new(settings, wanted, inputs);
+    let mut reconciler = Reconciler::new(settings, wanted, inputs, permits);
     let _ = stop.run_until_cancelled(reconciler.run()).await;
     if timeout(SHUTDOWN_TIMEOUT, reconciler.settle()).await.is_err() {
         tracing::error!("timed out updating the kernel's addresses during shutdown");

@@ -15,7 +15,8 @@ use vipward_sys::netlink::{
 use super::address_state::{Action, AddressError, AddressState, VIP_LIFETIME, presence};
 use super::announce::{announce, may_announce};
 use super::interface::ObservedAddress;
-use super::{AddressPolicy, DesiredAddresses, MacReceiver, Settings};
+use super::permit::Periods;
+use super::{AddressPolicy, DesiredAddresses, MacReceiver, PermitTimes, Settings};
 
 /// How often the kernel's addresses are read when there are no events.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -32,6 +33,8 @@ pub(super) struct Reconciler {
     wanted: watch::Receiver<DesiredAddresses>,
     mac: MacReceiver,
     inputs: mpsc::Sender<Input>,
+    permits: PermitTimes,
+    permit_opened: watch::Receiver<Periods>,
     /// Whether this process may change addresses.
     permitted: bool,
     /// Whether the missing permission to announce addresses has been logged.
@@ -43,9 +46,20 @@ impl Reconciler {
         settings: Settings,
         wanted: watch::Receiver<DesiredAddresses>,
         inputs: mpsc::Sender<Input>,
+        permits: PermitTimes,
     ) -> Self {
+        let permit_opened = permits.subscribe();
         let items = settings.addresses.into_iter().map(AddressState::new).collect();
-        Self { items, wanted, mac: settings.mac, inputs, permitted: true, warned: false }
+        Self {
+            items,
+            wanted,
+            mac: settings.mac,
+            inputs,
+            permits,
+            permit_opened,
+            permitted: true,
+            warned: false,
+        }
     }
 
     /// Reconciles forever.
@@ -77,6 +91,7 @@ impl Reconciler {
                 happened = event => happened?,
                 () = changed(&mut self.wanted) => {}
                 () = changed(&mut self.mac) => {}
+                () = changed(&mut self.permit_opened) => {}
                 () = sleep_until(next) => {}
             }
         }
@@ -106,11 +121,13 @@ impl Reconciler {
             let seen = ObservedAddress::of(&item.address, &view, mac);
             let states = reconcile_address(kernel, item, &seen, &view, self.permitted).await;
             let now = Instant::now();
+            let (ip, fenced) = (item.address.ip, item.address.policy == AddressPolicy::Announced);
+            let allowed = || !fenced || self.permits.is_open(ip);
+            item.announcements.follow_permit(allowed(), now);
             if item.announcements.take(now)
                 && let Ok(link) = &seen.link
             {
-                let ip = item.address.ip;
-                self.warned = warn_once(announce(link, ip), &ip.to_string(), self.warned);
+                self.warned = warn_once(announce(link, ip, allowed), &ip.to_string(), self.warned);
             }
             next = item.due(now).map_or(next, |due| due.min(next));
             let interface = item.check_interface(&seen);

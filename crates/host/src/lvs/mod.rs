@@ -171,6 +171,29 @@ async fn clean_up(label: &str) -> Result<(), LvsError> {
     reconcile(&kernel, &ipvs, None, label).await
 }
 
+/// Removes the tunnel, of any cluster, and the sync daemons that use it. Returns whether there were any.
+pub(crate) async fn remove_sync(kernel: &Netlink) -> io::Result<bool> {
+    let tunnel = kernel.tunnel(TUNNEL, VNI).await?;
+    if tunnel.as_ref().is_some_and(|tunnel| tunnel.endpoints.is_none()) {
+        return Ok(false);
+    }
+    let mut found = tunnel.is_some();
+    // A query would load the module.
+    if Path::new("/proc/net/ip_vs").exists() {
+        let ipvs = Ipvs::open().await?;
+        for daemon in ipvs.daemons().await? {
+            if daemon.device == TUNNEL {
+                answered(ipvs.stop(daemon.role).await)?;
+                found = true;
+            }
+        }
+    }
+    if let Some(tunnel) = tunnel {
+        kernel.remove_tunnel(tunnel.index).await?;
+    }
+    Ok(found)
+}
+
 /// Brings the tunnel and the sync daemons to the desired state.
 async fn reconcile(
     kernel: &Netlink,

@@ -273,6 +273,21 @@ impl Datapath {
     }
 }
 
+/// Removes the tunnel, its routes and its routing rule, whichever exist. Returns whether there was a tunnel or a route.
+pub(crate) async fn remove_routing(netlink: &Netlink) -> std::io::Result<bool> {
+    let tunnel = netlink.tunnel(TUNNEL_NAME, TUNNEL_ID.into()).await?;
+    let tunnel = tunnel.filter(|tunnel| tunnel.endpoints.is_some());
+    if let Some(tunnel) = &tunnel {
+        netlink.remove_tunnel(tunnel.index).await?;
+    }
+    netlink.remove_marked_table(TABLE, None).await?;
+    let peers = netlink.marked_table_peers(TABLE).await?;
+    for peer in &peers {
+        netlink.remove_marked_table(TABLE, Some(*peer)).await?;
+    }
+    Ok(tunnel.is_some() || !peers.is_empty())
+}
+
 fn endpoints(uplink: &Uplink, peer: Endpoint) -> TunnelEndpoints {
     TunnelEndpoints { from: uplink.at.tunnel.into(), to: peer.tunnel.into(), port: TUNNEL_ID }
 }

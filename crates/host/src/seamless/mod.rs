@@ -24,7 +24,9 @@ mod wire;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+pub(crate) use datapath::remove_routing;
 pub use handle::{Handle, spawn};
+pub(crate) use rules::TABLE_NAME;
 use vipward_core::drain::{Endpoint, Failure, Role};
 use vipward_core::{DrainRequest, GroupId, NodeId};
 

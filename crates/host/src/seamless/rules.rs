@@ -14,6 +14,8 @@ pub(super) const TUNNEL_NAME: &str = "vipward-hand";
 pub(super) const TUNNEL_MARK: u32 = 0x7601;
 /// The table of nftables.
 pub(super) const TABLE: &str = "ip vipward_seamless";
+/// [`TABLE`] without its family.
+pub(crate) const TABLE_NAME: &str = TABLE.split_at("ip ".len()).1;
 /// Private and link-local networks, from which no client arrives through an Elastic IP.
 pub(super) const PRIVATE_NETWORKS: [(Ipv4Addr, u8); 5] = [
     (Ipv4Addr::new(10, 0, 0, 0), 8),

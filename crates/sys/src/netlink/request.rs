@@ -102,6 +102,25 @@ impl Netlink {
         ignoring(&[Errno::EXIST], self.execute(request.execute()).await)
     }
 
+    /// The addresses that have the form that [`Self::add_address`] gives them, with or without a lifetime. IPv6
+    /// addresses without a lifetime are not recognized.
+    pub async fn added_addresses(&self, with_lifetime: bool) -> io::Result<Vec<InterfaceAddress>> {
+        let mut found = Vec::new();
+        for message in self.dump(RouteNetlinkMessage::GetAddress(AddressMessage::default())).await?
+        {
+            let RouteNetlinkMessage::NewAddress(message) = message else { continue };
+            let Some(address) = InterfaceAddress::read(&message) else { continue };
+            let expires = !message.header.flags.contains(AddressHeaderFlags::Permanent);
+            // Renewing an address that another program added gives it a lifetime, but keeps its scope.
+            let recognized = expires || message.header.scope == AddressScope::Host;
+            let host_prefix = if address.ip.is_ipv4() { 32 } else { 128 };
+            if recognized && expires == with_lifetime && address.prefix == host_prefix {
+                found.push(address);
+            }
+        }
+        Ok(found)
+    }
+
     /// Removes an address. A missing address or link is not an error.
     pub async fn remove_address(&self, address: InterfaceAddress) -> io::Result<()> {
         let mut adding = self.handle.address().add(address.link, address.ip, address.prefix);
@@ -122,7 +141,10 @@ impl Netlink {
 
     /// Reads a list, again if the kernel reports that it changed meanwhile: `rtnetlink`'s own requests drop that flag.
     /// An incomplete last attempt is accepted, because the change also raises an event that causes another read.
-    async fn dump(&self, query: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
+    pub(super) async fn dump(
+        &self,
+        query: RouteNetlinkMessage,
+    ) -> io::Result<Vec<RouteNetlinkMessage>> {
         let mut request = NetlinkMessage::from(query);
         request.header.flags = NLM_F_REQUEST | NLM_F_DUMP;
         let mut replies = Vec::new();

@@ -4,6 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use futures_util::TryStreamExt as _;
+use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
@@ -124,6 +125,24 @@ impl Netlink {
         // Of any protocol: earlier releases added it with `ip route`.
         let route = exception(peer).table_id(table.id).protocol(RouteProtocol::Unspec).build();
         ignoring(&[Errno::SRCH], self.execute(self.handle.route().del(route).execute()).await)
+    }
+
+    /// The peers for which [`Self::add_marked_table`] has added a route that outlives the tunnel.
+    pub async fn marked_table_peers(&self, table: MarkedTable) -> io::Result<Vec<Ipv4Addr>> {
+        let mut peers = Vec::new();
+        for message in self.dump(RouteNetlinkMessage::GetRoute(route().build())).await? {
+            let RouteNetlinkMessage::NewRoute(found) = message else { continue };
+            if found.header.kind == RouteType::Throw
+                && found.attributes.contains(&RouteAttribute::Table(table.id))
+            {
+                for attribute in found.attributes {
+                    if let RouteAttribute::Destination(RouteAddress::Inet(peer)) = attribute {
+                        peers.push(peer);
+                    }
+                }
+            }
+        }
+        Ok(peers)
     }
 
     fn rule(&self, table: MarkedTable) -> RuleAddRequest<Ipv4Addr> {

@@ -4,10 +4,22 @@
 
 /// A table belongs to hooks of one family.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Family {
+pub(crate) enum Family {
     /// IPv4 and IPv6.
     Inet = 1,
+    Ip = 2,
     Arp = 3,
+}
+
+impl Family {
+    /// The name that `nft` uses.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Inet => "inet",
+            Self::Ip => "ip",
+            Self::Arp => "arp",
+        }
+    }
 }
 
 /// The operation of an nftables message.
@@ -16,11 +28,13 @@ pub(super) enum MessageType {
     NewTable = 0,
     DeleteTable = 2,
     NewChain = 3,
+    DeleteChain = 5,
     NewRule = 6,
     /// Without a rule's number: all of a chain.
     DeleteRule = 8,
     NewSet = 9,
     NewElement = 12,
+    GetElement = 13,
     /// Without any: all of a set.
     DeleteElement = 14,
 }
@@ -50,7 +64,11 @@ impl Batch {
             | MessageType::NewRule
             | MessageType::NewSet
             | MessageType::NewElement => CREATE,
-            MessageType::DeleteTable | MessageType::DeleteRule | MessageType::DeleteElement => 0,
+            MessageType::DeleteTable
+            | MessageType::DeleteChain
+            | MessageType::DeleteRule
+            | MessageType::GetElement
+            | MessageType::DeleteElement => 0,
         };
         let kind = SUBSYSTEM << 8 | verb as u16;
         self.message(kind, flags | ACKNOWLEDGE, (family as u8, 0), &attributes.0);
@@ -63,6 +81,11 @@ impl Batch {
         whole.messages.extend_from_slice(&self.messages);
         whole.message(BATCH_END, 0, (0, SUBSYSTEM), &[]);
         whole.messages
+    }
+
+    /// The messages without the frame of a batch, in which the kernel accepts no queries.
+    pub(super) fn unframed(&self) -> &[u8] {
+        &self.messages
     }
 
     fn message(&mut self, kind: u16, flags: u16, (family, resource): (u8, u16), rest: &[u8]) {

@@ -4,7 +4,9 @@
 //! Calls are synchronous and run on the event loop's thread, so a permit is closed before any later action runs.
 
 mod batch;
+mod leftovers;
 mod tables;
+mod times;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,13 +14,18 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use batch::{Batch, Family};
+use batch::Batch;
+pub(crate) use batch::Family;
+pub(crate) use leftovers::LeftoverTables;
+pub use leftovers::remove_unused_fence;
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
 };
 use tables::DropTableMode;
+pub(super) use times::Periods;
+pub use times::PermitTimes;
 use vipward_core::{GroupId, Permit, Timestamp};
 use vipward_sys::clock;
 use vipward_sys::netlink::{is_errno, is_permission_denied};
@@ -57,11 +64,14 @@ pub struct Permits {
     addresses: BTreeMap<GroupId, Vec<IpAddr>>,
     /// `None`: the tables are to be made anew.
     socket: Option<Socket>,
+    times: PermitTimes,
 }
 
 #[derive(Debug)]
 struct Socket {
     wall: Option<DropTableMode>,
+    /// Whether the kernel supports the rules for packets that NAT redirects.
+    covers_nat: bool,
     netlink: OwnedFd,
     _again: Option<OwnedFd>,
 }
@@ -75,7 +85,7 @@ impl Permits {
     ///
     /// [`PermitError`], only if `addresses` is not empty.
     pub fn new(addresses: BTreeMap<GroupId, Vec<IpAddr>>) -> Result<Self, PermitError> {
-        let mut permits = Self { addresses, socket: None };
+        let mut permits = Self { addresses, ..Self::default() };
         if permits.addresses.is_empty() {
             if let Ok(socket) = Socket::open() {
                 // Mostly there is none, or this process has no say.
@@ -94,6 +104,12 @@ impl Permits {
         Ok(permits)
     }
 
+    /// Records every permit in `times`.
+    #[must_use]
+    pub fn recorded_in(self, times: PermitTimes) -> Self {
+        Self { times, ..self }
+    }
+
     /// Opens, renews or closes a group's permit before returning. Returns whether that succeeded; if not, the group's
     /// traffic is dropped.
     pub fn apply(&mut self, group: GroupId, permit: Permit) -> bool {
@@ -101,7 +117,10 @@ impl Permits {
         let done = match permit {
             Permit::Open { until } => self.serve(&addresses, until, tables::open),
             Permit::Renew { until } => self.serve(&addresses, until, tables::renew),
-            Permit::Close => self.change(&tables::close(&addresses)).map(|()| true),
+            Permit::Close => {
+                self.times.close(&addresses);
+                self.change(&tables::close(&addresses)).map(|()| true)
+            }
         };
         // Behind what is served already: no packet is lost where another program served until now.
         match done.and_then(|served| self.ensure_drop_table().map(|()| served)) {
@@ -135,6 +154,7 @@ impl Permits {
             self.change(&order(addresses, within))?;
             let took = clock::now().since(began);
             if took + EXPIRY_MARGIN / 2 <= allowed {
+                self.times.open(addresses, began, until);
                 return Ok(true);
             }
             (order, allowed) = (tables::renew, took * 2 + EXPIRY_MARGIN);
@@ -156,8 +176,15 @@ impl Permits {
     }
 
     fn make(&self) -> io::Result<Socket> {
-        let socket = Socket::open()?;
+        let mut socket = Socket::open()?;
         socket.change(&tables::permit_table())?;
+        match socket.change(&tables::nat_probe()) {
+            Ok(()) => socket.covers_nat = true,
+            Err(error) => tracing::warn!(
+                %error,
+                "traffic that DNAT redirects from an announced VIP is not fenced: load the module nft_fib_inet"
+            ),
+        }
         Ok(socket)
     }
 
@@ -168,7 +195,11 @@ impl Permits {
         match socket.wall {
             Some(DropTableMode::Owned) => return Ok(()),
             Some(DropTableMode::Open) => {}
-            None => match socket.change(&tables::drop_table(&all, DropTableMode::Owned)) {
+            None => match socket.change(&tables::drop_table(
+                &all,
+                DropTableMode::Owned,
+                socket.covers_nat,
+            )) {
                 Err(error)
                     if is_errno(&error, Errno::OPNOTSUPP) || is_errno(&error, Errno::INVAL) => {}
                 Err(error) => return Err(error),
@@ -179,7 +210,7 @@ impl Permits {
             },
         }
         socket.wall = Some(DropTableMode::Open);
-        socket.change(&tables::drop_table(&all, DropTableMode::Open))
+        socket.change(&tables::drop_table(&all, DropTableMode::Open, socket.covers_nat))
     }
 }
 
@@ -188,13 +219,17 @@ impl Socket {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let netlink = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(NETFILTER))?;
         let again = fcntl_dupfd_cloexec(&netlink, MIN_DESCRIPTOR).ok();
-        Ok(Self { wall: None, netlink, _again: again })
+        Ok(Self { wall: None, covers_nat: false, netlink, _again: again })
     }
 
     /// All of it, or an error and nothing. The kernel answers before it returns from the request.
     fn change(&self, batch: &Batch) -> io::Result<()> {
+        self.send(&batch.whole())
+    }
+
+    fn send(&self, request: &[u8]) -> io::Result<()> {
         let kernel = SocketAddrNetlink::new(0, 0);
-        sendto(&self.netlink, &batch.whole(), SendFlags::empty(), &kernel)?;
+        sendto(&self.netlink, request, SendFlags::empty(), &kernel)?;
         let mut refused = None;
         let mut answers = [0; 16 * 1024];
         loop {

@@ -16,14 +16,17 @@
 //!   }
 //! }
 //! ```
+//!
+//! Packets that NAT redirects, for example to a container, pass neither hook. The chains `pre` (before DNAT) and `post`
+//! (after SNAT) therefore repeat the rules, but drop only while the VIP is local: a standby may route to the master.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use super::batch::{Attributes, Batch, Family, MessageType};
 
-const DROP_TABLE: &str = "vipward_wall";
-const PERMIT_TABLE: &str = "vipward_permit";
+pub(super) const DROP_TABLE: &str = "vipward_wall";
+pub(super) const PERMIT_TABLE: &str = "vipward_permit";
 /// The names of an IPv4 set and of the corresponding IPv6 set.
 type SetNames = [&'static str; 2];
 const VIP_SETS: SetNames = ["ours", "ours6"];
@@ -31,6 +34,14 @@ const PERMIT_SETS: SetNames = ["live", "live6"];
 
 /// What a packet with a permit is marked by.
 const MARK: u32 = 0x4000_0000;
+
+/// Reserved addresses whose presence in the VIP sets enables the drop rules of `pre` and `post`. After a downgrade,
+/// those chains remain but no packet is marked for them. Earlier releases refill the sets, which disables the rules.
+const SENTINEL: Ipv4Addr = Ipv4Addr::new(0, 0, 0, 2);
+const SENTINEL6: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0, 0, 0, 2);
+
+const PREROUTING: u32 = 0;
+const POSTROUTING: u32 = 4;
 
 /// Table flag: only the owner can change the table, which is deleted when the owner's socket closes.
 const FLAG_OWNER: u32 = 2;
@@ -86,7 +97,11 @@ const fn side(
     ChainSpec { family, chain, hook, version, address_at: at, sender_at: None }
 }
 
-const CHAINS: [ChainSpec; 6] = [
+const CHAINS: [ChainSpec; 10] = [
+    side(Family::Inet, PREROUTING, "pre", IpVersion::Four, 16),
+    side(Family::Inet, POSTROUTING, "post", IpVersion::Four, 12),
+    side(Family::Inet, PREROUTING, "pre", IpVersion::Six, 24),
+    side(Family::Inet, POSTROUTING, "post", IpVersion::Six, 8),
     side(Family::Inet, 1, "in", IpVersion::Four, 16),
     side(Family::Inet, 3, "out", IpVersion::Four, 12),
     side(Family::Inet, 1, "in", IpVersion::Six, 24),
@@ -95,8 +110,10 @@ const CHAINS: [ChainSpec; 6] = [
     side(Family::Arp, 1, "out", IpVersion::Four, 14),
 ];
 
-/// Installs the drop table for these addresses, replacing any previous content.
-pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode) -> Batch {
+/// Installs the drop table for these addresses, replacing any previous content. `covers_nat` requires that the
+/// kernel accepts [`nat_probe`].
+pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode, covers_nat: bool) -> Batch {
+    let addresses = &[addresses, &[IpAddr::V4(SENTINEL), IpAddr::V6(SENTINEL6)]].concat();
     let mut batch = Batch::default();
     let flags = match wall {
         DropTableMode::Owned => FLAG_OWNER | FLAG_PERSIST,
@@ -117,14 +134,20 @@ pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode) -> Batch {
             None,
         );
     }
-    CHAINS.iter().for_each(|side| chain(&mut batch, side, DROP_TABLE, -450));
+    CHAINS.iter().for_each(|side| chain(&mut batch, side, DROP_TABLE, side.priority()));
     for side in CHAINS {
         let of_ours = || side.of_packet(VIP_SETS);
         let unmarked = mark_and(MARK).and(compare(&0u32.to_ne_bytes()));
         let strangers = side
             .sender_at
             .map_or_else(Rule::default, |at| load(at, 4).and(lookup(VIP_SETS[0], true)));
-        rule(&mut batch, &side, DROP_TABLE, of_ours().and(strangers).and(unmarked).and(drop_it()));
+        let fenced = of_ours().and(strangers).and(unmarked);
+        if !side.is_for_nat() {
+            rule(&mut batch, &side, DROP_TABLE, fenced.and(drop_it()));
+        } else if covers_nat {
+            let fenced = fenced.and(side.is_local()).and(side.has_sentinel());
+            rule(&mut batch, &side, DROP_TABLE, fenced.and(drop_it()));
+        }
         rule(&mut batch, &side, DROP_TABLE, of_ours().and(mark_and(!MARK)).and(set_mark()));
     }
     batch
@@ -134,7 +157,7 @@ pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode) -> Batch {
 pub(super) fn permit_table() -> Batch {
     let mut batch = Batch::default();
     table(&mut batch, PERMIT_TABLE, FLAG_OWNER, PERMIT_SETS, HAS_TIMEOUTS);
-    CHAINS.iter().for_each(|side| chain(&mut batch, side, PERMIT_TABLE, -460));
+    CHAINS.iter().for_each(|side| chain(&mut batch, side, PERMIT_TABLE, side.priority() - 10));
     for side in CHAINS {
         rule(
             &mut batch,
@@ -197,10 +220,39 @@ pub(super) fn close(addresses: &[IpAddr]) -> Batch {
     batch
 }
 
+/// A change without effect on the permit table, which fails if the kernel lacks the module `nft_fib_inet`.
+pub(super) fn nat_probe() -> Batch {
+    let mut batch = Batch::default();
+    let side = side(Family::Inet, PREROUTING, "probe", IpVersion::Four, 16);
+    chain(&mut batch, &side, PERMIT_TABLE, 0);
+    rule(&mut batch, &side, PERMIT_TABLE, side.is_local());
+    let name = Attributes::default().text(1, PERMIT_TABLE).text(3, side.chain);
+    batch.add(side.family, MessageType::DeleteChain, &name);
+    batch
+}
+
+/// A query that fails unless the drop table lists `ip`.
+pub(super) fn find_vip(ip: IpAddr) -> Batch {
+    let mut batch = Batch::default();
+    elements(
+        &mut batch,
+        Family::Inet,
+        MessageType::GetElement,
+        (DROP_TABLE, VIP_SETS),
+        &[ip],
+        None,
+    );
+    batch
+}
+
 /// Deletes the drop table of one family.
 pub(super) fn delete_drop_table(family: Family) -> Batch {
+    delete_table(family, DROP_TABLE)
+}
+
+pub(super) fn delete_table(family: Family, name: &str) -> Batch {
     let mut batch = Batch::default();
-    batch.add(family, MessageType::DeleteTable, &Attributes::default().text(1, DROP_TABLE));
+    batch.add(family, MessageType::DeleteTable, &Attributes::default().text(1, name));
     batch
 }
 
@@ -292,9 +344,40 @@ impl ChainSpec {
         };
         let family = match self.family {
             Family::Inet => meta_load(15).and(compare(&[protocol])),
-            Family::Arp => Rule::default(),
+            Family::Ip | Family::Arp => Rule::default(),
         };
         family.and(load(self.address_at, length)).and(lookup(set, false))
+    }
+
+    fn is_for_nat(&self) -> bool {
+        self.family == Family::Inet && [PREROUTING, POSTROUTING].contains(&self.hook)
+    }
+
+    /// The drop table's priority: ahead of other firewall rules, but after SNAT has restored the VIP in a reply.
+    fn priority(&self) -> i32 {
+        if self.hook == POSTROUTING { 450 } else { -450 }
+    }
+
+    /// `fib daddr type local`, or `saddr` for outgoing packets.
+    fn is_local(&self) -> Rule {
+        const ADDRESS_TYPE: u32 = 3;
+        const LOCAL: u32 = 2;
+        let address = if self.hook == POSTROUTING { 1 } else { 2 };
+        let query = Attributes::default().number(1, REGISTER).number(2, ADDRESS_TYPE);
+        Rule::of("fib", &query.number(3, address)).and(compare(&LOCAL.to_ne_bytes()))
+    }
+
+    /// Looks up the sentinel. It overwrites the packet's address in the register, so that `nft` can list the rule.
+    fn has_sentinel(&self) -> Rule {
+        let [four, six] = VIP_SETS;
+        let (set, length, sentinel) = match self.version {
+            IpVersion::Four => (four, 4, SENTINEL.octets().to_vec()),
+            IpVersion::Six => (six, 16, SENTINEL6.octets().to_vec()),
+        };
+        let registers = Attributes::default().number(1, REGISTER).number(2, REGISTER);
+        let cleared = registers.number(3, length).nested(4, &data(&vec![0; sentinel.len()]));
+        let overwrite = Rule::of("bitwise", &cleared.nested(5, &data(&sentinel)));
+        load(self.address_at, length).and(overwrite).and(lookup(set, false))
     }
 }
 

@@ -6,6 +6,7 @@ use std::thread::sleep;
 
 use vipward_test_support::namespace::{ip, isolated};
 
+use super::batch::{Attributes, MessageType};
 use super::*;
 
 const WEB: GroupId = GroupId(0);
@@ -88,6 +89,34 @@ fn ends_by_itself(address: IpAddr) {
     // When nothing is announced any more, the wall has no purpose.
     Permits::new(BTreeMap::new()).unwrap();
     assert!(answers(&at));
+}
+
+#[test]
+fn a_downgrade_disables_the_rules_for_nat() {
+    isolated(None, async {
+        ip("link set lo up");
+        ip("addr add 10.0.9.9/32 dev lo");
+        let address: IpAddr = "10.0.9.9".parse().unwrap();
+        let listener = TcpListener::bind((address, 0)).unwrap();
+        let at = listener.local_addr().unwrap();
+        let mut own = permits(address);
+        assert!(own.apply(WEB, Permit::Close));
+        drop(own);
+        // An earlier release knows only `in` and `out`, and its permit lets packets pass those.
+        let (socket, mut batch) = (Socket::open().unwrap(), Batch::default());
+        let named = |name: &str| Attributes::default().text(1, tables::DROP_TABLE).text(2, name);
+        batch.add(Family::Inet, MessageType::DeleteRule, &named("in"));
+        batch.add(Family::Inet, MessageType::DeleteRule, &named("out"));
+        socket.change(&batch).unwrap();
+        assert!(!answers(&at), "`pre` and `post` drop on their own");
+        // It also refills the set, with only the VIP.
+        let nested = |inner: Attributes| Attributes::default().nested(1, &inner);
+        let vip = nested(nested(Attributes::default().bytes(1, &[10, 0, 9, 9])));
+        batch.add(Family::Inet, MessageType::DeleteElement, &named("ours"));
+        batch.add(Family::Inet, MessageType::NewElement, &named("ours").nested(3, &vip));
+        socket.change(&batch).unwrap();
+        assert!(TcpStream::connect_timeout(&at, Duration::from_secs(5)).is_ok());
+    });
 }
 
 #[test]

@@ -12,7 +12,7 @@ use vipward_sys::netlink::Netlink;
 use vipward_test_support::namespace::ip;
 
 use super::super::{
-    AddressPolicy, DesiredAddresses, InterfaceSelector, LocalAddress, Settings, run,
+    AddressPolicy, DesiredAddresses, InterfaceSelector, LocalAddress, PermitTimes, Settings, run,
 };
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,6 +24,7 @@ pub(super) const IP: &str = "10.0.1.50";
 pub(super) struct Bench {
     pub(super) wanted: watch::Sender<DesiredAddresses>,
     pub(super) mac: watch::Sender<Option<[u8; 6]>>,
+    pub(super) permits: PermitTimes,
     inputs: mpsc::Receiver<Input>,
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -49,8 +50,9 @@ impl Bench {
         let (to_core, inputs) = mpsc::channel(64);
         let stop = CancellationToken::new();
         let settings = Settings { addresses, mac: known };
-        let task = tokio::spawn(run(settings, orders, to_core, stop.clone()));
-        Self { wanted, mac, inputs, stop, task }
+        let permits = PermitTimes::default();
+        let task = tokio::spawn(run(settings, orders, to_core, permits.clone(), stop.clone()));
+        Self { wanted, mac, permits, inputs, stop, task }
     }
 
     pub(super) fn want(&self, presence: Presence) {

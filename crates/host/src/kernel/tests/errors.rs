@@ -108,7 +108,7 @@ isolated_test! {
         bench.told_is(Absent).await;
         bench.told_is(Present).await;
         let link = vipward_sys::netlink::Netlink::open().unwrap().link("eth0").await.unwrap().unwrap();
-        let error = crate::kernel::announce::announce(&link, IP.parse().unwrap()).unwrap_err();
+        let error = crate::kernel::announce::announce(&link, IP.parse().unwrap(), || true).unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::PermissionDenied, "the test has the right");
         assert!(crate::kernel::announce::may_announce().is_err());
         bench.told_nothing().await;

@@ -62,6 +62,23 @@ isolated_test! {
 }
 
 isolated_test! {
+    async fn a_layer_2_vip_is_announced_only_under_a_permit() {
+        machine();
+        let mut frames = listen("peer").await;
+        let vip = LocalAddress { policy: AddressPolicy::Announced, ..ordered(Some("eth0")) };
+        let (addresses, now) = ([vip.ip], vipward_sys::clock::now);
+        let bench = Bench::start(vec![vip]);
+        // As on a master that resumes after its lease: the core has not withdrawn the address yet.
+        bench.permits.open(&addresses, now(), now());
+        bench.want(Present);
+        until_addresses("eth0", &["10.0.1.10/24 global", "10.0.1.50/32 host"]).await;
+        assert!(timeout(SETTLE_DELAY, frames.recv()).await.is_err(), "announced without a permit");
+        bench.permits.open(&addresses, now(), now() + Duration::from_secs(600));
+        heard(&mut frames, MAC).await;
+    }
+}
+
+isolated_test! {
     async fn an_address_is_added_announced_and_removed() {
         machine();
         let mut frames = listen("peer").await;

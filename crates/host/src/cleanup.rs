@@ -1,0 +1,216 @@
+//! Removes what vipward has put into the kernel: addresses, nftables tables, tunnels, routes and routing rules.
+
+use std::io;
+use std::net::IpAddr;
+
+use vipward_config::{Address, Config};
+use vipward_sys::netlink::{Netlink, is_permission_denied};
+
+use crate::kernel::{Family, LeftoverTables};
+use crate::{lvs, seamless};
+
+/// The nftables table of a drill's network fault, in the family `inet`.
+pub const DRILL_TABLE: &str = "vipward_drill";
+
+/// Why nothing was removed.
+#[derive(Debug, thiserror::Error)]
+pub enum CleanupError {
+    /// This process may not change the network configuration.
+    #[error("changing the network configuration requires CAP_NET_ADMIN: run this command as root")]
+    NotPermitted,
+    /// A daemon is running.
+    #[error("the daemon is running; stop it first with `systemctl stop vipward`")]
+    Running,
+    /// The kernel cannot be queried.
+    #[error("cannot read the network configuration: {0}")]
+    Kernel(#[from] io::Error),
+}
+
+/// The result of a cleanup. Each entry names one kernel object.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The objects that were removed, in order.
+    pub removed: Vec<String>,
+    /// VIPs that stay on an interface, because vipward did not add them.
+    pub kept: Vec<IpAddr>,
+    /// The objects that could not be removed.
+    pub failed: Vec<(String, io::Error)>,
+}
+
+impl Report {
+    /// Records the result of a removal, which tells whether the object existed.
+    fn record(&mut self, object: String, result: io::Result<bool>) {
+        match result {
+            Ok(true) => self.removed.push(object),
+            Ok(false) => {}
+            Err(error) => self.failed.push((object, error)),
+        }
+    }
+}
+
+/// Removes vipward's objects from this network namespace. The caller must ensure that no daemon is running. Without a
+/// configuration, the only addresses found are the announced VIPs, which the drop table lists.
+///
+/// # Errors
+///
+/// [`CleanupError`] if the removal cannot start.
+pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
+    let netlink = Netlink::open()?;
+    if !netlink.can_change_addresses().await? {
+        return Err(CleanupError::NotPermitted);
+    }
+    let tables = match LeftoverTables::open() {
+        Err(error) if is_permission_denied(&error) => return Err(CleanupError::Running),
+        opened => opened?,
+    };
+    let mut report = Report::default();
+    remove_addresses(&netlink, &tables, config, &mut report).await?;
+    let mut names = vec![(Family::Inet, DRILL_TABLE), (Family::Ip, seamless::TABLE_NAME)];
+    // Without the drop rules, the kernel would answer for a VIP that could not be removed.
+    if report.failed.is_empty() {
+        names.extend(LeftoverTables::FENCE);
+    }
+    for (family, name) in names {
+        let object = format!("the nftables table {} {name}", family.as_str());
+        report.record(object, tables.delete(family, name));
+    }
+    let draining = seamless::remove_routing(&netlink).await;
+    report.record("the tunnel and routes for connection draining".to_owned(), draining);
+    let sync = lvs::remove_sync(&netlink).await;
+    report.record("the tunnel and daemons for LVS synchronization".to_owned(), sync);
+    Ok(report)
+}
+
+/// Removes each known address that has the form in which vipward adds it.
+async fn remove_addresses(
+    netlink: &Netlink,
+    tables: &LeftoverTables,
+    config: Option<&Config>,
+    report: &mut Report,
+) -> io::Result<()> {
+    let (announced, permanent) = config.map(configured).unwrap_or_default();
+    let with_lifetime = netlink.added_addresses(true).await?;
+    let without_lifetime = netlink.added_addresses(false).await?;
+    for held in netlink.snapshot().await?.addresses {
+        let added = if announced.contains(&held.ip) || tables.fences(held.ip)? {
+            &with_lifetime
+        } else if permanent.contains(&held.ip) {
+            &without_lifetime
+        } else {
+            continue;
+        };
+        if added.contains(&held) {
+            let result = netlink.remove_address(held).await.map(|()| true);
+            report.record(format!("the address {}", held.ip), result);
+        } else {
+            report.kept.push(held.ip);
+        }
+    }
+    Ok(())
+}
+
+/// The announced VIPs, and the other addresses that any node adds. Identifying this node could require the cloud.
+fn configured(config: &Config) -> (Vec<IpAddr>, Vec<IpAddr>) {
+    let (mut announced, mut permanent) = (Vec::new(), Vec::new());
+    for address in config.groups.iter().flat_map(|group| &group.addresses) {
+        match address {
+            Address::Announced { ip, .. } => announced.push(*ip),
+            Address::SecondaryIp { ip, .. } => permanent.push(IpAddr::V4(*ip)),
+            Address::Route { on_loopback, .. } => permanent.extend(on_loopback.map(IpAddr::V4)),
+            Address::ElasticIp { private_ip, .. } => {
+                permanent.extend(private_ip.values().copied().map(IpAddr::V4));
+            }
+            Address::Command { .. } => {}
+        }
+    }
+    (announced, permanent)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use vipward_core::{GroupId, Permit};
+    use vipward_sys::clock;
+    use vipward_test_support::namespace::{ip, isolated, veth_pair};
+
+    use super::*;
+    use crate::kernel::{Permits, remove_unused_fence};
+
+    /// A master's state: the fence, and the VIPs on `eth0`.
+    async fn serve(vips: &[IpAddr]) -> Permits {
+        veth_pair("eth0", "peer0");
+        let mut permits = Permits::new(BTreeMap::from([(GroupId(0), vips.to_vec())])).unwrap();
+        let lifetime = Duration::from_secs(600);
+        assert!(permits.apply(GroupId(0), Permit::Open { until: clock::now() + lifetime }));
+        let netlink = Netlink::open().unwrap();
+        let link = netlink.link("eth0").await.unwrap().unwrap().index;
+        for vip in vips {
+            netlink.add_address(link, *vip, Some(lifetime)).await.unwrap();
+        }
+        permits
+    }
+
+    #[test]
+    fn cleanup_removes_only_what_vipward_added_and_the_vips_before_their_fence() {
+        isolated(None, async {
+            let vips: [IpAddr; 3] =
+                ["10.0.1.60", "2001:db8::60", "10.0.1.61"].map(|ip| ip.parse().unwrap());
+            let (permits, rules) = (serve(&vips).await, ip("rule"));
+            ip("addr del 10.0.1.61/32 dev eth0");
+            ip("addr add 10.0.1.61/32 dev eth0"); // By an operator.
+            ip("addr add 10.0.1.10/32 dev eth0 scope host valid_lft 600 preferred_lft 600");
+            ip(
+                "link add vipward-sync type vxlan id 7400 local 10.0.1.10 remote 10.0.1.11 dstport 4789",
+            );
+            ip("link add vipward-hand type veth peer name other0"); // Only the name is vipward's.
+            ip("rule add priority 100 fwmark 0x7601 lookup 7601");
+            ip("route add throw 10.0.1.11 table 7601");
+            assert!(matches!(run(None).await, Err(CleanupError::Running)));
+
+            drop(permits);
+            let report = run(None).await.unwrap();
+            assert!(report.failed.is_empty(), "{report:?}");
+            let first = [
+                "the address 10.0.1.60",
+                "the address 2001:db8::60",
+                "the nftables table inet vipward_wall",
+                "the nftables table arp vipward_wall",
+            ];
+            assert_eq!(report.removed[..4], first);
+            assert_eq!(report.kept, [vips[2]]);
+            let left = ip("addr");
+            for gone in ["10.0.1.60/", "2001:db8::60/", "vipward-sync"] {
+                assert!(!left.contains(gone), "{left}");
+            }
+            for kept in ["10.0.1.61/", "10.0.1.10/", "vipward-hand"] {
+                assert!(left.contains(kept), "{left}");
+            }
+            assert_eq!(ip("rule"), rules);
+            assert!(!ip("route show table all").contains("table 7601"));
+            assert!(run(None).await.unwrap().removed.is_empty());
+        });
+    }
+
+    #[test]
+    fn cleanup_without_the_capability_is_refused() {
+        isolated(Some("-net_admin"), async {
+            assert!(matches!(run(None).await, Err(CleanupError::NotPermitted)));
+        });
+    }
+
+    #[test]
+    fn a_shutdown_removes_the_fence_only_if_the_vip_is_gone() {
+        isolated(None, async {
+            let vip = IpAddr::from([10, 0, 1, 60]);
+            let is_fenced = || LeftoverTables::open().unwrap().fences(vip).unwrap();
+            drop(serve(&[vip]).await);
+            remove_unused_fence().await;
+            assert!(is_fenced());
+            ip("addr del 10.0.1.60/32 dev eth0");
+            remove_unused_fence().await;
+            assert!(!is_fenced());
+        });
+    }
+}

@@ -1,0 +1,84 @@
+//! Inspects and deletes nftables tables that have outlived their process.
+
+use std::io;
+use std::net::IpAddr;
+
+use rustix::io::Errno;
+use vipward_sys::netlink::{Netlink, is_errno};
+
+use super::Socket;
+use super::batch::Family;
+use super::tables::{self, DROP_TABLE, PERMIT_TABLE};
+
+/// Access to nftables while no daemon fences VIPs in this network namespace.
+pub(crate) struct LeftoverTables {
+    /// `None` if the kernel has no nftables.
+    socket: Option<Socket>,
+}
+
+impl LeftoverTables {
+    /// The tables that hold the drop rules.
+    pub(crate) const FENCE: [(Family, &'static str); 2] =
+        [(Family::Inet, DROP_TABLE), (Family::Arp, DROP_TABLE)];
+
+    /// Fails with "permission denied" without `CAP_NET_ADMIN`, or if a running daemon owns the permit table.
+    pub(crate) fn open() -> io::Result<Self> {
+        let opened = Socket::open().and_then(|socket| {
+            let tables = Self { socket: Some(socket) };
+            tables.delete(Family::Inet, PERMIT_TABLE)?;
+            tables.delete(Family::Arp, PERMIT_TABLE)?;
+            Ok(tables)
+        });
+        let unsupported = [Errno::PROTONOSUPPORT, Errno::OPNOTSUPP];
+        match opened {
+            Err(error) if unsupported.iter().any(|errno| is_errno(&error, *errno)) => {
+                Ok(Self { socket: None })
+            }
+            opened => opened,
+        }
+    }
+
+    /// Deletes a table, and returns whether it existed.
+    pub(crate) fn delete(&self, family: Family, name: &str) -> io::Result<bool> {
+        self.finds(&tables::delete_table(family, name).whole())
+    }
+
+    /// Whether the drop table lists `ip` as a VIP.
+    pub(crate) fn fences(&self, ip: IpAddr) -> io::Result<bool> {
+        self.finds(tables::find_vip(ip).unframed())
+    }
+
+    /// Sends a request, and returns whether its object exists.
+    fn finds(&self, request: &[u8]) -> io::Result<bool> {
+        let Some(socket) = &self.socket else { return Ok(false) };
+        match socket.send(request) {
+            Ok(()) => Ok(true),
+            Err(error) if is_errno(&error, Errno::NOENT) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Deletes the drop table at shutdown, so that the VIPs can be used without vipward. The table stays if one of its VIPs
+/// is still on an interface. [`super::Permits`] must have been dropped.
+pub async fn remove_unused_fence() {
+    let Ok(tables) = LeftoverTables::open() else { return };
+    let removal = async {
+        for held in Netlink::open()?.snapshot().await?.addresses {
+            if tables.fences(held.ip)? {
+                return Err(io::Error::other(format!("{} is still on an interface", held.ip)));
+            }
+        }
+        for (family, name) in LeftoverTables::FENCE {
+            tables.delete(family, name)?;
+        }
+        Ok(())
+    };
+    let result: io::Result<()> = removal.await;
+    if let Err(error) = result {
+        tracing::warn!(
+            %error,
+            "the nftables table {DROP_TABLE} still drops traffic to announced VIPs; `vipward cleanup` removes it"
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! `vipward cleanup`: removes what vipward has put into the kernel.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use tokio::net::UnixStream;
+use vipward_config as config;
+use vipward_host::cleanup::{self, CleanupError};
+
+use super::{DEFAULT_SOCKET, Exit, print};
+
+pub(super) async fn cleanup(path: &Path) -> Exit {
+    let config = config::load(path).ok();
+    let socket = config.as_ref().map_or(Path::new(DEFAULT_SOCKET), |it| it.admin.socket.as_path());
+    // The socket finds a daemon in a container, and the process list finds one whose socket is unknown.
+    let result = if UnixStream::connect(socket).await.is_ok() || daemon_is_listed() {
+        Err(CleanupError::Running)
+    } else {
+        cleanup::run(config.as_ref()).await
+    };
+    let report = match result {
+        Ok(report) => report,
+        Err(error) => {
+            print::err(format_args!("error: {error}"));
+            return Exit::Failed;
+        }
+    };
+    if config.is_none() {
+        print::err(format_args!(
+            "warning: {} is missing or invalid, so no addresses other than announced VIPs were removed; check \
+             `ip address`",
+            path.display()
+        ));
+    }
+    for (object, error) in &report.failed {
+        print::err(format_args!("error: cannot remove {object}: {error}"));
+    }
+    let removed = report.removed.iter().map(|object| format!("Removed {object}"));
+    let kept = report.kept.iter().map(|ip| format!("Kept {ip}, which vipward did not add"));
+    let lines: Vec<String> = removed.chain(kept).collect();
+    let printed = print::out(match lines.is_empty() {
+        true => "Nothing was removed".to_owned(),
+        false => lines.join("\n"),
+    });
+    if report.failed.is_empty() { printed } else { Exit::Failed }
+}
+
+/// Whether a `vipward run` process exists in this network namespace.
+fn daemon_is_listed() -> bool {
+    let namespace = |process: &Path| fs::metadata(process.join("ns/net")).ok().map(|it| it.ino());
+    let Some(own) = namespace(Path::new("/proc/self")) else { return false };
+    let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|it| it.path());
+    processes.any(|process| {
+        namespace(&process) == Some(own)
+            && fs::read(process.join("cmdline")).is_ok_and(|line| is_daemon(&line))
+    })
+}
+
+/// Whether a command line, with NUL between its arguments, starts the daemon.
+fn is_daemon(command_line: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(command_line);
+    let mut arguments = text.split('\0');
+    let program = arguments.next().and_then(|path| path.rsplit('/').next());
+    program.is_some_and(|name| name.starts_with("vipward")) && arguments.next() == Some("run")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_run_command_counts_as_the_daemon() {
+        assert!(is_daemon(b"/usr/bin/vipward\0run\0--config\0a.toml\0"));
+        assert!(is_daemon(b"vipward\0run\0"));
+        for other in ["vipward\0cleanup\0", "/srv/vipward/cargo\0run\0", ""] {
+            assert!(!is_daemon(other.as_bytes()), "{other:?}");
+        }
+    }
+}
