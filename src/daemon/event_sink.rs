@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
@@ -10,11 +11,15 @@ use vipward_admin::names::Names;
 use vipward_admin::telemetry::{Metrics, Traces};
 use vipward_core::{CheckState, Event, EventKind};
 use vipward_host::checks::FailureReasons;
+use vipward_sys::clock;
 
 use super::drills::DrillTracker;
 use super::event_loop::TimedEvent;
 use super::notifications::EventFeed;
-use super::repeat_filter::RepeatFilter;
+use super::repeat_filter::{Entry, RepeatFilter};
+
+/// How often the sink looks for failures that have ended while no events arrive.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Records events until the queue closes. `lost` counts the events that were dropped because the queue was full.
 pub(crate) async fn run(
@@ -27,22 +32,34 @@ pub(crate) async fn run(
     drills: DrillTracker,
 ) {
     let mut repeats = RepeatFilter::default();
-    while let Some(TimedEvent { at, event }) = events.recv().await {
+    loop {
+        let received = tokio::time::timeout(EXPIRY_INTERVAL, events.recv()).await;
         let names = Arc::clone(&names.borrow());
         match lost.swap(0, Ordering::Relaxed) {
             0 => {}
             lost => journal.write(Record::gap(lost)),
         }
-        drills.before(&event);
-        metrics.observe_event(&event, &names);
-        traces.observe_event(at, &event, &names);
-        notifications.observe(at, &event);
-        if !repeats.should_record(&event) {
-            continue;
+        let entries = match received {
+            Ok(Some(TimedEvent { at, event })) => {
+                drills.before(&event);
+                metrics.observe_event(&event, &names);
+                traces.observe_event(at, &event, &names);
+                notifications.observe(at, &event);
+                repeats.filter(clock::now(), TimedEvent { at, event })
+            }
+            Ok(None) => return,
+            Err(_) => repeats.expire(clock::now()),
+        };
+        for entry in entries {
+            match entry {
+                Entry::Event(TimedEvent { at, event }) => {
+                    let record = Record::from_event(&event, &names).happened_at(at);
+                    journal.write(record.with("reason", failed_check(&event, &reasons)));
+                    drills.after(&event);
+                }
+                Entry::Summary(summary) => journal.write(summary.record(&names)),
+            }
         }
-        let record = Record::from_event(&event, &names).happened_at(at);
-        journal.write(record.with("reason", failed_check(&event, &reasons)));
-        drills.after(&event);
     }
 }
 

@@ -1,114 +1,229 @@
-//! Limits repeated failures in the journal. During a long outage the first ones are recorded, and then exponentially
-//! fewer.
+//! Keeps lasting failures from filling the event log. [`Repeats`] selects the attempts that are logged, and the events
+//! `failure-repeated` and `failure-ended` count the others.
+//!
+//! Whether an attempt is logged depends on its result. While attempts may be omitted, the event that starts one is
+//! therefore held back until its result is known, or until an unrelated event is logged.
 
 use std::collections::BTreeMap;
 
-use vipward_core::{AddressId, Event, EventKind, GroupId, RoleName};
+use vipward_admin::journal::Record;
+use vipward_admin::names::Names;
+use vipward_core::{
+    AddressId, Event, EventKind, GroupId, Holder, NodeId, OwnershipName, RoleName, Timestamp,
+};
+use vipward_sys::repeats::Repeats;
 
-/// The number of consecutive failures that are all recorded. After that only the 64th, the 128th and so on are.
-const MAX_UNFILTERED_REPEATS: u32 = 32;
-
-/// Counts consecutive failed cloud calls and elections.
-#[derive(Debug, Default)]
-pub(super) struct RepeatFilter {
-    /// By address: how often calls for it have failed in a row, without anybody having refused them.
-    calls: BTreeMap<(Option<GroupId>, AddressId), u32>,
-    /// By group: how often this node has stood in a row, and was not elected.
-    candidacies: BTreeMap<Option<GroupId>, u32>,
-}
-
-impl RepeatFilter {
-    /// Returns whether to write the event to the journal. The start and end of a call are both written, or neither is.
-    pub(super) fn should_record(&mut self, event: &Event) -> bool {
-        if let EventKind::RoleChanged { from, to, .. } = &event.kind {
-            return self.should_record_role(event.group, *from, *to);
-        }
-        if let EventKind::CallStarted { address: Some(address), .. } = &event.kind {
-            let times = self.calls.get(&(event.group, *address));
-            return is_kept(times.map_or(1, |times| times.saturating_add(1)));
-        }
-        let EventKind::CallFinished { address: Some(address), outcome, .. } = &event.kind else {
-            return true;
-        };
-        let place = (event.group, *address);
-        if !["error", "timeout"].contains(outcome) {
-            self.calls.remove(&place);
-            return true;
-        }
-        let times = self.calls.entry(place).or_default();
-        *times = times.saturating_add(1);
-        is_kept(*times)
-    }
-}
-
-impl RepeatFilter {
-    /// Filters role changes. An isolated node starts an election every second for as long as it is isolated.
-    fn should_record_role(&mut self, group: Option<GroupId>, from: RoleName, to: RoleName) -> bool {
-        let times = self.candidacies.entry(group).or_default();
-        match (from, to) {
-            (RoleName::Backup, RoleName::Candidate) => {
-                *times = times.saturating_add(1);
-                is_kept(*times)
-            }
-            (RoleName::Candidate, RoleName::Backup) => is_kept(*times),
-            (_, _) => {
-                *times = 0;
-                true
-            }
-        }
-    }
-}
-
-fn is_kept(times: u32) -> bool {
-    times <= MAX_UNFILTERED_REPEATS || times.is_power_of_two()
-}
+use super::event_loop::TimedEvent;
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
+mod tests;
 
-    use vipward_core::CallId;
+/// Limit on the ownership states that are remembered per failure.
+const MAX_OWNERSHIP_STATES: usize = 8;
 
-    use super::*;
+/// The activity that fails.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Subject {
+    /// Mutating calls for an address.
+    Call(AddressId),
+    /// Reads with this operation name.
+    Read(&'static str),
+    /// This node's elections. An isolated node starts one every second.
+    Election,
+    /// A peer's requests for this node's vote.
+    Vote(NodeId),
+}
 
-    fn ends(repeats: &mut RepeatFilter, outcome: &'static str) -> [bool; 2] {
-        let (call, address, operation) = (CallId(1), Some(AddressId(0)), "AssociateAddress");
-        let started = EventKind::CallStarted { call, operation, address, reason: "takeover" };
-        let (detail, request_id, took) = (None, None, Duration::ZERO);
-        let finished =
-            EventKind::CallFinished { call, operation, address, outcome, detail, request_id, took };
-        [started, finished].map(|kind| {
-            let event = Event { group: Some(GroupId(0)), term: None, cause: None, kind };
-            repeats.should_record(&event)
-        })
+type Key = (GroupId, Subject);
+
+/// The part that an event plays in an attempt.
+enum Step {
+    Started,
+    /// The text identifies the reason.
+    Failed(String),
+    Succeeded,
+}
+
+/// An entry for the event log.
+pub(super) enum Entry {
+    Event(TimedEvent),
+    Summary(Summary),
+}
+
+/// The counts of a lasting failure.
+pub(super) struct Summary {
+    key: Key,
+    ended: bool,
+    count: u64,
+    omitted: u64,
+    ms: u64,
+}
+
+/// A failure that has not ended yet.
+struct Failure {
+    repeats: Repeats,
+    attempt: Attempt,
+    /// The ownership states logged during this failure. Failing claims alternate between the same few.
+    ownership: Vec<(OwnershipName, Option<Holder>)>,
+}
+
+/// The state of the event that started the current attempt.
+enum Attempt {
+    None,
+    Held(TimedEvent),
+    /// The result must be logged too.
+    Logged,
+}
+
+/// The failures that have not ended yet.
+#[derive(Default)]
+pub(super) struct RepeatFilter {
+    failures: BTreeMap<Key, Failure>,
+}
+
+impl RepeatFilter {
+    /// Returns the entries to write for `timed`, in order.
+    pub(super) fn filter(&mut self, now: Timestamp, timed: TimedEvent) -> Vec<Entry> {
+        let mut entries = self.expire(now);
+        match classify(&timed.event) {
+            Some((key, Step::Started)) => match self.failures.get_mut(&key) {
+                Some(failure) if failure.repeats.is_limited() => {
+                    entries.extend(failure.release());
+                    failure.attempt = Attempt::Held(timed);
+                }
+                Some(_) | None => entries.push(Entry::Event(timed)),
+            },
+            Some((key, Step::Failed(reason))) => {
+                let failure = self.failures.entry(key).or_insert_with(|| Failure::new(now));
+                entries.extend(failure.failed(now, key, &reason, timed));
+            }
+            Some((key, Step::Succeeded)) => {
+                entries.extend(self.failures.values_mut().filter_map(Failure::release));
+                entries.push(Entry::Event(timed));
+                entries.extend(self.failures.remove(&key).and_then(|failure| failure.end(key)));
+            }
+            None => {
+                if !self.repeats_ownership(&timed.event) {
+                    entries.extend(self.failures.values_mut().filter_map(Failure::release));
+                    entries.push(Entry::Event(timed));
+                }
+            }
+        }
+        entries
     }
 
-    #[test]
-    fn of_an_outage_the_beginning_is_kept_and_its_end() {
-        // Given an API that is away for a day, and a call each two seconds,
-        let mut repeats = RepeatFilter::default();
-        let told: Vec<[bool; 2]> = (0..43_200).map(|_| ends(&mut repeats, "error")).collect();
-        // then the beginning is told whole, a few lines tell that it goes on, and no call by half,
-        assert!(told.iter().take(32).all(|told| *told == [true, true]));
-        assert_eq!(told.iter().filter(|told| told[0]).count(), 32 + 10);
-        assert!(told.iter().all(|told| told[0] == told[1]));
-        // and its end is told, and whatever comes then.
-        assert!(ends(&mut repeats, "ok")[1]);
-        assert_eq!(ends(&mut repeats, "error"), [true, true]);
-        // Who is refused has another trouble each time.
-        assert!((0..100).all(|_| ends(&mut repeats, "denied") == [true, true]));
+    /// Ends the failures that have stopped recurring, and returns the entries to write.
+    pub(super) fn expire(&mut self, now: Timestamp) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        self.failures.retain(|key, failure| {
+            let ended = failure.repeats.has_ended(now);
+            if ended {
+                entries.extend(failure.release());
+                entries.extend(failure.end(*key));
+            }
+            !ended
+        });
+        entries
     }
 
-    #[test]
-    fn a_node_that_is_cut_off_does_not_fill_the_journal() {
-        let mut repeats = RepeatFilter::default();
-        let mut tell = |from, to| {
-            let kind = EventKind::RoleChanged { from, to, reason: "x" };
-            repeats.should_record(&Event { group: Some(GroupId(0)), term: None, cause: None, kind })
+    /// Whether `event` only repeats an ownership state of an address whose calls keep failing.
+    fn repeats_ownership(&mut self, event: &Event) -> bool {
+        let EventKind::OwnershipChanged { address, ownership, holder, .. } = &event.kind else {
+            return false;
         };
-        use RoleName::{Backup, Candidate, Master};
-        let told = (0..6_000).filter(|_| tell(Backup, Candidate) & tell(Candidate, Backup)).count();
-        assert_eq!(told, 32 + 7);
-        assert!(tell(Candidate, Master) && tell(Master, Backup) && tell(Backup, Candidate));
+        let key = event.group.map(|group| (group, Subject::Call(*address)));
+        let Some(failure) = key.and_then(|key| self.failures.get_mut(&key)) else { return false };
+        let state = (*ownership, holder.clone());
+        if failure.ownership.contains(&state) {
+            return failure.repeats.is_limited();
+        }
+        if *ownership == OwnershipName::Owned {
+            // Gaining the address is always logged, and so is the change that follows.
+            failure.ownership.clear();
+        } else if failure.ownership.len() < MAX_OWNERSHIP_STATES {
+            failure.ownership.push(state);
+        }
+        false
     }
+}
+
+impl Failure {
+    fn new(now: Timestamp) -> Self {
+        Self { repeats: Repeats::new(now), attempt: Attempt::None, ownership: Vec::new() }
+    }
+
+    /// Counts a failed attempt, and returns the entries to write for it.
+    fn failed(&mut self, now: Timestamp, key: Key, reason: &str, result: TimedEvent) -> Vec<Entry> {
+        let (omitted, start) = match std::mem::replace(&mut self.attempt, Attempt::None) {
+            Attempt::None => (self.repeats.record(now, reason), None),
+            Attempt::Held(start) => (self.repeats.record(now, reason), Some(start)),
+            Attempt::Logged => (Some(self.repeats.record_logged(now)), None),
+        };
+        let Some(omitted) = omitted else { return Vec::new() };
+        let summary = (omitted > 0).then(|| self.summary(key, false, omitted));
+        start.into_iter().chain([result]).map(Entry::Event).chain(summary).collect()
+    }
+
+    /// Returns the event that was held back, if any.
+    fn release(&mut self) -> Option<Entry> {
+        match std::mem::replace(&mut self.attempt, Attempt::Logged) {
+            Attempt::Held(start) => Some(Entry::Event(start)),
+            unchanged @ (Attempt::None | Attempt::Logged) => {
+                self.attempt = unchanged;
+                None
+            }
+        }
+    }
+
+    fn end(&self, key: Key) -> Option<Entry> {
+        self.repeats.is_lasting().then(|| self.summary(key, true, self.repeats.omitted()))
+    }
+
+    fn summary(&self, key: Key, ended: bool, omitted: u64) -> Entry {
+        let ms = u64::try_from(self.repeats.duration().as_millis()).unwrap_or(u64::MAX);
+        Entry::Summary(Summary { key, ended, count: self.repeats.count(), omitted, ms })
+    }
+}
+
+impl Summary {
+    /// Converts the summary to a record of the event log.
+    pub(super) fn record(&self, names: &Names) -> Record {
+        let (group, subject) = self.key;
+        let record =
+            if self.ended { Record::new("failure-ended") } else { Record::new("failure-repeated") };
+        let record = match subject {
+            Subject::Call(address) => {
+                record.with("failure", "call").with("address", names.address(group, address))
+            }
+            Subject::Read(operation) => record.with("failure", "read").with("operation", operation),
+            Subject::Election => record.with("failure", "election"),
+            Subject::Vote(peer) => record.with("failure", "vote").with("peer", names.node(peer)),
+        };
+        let record = record.of_group(names.group(group));
+        record.with("count", self.count).with("omitted", self.omitted).with("ms", self.ms)
+    }
+}
+
+/// Returns the attempt that `event` belongs to, or `None` for an event that is not part of one.
+fn classify(event: &Event) -> Option<(Key, Step)> {
+    let (subject, step) = if let EventKind::CallStarted { address, .. } = &event.kind {
+        (Subject::Call((*address)?), Step::Started)
+    } else if let EventKind::CallFinished { operation, address, outcome, detail, .. } = &event.kind
+    {
+        let failed = || Step::Failed(format!("{:?} {operation} {outcome} {detail:?}", event.term));
+        let step = if *outcome == "ok" { Step::Succeeded } else { failed() };
+        (address.map_or(Subject::Read(operation), Subject::Call), step)
+    } else if let EventKind::RoleChanged { from, to, reason } = &event.kind {
+        let step = match (*from, *to) {
+            (RoleName::Backup, RoleName::Candidate) => Step::Started,
+            (RoleName::Candidate, RoleName::Backup) => Step::Failed((*reason).to_owned()),
+            (_, _) => Step::Succeeded,
+        };
+        (Subject::Election, step)
+    } else if let EventKind::VoteDenied { candidate, reason } = &event.kind {
+        (Subject::Vote(*candidate), Step::Failed(reason.as_str().to_owned()))
+    } else {
+        return None;
+    };
+    Some(((event.group?, subject), step))
 }

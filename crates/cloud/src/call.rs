@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 use vipward_core::{AddressId, CallOutcome, CallReply, CloudCall, Fencing, Operation};
+use vipward_sys::repeats::FailureLog;
 
 use super::pending::QueuedCall;
 use super::provider::{AddressProvider, ProviderResponse};
@@ -43,12 +44,13 @@ pub struct CallExecutor<M> {
     /// Notified when the last preflight result may be outdated.
     preflight_request: Arc<Notify>,
     observer: Arc<dyn CallObserver>,
+    failures: Arc<FailureLog>,
 }
 
 impl<M: AddressProvider> CallExecutor<M> {
     /// Creates an executor that calls `provider` and reports each result to `observer`.
     pub fn new(provider: M, observer: Arc<dyn CallObserver>) -> Self {
-        Self { provider, preflight_request: Arc::default(), observer }
+        Self { provider, preflight_request: Arc::default(), observer, failures: Arc::default() }
     }
 
     /// The underlying provider, for provider-specific operations.
@@ -94,7 +96,7 @@ impl<M: AddressProvider> CallExecutor<M> {
             self.request_preflight();
         }
         self.observer.call(call.operation.as_str(), outcome.as_str(), took);
-        log_outcome(&outcome, request_id.as_deref());
+        log_outcome(&outcome, request_id.as_deref(), &self.failures);
         CallResult { outcome, request_id, took }
     }
 
@@ -159,19 +161,26 @@ fn invalidates_preflight(operation: &Operation, outcome: &CallOutcome) -> bool {
     failed || gone
 }
 
-fn log_outcome(outcome: &CallOutcome, request_id: Option<&str>) {
+/// Logs a call's result. The end of a lasting failure is logged by the daemon, which follows each address separately.
+fn log_outcome(outcome: &CallOutcome, request_id: Option<&str>, failures: &FailureLog) {
     let span = tracing::Span::current();
     span.record("outcome", outcome.as_str());
     if let Some(id) = request_id {
         span.record("request_id", id);
     }
+    let failed =
+        !matches!(outcome, CallOutcome::Ok(_) | CallOutcome::NotStarted | CallOutcome::Busy);
+    let count = failed.then(|| failures.failed(&format!("{outcome:?}"))).flatten();
+    if failed && count.is_none() {
+        return;
+    }
     match outcome {
         CallOutcome::Ok(_) | CallOutcome::NotStarted => tracing::debug!("cloud call ended"),
-        CallOutcome::Refused { code } => tracing::info!(%code, "the cloud refused a call"),
-        CallOutcome::Denied { code } => tracing::warn!(%code, "the cloud denied a call"),
-        CallOutcome::Throttled { .. } => tracing::warn!("the cloud throttled a call"),
+        CallOutcome::Refused { code } => tracing::info!(%code, count, "the cloud refused a call"),
+        CallOutcome::Denied { code } => tracing::warn!(%code, count, "the cloud denied a call"),
+        CallOutcome::Throttled { .. } => tracing::warn!(count, "the cloud throttled a call"),
         CallOutcome::Busy => tracing::debug!("a different operation on the address is in progress"),
-        CallOutcome::Timeout => tracing::warn!("a cloud call timed out"),
-        CallOutcome::Error { what } => tracing::warn!(error = %what, "a cloud call failed"),
+        CallOutcome::Timeout => tracing::warn!(count, "a cloud call timed out"),
+        CallOutcome::Error { what } => tracing::warn!(error = %what, count, "a cloud call failed"),
     }
 }

@@ -7,6 +7,7 @@ pub mod http;
 pub mod keyed_lock;
 pub mod netlink;
 pub mod process;
+pub mod repeats;
 pub mod socket;
 pub mod systemd;
 pub mod tcp_table;

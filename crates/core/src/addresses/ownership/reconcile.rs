@@ -83,8 +83,7 @@ impl Ownership {
         });
         let Some((reader, began)) = found else { return false };
         reader.finish(cx, of, outcome);
-        // Ever fewer failures are logged, so that an outage of the API does not displace earlier events.
-        if reader.failures.is_power_of_two() {
+        if reader.failures > 0 {
             let kind = EventKind::CallFinished {
                 call,
                 operation: reader.kind.read_by(),
