@@ -185,6 +185,32 @@ fn rotation_keeps_the_size_and_the_order() {
 }
 
 #[test]
+fn writing_continues_in_the_current_file_after_external_rotation() {
+    let rotations: [fn(&Path); 4] = [
+        |path| std::fs::rename(path, path.with_extension("old")).unwrap(),
+        |path| std::fs::remove_file(path).unwrap(),
+        |path| {
+            std::fs::rename(path, path.with_extension("old")).unwrap();
+            std::fs::write(path, "").unwrap();
+        },
+        |path| std::fs::write(path, "").unwrap(),
+    ];
+    for rotate in rotations {
+        let dir = tempfile::tempdir().unwrap();
+        // One file has room for the records of one round, but not of all.
+        let journal = open(dir.path(), 2048);
+        for seq in 1..=20 {
+            journal.write(Record::stopped("SIGTERM"));
+            assert!(journal.flush(TEST_TIMEOUT));
+            let seqs: Vec<_> = entries(dir.path()).iter().map(|entry| entry.seq).collect();
+            assert_eq!(seqs, [seq]);
+            assert!(!dir.path().join(PREVIOUS_FILE).exists());
+            rotate(&dir.path().join(CURRENT_FILE));
+        }
+    }
+}
+
+#[test]
 fn a_disk_that_fails_costs_lines_and_names_them_later() {
     let dir = tempfile::tempdir().unwrap();
     let state = dir.path().join("state");

@@ -1,8 +1,8 @@
-//! The thread that appends to the journal file, and rotates and syncs it.
+//! The thread that appends to the journal file, and rotates and syncs it. It follows external rotation too.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
@@ -121,7 +121,7 @@ impl Writer {
 
     /// Appends a whole line or, on failure, nothing.
     fn append(&mut self, line: &str) -> io::Result<()> {
-        let mut open = match self.file.take() {
+        let mut open = match self.file.take().and_then(|open| self.if_current(open)) {
             Some(open) => open,
             None => self.open()?,
         };
@@ -142,6 +142,18 @@ impl Writer {
         self.file = Some(open);
         self.unsynced = true;
         Ok(())
+    }
+
+    /// Returns `open` with its present length, unless a different program has renamed or deleted the file.
+    fn if_current(&self, open: OpenFile) -> Option<OpenFile> {
+        let ours = open.file.metadata().ok()?;
+        let named = fs::metadata(self.directory.join(CURRENT_FILE));
+        if named.is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino())) {
+            return Some(OpenFile { length: ours.len(), ..open });
+        }
+        // This is the last chance to sync the renamed file.
+        let _ = open.file.sync_data();
+        None
     }
 
     fn open(&self) -> io::Result<OpenFile> {
