@@ -147,8 +147,12 @@ impl Writer {
     /// Returns `open` with its present length, unless a different program has renamed or deleted the file.
     fn if_current(&self, open: OpenFile) -> Option<OpenFile> {
         let ours = open.file.metadata().ok()?;
-        let named = fs::metadata(self.directory.join(CURRENT_FILE));
-        if named.is_ok_and(|named| (named.dev(), named.ino()) == (ours.dev(), ours.ino())) {
+        let is_current = match fs::metadata(self.directory.join(CURRENT_FILE)) {
+            Ok(named) => (named.dev(), named.ino()) == (ours.dev(), ours.ino()),
+            // After any other error, reopening would fail, while the open file may still work.
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
+        if is_current {
             return Some(OpenFile { length: ours.len(), ..open });
         }
         // This is the last chance to sync the renamed file.
