@@ -279,8 +279,7 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
     let Some(settings) = daemon::arbiter_settings(&identified.config, &identified.name) else {
         return;
     };
-    let Some(ec2) = cloud.ec2() else { return };
-    let arbiter = Arbiter::connect(settings, ec2.sdk_config(), std::sync::Arc::new(()));
+    let arbiter = Arbiter::connect(settings, cloud.ec2(), std::sync::Arc::new(()));
     if !arbiter.wait_ready(CLOUD_READY_TIMEOUT).await {
         let (unfit, why) = (arbiter::UNUSABLE_PREFIX, arbiter::NO_REGION_MESSAGE);
         return findings.problem(&format!("{unfit}: {why}"));

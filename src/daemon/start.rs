@@ -191,8 +191,7 @@ impl Daemon {
         let providers = ProviderSet::connect(translate::cloud(config, *me)).await?;
         let cloud = Cloud::new(providers, Arc::clone(&observer) as _);
         let arbiter = translate::arbiter(config, name)
-            .zip(cloud.provider().ec2())
-            .map(|(settings, ec2)| Arbiter::connect(settings, ec2.sdk_config(), observer))
+            .map(|settings| Arbiter::connect(settings, cloud.provider().ec2(), observer))
             .map(|arbiter| arbiter_cell.get_or_init(|| arbiter).clone());
         let (inputs, core_inputs) = mpsc::channel(INPUT_CAPACITY);
         let is_lost = loaded.durable.is_none() && loaded.foreign.is_none();

@@ -1,15 +1,27 @@
 //! Two balancers and no third machine: the third vote is an object of the simulated cloud.
 
+use std::net::SocketAddr;
+
 use serde_json::json;
 
 use crate::fixture::{Cluster, Plan};
+use crate::{credentials, programs};
 
 /// Without the witness, and with a record beside the EC2 API.
 fn pair() -> Plan {
-    let mut plan = Plan::new();
+    with_arbiter(Plan::new(), None)
+}
+
+/// A pair whose address a program moves. It has no region and no EC2 IDs.
+pub(crate) fn outside_aws(store: Option<SocketAddr>) -> Plan {
+    with_arbiter(programs::plan(), store)
+}
+
+/// Replaces the witness with a bucket in `store`, or else at the plan's endpoint.
+fn with_arbiter(mut plan: Plan, store: Option<SocketAddr>) -> Plan {
     let begin = plan.config.find("[[nodes]]\nname = \"witness\"").unwrap();
     let end = plan.config.find("[[groups]]").unwrap();
-    let endpoint = plan.endpoint();
+    let endpoint = store.unwrap_or(plan.endpoint());
     let arbiter = format!(
         "[arbiter]\nkind = \"s3\"\nbucket = \"records\"\nendpoint_url = \"http://{endpoint}\"\n"
     );
@@ -52,4 +64,50 @@ fn an_arbiter_that_may_not_be_written_is_told_by_check() {
     let checked = plan.check(0, &["--cloud"]).exits(1);
     let says = "the arbiter cannot be used: PutObject in the bucket records is not permitted";
     assert!(checked.stderr.contains(says), "{}", checked.stderr);
+}
+
+/// Starts a pair without AWS, kills its master, and asserts that the standby takes over with the store's vote.
+fn assert_failover_outside_aws(store: Option<SocketAddr>) {
+    let plan = outside_aws(store);
+    // The keys that `tests/stores` gives to MinIO.
+    credentials::write_key(&plan, "test", "test-secret");
+    let cloud = plan.start_cloud();
+    let first = credentials::start_node(&plan, 0);
+    let mut cluster = Cluster::new([Some(first), None, None], cloud, plan);
+    cluster.wait_status(0, "leads", |status| status["groups"][0]["role"] == "master");
+    cluster.nodes[1] = Some(credentials::start_node(&cluster.plan, 1));
+    cluster.wait_leads(0);
+    for node in [0, 1] {
+        cluster.wait_status(node, "the vote is free", |status| {
+            status["groups"][0]["arbiter"]["vote"] == "free"
+        });
+    }
+    let checked = cluster.plan.check(1, &["--cloud"]).exits(0);
+    assert!(checked.stdout.contains("conditional writes work"), "{}", checked.stdout);
+    cluster.kill(0);
+    cluster.wait_leads(1);
+    let group = cluster.group(1).expect("the master answers");
+    assert_eq!(group["arbiter"]["holder"], "lb-b", "{group}");
+    assert_eq!(std::fs::read_to_string(cluster.plan.path("4711")).unwrap(), "held 43\n");
+}
+
+#[test]
+fn a_pair_outside_aws_fails_over_without_a_region() {
+    assert_failover_outside_aws(None);
+}
+
+#[test]
+#[ignore = "needs a server: tests/run arbiter"]
+fn a_pair_fails_over_with_minio() {
+    let store = std::env::var("VIPWARD_MINIO").expect("VIPWARD_MINIO is set by tests/stores");
+    assert_failover_outside_aws(Some(store.parse().unwrap()));
+}
+
+#[test]
+fn check_outside_aws_needs_no_region_and_no_sts() {
+    let plan = outside_aws(None);
+    let _store = plan.start_cloud();
+    let checked = plan.check(0, &["--cloud"]).exits(0);
+    assert!(checked.stdout.contains("conditional writes work"), "{checked:#?}");
+    assert!(!checked.stdout.contains("IAM identity"), "{checked:#?}");
 }

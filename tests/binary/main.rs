@@ -11,6 +11,7 @@ mod bad_input;
 mod cloud_faults;
 mod commands;
 mod configuration;
+mod credentials;
 mod daemon;
 mod demo;
 mod earlier;

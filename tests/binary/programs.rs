@@ -35,7 +35,7 @@ fn program(plan: &Plan) -> String {
 }
 
 /// A cluster whose only address is the file 4711: no region, no endpoint, no ids of EC2.
-fn plan() -> Plan {
+pub(crate) fn plan() -> Plan {
     let plan = Plan::new();
     let command = program(&plan);
     let endpoint = format!("endpoint_url = \"http://{}\"\n", plan.endpoint());

@@ -109,13 +109,20 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
     }
 }
 
-/// Returns the EC2 settings, or `None` if no address is in EC2 and there is no arbiter. The arbiter's storage uses the
-/// same credentials.
+/// Returns the EC2 settings, or `None` if neither an address nor the arbiter is in AWS. An arbiter in AWS uses the same
+/// region and credentials.
 fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
     let mut addresses = config.groups.iter().flat_map(|group| &group.addresses).peekable();
     let elsewhere =
         |address: &Address| matches!(address, Address::Announced { .. } | Address::Command { .. });
-    if config.arbiter.is_none() && addresses.peek().is_some() && addresses.all(elsewhere) {
+    let may_omit = match &config.arbiter {
+        Some(it) => {
+            matches!(config.cloud.provider, config::Provider::Aws { .. })
+                && it.endpoint_url.as_deref().is_some_and(arbiter::is_outside_aws)
+        }
+        None => addresses.peek().is_some(),
+    };
+    if may_omit && addresses.all(elsewhere) {
         return None;
     }
     Some(ec2::Settings {
@@ -144,6 +151,7 @@ pub(crate) fn arbiter(config: &Config, node: &str) -> Option<arbiter::Settings> 
             }
         },
         endpoint_url: arbiter.endpoint_url.clone(),
+        region: config.cloud.region.clone(),
         prefix: arbiter.prefix.clone(),
         request_timeout: config.cloud.call_timeout,
         keep_warm_interval: arbiter::KEEP_WARM_INTERVAL,

@@ -9,6 +9,7 @@ const MOVED: &[(&str, &str)] = &[
     ("vipward::checks::manager", "vipward_sys::systemd::manager"),
     ("vipward::cloud", "vipward_cloud"),
     ("vipward::cloud::ec2", "vipward_aws::ec2"),
+    ("vipward::cloud::ec2::credentials", "vipward_aws::sdk::credentials"),
     ("vipward::consistency", "vipward_host::consistency"),
     ("vipward::hooks", "vipward_host::hooks"),
     ("vipward::hooks::lanes", "vipward_host::hooks::queues"),

@@ -1,15 +1,17 @@
 //! Executes one arbiter call and converts the store's response to the core's outcome.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 use vipward_cloud::fence::Fence;
 use vipward_core::{ArbiterCall, ArbiterOperation, ArbiterOutcome, ArbiterRecord, RecordVersion};
+use vipward_sys::repeats::FailureLog;
 
 use super::self_test::{RequestKind, describe_error};
-use super::store::{Store, StoreError, StoredRecord};
+use super::store::{Store, StoreError, StoredRecord, condition};
 use super::{Arbiter, Clock, record};
 use crate::sdk::one_line;
 
@@ -66,7 +68,9 @@ impl Arbiter {
             }
             ArbiterOperation::Put { record, over } => {
                 let over = over.map(|version| version.0);
-                let put = Put { key: &key, cluster: &names.cluster, group, over: over.as_deref() };
+                let unquoted = shared.unquoted.load(Ordering::Relaxed);
+                let over = over.as_deref().map(|version| condition(version, unquoted));
+                let put = Put { key: &key, cluster: &names.cluster, group, over };
                 let fence = call.not_after.map(|limit| Fence::new(Some(limit), Arc::clone(clock)));
                 (RequestKind::Write, put.send(store, &record, fence, call.timeout).await)
             }
@@ -78,14 +82,21 @@ impl Arbiter {
         let operation = store.labels().operation(kind);
         let word = sent.as_ref().map_or_else(StoreError::as_str, |_| "ok");
         shared.observer.call(operation, word, started.elapsed());
-        log_outcome(operation, group, word, sent.as_ref().err());
+        let failures = match kind {
+            RequestKind::Read => &shared.read_failures,
+            RequestKind::Write => &shared.write_failures,
+        };
+        log_outcome(operation, group, word, sent.as_ref().err(), failures);
+        if let Err(fault) = &sent {
+            shared.refresh_credentials_after(fault);
+        }
         sent.unwrap_or_else(|fault| match fault {
             StoreError::Changed => ArbiterOutcome::Changed,
             StoreError::NotStarted => ArbiterOutcome::NotStarted,
             StoreError::Denied { .. } | StoreError::Refused { .. } => ArbiterOutcome::Refused {
                 what: one_line(describe_error(store.labels(), kind, &fault, call.timeout)),
             },
-            StoreError::Timeout | StoreError::Failed { .. } => {
+            StoreError::Unsupported | StoreError::Timeout | StoreError::Failed { .. } => {
                 ArbiterOutcome::Unknown { what: one_line(fault.to_string()) }
             }
         })
@@ -143,13 +154,25 @@ fn refused(what: impl Into<String>) -> ArbiterOutcome {
     ArbiterOutcome::Refused { what: one_line(what) }
 }
 
-fn log_outcome(operation: &str, group: &str, word: &str, fault: Option<&StoreError>) {
+fn log_outcome(
+    operation: &str,
+    group: &str,
+    word: &str,
+    fault: Option<&StoreError>,
+    failures: &FailureLog,
+) {
     let span = tracing::Span::current();
     span.record("operation", operation).record("group", group).record("outcome", word);
     match fault {
-        None | Some(StoreError::Changed | StoreError::NotStarted) => {
-            tracing::debug!("an arbiter request finished");
+        None | Some(StoreError::Changed) => match failures.succeeded() {
+            Some(failures) => tracing::info!(failures, "arbiter requests succeed again"),
+            None => tracing::debug!("an arbiter request finished"),
+        },
+        Some(StoreError::NotStarted) => tracing::debug!("an arbiter request was not sent"),
+        Some(fault) => {
+            if let Some(count) = failures.failed(&fault.to_string()) {
+                tracing::warn!(error = %fault, count, "an arbiter request failed");
+            }
         }
-        Some(fault) => tracing::warn!(error = %fault, "an arbiter request failed"),
     }
 }

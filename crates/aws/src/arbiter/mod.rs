@@ -18,21 +18,26 @@ mod record;
 mod run;
 mod s3;
 mod self_test;
+mod standalone;
 mod store;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use aws_config::SdkConfig;
 pub use run::{run, run_checks};
-use store::Store;
+pub use standalone::is_outside_aws;
+use store::{Store, StoreError};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 pub use vipward_cloud::fence::Clock;
+use vipward_sys::repeats::FailureLog;
 
-use crate::sdk::Pools;
+use crate::ec2::Ec2;
+use crate::sdk::{CredentialCache, Pools};
 
 /// The timeout for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,6 +60,8 @@ pub struct Settings {
     pub location: StoreLocation,
     /// The store's API endpoint. `None` uses the SDK's endpoint resolution.
     pub endpoint_url: Option<String>,
+    /// The region for signatures, if the arbiter runs without the EC2 provider.
+    pub region: Option<String>,
     /// The prefix of every record key.
     pub prefix: String,
     /// The timeout for self-test and keep-warm requests. Calls from the core have their own.
@@ -119,22 +126,41 @@ struct Backend {
     stores: watch::Sender<Option<Arc<Stores>>>,
     /// The store was seen to write against its condition: no vote of its counts.
     unfit: watch::Sender<Option<Arc<str>>>,
+    /// Whether the last successful self-test had to send versions without their quotes.
+    unquoted: AtomicBool,
+    credentials: CredentialCache,
+    read_failures: FailureLog,
+    write_failures: FailureLog,
     observer: Arc<dyn ArbiterObserver>,
 }
 
 impl Arbiter {
-    /// Starts setting up the client in the background and returns immediately. No request is sent until `sdk` provides
-    /// the region, endpoint rules and credentials.
+    /// Starts setting up the client in the background and returns immediately. It shares the region and credentials of
+    /// `ec2`, or else loads its own.
     #[must_use]
     pub fn connect(
         settings: Settings,
-        sdk: watch::Receiver<Option<SdkConfig>>,
+        ec2: Option<&Ec2>,
+        observer: Arc<dyn ArbiterObserver>,
+    ) -> Self {
+        let credentials = ec2.map(Ec2::credentials).unwrap_or_default();
+        Self::start(settings, ec2.map(Ec2::sdk_config), credentials, observer)
+    }
+
+    fn start(
+        settings: Settings,
+        sdk: Option<watch::Receiver<Option<SdkConfig>>>,
+        credentials: CredentialCache,
         observer: Arc<dyn ArbiterObserver>,
     ) -> Self {
         let shared = Arc::new(Backend {
             names: watch::Sender::new(Arc::new(settings.names.clone())),
             stores: watch::Sender::new(None),
             unfit: watch::Sender::new(None),
+            unquoted: AtomicBool::new(false),
+            credentials,
+            read_failures: FailureLog::default(),
+            write_failures: FailureLog::default(),
             observer,
             settings,
         });
@@ -142,13 +168,14 @@ impl Arbiter {
         Self { shared, _connect: Arc::new(AbortOnDropHandle::new(connect)) }
     }
 
-    /// Waits up to `at_most` for the region and credentials. Returns false on timeout.
+    /// Waits up to `at_most` for the region. Returns false on timeout.
     pub async fn wait_ready(&self, at_most: Duration) -> bool {
         tokio::time::timeout(at_most, self.stores()).await.is_ok()
     }
 
-    /// Applies the names from a reloaded configuration.
+    /// Applies the names from a reloaded configuration, and rereads the credentials in the background.
     pub fn reload(&self, names: RecordNames) {
+        self.shared.credentials.refresh();
         self.shared.names.send_replace(Arc::new(names));
     }
 
@@ -170,6 +197,13 @@ impl Backend {
         Arc::clone(&self.names.borrow())
     }
 
+    /// Rereads the credentials if the store denied a request. Some stores report an unknown key as `AccessDenied`.
+    fn refresh_credentials_after(&self, fault: &StoreError) {
+        if matches!(fault, StoreError::Denied { .. }) {
+            self.credentials.refresh();
+        }
+    }
+
     /// Where a group's record is.
     fn key(&self, names: &RecordNames, group: &str) -> String {
         format!("{}{}/{group}.json", self.settings.prefix, names.cluster)
@@ -181,9 +215,19 @@ impl Backend {
     }
 }
 
-/// Sets the clients up as soon as the region is known.
-async fn connect(shared: Arc<Backend>, mut sdk: watch::Receiver<Option<SdkConfig>>) {
+/// Creates the clients as soon as the region is known. Without a shared configuration, also refreshes the credentials.
+async fn connect(shared: Arc<Backend>, sdk: Option<watch::Receiver<Option<SdkConfig>>>) {
+    let Some(mut sdk) = sdk else {
+        let region = shared.settings.region.clone();
+        let (sdk, source) = standalone::load(region, &shared.credentials).await;
+        tokio::join!(create_clients(&shared, sdk), shared.credentials.keep(source));
+        return;
+    };
     let Ok(Some(sdk)) = sdk.wait_for(Option::is_some).await.map(|sdk| sdk.clone()) else { return };
+    create_clients(&shared, sdk).await;
+}
+
+async fn create_clients(shared: &Backend, sdk: SdkConfig) {
     let settings = shared.settings.clone();
     // Root certificates are read from disk and parsed.
     let stores = tokio::task::spawn_blocking(move || {

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use aws_config::SdkConfig;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::Builder;
+use aws_sdk_s3::config::interceptors::BeforeDeserializationInterceptorContextRef;
 use aws_sdk_s3::config::retry::RetryConfig;
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::config::{
-    BehaviorVersion, IdentityCache, RequestChecksumCalculation, ResponseChecksumValidation,
-    StalledStreamProtectionConfig,
+    BehaviorVersion, ConfigBag, IdentityCache, Intercept, RequestChecksumCalculation,
+    ResponseChecksumValidation, RuntimeComponents, StalledStreamProtectionConfig,
 };
-use aws_sdk_s3::error::ProvideErrorMetadata;
+use aws_sdk_s3::error::{BoxError, ProvideErrorMetadata};
 use aws_sdk_s3::operation::get_object::GetObjectOutput;
 use aws_sdk_s3::primitives::ByteStream;
+use aws_smithy_runtime_api::client::connection::CaptureSmithyConnection;
 use vipward_cloud::fence::Fence;
 
 use super::store::{
@@ -49,7 +51,8 @@ impl S3 {
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
             .http_client(http_client(uses_tls(endpoint_url)));
         if let Some(url) = endpoint_url {
-            config = config.endpoint_url(url).force_path_style(true);
+            config =
+                config.endpoint_url(url).force_path_style(true).interceptor(CloseAfterConflict);
         }
         let labels = StoreLabels {
             location: format!("the bucket {bucket}"),
@@ -109,6 +112,32 @@ impl Store for S3 {
 
     fn labels(&self) -> &StoreLabels {
         &self.labels
+    }
+}
+
+/// Discards the connection of a rejected conditional write. `MinIO` closes it without `Connection: close`, so the next
+/// request on it would fail.
+#[derive(Debug)]
+struct CloseAfterConflict;
+
+impl Intercept for CloseAfterConflict {
+    fn name(&self) -> &'static str {
+        "close after conflict"
+    }
+
+    fn read_before_deserialization(
+        &self,
+        context: &BeforeDeserializationInterceptorContextRef<'_>,
+        _: &RuntimeComponents,
+        config: &mut ConfigBag,
+    ) -> Result<(), BoxError> {
+        if context.response().status().as_u16() == 412
+            && let Some(capture) = config.load::<CaptureSmithyConnection>()
+            && let Some(connection) = capture.get()
+        {
+            connection.poison();
+        }
+        Ok(())
     }
 }
 

@@ -2,20 +2,25 @@
 //! records are not accessed while both load balancers are healthy.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::store::{EncodedRecord, Store, StoreError, StoreLabels, StoredRecord};
+use super::store::{EncodedRecord, Store, StoreError, StoreLabels, StoredRecord, condition};
 use super::{Arbiter, Stores};
 use crate::sdk::one_line;
 
 /// Limit on the connections kept open. Each group has at most one request in flight.
 const MAX_WARM_CONNECTIONS: usize = 8;
 /// How often the self-test starts over after a conflict, which another process with this node's name can cause. If the
-/// version just read is rejected every time, the reads are stale.
+/// version just read is rejected every time, the reads are stale or the store expects a different form of it.
 const MAX_ATTEMPTS: usize = 3;
+
+/// The advice when no source of credentials is configured.
+const NO_CREDENTIALS_ADVICE: &str = "attach an instance role, or provide the store's keys in the file that \
+    AWS_SHARED_CREDENTIALS_FILE names or in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
 
 /// The kind of a store request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -52,6 +57,8 @@ enum SelfTestError {
     Unconditional,
     /// A read did not show the last write.
     Stale,
+    /// Every write over the version just read was rejected.
+    Conflicts,
 }
 
 impl Arbiter {
@@ -80,35 +87,47 @@ impl Arbiter {
         let (shared, stores) = (&self.shared, self.stores().await);
         let key = shared.own_key(&shared.names(), suffix);
         let within = shared.settings.request_timeout;
+        if !shared.credentials.loaded(within).await {
+            let error = shared.credentials.error().filter(|error| !error.not_configured);
+            let why = error.as_ref().map_or(NO_CREDENTIALS_ADVICE, |error| &*error.text);
+            return Some(one_line(format!("there are no credentials: {why}")));
+        }
         let pool = stores.pool();
-        let found = SelfTest { store: &*pool.client, key: &key, within }.run().await;
+        let unquoted = shared.unquoted.load(Ordering::Relaxed);
+        let test = SelfTest { store: &*pool.client, key: &key, within, unquoted };
+        let found = test.find_version_form().await;
         let labels = pool.client.labels();
-        match found {
-            Ok(()) => {
+        let why = match found {
+            Ok(unquoted) => {
+                shared.unquoted.store(unquoted, Ordering::Relaxed);
                 shared.unfit.send_replace(None);
-                None
+                return None;
+            }
+            Err(SelfTestError::Request(RequestKind::Write, StoreError::Unsupported)) => {
+                "it does not implement conditional writes (NotImplemented)"
             }
             Err(SelfTestError::Request(kind, fault)) => {
                 if matches!(fault, StoreError::Timeout | StoreError::Failed { .. }) {
                     stores.swap(&pool);
                 }
-                Some(one_line(describe_error(labels, kind, &fault, within)))
+                shared.refresh_credentials_after(&fault);
+                return Some(one_line(describe_error(labels, kind, &fault, within)));
             }
-            Err(error @ (SelfTestError::Unconditional | SelfTestError::Stale)) => {
-                let what = if error == SelfTestError::Stale {
-                    "a read did not return the latest write"
-                } else {
-                    "it overwrites a record that has changed (If-Match or If-None-Match is ignored)"
-                };
-                let unfit = one_line(format!(
-                    "{} cannot be relied on, and its vote is not counted, because {what}; use Amazon S3, DynamoDB, or \
-                     a store that supports conditional writes",
-                    labels.location
-                ));
-                shared.unfit.send_replace(Some(Arc::clone(&unfit)));
-                Some(unfit)
+            Err(SelfTestError::Unconditional) => {
+                "it overwrites a record that has changed (If-Match or If-None-Match is ignored)"
             }
-        }
+            Err(SelfTestError::Stale) => "a read did not return the latest write",
+            Err(SelfTestError::Conflicts) => {
+                "a read did not return the latest write, or If-Match rejects the current ETag"
+            }
+        };
+        let unfit = one_line(format!(
+            "{} cannot be relied on, and its vote is not counted, because {why}; use Amazon S3, DynamoDB, or a store \
+             that supports conditional writes",
+            labels.location
+        ));
+        shared.unfit.send_replace(Some(Arc::clone(&unfit)));
+        Some(unfit)
     }
 
     /// Opens or refreshes as many connections as the groups may need concurrently.
@@ -126,6 +145,7 @@ impl Arbiter {
         let mut problem = None;
         while let Some(read) = reads.join_next().await {
             if let Err(fault) = read.unwrap_or(Ok(Ok(None))).unwrap_or(Err(StoreError::Timeout)) {
+                shared.refresh_credentials_after(&fault);
                 problem = Some(one_line(describe_error(
                     pool.client.labels(),
                     RequestKind::Read,
@@ -146,9 +166,23 @@ struct SelfTest<'a> {
     store: &'a dyn Store,
     key: &'a str,
     within: Duration,
+    /// Whether conditions name versions without their quotes.
+    unquoted: bool,
 }
 
 impl SelfTest<'_> {
+    /// Runs the test, and returns the value of `unquoted` with which it passed. The other form is tried only if the
+    /// store rejects current versions, and must then pass the whole test too.
+    async fn find_version_form(&self) -> Result<bool, SelfTestError> {
+        match self.run().await {
+            Err(SelfTestError::Conflicts) => {
+                let other = SelfTest { unquoted: !self.unquoted, ..*self };
+                other.run().await.map(|()| other.unquoted).map_err(|_| SelfTestError::Conflicts)
+            }
+            ended => ended.map(|()| self.unquoted),
+        }
+    }
+
     async fn run(&self) -> Result<(), SelfTestError> {
         for _ in 0..MAX_ATTEMPTS {
             match self.once().await {
@@ -156,7 +190,7 @@ impl SelfTest<'_> {
                 ended => return ended,
             }
         }
-        Err(SelfTestError::Stale)
+        Err(SelfTestError::Conflicts)
     }
 
     /// Writes twice, as the votes of a takeover are written, and then against either condition.
@@ -188,6 +222,7 @@ impl SelfTest<'_> {
         let nonce = format!("{:016x}", getrandom::u64().map_err(|error| no_random(&error))?);
         let text = format!("{{\"about\":\"vipward tries this store here\",\"nonce\":\"{nonce}\"}}");
         let draft = EncodedRecord { text, nonce };
+        let over = over.map(|version| condition(version, self.unquoted));
         let put = timeout(self.within, self.store.put(self.key, &draft, over, None)).await;
         put.unwrap_or(Err(StoreError::Timeout))
     }
@@ -229,6 +264,9 @@ pub(super) fn describe_error(
                 "{location} refused {operation} with {code}; fix the cause of this error code"
             ),
         },
+        StoreError::Unsupported => format!(
+            "{location} does not implement {operation}; check that arbiter.endpoint_url names a compatible store"
+        ),
         StoreError::Timeout => format!(
             "{location} did not respond to {operation} within {within:?}; check routes, security groups and DNS from \
              this node to its endpoint"

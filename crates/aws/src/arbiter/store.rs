@@ -58,6 +58,14 @@ pub(super) struct StoredRecord {
     pub(super) version: Arc<str>,
 }
 
+/// Returns `version` in the form for a write's condition. Some stores, such as Ceph RGW, return an `ETag` in quotes but
+/// match it only without them.
+pub(super) fn condition(version: &str, unquoted: bool) -> &str {
+    let bare = version.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    // Without its quotes, an empty `ETag` would be no condition, and `*` would match every version.
+    bare.filter(|bare| unquoted && !matches!(*bare, "" | "*")).unwrap_or(version)
+}
+
 /// An encoded record, ready to be written.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedRecord {
@@ -88,6 +96,9 @@ pub(super) enum StoreError {
         /// The service's error code.
         code: Arc<str>,
     },
+    /// The store does not implement the request. It may have ignored only the condition, so the effect is unknown.
+    #[error("the store does not implement this request")]
+    Unsupported,
     /// No answer in time: a write may still take effect.
     #[error("the request timed out")]
     Timeout,
@@ -107,7 +118,7 @@ impl StoreError {
             Self::Refused { code } if THROTTLED.contains(&&**code) => "throttled",
             Self::Changed | Self::NotStarted | Self::Refused { .. } => "refused",
             Self::Timeout => "timeout",
-            Self::Failed { .. } => "error",
+            Self::Unsupported | Self::Failed { .. } => "error",
         }
     }
 }
@@ -156,6 +167,7 @@ where
 fn of_code(status: u16, code: Option<&str>) -> Option<StoreError> {
     match (status, code) {
         (409 | 412, _) => Some(StoreError::Changed),
+        (501, _) | (_, Some("NotImplemented")) => Some(StoreError::Unsupported),
         (400..=499, Some(code)) if CHANGED.contains(&code) => Some(StoreError::Changed),
         (400..=499, Some(code)) if is_denied(code) => {
             Some(StoreError::Denied { code: code.into() })
@@ -180,6 +192,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn removing_quotes_never_removes_the_condition() {
+        assert_eq!(condition(r#""a1""#, false), r#""a1""#);
+        assert_eq!(condition(r#""a1""#, true), "a1");
+        for version in ["a1", r#""""#, r#""*""#, r#"W/"a1""#] {
+            assert_eq!(condition(version, true), version);
+        }
+    }
+
+    #[test]
     fn what_is_known_after_an_error() {
         let denied = |code: &str| Some(StoreError::Denied { code: code.into() });
         let refused = |code: &str| Some(StoreError::Refused { code: code.into() });
@@ -195,6 +216,8 @@ mod tests {
             (403, Some("AccessDenied"), denied("AccessDenied")),
             (403, Some("RequestTimeTooSkewed"), denied("RequestTimeTooSkewed")),
             (500, None, None),
+            (501, None, Some(StoreError::Unsupported)),
+            (400, Some("NotImplemented"), Some(StoreError::Unsupported)),
         ] {
             assert_eq!(of_code(status, code), expected, "{status} {code:?}");
         }

@@ -8,9 +8,8 @@ use aws_sdk_sts::config::retry::RetryConfig;
 use aws_types::os_shim_internal::{Env, Fs};
 
 use super::context::Context;
-use super::credential_error::of_sts;
 use super::settings::Provider;
-use crate::sdk::{chain, http_client};
+use crate::sdk::{chain, http_client, of_sts};
 
 /// The timeout for STS, which is called only for diagnostics and may be unreachable from this node.
 const STS_TIMEOUT: Duration = Duration::from_secs(5);

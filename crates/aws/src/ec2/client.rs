@@ -12,10 +12,11 @@ use aws_sdk_ec2::config::retry::RetryConfig;
 use aws_sdk_ec2::config::timeout::TimeoutConfig;
 use aws_sdk_ec2::config::{Builder, Config, IdentityCache, StalledStreamProtectionConfig};
 use vipward_core::Random;
+use vipward_sys::repeats::FailureLog;
 
 use super::context::{Connections, Context};
 use super::settings::{Provider, Settings};
-use crate::sdk::http_client;
+use crate::sdk::{CredentialSource, config_loader, http_client};
 
 /// The timeout for opening a connection. A call's own timeout also applies; connections opened in advance have only
 /// this one.
@@ -27,7 +28,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 
 /// Sets up the connections as soon as region and credential chain are known, and tells where
 /// credentials come from, if they are to be renewed.
-pub(super) async fn start(context: &Context) -> Option<SharedCredentialsProvider> {
+pub(super) async fn start(context: &Context) -> Option<CredentialSource> {
     let (sdk, config, source) = match context.settings.provider {
         Provider::Simulated => {
             context.credentials.set(
@@ -44,7 +45,7 @@ pub(super) async fn start(context: &Context) -> Option<SharedCredentialsProvider
         }
         Provider::Aws => {
             let config = load(&context.settings).await;
-            (config.to_builder(), Builder::from(&config), config.credentials_provider())
+            (config.to_builder(), Builder::from(&config), CredentialSource::of(&config))
         }
     };
     let credentials = SharedCredentialsProvider::new(context.credentials.clone());
@@ -93,22 +94,24 @@ fn connections(config: Config, tls: bool) -> Connections {
 async fn load(settings: &Settings) -> SdkConfig {
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
     let mut retry = Duration::from_secs(1);
+    let failures = FailureLog::default();
     loop {
-        // Its client also serves the credential chain, which may have to reach STS by TLS.
-        let http = tokio::task::spawn_blocking(|| http_client(true)).await;
-        let mut loader = aws_config::defaults(BehaviorVersion::latest());
-        if let Ok(http) = http {
-            loader = loader.http_client(http);
-        }
+        let mut loader = config_loader().await;
         if let Some(region) = &settings.region {
             loader = loader.region(Region::new(region.clone()));
         }
-        match tokio::time::timeout(CONFIG_LOAD_TIMEOUT, loader.load()).await {
-            Ok(config) if config.region().is_some() => return config,
-            Ok(_) => tracing::warn!("no region: set cloud.region, or make metadata reachable"),
-            Err(_) => tracing::warn!(
-                "reading the AWS configuration took longer than {CONFIG_LOAD_TIMEOUT:?}"
-            ),
+        let problem = match tokio::time::timeout(CONFIG_LOAD_TIMEOUT, loader.load()).await {
+            Ok(config) if config.region().is_some() => {
+                if let Some(failures) = failures.succeeded() {
+                    tracing::info!(failures, "the AWS configuration is loaded");
+                }
+                return config;
+            }
+            Ok(_) => "no region: set cloud.region, or make metadata reachable",
+            Err(_) => "reading the AWS configuration timed out",
+        };
+        if let Some(count) = failures.failed(problem) {
+            tracing::warn!(count, "{problem}");
         }
         tokio::time::sleep(retry / 2 + random.up_to(retry / 2)).await;
         retry = (retry * 2).min(MAX_RETRY_DELAY);

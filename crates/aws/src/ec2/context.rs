@@ -9,13 +9,12 @@ use vipward_cloud::PreflightNotes;
 use vipward_core::CallOutcome;
 
 use super::cluster::Cluster;
-use super::credentials::CredentialCache;
 use super::identity::{LocalIdentity, Mac};
 use super::metadata::Metadata;
 use super::outcome::NOT_PERMITTED;
 use super::preflight::batch::BatchScheduler;
 use super::settings::Settings;
-use crate::sdk::{self as aws, SigningClock};
+use crate::sdk::{self as aws, CredentialCache, SigningClock};
 
 /// The error message for a call made before the client exists.
 pub(super) const NO_CLIENT: &str = "the EC2 client is not ready: the region is not known yet; set cloud.region or \

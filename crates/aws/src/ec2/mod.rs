@@ -8,16 +8,14 @@
 //! ```
 //!
 //! Background tasks prepare everything that a failover needs: this machine's IDs (`identity`), credentials
-//! (`credentials`), and connections that have completed their TLS handshake (`connections`). They store their results
-//! in `context`.
+//! (`sdk::credentials`), and connections that have completed their TLS handshake (`connections`). They store their
+//! results in `context`.
 
 mod caller_identity;
 mod client;
 mod cluster;
 mod connections;
 mod context;
-mod credential_error;
-mod credentials;
 mod discover;
 mod elastic;
 mod hints;
@@ -59,6 +57,8 @@ use vipward_core::{
     AddressId, AddressKind, AssociationId, CallOutcome, Condition, GroupId, Input, Observation,
 };
 
+use crate::sdk::CredentialCache;
+
 /// The [`AddressProvider`] for EC2. Cheap to clone; its background tasks stop when the last clone is dropped.
 #[derive(Clone)]
 pub struct Ec2 {
@@ -94,8 +94,9 @@ impl Ec2 {
         self.context.settings.provider == Provider::Simulated
     }
 
-    /// Applies the nodes and groups of a reloaded configuration.
+    /// Applies the nodes and groups of a reloaded configuration, and rereads the credentials in the background.
     pub fn reload(&self, cluster: Cluster) {
+        self.context.credentials.refresh();
         self.context.reload(cluster);
     }
 
@@ -139,9 +140,13 @@ impl Ec2 {
 
     /// The SDK configuration for other AWS services: the region, the endpoint rules, and the credentials that this
     /// provider refreshes. `None` until the region is known.
-    #[must_use]
-    pub fn sdk_config(&self) -> watch::Receiver<Option<SdkConfig>> {
+    pub(crate) fn sdk_config(&self) -> watch::Receiver<Option<SdkConfig>> {
         self.context.sdk.subscribe()
+    }
+
+    /// The credentials that [`Self::sdk_config`] signs with.
+    pub(crate) fn credentials(&self) -> CredentialCache {
+        self.context.credentials.clone()
     }
 
     /// The MAC address of this node's network interface (ENI). `None` until it is known.

@@ -208,3 +208,16 @@ macro_rules! conforms {
 conforms!(simulated);
 conforms!(s3, "needs a server: tests/run arbiter");
 conforms!(dynamodb, "needs a server: tests/run arbiter");
+
+/// `MinIO` verifies signatures, so the gateway cannot change its clock or remove conditions. See `compatibility`.
+mod minio {
+    use super::TestStore;
+
+    conforms!(@ minio, ["needs a server: tests/run arbiter"],
+        a_lost_answer_is_found_by_its_nonce,
+        a_late_write_is_refused,
+        silence_is_no_answer,
+        connections_are_open_and_records_untouched,
+        trouble_is_told,
+    );
+}

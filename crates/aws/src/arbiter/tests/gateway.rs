@@ -30,6 +30,8 @@ pub(super) enum InjectedFault {
     Refused(u16, &'static str),
     /// Passed on without its conditions.
     Unconditional,
+    /// Rejected with 412 if `If-Match` has quotes. Otherwise passed on, with or without that condition.
+    UnquotedOnly { enforced: bool },
     /// Answered as the first such request.
     Stale,
 }
@@ -152,6 +154,18 @@ async fn answer(
             return Err(Gone);
         }
         Some(InjectedFault::Unconditional) => body = without_conditions(&mut head, body),
+        Some(InjectedFault::UnquotedOnly { enforced }) => {
+            if let Some(version) = head.headers.remove(IF_MATCH) {
+                let version = version.to_str().unwrap();
+                if version.starts_with('"') {
+                    note(Some(412));
+                    return Ok(state.dated(refusal(&head, 412, "PreconditionFailed")));
+                }
+                if enforced {
+                    head.headers.insert(IF_MATCH, format!("\"{version}\"").parse().unwrap());
+                }
+            }
+        }
         Some(InjectedFault::Lost | InjectedFault::Stale) | None => {}
     }
     let (mut answer, mut text) = pass_on(state.upstream, head, body).await.map_err(|_| Gone)?;

@@ -1,8 +1,9 @@
 //! Conformance tests for record stores, run through a gateway that injects faults.
 //!
 //! The simulated cloud's object store is always tested. `tests/run arbiter` also starts real implementations of the S3
-//! and `DynamoDB` APIs, and passes their addresses in the environment.
+//! and `DynamoDB` APIs and a `MinIO` server, and passes their addresses in the environment.
 
+mod compatibility;
 mod conformance;
 mod gateway;
 
@@ -56,7 +57,14 @@ impl TestStore {
     }
 
     async fn s3() -> Self {
-        let upstream = named("VIPWARD_S3");
+        Self::bucket(named("VIPWARD_S3")).await
+    }
+
+    async fn minio() -> Self {
+        Self::bucket(named("VIPWARD_MINIO")).await
+    }
+
+    async fn bucket(upstream: SocketAddr) -> Self {
         let store = s3::S3::new(&sdk(), Some(&format!("http://{upstream}")), "records");
         let _ = store.client().create_bucket().bucket("records").send().await; // By another test.
         Self::new(StoreLocation::S3 { bucket: "records".into() }, upstream, None)
@@ -85,9 +93,14 @@ impl TestStore {
     }
 
     fn arbiter_with(&self, gateway: &Gateway, node: &str, request_timeout: Duration) -> Arbiter {
+        self.arbiter_at(&gateway.url, node, request_timeout)
+    }
+
+    fn arbiter_at(&self, url: &str, node: &str, request_timeout: Duration) -> Arbiter {
         let settings = Settings {
             location: self.location.clone(),
-            endpoint_url: Some(gateway.url.clone()),
+            endpoint_url: Some(url.to_owned()),
+            region: None,
             prefix: "tests/".into(),
             request_timeout,
             keep_warm_interval: Duration::from_millis(50),
@@ -97,7 +110,9 @@ impl TestStore {
                 groups: vec!["web".into(), "api".into()],
             },
         };
-        Arbiter::connect(settings, watch::channel(Some(sdk())).1, Arc::new(()))
+        let cache = CredentialCache::default();
+        cache.set(credentials());
+        Arbiter::start(settings, Some(watch::channel(Some(sdk())).1), cache, Arc::new(()))
     }
 }
 
@@ -109,12 +124,16 @@ fn named(variable: &str) -> SocketAddr {
     address.parse().unwrap()
 }
 
+/// The keys that `tests/stores` gives to `MinIO`. The other stores accept any.
+fn credentials() -> Credentials {
+    Credentials::new("test", "test-secret", None, None, "test")
+}
+
 fn sdk() -> SdkConfig {
-    let credentials = Credentials::new("test", "test", None, None, "test");
     SdkConfig::builder()
         .behavior_version(BehaviorVersion::latest())
         .region(Region::new("us-east-1"))
-        .credentials_provider(SharedCredentialsProvider::new(credentials))
+        .credentials_provider(SharedCredentialsProvider::new(credentials()))
         .build()
 }
 

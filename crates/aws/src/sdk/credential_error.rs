@@ -9,24 +9,24 @@ use aws_sdk_sts::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 use aws_sdk_sts::operation::assume_role_with_web_identity::AssumeRoleWithWebIdentityError;
 
-use crate::sdk::chain;
+use super::chain;
 
 /// Why credentials could not be fetched.
 #[derive(Clone, Debug)]
-pub(super) struct CredentialError {
+pub(crate) struct CredentialError {
     /// The message for the operator.
-    pub(super) text: Arc<str>,
+    pub(crate) text: Arc<str>,
     /// Whether no credential source is configured, as opposed to a source having failed.
-    pub(super) not_configured: bool,
+    pub(crate) not_configured: bool,
 }
 
 impl CredentialError {
-    pub(super) fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &str) -> Self {
         Self { text: text.into(), not_configured: false }
     }
 
     /// What an error of the credential chain means. That of a role is told by what STS answered.
-    pub(super) fn of(error: &CredentialsError) -> Self {
+    pub(crate) fn of(error: &CredentialsError) -> Self {
         let not_configured = matches!(error, CredentialsError::CredentialsNotLoaded(_));
         let text = role_fault(error).unwrap_or_else(|| chain(error));
         Self { text: text.into(), not_configured }
@@ -49,7 +49,7 @@ fn role_fault(error: &(dyn Error + 'static)) -> Option<String> {
 }
 
 /// What is wrong with STS, or with what it was asked for.
-pub(super) fn of_sts<E>(error: &SdkError<E, HttpResponse>) -> String
+pub(crate) fn of_sts<E>(error: &SdkError<E, HttpResponse>) -> String
 where
     E: Error + ProvideErrorMetadata + 'static,
 {

@@ -3,7 +3,7 @@
 //! The SDK's cache refreshes credentials when a call finds them within 10 s of expiry, which would make a failover wait
 //! for IMDS or STS. Here, a background task refreshes them at half of their remaining lifetime, and calls use the
 //! cached ones without waiting. Credentials that cannot be refreshed stay in use even after they expire; AWS decides
-//! whether to accept them.
+//! whether to accept them. Each refresh rereads the profile files.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,14 +13,16 @@ use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider, future};
 use tokio::sync::{Notify, watch};
 use vipward_core::Random;
+use vipward_sys::repeats::FailureLog;
 
 use super::credential_error::CredentialError;
+use super::source::CredentialSource;
 
 /// The maximum time between fetches, which bounds how long a replaced role goes unnoticed.
 const MAX_REFRESH_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// The minimum time between two successful fetches.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// The initial backoff after a failure, and the minimum delay when a denied call triggers a refresh.
+/// The initial backoff after a failure, and the minimum delay between requested refreshes.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum backoff after failures.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -29,7 +31,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The latest credentials, refreshed in the background.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CredentialCache(Arc<Shared>);
+pub(crate) struct CredentialCache(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -45,51 +47,57 @@ struct State {
 
 impl CredentialCache {
     /// Why the last fetch failed, if it did.
-    pub(super) fn error(&self) -> Option<CredentialError> {
+    pub(crate) fn error(&self) -> Option<CredentialError> {
         self.0.state.borrow().error.clone()
     }
 
     /// Whether there are any.
-    pub(super) fn any(&self) -> bool {
+    pub(crate) fn any(&self) -> bool {
         self.0.state.borrow().credentials.is_some()
     }
 
     /// How long they are still good; `None` without any, or when they never expire.
-    pub(super) fn left(&self) -> Option<Duration> {
+    pub(crate) fn left(&self) -> Option<Duration> {
         let expiry = self.0.state.borrow().credentials.as_ref()?.expiry()?;
         Some(expiry.duration_since(wall_clock()).unwrap_or_default())
     }
 
     /// Waits until there are some, at most for `at_most`.
-    pub(super) async fn loaded(&self, at_most: Duration) -> bool {
+    pub(crate) async fn loaded(&self, at_most: Duration) -> bool {
         let mut state = self.0.state.subscribe();
         let some = state.wait_for(|state| state.credentials.is_some());
         tokio::time::timeout(at_most, some).await.is_ok_and(|some| some.is_ok())
     }
 
     /// Uses these for ever.
-    pub(super) fn set(&self, credentials: Credentials) {
+    pub(crate) fn set(&self, credentials: Credentials) {
         self.0.state.send_replace(State { credentials: Some(credentials), error: None });
     }
 
-    /// Asks for new ones now: the cloud did not accept these.
-    pub(super) fn refresh(&self) {
+    /// Requests a refresh, after an authentication failure or a reload. At most one runs per second.
+    pub(crate) fn refresh(&self) {
         self.0.refresh.notify_one();
     }
 
     /// Fetches from `source` ahead of need, for ever; nothing to do without a source.
-    pub(super) async fn keep(&self, source: Option<SharedCredentialsProvider>) {
-        let Some(source) = source else { return };
+    pub(crate) async fn keep(&self, source: Option<CredentialSource>) {
+        let Some(mut source) = source else { return };
+        let failures = FailureLog::default();
         let mut random = Random::new(getrandom::u64().unwrap_or(0));
         let mut retry = INITIAL_RETRY_DELAY;
         loop {
-            let pause = match self.fetch(&source).await {
+            let pause = match self.fetch(source.chain()).await {
                 Ok(()) => {
+                    if let Some(failures) = failures.succeeded() {
+                        tracing::info!(failures, "credentials can be fetched again");
+                    }
                     retry = INITIAL_RETRY_DELAY;
                     pause_after(self.left())
                 }
                 Err(error) => {
-                    tracing::warn!(error = %error.text, "credentials could not be fetched");
+                    if let Some(count) = failures.failed(&error.text) {
+                        tracing::warn!(error = %error.text, count, "credentials could not be fetched");
+                    }
                     self.0.state.send_modify(|state| state.error = Some(error));
                     let pause = retry / 2 + random.up_to(retry / 2);
                     retry = (retry * 2).min(MAX_RETRY_DELAY);
@@ -101,6 +109,7 @@ impl CredentialCache {
                 () = tokio::time::sleep(pause.saturating_sub(INITIAL_RETRY_DELAY)) => {}
                 () = self.0.refresh.notified() => {}
             }
+            source.reread().await;
         }
     }
 
@@ -183,7 +192,8 @@ mod tests {
         // Given a source that fails once,
         let cache = CredentialCache::default();
         let source = Source { asked: AtomicUsize::new(0), fails: 1 };
-        let source = SharedCredentialsProvider::new(source);
+        let source =
+            CredentialSource::new(SharedCredentialsProvider::new(source), Arc::new(|| None));
         let keeper = cache.clone();
         let keeping = tokio::spawn(async move { keeper.keep(Some(source)).await });
         // when a call asks, then it hears no at once,
@@ -201,6 +211,33 @@ mod tests {
             }
         };
         tokio::time::timeout(Duration::from_secs(10), wait).await.unwrap();
+        keeping.abort();
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_requests_rereads_the_source_at_most_once_per_second() {
+        let chain = |key: &str| {
+            SharedCredentialsProvider::new(Credentials::new(key, "secret", None, None, "test"))
+        };
+        let rereads = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&rereads);
+        let build = move || {
+            counter.fetch_add(1, Ordering::SeqCst);
+            Some(chain("new"))
+        };
+        let source = CredentialSource::new(chain("old"), Arc::new(build));
+        let cache = CredentialCache::default();
+        let (keeper, started) = (cache.clone(), tokio::time::Instant::now());
+        let keeping = tokio::spawn(async move { keeper.keep(Some(source)).await });
+        let rotated = async {
+            while key(&cache).await.as_deref() != Some("new") || rereads.load(Ordering::SeqCst) < 2
+            {
+                cache.refresh();
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), rotated).await.unwrap();
+        assert!(started.elapsed() >= 2 * INITIAL_RETRY_DELAY);
         keeping.abort();
     }
 
