@@ -56,9 +56,6 @@ pub async fn send(webhook: &Webhook, batch: &[Arc<Notification>]) -> Result<(), 
 ///
 /// A message that names the file and the problem.
 pub fn check_files(webhook: &Webhook) -> Result<(), String> {
-    if let Some(path) = &webhook.ca_file {
-        open(path)?;
-    }
     target(webhook).map(drop)
 }
 
@@ -84,6 +81,9 @@ async fn post(webhook: &Webhook, batch: &[Arc<Notification>]) -> Result<(), Deli
 }
 
 fn target(webhook: &Webhook) -> Result<HttpTarget, String> {
+    if let Some(path) = &webhook.ca_file {
+        open(path)?;
+    }
     let mut url = read_secret(&webhook.url_file)?;
     if let Some(path) = &webhook.secret_file {
         let query = signature(&read_secret(path)?, jiff::Timestamp::now().as_millisecond())?;

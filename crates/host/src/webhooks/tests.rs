@@ -128,6 +128,17 @@ async fn queued_notifications_are_sent_at_shutdown() {
     assert_eq!(summary, "last");
 }
 
+#[tokio::test]
+async fn a_request_rejects_a_ca_file_that_is_not_a_regular_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}/", listener.local_addr().unwrap());
+    let ca_file = Some(directory.path().to_owned());
+    let settings = Webhook { ca_file, ..webhook(directory.path(), &url) };
+    let error = send(&settings, &[Arc::new(notification("first"))]).await.unwrap_err();
+    assert!(error.reason.contains("not a regular file"), "{error}");
+}
+
 #[test]
 fn retries_back_off_and_end_after_about_eleven_minutes() {
     let delays: Vec<Duration> = (1..1000).map_while(worker::retry_delay).collect();
