@@ -9,7 +9,7 @@ use std::time::Duration;
 use vipward_admin::api::{CheckFinding, CheckReport, Client, FindingSeverity, StatusDocument};
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{AddressProvider, command};
-use vipward_config::{self as config, Config};
+use vipward_config::{self as config, Config, NodeChoice};
 use vipward_core::{BootId, NodeId};
 use vipward_host::consistency;
 use vipward_transport::{self as transport, LinkReport};
@@ -75,7 +75,11 @@ pub(super) async fn check(
     ));
     // A machine without the cluster key is not a node, and need not have the hooks.
     if !cloud && config.key_file.exists() {
-        warn_about_hooks(&config, node.and_then(|name| config.node(name).ok()).map(|(id, _)| id));
+        let name = match &config.node {
+            NodeChoice::Named(name) => node.or(Some(name.as_str())),
+            NodeChoice::Auto => node,
+        };
+        warn_about_hooks(&config, name.and_then(|name| config.node(name).ok()).map(|(id, _)| id));
     }
     if !cloud || valid != Exit::Done {
         return valid;

@@ -202,6 +202,17 @@ fn a_hook_or_webhook_that_cannot_run_is_in_check_and_status_until_it_is_fixed() 
 }
 
 #[test]
+fn check_requires_role_hooks_only_on_a_load_balancer() {
+    for (node, warns) in [("lb-a", true), ("witness", false)] {
+        let mut plan = Plan::new();
+        let hooks = format!("[hooks]\non_master = [[{:?}]]\n", plan.path("missing"));
+        plan.config = format!("node = {node:?}\n{}\n{hooks}", plan.config);
+        let ran = vipward(["check", "--config", plan.file(0).to_str().unwrap()]).exits(0);
+        assert_eq!(ran.stderr.contains("on_master"), warns, "{ran:?}");
+    }
+}
+
+#[test]
 fn a_failed_alarm_hook_is_in_status_until_its_retry_succeeds() {
     let mut plan = Plan::new();
     let script = "test ! -e broken || test $VIPWARD_ALARM != redundancy-lost";
