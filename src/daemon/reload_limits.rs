@@ -22,6 +22,7 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
         }
     };
     refuse("cluster", current.cluster == new.cluster);
+    refuse(&format!("`node` (this daemon runs as {name})"), current.node == new.node);
     // To which address of each node an elastic IP is bound matters to that node: others come and go.
     let own = |address: &Address| {
         let mut address = address.clone();

@@ -59,6 +59,7 @@ fn a_refused_reload_fails_with_the_reason_and_changes_nothing() {
         ("[limits]", "[limits", "invalid TOML"),
         ("lb-b = 100", "lb-x = 100", "groups[0].priority.lb-x"),
         ("/admin.sock", "/new.sock", "[admin]"),
+        ("[timing]", "node = \"lb-b\"\n[timing]", "`node`"),
     ] {
         cluster.plan.config.clone_from(&good);
         edit(&mut cluster, old, new);
