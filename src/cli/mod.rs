@@ -177,6 +177,10 @@ enum Command {
         /// Print JSON.
         #[arg(long)]
         json: bool,
+        /// For the systemd unit: send SIGHUP to this process if the daemon is too old to support this command.
+        #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
+        #[arg(conflicts_with_all = ["dry_run", "json"])]
+        fallback_pid: Option<i32>,
         #[command(flatten)]
         daemon: SocketArgs,
     },
@@ -434,8 +438,8 @@ pub fn main() -> ExitCode {
             exit_or_report(block_on(tune::tune(&daemon.socket(), json)))
         }
         Command::Drill { what } => drill::run(what),
-        Command::Reload { dry_run, json, daemon } => {
-            exit_or_report(block_on(reload::reload(&daemon, dry_run, json)))
+        Command::Reload { dry_run, json, fallback_pid, daemon } => {
+            exit_or_report(block_on(reload::reload(&daemon, dry_run, json, fallback_pid)))
         }
         Command::Wait { timeout, json, daemon } => {
             exit_or_report(block_on(wait::wait(&daemon, timeout, json)))

@@ -151,24 +151,24 @@ impl Client {
     }
 
     /// Makes the daemon reload its configuration, and returns the result, whether or not the file was accepted.
+    /// Returns `None` if the daemon is too old to support the request.
     ///
     /// # Errors
     ///
-    /// [`ClientError`]; `Refused` if the daemon is too old or does not report a result.
-    pub async fn reload(&self, command: ReloadCommand) -> Result<ReloadDocument, ClientError> {
+    /// [`ClientError`]; `Refused` if the daemon does not report a result.
+    pub async fn reload(
+        &self,
+        command: ReloadCommand,
+    ) -> Result<Option<ReloadDocument>, ClientError> {
         let body = serde_json::to_vec(&command).map_err(|error| self.unexpected(&error))?;
         let time_limit = RELOAD_TIMEOUT + RESPONSE_TIMEOUT;
         let (answer, _driver) = self.exchange(Method::POST, "/v1/reload", body, time_limit).await?;
         let status = answer.status();
         if status == StatusCode::NOT_FOUND {
-            return Err(ClientError::Refused(
-                "the running daemon is older than this program and does not support `vipward reload`, so nothing \
-                 was reloaded; restart the daemon to finish the upgrade, or send it SIGHUP"
-                    .to_owned(),
-            ));
+            return Ok(None);
         }
         let bytes = self.read(answer.into_body()).await?;
-        serde_json::from_slice(&bytes).map_err(|error| match status == StatusCode::OK {
+        serde_json::from_slice(&bytes).map(Some).map_err(|error| match status == StatusCode::OK {
             true => self.unexpected(&error),
             false => self.refused(status, &bytes),
         })
