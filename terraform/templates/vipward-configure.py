@@ -247,7 +247,7 @@ def configure():
         install(wanted["package"])
     check(wanted["configuration"])
     # All of them, whether or not the first has changed.
-    reload = any([
+    changed = any([
         write(CONFIGURATION, wanted["configuration"].encode(), 0o644),
         write(KEY, key.strip().encode() + b"\n", 0o600, "vipward"),
     ])
@@ -263,11 +263,11 @@ def configure():
     if not runs or restart:
         run("systemctl", "restart", "vipward")
         say("vipward runs: `sudo vipward status` shows the cluster")
-    elif reload:
-        run("systemctl", "reload", "vipward")
-        say("vipward was told of its new configuration: `journalctl -u vipward` shows whether it took it. After `reload-refused`: stop vipward on all nodes, and run this on each")
     else:
-        say("nothing had changed")
+        # Also if nothing has changed: the daemon may have refused the same files in an earlier run.
+        if subprocess.run(["systemctl", "reload", "vipward"], check=False).returncode != 0:
+            sys.exit("vipward-configure: the reload failed: `journalctl -u vipward` shows the reason. If the change requires a restart, stop vipward on all nodes, and run this on each")
+        say("vipward was reloaded: `sudo vipward status` shows the cluster" if changed else "nothing had changed")
 
 
 def main():
