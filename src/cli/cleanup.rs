@@ -10,9 +10,10 @@ use vipward_host::cleanup::{self, CleanupError};
 
 use super::{DEFAULT_SOCKET, Exit, print};
 
-pub(super) async fn cleanup(path: &Path) -> Exit {
+pub(super) async fn cleanup(path: &Path, socket: Option<&Path>) -> Exit {
     let config = config::load(path).ok();
-    let socket = config.as_ref().map_or(Path::new(DEFAULT_SOCKET), |it| it.admin.socket.as_path());
+    let configured = config.as_ref().map(|config| config.admin.socket.as_path());
+    let socket = socket.or(configured).unwrap_or(Path::new(DEFAULT_SOCKET));
     // The socket finds a daemon in a container, and the process list finds one whose socket is unknown.
     let result = if UnixStream::connect(socket).await.is_ok() || daemon_is_listed() {
         Err(CleanupError::Running)

@@ -284,6 +284,9 @@ enum Command {
         /// The configuration file. If it is missing or invalid, the only addresses removed are announced VIPs.
         #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
         config: PathBuf,
+        /// The admin socket on which a running daemon would listen. Default: `admin.socket` in the configuration file.
+        #[arg(long, value_name = "PATH")]
+        socket: Option<PathBuf>,
     },
     /// Print a new cluster key.
     Keygen,
@@ -385,7 +388,9 @@ pub fn main() -> ExitCode {
         Command::TestWebhook { name, config } => {
             exit_or_report(block_on(test_webhook::run(&config, name.as_deref())))
         }
-        Command::Cleanup { config } => exit_or_report(block_on(cleanup::cleanup(&config))),
+        Command::Cleanup { config, socket } => {
+            exit_or_report(block_on(cleanup::cleanup(&config, socket.as_deref())))
+        }
         Command::Keygen => keygen(),
         Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),
         Command::Schema => print::out(format_args!("{:#}", config::schema())),
