@@ -6,10 +6,11 @@ from pathlib import Path
 
 from configuration import Group
 from host import Service
-from topology import link_address
+from topology import link_address, run
 from waiting import demand
 
 WATCH = Path(__file__).resolve().parent / "wire_watch.py"
+ANNOUNCE = WATCH.with_name("announce.py")
 VIP = "10.0.1.60"
 ANNOUNCED = (Group("web", addresses=(VIP,), announced=True),)
 PRIORITY = {"lb-a": 150, "lb-b": 100}
@@ -28,9 +29,9 @@ class Wire:
         """For how long each node answered in a row, in this order: (name, first, last)."""
         self.process.communicate(timeout=10)
         answers = (line.split() for line in self.file.read_text(encoding="ascii").splitlines())
-        runs = [(name, list(run)) for name, run in itertools.groupby(answers, key=lambda answer: self.macs[answer[1]])]
+        runs = [(name, list(group)) for name, group in itertools.groupby(answers, key=lambda answer: self.macs[answer[1]])]
         demand(runs, "nobody answered at all")
-        return [(name, float(run[0][0]), float(run[-1][0])) for name, run in runs]
+        return [(name, float(group[0][0]), float(group[-1][0])) for name, group in runs]
 
     def both_ms(self):
         """For how long two answered at a time. After the end."""
@@ -47,6 +48,11 @@ def silence(runs):
     """Between two nodes that answer, one after the other: the longest and the shortest pause, in milliseconds."""
     pauses = [(after[1] - before[2]) * 1000 for before, after in itertools.pairwise(runs)]
     return f"{min(pauses):.0f} to {max(pauses):.0f} ms" if len(pauses) > 1 else f"{pauses[0]:.0f} ms"
+
+
+def announce(machine: str) -> None:
+    """Sends a gratuitous ARP for the VIP from that machine."""
+    run("ip", "netns", "exec", machine, sys.executable, str(ANNOUNCE), VIP, "eth0")
 
 
 def shown(node):

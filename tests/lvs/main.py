@@ -10,6 +10,7 @@ from pathlib import Path
 
 import cascade
 import checker
+import cleanup
 import failover
 import load
 import network
@@ -19,7 +20,7 @@ from cluster import TIMING, fresh
 from waiting import Unmet
 
 MODULES = ("ip_vs", "ip_vs_rr", "ip_vs_mh", "veth", "bridge", "ipip", "vxlan")
-TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS}
+TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS, **cleanup.TESTS}
 COMMANDS = {"table": table.show, "load": load.show}
 
 

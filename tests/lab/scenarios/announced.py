@@ -1,11 +1,15 @@
 """Addresses that the master's kernel announces on a network that all share: no two kernels answer for one at a time."""
+import json
 import os
+import subprocess
+import sys
 import time
 
-from lab import demand, wait_until
-from lan import ANNOUNCED, VIP, Wire, keepalived, shown, silence
+from lab import Lab, demand, hold_for, wait_until
+from lan import ANNOUNCED, VIP, Wire, announce, keepalived, shown, silence
 from records import now
 from scenarios import scenario
+from topology import link_address, nft, run
 
 # VIPWARD_MOVES=10 tests/lab/run "answers for an announced"
 MOVES = int(os.environ.get("VIPWARD_MOVES", "1"))
@@ -99,3 +103,53 @@ def from_keepalived(lab):
     lost = lab.users.lost(since)
     demand(not lost, f"{len(lost)} requests were lost: {lost[:3]}")
     return f"{len(lab.users.requests(since))} requests, none lost, the longest pause {lab.users.outage_ms(since):.0f} ms"
+
+
+def accepts(client: str, port: int) -> bool:
+    """Whether a connection from that machine to the VIP is accepted."""
+    connect = f"import socket; socket.create_connection(('{VIP}', {port}), 0.5)"
+    return subprocess.run(["ip", "netns", "exec", client, sys.executable, "-c", connect], capture_output=True, check=False).returncode == 0
+
+
+@scenario("announced", "a frozen master neither answers through DNAT nor announces the VIP when it resumes", groups=ANNOUNCED, heartbeat_ms=200)
+def frozen_with_dnat(lab: Lab) -> None:
+    # Given a port that DNAT publishes on the master, and a neighbour that ignores announcements,
+    master, standby = lab.start()
+    rule = f"fib daddr type local tcp dport 8080 dnat to {link_address(master.name, 0)}:80"
+    nft(master.name, f"table ip published {{\n chain pre {{\n  type nat hook prerouting priority dstnat;\n  {rule}\n }}\n}}\n")
+    try:
+        run("ip", "-n", "api", "neigh", "replace", VIP, "lladdr", lab.world.nodes[master.name]["mac"], "dev", "eth0")
+        wait_until("the published port answers", lambda: accepts("api", 8080))
+        # when the master hangs until its next announcement is due, then its kernel does not answer that neighbour,
+        since = now()
+        master.freeze()
+        lab.moved(to=standby, since=since, cause="master-silent", changes=0)
+        hold_for(3, "the frozen master is silent", lambda: not accepts("api", 8080))
+        # and the new master receives no announcement from it when it resumes.
+        master.thaw()
+        lab.healthy()
+        wait_until("the VIP has left the old master", lambda: VIP not in shown(master))
+        hold_for(1, "there is no conflict", lambda: "address-conflict" not in standby.alarms())
+    finally:
+        nft(master.name, "delete table ip published\n")
+        run("ip", "-n", "api", "neigh", "flush", "to", VIP, "nud", "all")
+
+
+@scenario("announced", "a foreign host that announces the VIP raises an alarm, and a switchover does not", groups=ANNOUNCED, heartbeat_ms=200)
+def foreign_announcement(lab: Lab) -> None:
+    old, master = lab.start()
+    since = now()
+    demand(old.command("switchover", "web").returncode == 0, "the switchover failed")
+    lab.moved(to=master, since=since, changes=0)
+    hold_for(4, "there is no conflict", lambda: not any("address-conflict" in node.alarms() for node in lab))
+    lab.users.stop()  # The foreign host would receive their requests.
+
+    def raised() -> bool:
+        announce("api")
+        return "address-conflict" in master.alarms()
+
+    wait_until("the master raises the alarm", raised)
+    mac = json.loads(run("ip", "-n", "api", "-j", "link", "show", "eth0"))[0]["address"]
+    [alarm] = wait_until("the alarm is logged", lambda: master.journal("alarm-raised", name="address-conflict"))
+    demand(mac in alarm["message"] and VIP in alarm["message"], f"the alarm does not name {mac} and {VIP}: {alarm}")
+    demand("address-conflict" not in old.alarms(), "the standby raised the alarm too")
