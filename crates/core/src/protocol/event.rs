@@ -279,7 +279,7 @@ pub enum RoleName {
 
 impl RoleName {
     /// Every role.
-    pub const ALL: [Self; 6] =
+    pub const ALL: [Self; 5] =
         [Self::Master, Self::Backup, Self::Candidate, Self::Holding, Self::None];
 
     /// The name used in the event log.
@@ -441,7 +441,7 @@ pub enum Severity {
 
 impl Severity {
     /// Every severity, most urgent first.
-    pub const ALL: [Self; 4] = [Self::Page, Self::Ticket, Self::Note];
+    pub const ALL: [Self; 3] = [Self::Page, Self::Ticket, Self::Note];
 
     /// The name used in JSON documents, metrics and hooks.
     #[must_use]
