@@ -9,8 +9,8 @@ use std::time::Duration;
 use vipward_admin::api::{CheckFinding, CheckReport, Client, FindingSeverity, StatusDocument};
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{AddressProvider, command};
-use vipward_config::{self as config, Config};
-use vipward_core::BootId;
+use vipward_config::{self as config, Config, NodeChoice};
+use vipward_core::{BootId, NodeId};
 use vipward_host::consistency;
 use vipward_transport::{self as transport, LinkReport};
 
@@ -73,6 +73,14 @@ pub(super) async fn check(
             groups => format!("{groups} groups"),
         }
     ));
+    // A machine without the cluster key is not a node, and need not have the hooks.
+    if !cloud && config.key_file.exists() {
+        let name = match &config.node {
+            NodeChoice::Named(name) => node.or(Some(name.as_str())),
+            NodeChoice::Auto => node,
+        };
+        warn_about_hooks(&config, name.and_then(|name| config.node(name).ok()).map(|(id, _)| id));
+    }
     if !cloud || valid != Exit::Done {
         return valid;
     }
@@ -92,7 +100,7 @@ async fn move_here(identified: &NodeIdentity, id: &str) -> Exit {
     let mut tell = |line| match line {
         command::ContractCheck::Passed(what) => findings.good(what),
         command::ContractCheck::Failed(what) => findings.problem(&what),
-        command::ContractCheck::Skipped(what) => err(format_args!("warning: not tried: {what}")),
+        command::ContractCheck::Skipped(what) => err(format_args!("warning: not tested: {what}")),
     };
     if let Err(why) = command::try_move(&settings, id, &mut tell).await {
         return report_run_error(&RunError::Usage(format!("error: --try-move: {why}")));
@@ -106,6 +114,7 @@ async fn with_cloud(identified: &NodeIdentity) -> Exit {
     let certificates = check_certificate(config, name, &mut findings);
     let daemon = Client::new(&config.admin.socket);
     machine::check_signals(config, *me, &mut findings).await;
+    warn_about_hooks(config, Some(*me));
     let status = daemon.status().await;
     service::check(config, *me, status.as_ref().ok()).await;
     if let (Ok(status), Ok(report)) = (status, daemon.check().await) {
@@ -201,6 +210,13 @@ fn check_files(config: &Config, findings: &mut Findings) {
     }
 }
 
+/// Reports hooks and webhooks that cannot run. These are warnings, because the daemon starts and fails over without them.
+fn warn_about_hooks(config: &Config, node: Option<NodeId>) {
+    for problem in daemon::unusable_hooks(config, node) {
+        err(format_args!("warning: {problem}"));
+    }
+}
+
 /// Checks the TLS certificate of the peer links, and returns it if it is usable.
 fn check_certificate(config: &Config, name: &str, findings: &mut Findings) -> Option<Certificates> {
     match Certificates::read(config, name) {
@@ -267,8 +283,7 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
     let Some(settings) = daemon::arbiter_settings(&identified.config, &identified.name) else {
         return;
     };
-    let Some(ec2) = cloud.ec2() else { return };
-    let arbiter = Arbiter::connect(settings, ec2.sdk_config(), std::sync::Arc::new(()));
+    let arbiter = Arbiter::connect(settings, cloud.ec2(), std::sync::Arc::new(()));
     if !arbiter.wait_ready(CLOUD_READY_TIMEOUT).await {
         let (unfit, why) = (arbiter::UNUSABLE_PREFIX, arbiter::NO_REGION_MESSAGE);
         return findings.problem(&format!("{unfit}: {why}"));
@@ -305,7 +320,8 @@ fn check_with_daemon(
     for remark in &status.remarks {
         err(format_args!("warning: consistency: {remark}"));
     }
-    for alarm in status.alarms.iter().filter(|alarm| alarm.name.starts_with("config-")) {
+    let is_warning = |name: &str| name.starts_with("config-") || name == "hook-failed";
+    for alarm in status.alarms.iter().filter(|alarm| is_warning(&alarm.name)) {
         err(format_args!("warning: {}: {}", alarm.name, alarm.message));
     }
     report.findings.iter().for_each(|finding| findings.cloud(finding));

@@ -1,6 +1,7 @@
 //! The command line: argument parsing, dispatch to the subcommand modules, and exit codes.
 
 mod check;
+mod cleanup;
 mod diff;
 mod drill;
 mod events;
@@ -9,15 +10,19 @@ mod import;
 mod manual;
 mod operator;
 mod print;
+mod reload;
 mod signals;
 mod status;
 mod style;
+mod test_webhook;
 mod tune;
+mod wait;
 mod wrap;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use vipward_admin::api::{
@@ -161,6 +166,39 @@ enum Command {
         #[command(subcommand)]
         what: drill::DrillCommand,
     },
+    /// Make the daemon reload its configuration file, cluster key and certificates, and wait for the result.
+    ///
+    /// Lists the changed keys, without their values. If the daemon refuses the file, the previous configuration stays
+    /// active and the exit code is 1.
+    Reload {
+        /// Show what would change and whether the daemon would accept the file, without applying it.
+        #[arg(long)]
+        dry_run: bool,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+        /// For the systemd unit: send SIGHUP to this process if the daemon is too old to support this command.
+        #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
+        #[arg(conflicts_with_all = ["dry_run", "json"])]
+        fallback_pid: Option<i32>,
+        #[command(flatten)]
+        daemon: SocketArgs,
+    },
+    /// Wait until a rolling change or upgrade can safely continue with the next node.
+    ///
+    /// Run this on the node that was just reloaded or restarted. It waits until this node is ready and votes, all
+    /// voters are available, and every group has a master that serves it and a standby that can take over.
+    /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
+    Wait {
+        /// Fail after this duration, and show the unmet conditions. `0s` checks once.
+        #[arg(long, value_name = "D", value_parser = humantime::parse_duration, default_value = "5m")]
+        timeout: Duration,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        daemon: SocketArgs,
+    },
     /// Move a group to a different node (planned switchover), and wait for the result.
     Switchover {
         /// The group.
@@ -231,6 +269,25 @@ enum Command {
         #[command(flatten)]
         daemon: SocketArgs,
     },
+    /// Send a test message to the configured webhooks.
+    TestWebhook {
+        /// The webhook. Default: all webhooks.
+        name: Option<String>,
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
+        config: PathBuf,
+    },
+    /// Remove the addresses, nftables tables, tunnels and routes that vipward has added to this machine's kernel.
+    ///
+    /// The daemon must be stopped. Addresses that were added by other means are kept, and nothing changes in the cloud.
+    Cleanup {
+        /// The configuration file. If it is missing or invalid, the only addresses removed are announced VIPs.
+        #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
+        config: PathBuf,
+        /// The admin socket on which a running daemon would listen. Default: `admin.socket` in the configuration file.
+        #[arg(long, value_name = "PATH")]
+        socket: Option<PathBuf>,
+    },
     /// Print a new cluster key.
     Keygen,
     /// Print the JSON Schema of the configuration file.
@@ -261,14 +318,20 @@ const DEFAULT_SOCKET: &str = "/run/vipward/admin.sock";
 /// The daemon that a command connects to.
 #[derive(Clone, Debug, clap::Args)]
 struct SocketArgs {
-    /// The daemon's admin socket. Default: `admin.socket` in /etc/vipward/vipward.toml, or /run/vipward/admin.sock.
+    /// The daemon's admin socket. Default: the socket of the running systemd service, `admin.socket` in
+    /// /etc/vipward/vipward.toml, or /run/vipward/admin.sock.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
 }
 
 impl SocketArgs {
+    /// Returns the socket if it does not depend on the configuration file, which may have been edited.
+    fn known_socket(&self) -> Option<PathBuf> {
+        self.socket.clone().or_else(daemon::linked_socket)
+    }
+
     fn socket(&self) -> PathBuf {
-        self.socket.clone().unwrap_or_else(|| {
+        self.known_socket().unwrap_or_else(|| {
             // A file that is missing or wrong is the daemon's business, not this command's.
             config::load(DEFAULT_CONFIG.as_ref())
                 .map_or_else(|_| DEFAULT_SOCKET.into(), |config| config.admin.socket)
@@ -322,6 +385,12 @@ pub fn main() -> ExitCode {
             run(&RunOptions { config, node, listen_links: listen_link, protocol })
         }
         Command::DemoService(args) => exit_from_success(demo::serve(&args).map(|()| true)),
+        Command::TestWebhook { name, config } => {
+            exit_or_report(block_on(test_webhook::run(&config, name.as_deref())))
+        }
+        Command::Cleanup { config, socket } => {
+            exit_or_report(block_on(cleanup::cleanup(&config, socket.as_deref())))
+        }
         Command::Keygen => keygen(),
         Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),
         Command::Schema => print::out(format_args!("{:#}", config::schema())),
@@ -374,6 +443,12 @@ pub fn main() -> ExitCode {
             exit_or_report(block_on(tune::tune(&daemon.socket(), json)))
         }
         Command::Drill { what } => drill::run(what),
+        Command::Reload { dry_run, json, fallback_pid, daemon } => {
+            exit_or_report(block_on(reload::reload(&daemon, dry_run, json, fallback_pid)))
+        }
+        Command::Wait { timeout, json, daemon } => {
+            exit_or_report(block_on(wait::wait(&daemon, timeout, json)))
+        }
         Command::Switchover { group, to, force, daemon } => send_command(
             &daemon,
             OperatorCommand::Switchover(SwitchoverCommand { group, to, force }),
@@ -444,7 +519,7 @@ fn keygen() -> Exit {
     match transport::Keys::generate() {
         Ok(key) => print::out(key.trim_end()),
         Err(error) => {
-            print::err(format_args!("error: the system has no random numbers: {error}"));
+            print::err(format_args!("error: cannot generate random numbers: {error}"));
             Exit::Failed
         }
     }
@@ -477,4 +552,27 @@ fn exit_from_success(outcome: anyhow::Result<bool>) -> Exit {
 /// Returns the command's exit code, or prints the error and fails.
 fn exit_or_report(outcome: anyhow::Result<Exit>) -> Exit {
     outcome.unwrap_or_else(|error| exit_from_success(Err(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn every_command_has_the_same_default_configuration_path() {
+        let mut commands = vec![Cli::command()];
+        let mut checked = Vec::new();
+        while let Some(command) = commands.pop() {
+            for option in command.get_arguments().filter(|it| it.get_long() == Some("config")) {
+                let defaults: Vec<_> =
+                    option.get_default_values().iter().map(|it| it.to_str()).collect();
+                assert_eq!(defaults, [Some(DEFAULT_CONFIG)], "{}", command.get_name());
+                checked.push(command.get_name().to_owned());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
+        assert!(checked.iter().any(|name| name == "run"), "{checked:?}");
+    }
 }

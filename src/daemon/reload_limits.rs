@@ -29,6 +29,7 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
         }
     };
     refuse("cluster", current.cluster == new.cluster);
+    refuse(&format!("`node` (this daemon runs as {name})"), current.node == new.node);
     refuse("which of [[groups]] is first", current.first_group == new.first_group);
     let before = private_ips(current, name);
     for (id, ip) in private_ips(new, name) {

@@ -21,6 +21,7 @@ use super::admin_overload::OverloadMonitor;
 use super::gauges::Gauges;
 use super::heartbeat_thread::CoreLinks;
 use super::journals::Journals;
+use super::notifications::Notifications;
 use super::observers::HookObserver;
 use super::queues::OutputReceivers;
 use super::start::{Daemon, RunError};
@@ -30,10 +31,13 @@ use crate::drill::{self, Archive};
 
 /// How long the first cloud call waits for the node's IDs and credentials.
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of queued `vipward reload` requests.
+const RELOAD_CAPACITY: usize = 16;
 
 /// The handles of the subsystems that a reload or the shutdown concerns.
 pub(super) struct Subsystems {
     pub(super) handler: Arc<AdminHandler>,
+    pub(super) reload_requests: mpsc::Receiver<api::ReloadRequest>,
     checks: checks::Handle,
     check_watch: watch::Sender<Arc<Config>>,
     consistency: consistency::Handle<peer_queries::LinkPeers>,
@@ -43,6 +47,7 @@ pub(super) struct Subsystems {
     lvs: lvs::Handle,
     /// Whether EC2's scheduled events are acted on.
     notices: watch::Sender<bool>,
+    notifications: Notifications,
     prevention: prevention::Handle,
     probes: watch::Sender<Vec<GroupProbe>>,
     pub(super) seamless: seamless::Handle,
@@ -69,11 +74,14 @@ impl Subsystems {
         let checks = checks::spawn(context, config, outputs.run_checks);
         let peers = peer_queries::LinkPeers(fetcher.clone());
         let consistency = consistency::spawn(context, config, peers, notifier, outputs.consistency);
+        let (notifications, event_feed) = Notifications::spawn(daemon);
         let observer = HookObserver {
             names: names.subscribe(),
             journal: journal.clone(),
             metrics: metrics.clone(),
             traces: traces.clone(),
+            alarms: notifications.alarms.clone(),
+            failures: notifications.failures.clone(),
         };
         let hooks = hooks::spawn(context, config, outputs.hooks, Arc::new(observer));
         let lvs = lvs::spawn(context, config);
@@ -83,7 +91,7 @@ impl Subsystems {
             outputs.events,
             names.subscribe(),
             journal.clone(),
-            (metrics.clone(), traces.clone()),
+            (metrics.clone(), traces.clone(), event_feed),
             checks.reasons(),
             outputs.events_lost,
             drills::DrillTracker {
@@ -96,8 +104,10 @@ impl Subsystems {
 
         let (drain_updates, drain_view) = watch::channel(seamless::DrainStatus::default());
         let (probe_updates, probe_view) = watch::channel(ProbeResults::new());
+        let (reloads, reload_requests) = mpsc::channel(RELOAD_CAPACITY);
         let handler = Arc::new(AdminHandler {
             core: asks,
+            reloads,
             names: names.subscribe(),
             stats: Arc::clone(stats),
             cloud: daemon.cloud.clone(),
@@ -138,6 +148,7 @@ impl Subsystems {
         let probes = spawn_probes(daemon, &handler, probe_updates);
         Ok(Self {
             handler,
+            reload_requests,
             checks,
             check_watch,
             consistency,
@@ -146,6 +157,7 @@ impl Subsystems {
             kernel,
             lvs,
             notices,
+            notifications,
             prevention,
             probes,
             seamless,
@@ -157,6 +169,7 @@ impl Subsystems {
         self.checks.reload(config);
         self.check_watch.send_replace(Arc::new(config.clone()));
         update_if_changed(&self.probes, vip_probe::configured(config));
+        self.notifications.reload(config);
         self.consistency.reload(config);
         self.lvs.reload(config);
         self.seamless.reload(config);
@@ -169,7 +182,7 @@ impl Subsystems {
     pub(super) async fn shutdown(self, context: &Context, timeout: Duration) {
         self.seamless.shutdown().await;
         context.shutdown(timeout).await;
-        self.hooks.finish().await;
+        tokio::join!(self.hooks.finish(), self.notifications.finish());
     }
 }
 
@@ -297,6 +310,7 @@ async fn spawn_admin(daemon: &Daemon, handler: &Arc<AdminHandler>) -> Result<(),
     let (handle, answers) =
         admin_handler::handle(Arc::clone(handler), daemon.journal.clone(), gauges);
     let socket = api::bind_unix(&config.socket).await?;
+    super::socket_link::create(&config.socket);
     let listener = api::bind_tcp(config.listen).await?;
     context.spawn(answers);
     let operators = api::operator_routes(handle.clone());

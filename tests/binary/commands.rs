@@ -49,7 +49,8 @@ fn the_schema_is_json_and_knows_every_table() {
             "security",
             "state",
             "telemetry",
-            "timing"
+            "timing",
+            "webhooks"
         ]
     );
 }
@@ -77,6 +78,7 @@ fn wrong_usage_is_2_and_help_is_0() {
         &["demo", "--fault", "boredom"],
         &["events", "--since", "last week"],
         &["bootstrap", "--force"],
+        &["wait", "--timeout", "soon", "--socket", "/nonexistent/admin.sock"],
         &["simulated-cloud", "--listen", "nowhere"],
         &[],
     ] {
@@ -109,13 +111,14 @@ fn without_a_daemon_its_commands_end_with_3_and_a_sentence() {
         &["status", "--json"],
         &["switchover", "web"],
         &["bootstrap"],
+        &["reload"],
         &["events", "--follow"],
         &["events", "--config", "/nonexistent/vipward.toml"],
     ] {
         let ran = vipward(args.iter().copied().chain(["--socket", nowhere])).exits(3);
         assert_eq!(ran.stdout, "", "{args:?}");
         let sentence = ran.sentence();
-        assert!(sentence.contains(nowhere) && sentence.contains("vipward run"), "{sentence}");
+        assert!(sentence.contains(nowhere) && sentence.contains("--socket"), "{sentence}");
     }
 }
 

@@ -15,9 +15,11 @@
 //! * `stable_ids`: the IDs of groups and addresses across reloads.
 //! * `effective`: the configuration with defaults filled in.
 //! * `digest`: the digest that nodes compare.
+//! * `changes`: the keys in which two configurations differ.
 //! * `vips`: the configured VIPs, and checks that connect to one.
 //! * `host`: checks against the local host.
 
+mod changes;
 mod core;
 mod digest;
 mod drill_id;
@@ -36,6 +38,7 @@ mod syntax;
 mod typed;
 mod validate;
 mod vips;
+mod webhook;
 mod window;
 
 #[cfg(test)]
@@ -45,6 +48,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+pub use changes::KeyChange;
 pub use drill_id::drill_id;
 pub use effective::{EffectiveConfig, RenderError, load_effective};
 pub use host::{
@@ -56,6 +60,7 @@ pub use problem::{ConfigErrors, ConfigProblem};
 pub use scalars::{Destination, ScalarError, parse_percentage};
 pub use schema::schema;
 pub use typed::*;
+pub use webhook::{Webhook, WebhookFormat};
 pub use window::Window;
 
 /// The maximum size of the file. A complete cluster configuration takes a few kilobytes.
@@ -70,7 +75,8 @@ pub fn parse(text: &str, file_name: &str) -> Result<Config, ConfigErrors> {
     let mut diagnostics = Diagnostics::new(file_name);
     let config =
         read::read(text, &mut diagnostics).and_then(|raw| validate::apply(&raw, &mut diagnostics));
-    if let (Some(config), true) = (config, diagnostics.errors.is_empty()) {
+    if let (Some(mut config), true) = (config, diagnostics.errors.is_empty()) {
+        problem::truncate_warnings(&mut config.warnings, file_name);
         return Ok(config);
     }
     if diagnostics.errors.is_empty() {

@@ -13,6 +13,7 @@ use vipward_sys::http::HttpTarget;
 
 use super::problem::{ConfigProblem, KeyLocations};
 use super::scalars::Destination;
+use super::webhook::Webhook;
 use super::window::Window;
 use crate::prevention::{Signal, SignalRules, StatusPage};
 
@@ -59,6 +60,8 @@ pub struct Config {
     pub drills: Option<Drills>,
     /// The commands to run on role changes and alarms.
     pub hooks: Hooks,
+    /// The endpoints that are notified of failovers and alarms.
+    pub webhooks: Vec<Webhook>,
     /// The admin API's endpoints.
     pub admin: Admin,
     /// The settings for persistent state.
@@ -74,6 +77,8 @@ pub struct Config {
     pub(super) locations: KeyLocations,
     /// The queue names that were in use before a reload, which keep their numbers.
     pub(super) earlier_queues: Vec<String>,
+    /// Every key of the file, with defaults filled in.
+    pub(super) effective: serde_json::Value,
 }
 
 /// How the local node is identified.

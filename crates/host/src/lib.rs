@@ -4,6 +4,7 @@
 //! a `reload` method.
 
 pub mod checks;
+pub mod cleanup;
 pub mod consistency;
 mod context;
 pub mod hooks;
@@ -13,5 +14,6 @@ pub mod prevention;
 pub mod probe;
 pub mod seamless;
 pub mod state;
+pub mod webhooks;
 
 pub use context::{Context, update_if_changed};

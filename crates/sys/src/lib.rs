@@ -2,10 +2,12 @@
 
 pub mod clock;
 pub mod duration;
+pub mod executable;
 pub mod http;
-mod keyed_lock;
+pub mod keyed_lock;
 pub mod netlink;
 pub mod process;
+pub mod repeats;
 pub mod socket;
 pub mod systemd;
 pub mod tcp_table;

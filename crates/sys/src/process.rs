@@ -4,7 +4,6 @@
 //! which may contain cloud credentials.
 
 use std::collections::VecDeque;
-use std::ffi::OsString;
 use std::fs;
 use std::io::{self, PipeWriter};
 use std::process::{ExitStatus, Stdio};
@@ -21,8 +20,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::keyed_lock::KeyedLock;
 
-/// The search path to use if the daemon's environment has no `PATH`.
-const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The longest interval between polls for the exit of a process.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a killed process, which may be blocked on disk I/O.
@@ -82,7 +79,7 @@ impl ChildProcess {
             return Err(io::Error::other("the command is empty"));
         };
         let mut command = Command::new(program);
-        let path = std::env::var_os("PATH").unwrap_or_else(|| OsString::from(DEFAULT_PATH));
+        let path = crate::executable::search_path();
         command.args(arguments).process_group(0).kill_on_drop(true);
         command.env_clear().env("PATH", path).envs(environment.iter().cloned());
         command.stdin(Stdio::null()).stdout(output).stderr(errors);
@@ -152,7 +149,7 @@ fn is_protected() -> bool {
 fn set_oom_score_adj(program: Pid, score: i32) {
     let path = format!("/proc/{}/oom_score_adj", program.as_raw_nonzero());
     if let Err(error) = fs::write(&path, score.to_string()) {
-        tracing::debug!(%error, path, "a program keeps the daemon's protection from the kernel's out-of-memory killer");
+        tracing::debug!(%error, path, "cannot reset a child process's oom_score_adj; it inherits the daemon's");
     }
 }
 
@@ -276,7 +273,7 @@ async fn run_started(
     let started = tokio::select! {
         started = start => started,
         () = sleep(limits.timeout) => Err(io::Error::other("it did not start in time")),
-        () = cancel.cancelled() => Err(io::Error::other("the daemon ended")),
+        () = cancel.cancelled() => Err(io::Error::other("the daemon stopped")),
     };
     let (mut program, mut pipe) = match started {
         Ok(started) => started,
@@ -284,8 +281,8 @@ async fn run_started(
     };
     let ended = tokio::select! {
         status = tail.read_until_exit(&mut program, &mut pipe, limits) => Ok(status),
-        () = sleep(limits.timeout) => Err("it ran longer than its limit"),
-        () = cancel.cancelled() => Err("the daemon ended"),
+        () = sleep(limits.timeout) => Err("it exceeded its timeout"),
+        () = cancel.cancelled() => Err("the daemon stopped"),
     };
     let end = match ended {
         Ok(Ok(Some(status))) => ProcessOutcome::Exited(status),

@@ -15,7 +15,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
-use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT};
+use super::handle::{COMMAND_TIMEOUT, DIFF_TIMEOUT, JOURNALS_TIMEOUT, RELOAD_TIMEOUT};
+use super::reload::{ReloadCommand, ReloadDocument};
 use super::routes::MessageBody;
 use super::{
     CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument, StatusDocument,
@@ -39,7 +40,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 pub enum ClientError {
     /// No daemon responds on the socket.
     #[error(
-        "no daemon answers at {path}: {why}; is `vipward run` running here? --socket names another"
+        "cannot reach the daemon at {path}: {why}; check `systemctl status vipward`, or set --socket"
     )]
     NoDaemon {
         /// The socket path.
@@ -48,7 +49,7 @@ pub enum ClientError {
         why: String,
     },
     /// The user lacks permission to open the socket.
-    #[error("{0} may not be opened: run as root, or as a member of the socket's group")]
+    #[error("permission denied for {0}: run as root, or as a member of the socket's group")]
     Forbidden(PathBuf),
     /// The daemon refused the request, or its response could not be parsed.
     #[error("{0}")]
@@ -147,6 +148,30 @@ impl Client {
         let outcome: MessageBody =
             serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))?;
         Ok(outcome.message)
+    }
+
+    /// Makes the daemon reload its configuration, and returns the result, whether or not the file was accepted.
+    /// Returns `None` if the daemon is too old to support the request.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]; `Refused` if the daemon does not report a result.
+    pub async fn reload(
+        &self,
+        command: ReloadCommand,
+    ) -> Result<Option<ReloadDocument>, ClientError> {
+        let body = serde_json::to_vec(&command).map_err(|error| self.unexpected(&error))?;
+        let time_limit = RELOAD_TIMEOUT + RESPONSE_TIMEOUT;
+        let (answer, _driver) = self.exchange(Method::POST, "/v1/reload", body, time_limit).await?;
+        let status = answer.status();
+        if status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let bytes = self.read(answer.into_body()).await?;
+        serde_json::from_slice(&bytes).map(Some).map_err(|error| match status == StatusCode::OK {
+            true => self.unexpected(&error),
+            false => self.refused(status, &bytes),
+        })
     }
 
     /// Compares the daemon's configuration with that of `node`.
@@ -282,12 +307,29 @@ impl Client {
         match timeout(RESPONSE_TIMEOUT, Limited::new(body, MAX_RESPONSE_BYTES).collect()).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             Ok(Err(error)) => Err(self.no_daemon(error)),
-            Err(_) => Err(self.no_daemon("its answer breaks off")),
+            Err(_) => Err(self.no_daemon("timed out reading the response")),
         }
     }
 
     /// Sends a request; an answer that is no success becomes an error.
     async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        time_limit: Duration,
+    ) -> Result<(Response<Incoming>, Driver), ClientError> {
+        let (answer, driver) = self.exchange(method, path, body, time_limit).await?;
+        if answer.status() == StatusCode::OK {
+            return Ok((answer, driver));
+        }
+        let status = answer.status();
+        let text = self.read(answer.into_body()).await?;
+        Err(self.refused(status, &text))
+    }
+
+    /// Sends a request, and returns the response regardless of its status code.
+    async fn exchange(
         &self,
         method: Method,
         path: &str,
@@ -300,7 +342,7 @@ impl Client {
                 return Err(ClientError::Forbidden(self.socket.clone()));
             }
             Ok(Err(error)) => return Err(self.no_daemon(error)),
-            Err(_) => return Err(self.no_daemon("no connection in time")),
+            Err(_) => return Err(self.no_daemon("the connection timed out")),
         };
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
         let (mut requests, connection) = handshake.await.map_err(|error| self.no_daemon(error))?;
@@ -317,14 +359,9 @@ impl Client {
             .map_err(|error| self.unexpected(&error))?;
         let answer = match timeout(time_limit, requests.send_request(request)).await {
             Ok(answer) => answer.map_err(|error| self.no_daemon(error))?,
-            Err(_) => return Err(self.no_daemon("no answer in time")),
+            Err(_) => return Err(self.no_daemon("the request timed out")),
         };
-        if answer.status() == StatusCode::OK {
-            return Ok((answer, driver));
-        }
-        let status = answer.status();
-        let text = self.read(answer.into_body()).await?;
-        Err(self.refused(status, &text))
+        Ok((answer, driver))
     }
 
     fn refused(&self, status: StatusCode, body: &[u8]) -> ClientError {
@@ -337,7 +374,7 @@ impl Client {
                 self.no_daemon(message)
             }
             _ if message.is_empty() => {
-                ClientError::Refused(format!("the daemon answered {status}"))
+                ClientError::Refused(format!("the daemon returned {status}"))
             }
             _ => ClientError::Refused(message),
         }
@@ -349,7 +386,7 @@ impl Client {
 
     fn unexpected(&self, why: &dyn std::error::Error) -> ClientError {
         let socket = self.socket.display();
-        ClientError::Refused(format!("{socket} answers what this vipward does not know: {why}"))
+        ClientError::Refused(format!("unexpected response from {socket}: {why}"))
     }
 }
 
@@ -385,7 +422,7 @@ impl EventLines {
                 }
             }
             if self.buffer.len() > MAX_RESPONSE_BYTES {
-                return Err(self.client.no_daemon("a line without end"));
+                return Err(self.client.no_daemon("a line of the response is too long"));
             }
             match timeout(STREAM_IDLE_TIMEOUT, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
@@ -394,9 +431,9 @@ impl EventLines {
                     }
                 }
                 // Whatever ended it, the daemon is not there any more.
-                Ok(Some(Err(_))) => return Err(self.client.no_daemon("it went away")),
+                Ok(Some(Err(_))) => return Err(self.client.no_daemon("the connection was closed")),
                 Ok(None) => return Ok(None),
-                Err(_) => return Err(self.client.no_daemon("its stream is silent")),
+                Err(_) => return Err(self.client.no_daemon("the event stream timed out")),
             }
         }
     }

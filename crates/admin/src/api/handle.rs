@@ -10,6 +10,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
+use super::reload::{ReloadCommand, ReloadDocument, ReloadRequest};
 use super::{DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, TuningDocument};
 use crate::journal::{FailoverSummary, SinceError};
 
@@ -22,6 +23,8 @@ pub(super) const COMMAND_TIMEOUT: Duration =
 pub(super) const DIFF_TIMEOUT: Duration = Duration::from_secs(100);
 /// An outer limit: the journals are read in parallel, each with its own timeout.
 pub(super) const JOURNALS_TIMEOUT: Duration = Duration::from_secs(20);
+/// An outer limit: each file that a reload reads has its own timeout. Shorter than the unit's `TimeoutStartSec=60s`.
+pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(50);
 /// For requests that may also query the other nodes.
 const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 /// An outer limit: the preflight's API calls have their own timeouts.
@@ -44,6 +47,8 @@ pub enum AdminRequest {
         /// Receives the success or failure message.
         reply: oneshot::Sender<Result<String, String>>,
     },
+    /// Reload the configuration.
+    Reload(ReloadRequest),
     /// Compare this node's configuration with a peer's.
     Diff {
         /// The peer's name.
@@ -237,9 +242,18 @@ impl DaemonHandle {
         let outcome =
             self.ask(COMMAND_TIMEOUT, |reply| AdminRequest::Command { order, by, reply }).await;
         outcome.unwrap_or_else(|| {
-            Err("the outcome is not known: the daemon did not tell it; see `vipward status`"
-                .to_owned())
+            Err("the daemon did not report the command's result; see `vipward status`".to_owned())
         })
+    }
+
+    /// Reloads the configuration. Returns `None` if the daemon does not report the result.
+    pub(super) async fn reload(
+        &self,
+        command: ReloadCommand,
+        by: String,
+    ) -> Option<ReloadDocument> {
+        let request = |reply| AdminRequest::Reload(ReloadRequest { command, by, reply });
+        self.ask(RELOAD_TIMEOUT, request).await
     }
 
     /// Compares this node's configuration with that of `node`.
@@ -249,7 +263,7 @@ impl DaemonHandle {
     /// A message that explains why the comparison failed.
     pub(super) async fn diff(&self, node: String) -> Result<DiffDocument, String> {
         let outcome = self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Diff { node, reply }).await;
-        outcome.unwrap_or_else(|| Err("the daemon did not compare them in time".to_owned()))
+        outcome.unwrap_or_else(|| Err("the comparison timed out".to_owned()))
     }
 
     /// Predicts the effect of each possible failure.
@@ -260,7 +274,7 @@ impl DaemonHandle {
     pub(super) async fn explain(&self, group: Option<String>) -> Result<ExplainDocument, String> {
         let outcome =
             self.ask(STATUS_TIMEOUT, |reply| AdminRequest::Explain { group, reply }).await;
-        outcome.unwrap_or_else(|| Err("the daemon's loop does not answer".to_owned()))
+        outcome.unwrap_or_else(|| Err("the daemon's event loop is not responding".to_owned()))
     }
 
     /// Returns the merged journals of all nodes.
@@ -271,7 +285,7 @@ impl DaemonHandle {
     pub(super) async fn journals(&self, since: Option<String>) -> Result<Vec<String>, String> {
         let outcome =
             self.ask(JOURNALS_TIMEOUT, |reply| AdminRequest::Journals { since, reply }).await;
-        outcome.unwrap_or_else(|| Err("the journals were not read in time".to_owned()))
+        outcome.unwrap_or_else(|| Err("timed out reading the event logs".to_owned()))
     }
 
     /// Returns the failovers and switchovers of the last day.

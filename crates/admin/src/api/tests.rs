@@ -39,6 +39,7 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                     };
                     let _ = reply.send(outcome);
                 }
+                (AdminRequest::Reload(_), _) => {} // tests/binary uses the real daemon.
                 (AdminRequest::Diff { node, reply }, _) => {
                     let _ = reply.send(Err(format!("{node} is not heard")));
                 }
@@ -150,7 +151,7 @@ async fn a_name_that_is_not_the_nodes_learns_its_health_only() {
         let request = format!("GET {path} HTTP/1.1");
         let answer = ask_as("evil.example:7401", Some(status()), &request).await;
         assert!(answer.starts_with("HTTP/1.1 403"), "{path}: {answer}");
-        assert!(answer.contains(r#""evil.example:7401" is no name of this node"#), "{answer}");
+        assert!(answer.contains(r#""evil.example:7401" is not allowed"#), "{answer}");
     }
     for (path, code) in [("/healthz", 200), ("/readyz", 503), ("/v1/groups/web/master", 200)] {
         let answer = ask_as("evil.example", Some(status()), &format!("GET {path} HTTP/1.1")).await;
@@ -208,6 +209,7 @@ async fn everybody_may_only_read() {
     for request in [
         "POST /v1/switchover HTTP/1.1",
         "POST /v1/bootstrap HTTP/1.1",
+        "POST /v1/reload HTTP/1.1",
         "POST /v1/status HTTP/1.1",
         "DELETE /v1/events HTTP/1.1",
         "GET /v1/check HTTP/1.1",

@@ -392,9 +392,11 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::ServiceCertificate
         | AlarmName::CheckTarget
         | AlarmName::AddressPending
+        | AlarmName::HookFailed
         | AlarmName::VotersChanging
         | AlarmName::Unlisted
         | AlarmName::LinkAddress
+        | AlarmName::AddressConflict
         | AlarmName::AdminCrowded
         | AlarmName::Lvs
         | AlarmName::LvsServers

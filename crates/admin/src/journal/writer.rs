@@ -1,8 +1,8 @@
-//! The thread that appends to the journal file, and rotates and syncs it.
+//! The thread that appends to the journal file, and rotates and syncs it. It follows external rotation too.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
@@ -96,7 +96,7 @@ impl Writer {
                     self.failing = true;
                     let directory = self.directory.display();
                     tracing::error!(%error, "the journal in {directory} cannot be written; \
-                         its records are lost until there is room and permission");
+                         events are not saved until you free disk space or fix its permissions");
                 }
             }
         }
@@ -121,7 +121,7 @@ impl Writer {
 
     /// Appends a whole line or, on failure, nothing.
     fn append(&mut self, line: &str) -> io::Result<()> {
-        let mut open = match self.file.take() {
+        let mut open = match self.file.take().and_then(|open| self.if_current(open)) {
             Some(open) => open,
             None => self.open()?,
         };
@@ -142,6 +142,22 @@ impl Writer {
         self.file = Some(open);
         self.unsynced = true;
         Ok(())
+    }
+
+    /// Returns `open` with its present length, unless a different program has renamed or deleted the file.
+    fn if_current(&self, open: OpenFile) -> Option<OpenFile> {
+        let ours = open.file.metadata().ok()?;
+        let is_current = match fs::metadata(self.directory.join(CURRENT_FILE)) {
+            Ok(named) => (named.dev(), named.ino()) == (ours.dev(), ours.ino()),
+            // After any other error, reopening would fail, while the open file may still work.
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
+        if is_current {
+            return Some(OpenFile { length: ours.len(), ..open });
+        }
+        // This is the last chance to sync the renamed file.
+        let _ = open.file.sync_data();
+        None
     }
 
     fn open(&self) -> io::Result<OpenFile> {

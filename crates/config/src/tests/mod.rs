@@ -8,10 +8,12 @@ mod effective_config;
 mod good;
 mod host_checks;
 mod http;
+mod key_changes;
 mod lvs;
 mod reloads;
 mod schemas;
 mod typos;
+mod webhooks;
 
 use vipward_test_support::sample_config::{VALID_CONFIG, config_with};
 

@@ -354,6 +354,8 @@ pub enum AlarmName {
     ClaimFailing(GroupId, AddressId),
     /// Something repeatedly takes an address away.
     AddressFight(GroupId, AddressId),
+    /// A different host announces a layer 2 VIP that this node serves.
+    AddressConflict,
     /// An address was taken away and reclaimed several times within an hour.
     AddressTaken(GroupId, AddressId),
     /// An address cannot be added to or removed from the kernel.
@@ -424,6 +426,8 @@ pub enum AlarmName {
     ServiceCertificate,
     /// A health check connects to a VIP, and so may test a different node.
     CheckTarget,
+    /// A hook or webhook cannot run, or has failed.
+    HookFailed,
 }
 
 /// The urgency of an alarm. Sorts most urgent first.
@@ -460,19 +464,21 @@ impl ProblemSource {
             Self::LinkAddresses => AlarmName::LinkAddress,
             Self::File => AlarmName::ReloadRefused,
             Self::ReadOnlyPort => AlarmName::AdminCrowded,
+            Self::Announcements => AlarmName::AddressConflict,
             Self::Servers => AlarmName::LvsServers,
             Self::Draining => AlarmName::Seamless,
             Self::Probe(group) => AlarmName::VipUnreachable(group),
             Self::ProbePath(group) => AlarmName::ProbeUnanswered(group),
             Self::ServiceCertificates => AlarmName::ServiceCertificate,
             Self::CheckTargets => AlarmName::CheckTarget,
+            Self::Hooks => AlarmName::HookFailed,
         }
     }
 }
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 40] = {
+    pub const ALL: [Self; 42] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -480,6 +486,7 @@ impl AlarmName {
             Self::NoCandidate(group),
             Self::ClaimFailing(group, address),
             Self::AddressFight(group, address),
+            Self::AddressConflict,
             Self::NoMajority(group),
             Self::NoStandby(group, Severity::Page),
             Self::RedundancyLost,
@@ -503,6 +510,7 @@ impl AlarmName {
             Self::Certificate,
             Self::ServiceCertificate,
             Self::CheckTarget,
+            Self::HookFailed,
             Self::ProbeUnanswered(group),
             Self::Lvs,
             Self::Seamless,
@@ -527,6 +535,7 @@ impl AlarmName {
             | Self::NoCandidate(_)
             | Self::ClaimFailing(..)
             | Self::AddressFight(..)
+            | Self::AddressConflict
             | Self::NoMajority(_) => Severity::Page,
             Self::RedundancyLost
             | Self::LinkAddress
@@ -549,6 +558,7 @@ impl AlarmName {
             | Self::Certificate
             | Self::ServiceCertificate
             | Self::CheckTarget
+            | Self::HookFailed
             | Self::ProbeUnanswered(_)
             | Self::Lvs
             | Self::Seamless
@@ -594,6 +604,7 @@ impl AlarmName {
             | Self::Certificate
             | Self::ServiceCertificate
             | Self::CheckTarget
+            | Self::HookFailed
             | Self::VotersChanging
             | Self::Unlisted
             | Self::Refused(_)
@@ -601,6 +612,7 @@ impl AlarmName {
             | Self::AddressPending
             | Self::LinkDown(_)
             | Self::LinkAddress
+            | Self::AddressConflict
             | Self::AdminCrowded
             | Self::Lvs
             | Self::Seamless
@@ -621,6 +633,7 @@ impl AlarmName {
             Self::Preflight => "preflight",
             Self::ClaimFailing(..) => "claim-failing",
             Self::AddressFight(..) => "address-fight",
+            Self::AddressConflict => "address-conflict",
             Self::AddressTaken(..) => "address-taken",
             Self::KernelAddress(..) => "kernel-address",
             Self::MovesExhausted(_) => "moves-exhausted",
@@ -637,6 +650,7 @@ impl AlarmName {
             Self::Certificate => "certificate",
             Self::ServiceCertificate => "service-certificate",
             Self::CheckTarget => "check-target",
+            Self::HookFailed => "hook-failed",
             Self::VipUnreachable(_) => "vip-unreachable",
             Self::ProbeUnanswered(_) => "probe-unanswered",
             Self::AddressPending => "address-pending",

@@ -289,6 +289,8 @@ pub enum ProblemSource {
     ReadOnlyPort,
     /// The servers in LVS, compared with those in its configuration file.
     Servers,
+    /// Other hosts' announcements of the layer 2 VIPs that this node serves.
+    Announcements,
     /// The tunnel and the rules of connection draining.
     Draining,
     /// The end-to-end probe of a group's VIP.
@@ -299,6 +301,8 @@ pub enum ProblemSource {
     ServiceCertificates,
     /// The addresses that health checks connect to.
     CheckTargets,
+    /// The hooks and webhooks.
+    Hooks,
 }
 
 /// The state of an LVS director, the load balancer in the kernel.

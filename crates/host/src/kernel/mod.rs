@@ -6,6 +6,7 @@
 
 mod address_state;
 mod announce;
+mod conflicts;
 mod egress;
 mod interface;
 mod inventory;
@@ -21,8 +22,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub use conflicts::ConflictMonitor;
 pub use egress::{EgressMismatch, egress_mismatches};
-pub use permit::{AnnouncedAddresses, PermitError, Permits};
+pub use permit::{AnnouncedAddresses, PermitError, PermitTimes, Permits, remove_unused_fence};
+pub(crate) use permit::{Family, LeftoverTables};
 use reconciler::Reconciler;
 pub use settings::{announced_addresses, announced_at_reload, local_addresses};
 pub use support::missing_support;
@@ -114,7 +117,8 @@ pub fn spawn(
     context.spawn(inventory::store(path, changes));
     let (addresses, current) = watch::channel(local_addresses(config, context.me));
     let settings = Settings { addresses: current, mac, inventory };
-    context.tasks.spawn(run(settings, wanted, context.inputs.clone(), context.stop.clone()));
+    let (inputs, permits) = (context.inputs.clone(), context.permits.clone());
+    context.tasks.spawn(run(settings, wanted, inputs, permits, context.stop.clone()));
     Handle { me: context.me, addresses }
 }
 
@@ -123,6 +127,7 @@ async fn run(
     mut settings: Settings,
     wanted: watch::Receiver<DesiredAddresses>,
     inputs: mpsc::Sender<Input>,
+    permits: PermitTimes,
     stop: CancellationToken,
 ) {
     if settings.addresses.borrow().is_empty() && settings.inventory.borrow().is_empty() {
@@ -131,7 +136,7 @@ async fn run(
             return;
         }
     }
-    let mut reconciler = Reconciler::new(settings, wanted, inputs);
+    let mut reconciler = Reconciler::new(settings, wanted, inputs, permits);
     let _ = stop.run_until_cancelled(reconciler.run()).await;
     if timeout(SHUTDOWN_TIMEOUT, reconciler.settle()).await.is_err() {
         tracing::error!("timed out updating the kernel's addresses during shutdown");

@@ -16,7 +16,8 @@ use super::address_state::{Action, AddressError, AddressState, VIP_LIFETIME, pre
 use super::announce::{announce, may_announce};
 use super::interface::ObservedAddress;
 use super::inventory::{Entry, Inventory};
-use super::{AddressPolicy, DesiredAddresses, LocalAddress, MacReceiver, Settings};
+use super::permit::Periods;
+use super::{AddressPolicy, DesiredAddresses, LocalAddress, MacReceiver, PermitTimes, Settings};
 use crate::update_if_changed;
 
 /// How often the kernel's addresses are read when there are no events.
@@ -36,6 +37,8 @@ pub(super) struct Reconciler {
     wanted: watch::Receiver<DesiredAddresses>,
     mac: MacReceiver,
     inputs: mpsc::Sender<Input>,
+    permits: PermitTimes,
+    permit_opened: watch::Receiver<Periods>,
     /// Whether this process may change addresses.
     permitted: bool,
     /// Whether the missing permission to announce addresses has been logged.
@@ -47,10 +50,22 @@ impl Reconciler {
         settings: Settings,
         wanted: watch::Receiver<DesiredAddresses>,
         inputs: mpsc::Sender<Input>,
+        permits: PermitTimes,
     ) -> Self {
         let Settings { addresses: configured, mac, inventory } = settings;
-        let items = Vec::new();
-        Self { items, configured, inventory, wanted, mac, inputs, permitted: true, warned: false }
+        let permit_opened = permits.subscribe();
+        Self {
+            items: Vec::new(),
+            configured,
+            inventory,
+            wanted,
+            mac,
+            inputs,
+            permits,
+            permit_opened,
+            permitted: true,
+            warned: false,
+        }
     }
 
     /// Reconciles forever.
@@ -83,6 +98,7 @@ impl Reconciler {
                 () = changed(&mut self.wanted) => {}
                 () = changed(&mut self.configured) => {}
                 () = changed(&mut self.mac) => {}
+                () = changed(&mut self.permit_opened) => {}
                 () = sleep_until(next) => {}
             }
         }
@@ -115,11 +131,13 @@ impl Reconciler {
             let seen = ObservedAddress::of(&item.address, &view, mac);
             let states = reconcile_address(kernel, item, &seen, &view, self.permitted).await;
             let now = Instant::now();
+            let (ip, fenced) = (item.address.ip, item.address.policy == AddressPolicy::Announced);
+            let allowed = || !fenced || self.permits.is_open(ip);
+            item.announcements.follow_permit(allowed(), now);
             if item.announcements.take(now)
                 && let Ok(link) = &seen.link
             {
-                let ip = item.address.ip;
-                self.warned = warn_once(announce(link, ip), &ip.to_string(), self.warned);
+                self.warned = warn_once(announce(link, ip, allowed), &ip.to_string(), self.warned);
             }
             next = item.due(now).map_or(next, |due| due.min(next));
             let interface = item.check_interface(&seen);

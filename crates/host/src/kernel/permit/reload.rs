@@ -48,6 +48,7 @@ impl Permits {
             let new = self.addresses.get(&group).cloned().unwrap_or_default();
             let removed: Vec<IpAddr> = old.iter().copied().filter(|ip| !new.contains(ip)).collect();
             let added: Vec<IpAddr> = new.iter().copied().filter(|ip| !old.contains(ip)).collect();
+            self.times.close(&removed);
             let closed = self.change(&tables::close(&removed));
             if let Err(error) = closed.and_then(|()| self.serve(&added, until, tables::open)) {
                 tracing::error!(%error, "cannot update the nftables allow rules");

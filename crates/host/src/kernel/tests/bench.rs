@@ -13,7 +13,7 @@ use vipward_test_support::namespace::ip;
 
 use super::super::inventory::Inventory;
 use super::super::{
-    AddressPolicy, DesiredAddresses, InterfaceSelector, LocalAddress, Settings, run,
+    AddressPolicy, DesiredAddresses, InterfaceSelector, LocalAddress, PermitTimes, Settings, run,
 };
 
 pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,6 +27,7 @@ pub(super) struct Bench {
     pub(super) addresses: watch::Sender<Vec<LocalAddress>>,
     pub(super) inventory: watch::Receiver<Inventory>,
     pub(super) mac: watch::Sender<Option<[u8; 6]>>,
+    pub(super) permits: PermitTimes,
     inputs: mpsc::Receiver<Input>,
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -59,8 +60,9 @@ impl Bench {
         let (to_core, inputs) = mpsc::channel(64);
         let stop = CancellationToken::new();
         let settings = Settings { addresses: configured, mac: known, inventory: recorded };
-        let task = tokio::spawn(run(settings, orders, to_core, stop.clone()));
-        Self { wanted, addresses, inventory, mac, inputs, stop, task }
+        let permits = PermitTimes::default();
+        let task = tokio::spawn(run(settings, orders, to_core, permits.clone(), stop.clone()));
+        Self { wanted, addresses, inventory, mac, permits, inputs, stop, task }
     }
 
     pub(super) fn want(&self, presence: Presence) {
