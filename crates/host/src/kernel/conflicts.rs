@@ -102,7 +102,7 @@ impl ConflictMonitor {
             let mut changed = conflicts.expire(now);
             if let Some((ip, mac)) = announced
                 && is_established(permits, ip, now)
-                && is_foreign(mac).await
+                && is_conflict(ip, mac).await
             {
                 changed |= conflicts.record(ip, mac, now);
             }
@@ -152,10 +152,14 @@ fn is_established(permits: &PermitTimes, ip: IpAddr, now: Timestamp) -> bool {
     permits.open_for(ip, now).is_some_and(|open| open >= TAKEOVER_GRACE)
 }
 
-/// Whether no local interface has this address. A second interface on the segment receives our own announcements.
-async fn is_foreign(mac: Mac) -> bool {
+/// Whether `ip` is local and `mac` is not. A permit also covers pending VIPs, which another group may still serve, and a
+/// second interface on the segment receives our own announcements.
+async fn is_conflict(ip: IpAddr, mac: Mac) -> bool {
     let snapshot = async { Netlink::open()?.snapshot().await };
-    snapshot.await.is_ok_and(|view| view.links.iter().all(|link| link.mac != Some(mac)))
+    snapshot.await.is_ok_and(|view| {
+        view.addresses.iter().any(|held| held.ip == ip)
+            && view.links.iter().all(|link| link.mac != Some(mac))
+    })
 }
 
 /// Opens a packet socket under the number of `descriptor`. It receives the frames of `protocol`, on all interfaces,
@@ -216,7 +220,7 @@ mod tests {
     use tokio::time::timeout;
     use vipward_core::NodeId;
     use vipward_sys::netlink::Link;
-    use vipward_test_support::namespace::{isolated, veth_pair};
+    use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
     use super::*;
     use crate::kernel::announce::announce;
@@ -261,6 +265,11 @@ mod tests {
             let local = Netlink::open().unwrap().link("peer0").await.unwrap().unwrap();
             let foreign = Link { mac: Some(FOREIGN), ..local.clone() };
             let vips: [IpAddr; 2] = ["10.0.1.60", "2001:db8::60"].map(|ip| ip.parse().unwrap());
+            ip("link set lo up");
+            for vip in vips {
+                assert!(!is_conflict(vip, FOREIGN).await, "{vip} is still pending");
+                ip(&format!("addr add {vip} dev lo"));
+            }
             let (inputs, mut reports) = mpsc::channel(8);
             let context = Context::new(NodeId(0), inputs);
             context.permits.open(&vips, clock::now(), clock::now() + Duration::from_secs(600));
