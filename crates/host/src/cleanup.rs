@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use vipward_config::{Address, Config};
 use vipward_sys::netlink::{Netlink, is_permission_denied};
 
-use crate::kernel::{Family, LeftoverTables};
+use crate::kernel::{Family, LeftoverTables, recorded_addresses};
 use crate::{lvs, seamless};
 
 /// The nftables table of a drill's network fault, in the family `inet`.
@@ -110,8 +110,9 @@ async fn remove_addresses(
 }
 
 /// The announced VIPs, and the other addresses that any node adds. Identifying this node could require the cloud.
+/// The recorded addresses include those that have left the file since the daemon stopped.
 fn configured(config: &Config) -> (Vec<IpAddr>, Vec<IpAddr>) {
-    let (mut announced, mut permanent) = (Vec::new(), Vec::new());
+    let (mut announced, mut permanent) = (Vec::new(), recorded_addresses(&config.state.directory));
     for address in config.groups.iter().flat_map(|group| &group.addresses) {
         match address {
             Address::Announced { ip, .. } => announced.push(*ip),
@@ -190,6 +191,28 @@ mod tests {
             assert_eq!(ip("rule"), rules);
             assert!(!ip("route show table all").contains("table 7601"));
             assert!(run(None).await.unwrap().removed.is_empty());
+        });
+    }
+
+    #[test]
+    fn cleanup_removes_a_recorded_address_that_has_left_the_file() {
+        isolated(None, async {
+            let state = tempfile::tempdir().unwrap();
+            let record = r#"[{"ip": "10.0.1.50", "interface": "eth0"}]"#;
+            std::fs::write(state.path().join("kernel-addresses.json"), record).unwrap();
+            let text = r#"cluster = "c"
+nodes = [
+  { name = "a", links = ["10.0.1.10:1"] },
+  { name = "b", links = ["10.0.1.11:1"] },
+  { name = "w", links = ["10.0.1.12:1"], role = "witness" },
+]
+groups = [{ name = "web", priority = { a = 2, b = 1 } }]
+"#;
+            let mut config = vipward_config::parse(text, "vipward.toml").unwrap();
+            config.state.directory = state.path().to_owned();
+            veth_pair("eth0", "peer0");
+            ip("addr add 10.0.1.50/32 dev eth0 scope host");
+            assert_eq!(run(Some(&config)).await.unwrap().removed, ["the address 10.0.1.50"]);
         });
     }
 

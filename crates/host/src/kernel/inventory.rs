@@ -43,6 +43,11 @@ pub(super) fn load(path: &Path) -> Inventory {
     })
 }
 
+/// The VIPs that are recorded in the state directory `directory`. Blocks.
+pub(crate) fn recorded_addresses(directory: &Path) -> Vec<IpAddr> {
+    load(&directory.join(FILE_NAME)).into_iter().map(|entry| entry.ip).collect()
+}
+
 /// Writes the file whenever the inventory changes. There is no `fsync`, because addresses do not survive a reboot.
 pub(super) async fn store(path: PathBuf, mut inventory: watch::Receiver<Inventory>) {
     let temporary = path.with_extension("json.new");

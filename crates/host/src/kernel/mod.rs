@@ -24,6 +24,7 @@ use std::time::Duration;
 
 pub use conflicts::ConflictMonitor;
 pub use egress::{EgressMismatch, egress_mismatches};
+pub(crate) use inventory::recorded_addresses;
 pub use permit::{AnnouncedAddresses, PermitError, PermitTimes, Permits, remove_unused_fence};
 pub(crate) use permit::{Family, LeftoverTables};
 use reconciler::Reconciler;

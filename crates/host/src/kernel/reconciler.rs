@@ -143,7 +143,7 @@ impl Reconciler {
             let interface = item.check_interface(&seen);
             report(&self.inputs, item, interface.into_iter().chain(states)).await;
         }
-        self.update_inventory(kernel, &view, mac).await;
+        self.update_inventory(kernel, &view, mac).await?;
         Ok(next)
     }
 
@@ -153,7 +153,7 @@ impl Reconciler {
         kernel: &Netlink,
         view: &NetworkSnapshot,
         mac: Option<[u8; 6]>,
-    ) {
+    ) -> io::Result<()> {
         let mut inventory = Inventory::new();
         for item in &self.items {
             if item.is_wanted() && item.address.policy != AddressPolicy::Always {
@@ -164,20 +164,28 @@ impl Reconciler {
         for held in &view.addresses {
             let entry = Entry::of(held, view).filter(|it| self.inventory.borrow().contains(it));
             let Some(entry) = entry else { continue };
-            inventory.insert(entry);
             let ip = held.ip;
             if self.items.iter().any(|item| item.address.ip == ip) {
+                inventory.insert(entry);
                 continue;
             }
+            // Another program may have added it since, for example after a reboot.
+            if !kernel.added_addresses(false).await?.contains(held)
+                && !kernel.added_addresses(true).await?.contains(held)
+            {
+                continue;
+            }
+            inventory.insert(entry);
             match kernel.remove_address(*held).await {
                 Ok(()) => tracing::info!(%ip, "removed a VIP that is no longer configured"),
                 Err(error) => {
                     tracing::error!(%ip, %error, "cannot remove a VIP that is no longer configured; \
-                    remove it with `ip address del`")
+                    remove it with `ip address del`");
                 }
             }
         }
         update_if_changed(&self.inventory, inventory);
+        Ok(())
     }
 
     /// Follows a reload. A removed VIP keeps its entry, so that the core's order to remove it is carried out.

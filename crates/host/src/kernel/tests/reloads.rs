@@ -1,5 +1,7 @@
 //! Tests addresses that enter and leave the configuration.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 const OWN: &str = "10.0.1.10/24 global";
@@ -46,7 +48,15 @@ isolated_test! {
         assert_eq!(*kept.borrow(), recorded);
         until_addresses("eth0", &[OWN, foreign, VIP]).await;
 
-        let _without = Bench::restart(Vec::new(), recorded);
+        let without = Bench::restart(Vec::new(), recorded.clone());
         until_addresses("eth0", &[OWN, foreign]).await;
+        without.stop().await;
+
+        // The record is outdated if another program has added the address since.
+        ip("addr add 10.0.1.50/32 dev eth0");
+        let mut outdated = Bench::restart(Vec::new(), recorded);
+        let forgotten = outdated.inventory.wait_for(BTreeSet::is_empty);
+        drop(timeout(TEST_TIMEOUT, forgotten).await.unwrap().unwrap());
+        until_addresses("eth0", &[OWN, foreign, "10.0.1.50/32 global"]).await;
     }
 }
