@@ -98,7 +98,8 @@ impl AdminHandler {
 
 /// A cluster is on a LAN if it has VIPs and all of them are announced.
 fn environment(names: &Names) -> Environment {
-    let mut addresses = names.groups.iter().flat_map(|group| &group.addresses).peekable();
+    let addresses = names.groups.iter().flat_map(|group| &group.addresses);
+    let mut addresses = addresses.filter(|address| !address.removed).peekable();
     match addresses.peek().is_some() && addresses.all(|address| address.kind == "announced") {
         true => Environment::Lan,
         false => Environment::Cloud,

@@ -53,6 +53,8 @@ pub struct AddressNames {
     pub kind: &'static str,
     /// The configured ID, such as `eipalloc-0abc`.
     pub id: String,
+    /// Whether a reload has removed the address.
+    pub removed: bool,
 }
 
 /// Shown for an ID that is not in the configuration, as in a record from before a reload.
@@ -163,6 +165,7 @@ pub(crate) mod tests {
                 addresses: vec![AddressNames {
                     kind: "elastic-ip",
                     id: "eipalloc-0abc".to_owned(),
+                    removed: false,
                 }],
             }],
             checks: vec!["nginx".to_owned()],

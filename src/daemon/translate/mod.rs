@@ -12,7 +12,7 @@ use vipward_admin::journal;
 use vipward_admin::names::{AddressNames, GroupNames, Names, NodeNames};
 use vipward_admin::telemetry;
 use vipward_config::{self as config, Address, Config};
-use vipward_core::{BootId, NodeId};
+use vipward_core::{AddressId, BootId, NodeId};
 use vipward_host::state;
 use vipward_transport as transport;
 
@@ -45,7 +45,11 @@ pub(crate) fn names(config: &Config, me: NodeId, boot: BootId) -> Names {
             .iter()
             .map(|group| GroupNames {
                 name: group.name.clone(),
-                addresses: group.addresses.iter().map(address_names).collect(),
+                addresses: (0..=u8::MAX)
+                    .map(AddressId)
+                    .zip(&group.addresses)
+                    .map(|(id, address)| address_names(address, group.removed.contains(&id)))
+                    .collect(),
             })
             .collect(),
         checks: config.checks_of(me).map(|check| check.name.clone()).collect(),
@@ -53,7 +57,7 @@ pub(crate) fn names(config: &Config, me: NodeId, boot: BootId) -> Names {
     }
 }
 
-fn address_names(address: &Address) -> AddressNames {
+fn address_names(address: &Address, removed: bool) -> AddressNames {
     let kind = match address {
         Address::ElasticIp { .. } => "elastic-ip",
         Address::SecondaryIp { .. } => "secondary-ip",
@@ -61,7 +65,7 @@ fn address_names(address: &Address) -> AddressNames {
         Address::Announced { .. } => "announced",
         Address::Command { .. } => "command",
     };
-    AddressNames { kind, id: address.name() }
+    AddressNames { kind, id: address.name(), removed }
 }
 
 /// Describes what a check tests. The status is public, so queries and arguments, which may be secret, are omitted.
@@ -185,7 +189,7 @@ mod tests {
     use std::net::IpAddr;
 
     use vipward_aws::ec2;
-    use vipward_core::{AddressId, GroupId};
+    use vipward_core::GroupId;
     use vipward_host::kernel;
 
     use super::*;
