@@ -19,6 +19,7 @@ from records import now
 from scenarios import scenario
 from scenarios.secondary import in_kernel
 from topology import run
+from world import OWN_SECONDARY, PUBLIC
 
 CHANGES = int(os.environ.get("VIPWARD_CHANGES", "4"))
 PREVIOUS = os.environ.get("VIPWARD_PREVIOUS")
@@ -131,6 +132,38 @@ for kind, kept in (("EC2", EC2), ("announced", ANNOUNCED)):
         "addresses", f"{kind}: the master dies halfway through moving an address to another group", heartbeat_ms=200, timing=GATE_TIMING,
         groups=(plus(kept, VIP), Group("mail", addresses=("10.0.1.62",), announced=kept.announced)),
     )(master_dies_halfway)  # fmt: skip
+
+
+@scenario(
+    "addresses", "Elastic IPs are added with `vipward wait` after each node, and fail over",
+    groups=(Group("web", addresses=("10.0.1.50",)),), heartbeat_ms=200, timing=GATE_TIMING,
+)  # fmt: skip
+def elastic_ips_are_added(lab: Lab) -> None:
+    # Given a cluster that serves, and a second private IP on each load balancer,
+    for node in lab.balancers:
+        lab.cloud.assign(node, OWN_SECONDARY[node.name])
+    master, standby = lab.start()
+    web, since = plus(lab.settings.groups[0], PUBLIC[0]), now()
+    api = Group("api", addresses=(PUBLIC[1],), private_ip=OWN_SECONDARY)
+    # when one Elastic IP is added to the group, the master last, and one in a new group, the master first,
+    for groups, order in (((web,), (standby, lab.witness, master)), ((web, api), (master, lab.witness, standby))):
+        for node in order:
+            demand(lab.cloud.holder(groups[-1].addresses[-1]) is None, f"the address was associated before {node} had it")
+            lab.layouts.reload(node, groups)
+            waited = node.command("wait", "--timeout", "30s")
+            demand(waited.returncode == 0, f"`vipward wait` failed on {node}: {waited}")
+        lab.layouts.settled()
+    # then both are served, the existing VIP has lost no request,
+    for group, address in zip(("web", "api"), PUBLIC):
+        wait_until(f"{address} is served", lambda g=group, a=address: server_of(a) == master.group(g)["master"])
+    lab.users.settled()
+    demand(not lab.users.lost(since), f"requests were lost: {lab.users.lost(since)[:5]}")
+    # and they survive the master's death.
+    master.die()
+    for address in PUBLIC:
+        wait_until(f"{standby} serves {address}", lambda a=address: server_of(a) == standby.name)
+    lab.users.served_by(standby)
+    lab.expect(moves={"web": [1, 1], "api": [0, 1]}, master={"web": standby.name, "api": standby.name})
 
 
 @scenario("addresses", "an address that left the file while the daemon was down leaves the kernel", groups=(plus(EC2, VIP),), timing=GATE_TIMING)
