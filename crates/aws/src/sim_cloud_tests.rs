@@ -220,7 +220,7 @@ async fn a_late_disassociate_with_a_stale_id_is_refused() {
     assert_eq!(holder(&cloud).as_deref(), Some("eni-b"));
 }
 
-/// The hazard that the guard watch exists for: EC2 has no fence of its own.
+/// The hazard that the reconciliation loop exists for: EC2 has no fence of its own.
 #[tokio::test]
 async fn a_late_unconditional_associate_takes_the_address_back() {
     let cloud = cloud(

@@ -3,7 +3,7 @@
 The bound after the last fault and after the last time that anything else than the master moved the address:
 - the last promises and mutes run out, skew, a candidacy that fails and its random pause, and one more: `3 * lease + 6 * H` in all;
 - a call under way ends: `call_timeout`; the pause before its retry: 2 s at most;
-- the guard watch looks every 10 s (every second at first), and two looks may have to agree, 2 s apart;
+- the reconciliation loop looks every 10 s (every second at first), and two looks may have to agree, 2 s apart;
 - the answers of the cloud to a look and two calls: 3 s on a busy machine.
 A fight that used up the budget of repairs may leave the address elsewhere for as long as its alarm stands.
 """
@@ -20,7 +20,7 @@ def bound(scenario):
     seconds = election + scenario.call_timeout + tolerances.RETRY_PAUSE + guard + tolerances.CLOUD_ANSWERS
     reason = (
         f"election {election:.1f} s + call_timeout {scenario.call_timeout:.1f} s + retry {tolerances.RETRY_PAUSE:.0f} s"
-        f" + guard watch {guard:.0f} s + answers {tolerances.CLOUD_ANSWERS:.0f} s"
+        f" + reconciliation {guard:.0f} s + answers {tolerances.CLOUD_ANSWERS:.0f} s"
     )
     return seconds, reason
 

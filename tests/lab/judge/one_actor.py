@@ -140,7 +140,7 @@ def vote_of(journal, mastership, candidate):
 
 
 def muted(recording, mastership):
-    """A node that started less than a lease ago has no vote, not even for itself (rule: restart mute)."""
+    """A node that started less than a lease ago has no vote, not even for itself (rule: voting delay)."""
     started = next((entry for entry in mastership.life.entries if entry.event == "started"), None)
     return started is not None and mastership.begin - started.at < recording.scenario.lease - recording.tolerance(mastership.node)
 
@@ -203,7 +203,7 @@ def no_call_of_an_older_term(recording, calls, verdict):
 
 
 def judge_overtaken(recording, row, call, newer, verdict):
-    """What was begun before and is still within its time-out is allowed: a call that has left is never cut because the lease ended (rule: fence of now)."""
+    """What was begun before and is still within its time-out is allowed: a call that has left is never cut because the lease ended (rule: send deadline)."""
     what = f"{call.node}'s {row['operation']} of term {call.term} arrived after {newer.node} had won term {newer.term} of {call.group}"
     slack = recording.tolerance(call.node, newer.node)
     began = call.started.at if call.started else None

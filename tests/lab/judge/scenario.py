@@ -68,7 +68,7 @@ class Scenario:
     last_resort: bool
     # Whether more is compared than the part of its own configuration that the lab keeps the same on every node.
     compares: bool
-    # Whether a record in storage has the third vote of two balancers (rule: third vote).
+    # Whether a record in storage has the third vote of two balancers (rule: tiebreaker).
     arbiter: bool
     # The lists of voters that were in force one after the other, by machine.
     lists: tuple

@@ -143,7 +143,7 @@ def fails_its_test(lab):
     first = now()
     # nothing is changed or loaded, and it is tried again only now and then;
     hold_for(2.5, "the files stay as they are between two tries", lambda: absent.status()["standing"] == "quarantined")
-    demand(absent.files.loads() == 2, f"in two lives Nginx loaded its files {absent.files.loads()} times")
+    demand(absent.files.loads() == 2, f"in two incarnations Nginx loaded its files {absent.files.loads()} times")
     failed = pulls(absent, back, "failed")
     demand(1 <= len(failed) <= 4, f"{len(failed)} repairs in {now() - first:.1f} s")
     wait_until("no repair is under way", lambda: absent.files.digest() == before, within=5)

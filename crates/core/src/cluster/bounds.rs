@@ -1,7 +1,7 @@
 //! Validates the numbers in peers' messages.
 //!
 //! Terms and versions are stored on disk and propagated, so one peer with corrupt memory or a corrupt disk could
-//! otherwise prevent elections permanently (rule: plausible numbers).
+//! otherwise prevent elections permanently (rule: input bounds).
 
 use crate::cluster::shared::Shared;
 use crate::protocol::arbiter::ArbiterRecord;

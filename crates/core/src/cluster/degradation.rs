@@ -1,4 +1,4 @@
-//! This machine's degradation signals, and what the node reports about them to its peers (rule: decline).
+//! This machine's degradation signals, and what the node reports about them to its peers (rule: proactive failover).
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl Shared {
         Some(acts && self.senses.reason_to_leave(self.now).is_some())
     }
 
-    /// Whether this machine comes last in line: it goes, or declines (rule: last in line).
+    /// Whether this machine ranks last: it has a cloud notice or is degraded (rule: lowest rank).
     pub(crate) fn is_on_the_wane(&self) -> bool {
         self.leaves_in().is_some() || self.declines() == Some(true)
     }

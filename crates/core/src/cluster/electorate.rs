@@ -11,7 +11,7 @@ use crate::protocol::types::NodeId;
 use crate::protocol::voters::{Membership, Voters};
 
 /// The voters of the cluster. While they are being changed there are two lists, and whatever needs
-/// a majority needs one of each (rule: every list counts).
+/// a majority needs one of each (rule: joint quorum).
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Electorate {
     lists: Vec<List>,

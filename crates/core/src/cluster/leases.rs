@@ -1,4 +1,4 @@
-//! Tracks the longest lease that may still be promised (rule: restart mute).
+//! Tracks the longest lease that may still be promised (rule: voting delay).
 //!
 //! A restarted node has forgotten its promises, so it waits for as long as any of them can last. Old promises do
 //! not count: a lease is remembered for at least its own length, and at most twice the longest lease.

@@ -99,7 +99,7 @@ impl Drainer {
         self.enable(None);
     }
 
-    /// The move is complete when the API has confirmed it and client packets arrive (rule: follow the packets).
+    /// The move is complete when the API has confirmed it and client packets arrive (rule: traffic detection).
     pub(super) fn on_traffic(&mut self, now: Timestamp) {
         if let Some(drain) = &mut self.drain
             && matches!(drain.phase, Phase::Moving { owned_since: Some(owned), .. } if owned <= now)

@@ -415,8 +415,8 @@ impl Group {
                     && evidence.node != s.config.me
                     && s.config.timing.crash_detection
             });
-            // Answers when it knows: the probe is out, or the take-back is on its way.
-            // rule: patient vote
+            // Answers when it knows: the probe is out, or the withdrawal is on its way.
+            // rule: deferred vote
             if evident || !elected || request.cause.is_given_up() {
                 return Decision::Wait(reason, promise.until);
             }

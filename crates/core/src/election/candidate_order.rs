@@ -128,7 +128,7 @@ impl Group {
     }
 
     /// At a start without any master the holder that the cloud shows comes first: a hint for
-    /// the order, the votes decide (rule: holder first).
+    /// the order, the votes decide (rule: owner first).
     #[fault(HolderHintIgnored = false)]
     fn hints_holder(&self, s: &Shared, node: NodeId) -> bool {
         self.master.is_none()
@@ -236,7 +236,7 @@ impl Group {
         let timing = &s.config.timing;
         let interval = timing.heartbeat_interval();
         let effective = s.effective_priority(self.id)?;
-        // rule: last in line
+        // rule: lowest rank
         let last = s.standing != Standing::Ready || !s.preflight_ok() || s.is_on_the_wane();
         let priority = if last { Priority::LEAST } else { effective };
         let skew = |without| timing.skew(priority, self.position(s, without, true));

@@ -1,7 +1,7 @@
 //! The consistency check for one group: which candidates a voter accepts, and when a node may become a candidate.
 //! Both use the same conditions, to avoid futile elections.
 //!
-//! rule: gate at the voters
+//! rule: digest check
 
 use vipward_faults::fault;
 
@@ -166,7 +166,7 @@ impl Group {
             && others.all(|node| {
                 let introduced = s.peer(node).is_some_and(Peer::has_introduced_itself);
                 let heard = introduced && s.live_beat(node).is_some();
-                // Of two lives, neither known to be over, the one heard last may be the dead one.
+                // Of two incarnations, neither known to be over, the one heard last may be the dead one.
                 let mut claims = s.peer(node).into_iter().flat_map(Peer::claims);
                 let same = |(beat, _): (&Heartbeat, Timestamp)| beat.digest == digest;
                 let equal = claims.all(same);

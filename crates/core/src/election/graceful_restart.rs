@@ -1,4 +1,4 @@
-//! Planned restarts without a failover (rule: kept place).
+//! Planned restarts without a failover (rule: reserved role).
 //!
 //! A master whose daemon stops for a restart asks the voters to reserve its role, and exits once a quorum has done
 //! so. Until `restart_grace` ends, they vote only for that node, with any boot ID. Neither crash evidence nor a new

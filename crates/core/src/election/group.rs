@@ -179,7 +179,7 @@ pub(crate) struct KnownMaster {
     pub(crate) lease: Duration,
 }
 
-/// A take-back that not every voter has acknowledged.
+/// A withdrawal that not every voter has acknowledged.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct PendingTakeBack {
     pub(crate) take_back: TakeBack,
@@ -436,7 +436,7 @@ impl Group {
         self.take_backs.push(PendingTakeBack { take_back, since, acknowledged });
     }
 
-    /// A voter answered a send that carried every take-back made up to it.
+    /// A voter answered a send that carried every withdrawal made up to it.
     pub(crate) fn acknowledge_take_backs(&mut self, from: NodeId, send: SendNumber) {
         for pending in &mut self.take_backs {
             if send >= pending.since

@@ -92,7 +92,7 @@ impl Node {
         self.s.beat_now |= before.is_none() && !self.s.members.agreed;
         let unknown = before.is_some_and(|known| known != boot);
         if unknown && how == ContactKind::Spoke && peer.boot == before {
-            // Perhaps a new life: it counts as one when it answers.
+            // Perhaps a new incarnation: it counts as one when it answers.
             self.s.beat_now = true;
         }
         let mut cx = Cx { now, s: &mut self.s, out };

@@ -107,7 +107,7 @@ impl Node {
                 if self.hear(now, peer, boot, link, how, out)
                     && self.s.member(peer).is_some_and(|peer| first || peer.is_news(boot, link))
                 {
-                    // Perhaps a new life: one is new when it answers a numbered send. And a node
+                    // Perhaps a new incarnation: one is new when it answers a numbered send. And a node
                     // that starts is not one interval late because it had to learn a boot first.
                     self.s.beat_now = true;
                 }

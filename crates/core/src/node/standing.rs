@@ -1,6 +1,6 @@
 //! The state machine for a node's eligibility: Joining, Probation, Ready, Quarantined, Maintenance.
 //!
-//! rule: proof after absence
+//! rule: rejoin check
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -308,7 +308,7 @@ impl Node {
     }
 
     /// Whether this node, on probation, has the reference's configuration, or one that an operator
-    /// admitted. One that comes to differ stays in service, last in line, and its time begins anew
+    /// admitted. One that comes to differ stays in service, ranks last, and its time begins anew
     /// when it is equal again.
     #[fault(ProbationIgnoresDrift = true)]
     pub(super) fn is_fit(&self) -> bool {

@@ -32,7 +32,7 @@ impl StepTask {
     }
 }
 
-/// Tasks that run before an input is applied, so that whatever has expired stays expired (rule: lapsed lease).
+/// Tasks that run before an input is applied, so that whatever has expired stays expired (rule: lease expiry).
 const TASKS_BEFORE_INPUT: &[StepTask] = &[
     StepTask::at(Node::leases_end_at, Node::end_leases),
     StepTask::at(Node::lapses_at, Node::lapse),

@@ -1,6 +1,6 @@
 //! The storage arbiter: a tiebreaker for two load balancers without a third machine.
 //!
-//! rule: third vote
+//! rule: tiebreaker
 //!
 //! The arbiter is one record per group in S3 or `DynamoDB`, changed only by conditional writes. While the load
 //! balancers can reach each other, it counts for neither and is not accessed.

@@ -292,7 +292,7 @@ impl GroupConfig {
 pub enum OnStop {
     /// Switch over to a different node immediately.
     Handover,
-    /// Reserve the groups for this node until `restart_grace` ends (rule: kept place).
+    /// Reserve the groups for this node until `restart_grace` ends (rule: reserved role).
     Hold,
 }
 

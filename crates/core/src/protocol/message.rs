@@ -86,7 +86,7 @@ pub struct Heartbeat {
     pub ceiling: Term,
     /// One entry for each group that both nodes know.
     pub groups: Vec<GroupBeat>,
-    /// Withdrawals, repeated here until acknowledged (rule: take-back).
+    /// Withdrawals, repeated here until acknowledged (rule: withdrawal).
     pub take_backs: Vec<TakeBack>,
     /// The sender's LVS state, if it uses LVS.
     pub director: Option<DirectorBeat>,
@@ -151,7 +151,7 @@ pub struct GroupBeat {
 }
 
 /// A reservation of the master role while the master's daemon restarts. Until it expires, voters vote for no other
-/// node (rule: kept place).
+/// node (rule: reserved role).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct RestartReservation {
     /// The node that the role is reserved for, with any boot ID.
@@ -390,7 +390,7 @@ pub struct TakeBacks {
     pub list: Vec<TakeBack>,
 }
 
-/// The withdrawal of a candidacy, or a master's resignation. Repeated until acknowledged (rule: take-back).
+/// The withdrawal of a candidacy, or a master's resignation. Repeated until acknowledged (rule: withdrawal).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct TakeBack {
     /// The group.

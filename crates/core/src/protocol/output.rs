@@ -134,7 +134,7 @@ impl Presence {
     }
 }
 
-/// A change to the expiring allow rule that lets the kernel answer for announced VIPs (rule: permit).
+/// A change to the expiring allow rule that lets the kernel answer for announced VIPs (rule: allow rule).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Permit {
     /// Install the rule. A failure is reported with `Input::PermitRanOut`.

@@ -20,7 +20,7 @@ const MAX_FORMER_LISTS: usize = 8;
 
 /// A list of voters, including any storage arbiter: their names and listen addresses. A node that moves to
 /// different addresses is a different voter, because the machine at the old ones may still be running
-/// (rule: own list).
+/// (rule: stored membership).
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Voters(Arc<BTreeMap<String, String>>);
 
@@ -66,7 +66,7 @@ impl Voters {
     }
 
     /// Whether most of this list would be gone with `new`. They may live on, and could elect one of them
-    /// (rule: no majority left behind).
+    /// (rule: quorum overlap).
     fn is_left_by(&self, new: &Self) -> bool {
         self.iter().filter(|(name, at)| !new.has(name, at)).count() > self.len() / 2
     }
@@ -124,7 +124,7 @@ impl Membership {
         self.former.iter().any(|list| list.0.get(name).is_some_and(|at| !self.voters.has(name, at)))
     }
 
-    /// The membership after changing to `new`. All earlier lists stay active (rule: every list counts).
+    /// The membership after changing to `new`. All earlier lists stay active (rule: joint quorum).
     ///
     /// # Errors
     ///

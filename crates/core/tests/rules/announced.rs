@@ -1,4 +1,4 @@
-//! Announced addresses (rule: permit): the kernel answers for one while its node leads, and nobody follows before it has
+//! Announced addresses (rule: allow rule): the kernel answers for one while its node leads, and nobody follows before it has
 //! closed.
 
 use vipward_core::Presence::{Absent, Present};

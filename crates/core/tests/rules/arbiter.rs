@@ -1,5 +1,5 @@
 //! Two balancers without a third machine: the third vote is a record in a storage
-//! (rule: third vote).
+//! (rule: tiebreaker).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Two balancers with a storage arbiter, one of which is replaced: for whom the record votes
-//! (rule: list of the record).
+//! (rule: arbiter membership).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A master whose machine declines (rule: decline).
+//! A master whose machine declines (rule: proactive failover).
 
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ pub(crate) struct Rig {
     pub(crate) disk: Option<PersistentState>,
     /// Whether writing works; while it does not, nothing is answered.
     pub(crate) writes: bool,
-    /// Peers that answer every heartbeat and take-back at once.
+    /// Peers that answer every heartbeat and withdrawal at once.
     pub(crate) answering: Vec<NodeId>,
     /// Whether reads of the cloud are answered at once, with `held`.
     pub(crate) reads: bool,
@@ -292,7 +292,7 @@ impl Rig {
         Input::Answer { from, boot: self.boot(from), to_boot: self.me(), link: LINK, answer }
     }
 
-    /// A new life of `peer` answers this node's next heartbeat over `link`.
+    /// A new incarnation of `peer` answers this node's next heartbeat over `link`.
     pub(crate) fn new_life_answers(
         &mut self,
         peer: NodeId,

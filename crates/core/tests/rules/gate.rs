@@ -1,5 +1,5 @@
-//! The gate at the voters, and the same test at the candidate
-//! (rule: gate at the voters).
+//! The voters' digest check, and the same test at the candidate
+//! (rule: digest check).
 
 use vipward_core::*;
 

@@ -1,4 +1,4 @@
-//! The guard watch (rule: guard watch): when it reads, what it believes, what it repairs.
+//! The reconciliation loop (rule: reconciliation): when it reads, what it believes, what it repairs.
 
 use std::time::Duration;
 

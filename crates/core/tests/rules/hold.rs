@@ -1,4 +1,4 @@
-//! Planned restarts without a move (rule: kept place).
+//! Planned restarts without a move (rule: reserved role).
 
 use std::time::Duration;
 
@@ -214,7 +214,7 @@ fn a_new_life_gets_the_vote_at_once_and_an_old_one_counts_no_more() {
     let mut rig = witness();
     rig.beat(A, Beat { hold: Some(place(TERM, GRACE)), ..Beat::master(TERM) });
     let old = rig.boot(A);
-    // when a new life asks, then it is granted without any evidence.
+    // when a new incarnation asks, then it is granted without any evidence.
     rig.lives[A.index()] = 2;
     assert_eq!(votes(&rig.ask(A, 50)), [Vote::Granted]);
     // What the old life said before is not heeded any more.

@@ -352,7 +352,7 @@ fn stopping() -> Rig {
 #[test]
 fn one_that_stops_waits_until_another_leads_and_lets_go_of_it_first() {
     let mut rig = stopping();
-    // Given that every take-back is acknowledged,
+    // Given that every withdrawal is acknowledged,
     let out = rig.pass(H);
     assert!(!stopped(&out));
     // when its successor has claimed the address, then its kernel is to let go of it;

@@ -1,4 +1,4 @@
-//! Changing the voters of a running cluster (rule: every list counts).
+//! Changing the voters of a running cluster (rule: joint quorum).
 
 use std::sync::Arc;
 

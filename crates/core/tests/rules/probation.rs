@@ -40,10 +40,10 @@ fn a_peer_tells_how_long_it_had_not_heard_this_node_before() {
     // Given a peer that hears a node for a while, then not for 7 s,
     let mut rig = witness();
     rig.run_to(at(17_000));
-    // when a new life of it is heard and answers,
+    // when a new incarnation of it is heard and answers,
     rig.lives[B.index()] = 2;
     let told = |out: &[Output]| beat_answers(out)[0].away;
-    assert_eq!(told(&rig.beat(B, Beat::idle())), None, "not known to be a new life");
+    assert_eq!(told(&rig.beat(B, Beat::idle())), None, "not known to be a new incarnation");
     rig.new_life_answers(B, 2, LINK);
     // then it tells that life.
     let away = told(&rig.beat(B, Beat::idle())).expect("known");
@@ -90,7 +90,7 @@ fn whoever_comes_to_differ_meanwhile_serves_it_anew_when_it_is_equal_again() {
         } else {
             rig.reference = Some(reference(SET_IN, 1, OTHER));
         }
-        // then it stays in service, last in line, for as long as that lasts, and says why;
+        // then it stays in service, ranks last, for as long as that lasts, and says why;
         let later = rig.now + millis(90_000);
         hear_to(&mut rig, later, leaders);
         assert_eq!(standing(&rig), Standing::Probation);

@@ -51,7 +51,7 @@ const INPUTS: [(&str, Act); 23] = [
         let request = rig.vote_request(other, 3);
         rig.vote(other, &request, Vote::Granted)
     }),
-    ("take-back answered", |rig, other| {
+    ("withdrawal answered", |rig, other| {
         let input = rig.answer_from(other, Answer::TakenBack { send: SendNumber(1) });
         rig.give(input)
     }),
@@ -152,7 +152,7 @@ fn what_a_backup_makes_of_each_input() {
         offer in 900             accepts; backup
         switchover of a peer     refuses: NotMaster; backup
         vote of the past         nothing; backup
-        take-back answered       nothing; backup
+        withdrawal answered      nothing; backup
         boot answered            nothing; backup
         connection refused       stands; candidate
         connections closed       probes; backup
@@ -182,7 +182,7 @@ fn what_a_candidate_makes_of_each_input() {
         offer in 900             accepts; candidate
         switchover of a peer     refuses: NotMaster; candidate
         vote of the past         nothing; candidate
-        take-back answered       nothing; candidate
+        withdrawal answered      nothing; candidate
         boot answered            nothing; candidate
         connection refused       nothing; candidate
         connections closed       probes; candidate
@@ -212,7 +212,7 @@ fn what_a_master_makes_of_each_input() {
         offer in 900             accepts; master
         switchover of a peer     asks a peer; master
         vote of the past         nothing; master
-        take-back answered       nothing; master
+        withdrawal answered      nothing; master
         boot answered            nothing; master
         connection refused       nothing; master
         connections closed       probes; master
@@ -242,7 +242,7 @@ fn what_a_holding_master_makes_of_each_input() {
         offer in 900             accepts; holding
         switchover of a peer     refuses: NotMaster; holding
         vote of the past         nothing; holding
-        take-back answered       nothing; holding
+        withdrawal answered      nothing; holding
         boot answered            nothing; holding
         connection refused       nothing; holding
         connections closed       probes; holding
@@ -272,7 +272,7 @@ fn what_a_witness_makes_of_each_input() {
         offer in 900             refuses: NotAMember(NodeId(2)); none
         switchover of a peer     refuses: NotMaster; none
         vote of the past         nothing; none
-        take-back answered       nothing; none
+        withdrawal answered      nothing; none
         boot answered            nothing; none
         connection refused       nothing; none
         connections closed       probes; none

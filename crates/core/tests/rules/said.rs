@@ -1,4 +1,4 @@
-//! What peers say: heartbeats and take-backs.
+//! What peers say: heartbeats and withdrawals.
 
 use std::time::Duration;
 

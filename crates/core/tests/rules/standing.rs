@@ -1,4 +1,4 @@
-//! Who must prove its configuration, and when it has (rule: proof after absence).
+//! Who must prove its configuration, and when it has (rule: rejoin check).
 
 use vipward_core::*;
 

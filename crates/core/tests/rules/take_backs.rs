@@ -1,4 +1,4 @@
-//! What is taken back (rule: take-back): resignations and releases that are late, lost, or early.
+//! What is taken back (rule: withdrawal): resignations and releases that are late, lost, or early.
 
 use vipward_core::*;
 

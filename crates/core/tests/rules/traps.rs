@@ -102,7 +102,7 @@ fn one_candidacy_one_term_across_a_restart_that_the_disk_write_did_not_outrun() 
             None
         })
         .collect();
-    // then two lives of it never stand in the same term.
+    // then two incarnations of it never stand in the same term.
     assert!(terms.is_sorted_by(|a, b| a < b), "both stood in {terms:?}");
 }
 

@@ -273,7 +273,7 @@ fn show_request(request: &Request) -> String {
         ),
         Request::TakeBack(list) => {
             let back: Vec<String> = list.list.iter().map(show_take_back).collect();
-            format!("take-back {} {back:?}", list.send.0)
+            format!("withdrawal {} {back:?}", list.send.0)
         }
         Request::Operator(operator) => {
             format!("operator {} {:?}", operator.send.0, operator.command)

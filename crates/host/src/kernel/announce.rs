@@ -74,7 +74,7 @@ impl Announcements {
 /// Says on `link` that it has `ip`, as a request and as an answer: there are neighbours that
 /// heed only one of them. An interface that is no Ethernet says nothing.
 ///
-/// Packet sockets bypass nftables, so `allowed` is evaluated immediately before each frame (rule: permit).
+/// Packet sockets bypass nftables, so `allowed` is evaluated immediately before each frame (rule: allow rule).
 pub(super) fn announce(link: &Link, ip: IpAddr, allowed: impl Fn() -> bool) -> io::Result<()> {
     let Some(mac) = link.mac else { return Ok(()) };
     let config = Config {

@@ -178,7 +178,7 @@ impl Ownership {
         }));
     }
 
-    /// Keeps the deadlines of unfinished calls in step with the lease (rule: fence of now). A renewal extends them,
+    /// Keeps the deadlines of unfinished calls in step with the lease (rule: send deadline). A renewal extends them,
     /// so that a call can wait for a new connection. A lease that has ended or become shorter revokes them, because
     /// the successor may have claimed the address.
     #[fault(CallsOutliveLease: over = false)]
@@ -349,8 +349,8 @@ impl Address {
     fn next_operation(&self, address: AddressId, fenced: bool, me: NodeId) -> Option<Operation> {
         let kind = self.kind;
         let claim = |only| Some(Operation::Claim { kind, address, only });
-        // rule: fenced claim. Where there is no fence, a call that lands late is repaired by the guard
-        // watch.
+        // rule: fenced claim. Where there is no fence, a call that lands late is repaired by the reconciliation
+        // loop.
         if !fenced || kind.fencing() == Fencing::None {
             return claim(Condition::Always);
         }

@@ -1,6 +1,6 @@
 //! The reconciliation loop: reads ownership, evaluates the results, and makes rate-limited repairs.
 //!
-//! rule: guard watch
+//! rule: reconciliation
 
 use std::sync::Arc;
 use std::time::Duration;

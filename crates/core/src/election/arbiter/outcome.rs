@@ -89,7 +89,7 @@ impl Group {
     }
 
     /// Whether a record can be true: others may write to it, and what it names is kept on every disk
-    /// (rule: plausible numbers).
+    /// (rule: input bounds).
     fn believes(&self, s: &Shared, record: &ArbiterRecord) -> bool {
         s.is_plausible(record.highest_term(), self.voter.seen.max(self.term()))
     }
@@ -154,7 +154,7 @@ impl Group {
     }
 
     /// The vote is this node's: for the mastership that asked for it, or for the candidacy to come.
-    /// It counts from when it was asked for, whenever the answer came (rule: vote from the write).
+    /// It counts from when it was asked for, whenever the answer came (rule: arbiter lease).
     fn count_arbiter(&mut self, taken: AcquiredVote) {
         match &mut self.role {
             Role::Master(mastership) if mastership.term == taken.term => {

@@ -1,7 +1,7 @@
 //! I1 and I4: who may act, computed from the traffic.
 //!
 //! A promise counts from before the send that it answers, for nine tenths of the lease named
-//! there (rule: lease from the send). A master's lease lasts as long as a majority of them.
+//! there (rule: lease timing). A master's lease lasts as long as a majority of them.
 
 use vipward_core::{Answer, Cause, Renewal, RoleName, Vote, VoteRequest, own_lease};
 

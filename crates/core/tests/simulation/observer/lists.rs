@@ -1,5 +1,5 @@
 //! Who is counted: a majority of the list of voters in force, and while that is being changed of the
-//! one before as well (rule: every list counts).
+//! one before as well (rule: joint quorum).
 
 use vipward_core::{Config, Membership, PersistentState, Voters};
 
