@@ -398,12 +398,13 @@ impl Node {
                 None => "the cloud has not confirmed the claim yet",
             });
         }
-        if s.config.group(group.id).is_some_and(|it| it.kinds().any(|kind| kind.is_command())) {
+        let kinds = || s.config.group(group.id).into_iter().flat_map(|it| it.kinds());
+        if kinds().any(|kind| kind.is_command()) {
             advice.try_this(format!(
                 "on {name}: `sudo vipward events` shows the provider program's errors; check its credentials, \
                  the cloud's limits and cloud.move_timeout"
             ));
-            if kinds.iter().all(|kind| kind.is_command()) {
+            if kinds().all(|kind| kind.is_command()) {
                 return;
             }
         }
