@@ -49,6 +49,23 @@ impl Layout {
     }
 }
 
+/// Drops the removed groups and addresses with the highest IDs, as a restart does, so that later reloads append them.
+/// Those that the running process knows from `before` keep their IDs.
+fn trimmed(config: &Config, before: Option<&Config>) -> Arc<Config> {
+    let mut config = config.clone();
+    let known = before.map_or(&[][..], |before| before.groups.as_slice());
+    if known.len() < 2 && config.groups[1].gone {
+        config.groups.truncate(1);
+    }
+    for (index, group) in config.groups.iter_mut().enumerate() {
+        let used = group.address_ids().map(|id| id.index() + 1).max().unwrap_or(0);
+        let count = used.max(known.get(index).map_or(0, |it| it.addresses.len()));
+        group.addresses.truncate(count);
+        group.address_names.truncate(count);
+    }
+    Arc::new(config)
+}
+
 /// Replaces the groups by two copies of the first, with the same named addresses.
 fn name_addresses(config: &mut Config) {
     let mut first = config.groups[0].clone();
@@ -112,7 +129,7 @@ impl World {
         self.plan.mix.lose_disk = 0;
         for (config, host) in self.plan.configs.iter_mut().zip(&mut self.hosts) {
             name_addresses(Arc::make_mut(config));
-            host.config = Layout::FIRST.applied_to(config);
+            host.config = trimmed(&Layout::FIRST.applied_to(config), None);
         }
         self.cloud = Cloud::default();
         for group in 0..self.plan.groups() {
@@ -138,14 +155,17 @@ impl World {
     /// Replaces a node's file, and reloads or restarts it. A refused file is applied by a restart.
     fn give_layout(&mut self, node: usize, layout: Layout, dice: &mut Dice) {
         self.trace.line(self.now, node, || format!("GETS {layout:?}"));
-        let config = layout.applied_to(&self.plan.configs[node]);
-        self.hosts[node].config = Arc::clone(&config);
+        let file = layout.applied_to(&self.plan.configs[node]);
+        let config = trimmed(&file, Some(self.hosts[node].config.as_ref()));
         let accepts =
             self.core(node).is_some_and(|(core, _)| core.reload_refusals(&config).is_empty());
         if accepts && dice.percent(80) {
+            self.hosts[node].config = Arc::clone(&config);
             self.step(node, Input::Reload(config));
+            self.kernel_reloads(node);
         } else {
             self.crash(node, false);
+            self.hosts[node].config = trimmed(&file, None);
             self.boot(node);
         }
     }

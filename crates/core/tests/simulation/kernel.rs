@@ -43,6 +43,14 @@ impl World {
         }
     }
 
+    /// After a reload the adapter reports every address again, because some may be new to the core.
+    pub(crate) fn kernel_reloads(&mut self, node: usize) {
+        if let Some(process) = &mut self.hosts[node].process {
+            process.edges.iter_mut().flatten().for_each(|edge| edge.told = None);
+        }
+        self.kernel_begins(node);
+    }
+
     /// The interface of the announced VIPs loses or regains carrier.
     pub(crate) fn set_carrier(&mut self, node: usize, carrier: bool) {
         self.hosts[node].no_carrier = !carrier;
