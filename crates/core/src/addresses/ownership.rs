@@ -240,9 +240,11 @@ impl Ownership {
         holders.all(|holder| holder == Some(first)).then_some(first)
     }
 
-    /// Whether this node holds every address; also true of a group without any.
+    /// Whether this node holds every address, apart from those being added; also true of a group without any.
     pub(crate) fn holds_all(&self) -> bool {
-        self.addresses.values().all(|address| matches!(address.known, OwnershipState::Owned(_)))
+        self.addresses.values().all(|address| {
+            matches!(address.known, OwnershipState::Owned(_)) || address.is_being_added()
+        })
     }
 
     fn verified(&self) -> bool {

@@ -127,8 +127,13 @@ impl Assignments {
     /// Discards `peer`'s replies that its own questions show to be outdated. Returns whether there were any.
     pub(crate) fn note_questions(&mut self, peer: NodeId, asked: &[Assignment]) -> bool {
         let mut outdated = false;
-        for question in self.questions.iter_mut().filter(|it| asked.contains(&it.assignment)) {
-            if question.replies.get(&peer) == Some(&AssignmentReply::Missing) {
+        for question in &mut self.questions {
+            let own = &question.assignment;
+            let Some(theirs) = asked.iter().find(|it| it.address == own.address) else { continue };
+            // A peer that has lost its state uses the address in the other group without a confirmation.
+            let contradicted =
+                if theirs == own { AssignmentReply::Missing } else { AssignmentReply::Confirmed };
+            if question.replies.get(&peer) == Some(&contradicted) {
                 question.replies.remove(&peer);
                 outdated = true;
             }

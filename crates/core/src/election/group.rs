@@ -88,6 +88,8 @@ pub(crate) struct Group {
     pub(crate) resigned: bool,
     /// The last vote's term and the candidate's cause: tells why another came to lead.
     pub(crate) voted: Option<(Term, Cause)>,
+    /// When the group started, if a reload added it.
+    pub(crate) added_at: Option<Timestamp>,
 }
 
 /// What this node is in the group. Each variant holds what that role needs.
@@ -228,6 +230,7 @@ impl Group {
             moves: VecDeque::new(),
             resigned: false,
             voted: None,
+            added_at: None,
         }
     }
 

@@ -18,6 +18,15 @@ pub(crate) fn find_mut(groups: &mut [Group], id: GroupId) -> Option<&mut Group> 
     groups.iter_mut().find(|group| group.id == id)
 }
 
+impl Shared {
+    /// Whether a reachable peer's file does not have the group, so that it does not vote in it.
+    pub(crate) fn lacks_group(&self, node: NodeId, group: GroupId) -> bool {
+        self.live_beat(node).is_some_and(|beat| {
+            beat.shared != self.config.shared && beat.groups.iter().all(|it| it.group != group)
+        })
+    }
+}
+
 impl Group {
     /// Applies a change of the configured or active addresses.
     pub(crate) fn follow_addresses(&mut self, cx: &mut Cx<'_>) {
@@ -52,6 +61,7 @@ impl Group {
         if cx.s.config.priority(self.id, cx.s.config.me).is_some() {
             self.role = Role::Backup;
         }
+        self.added_at = Some(cx.now);
         self.wait = ElectionWait::for_start(cx.s);
         self.record = Record::default();
         cx.s.records_told.insert(self.id, None);
@@ -65,6 +75,7 @@ impl Group {
         let reason = "the group was removed from the configuration";
         self.give_up(cx, reason);
         self.resign(cx, None, Cause::Resigned);
+        self.ownership.takeover = None;
         self.follow_addresses(cx);
         if !matches!(self.role, Role::None) {
             self.kernel.order(cx, self.id, |_, _| None);

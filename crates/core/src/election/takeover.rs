@@ -62,7 +62,9 @@ impl Group {
         if let Some(held) = self.kept_without_master(s).filter(|held| held.node != node) {
             return Some(Obstacle::Keeps(held.node));
         }
-        let votes = |voter: NodeId| Some(voter) != dead && s.can_get_vote(node, voter);
+        let votes = |voter: NodeId| {
+            Some(voter) != dead && s.can_get_vote(node, voter) && !s.lacks_group(voter, self.id)
+        };
         if !s.electorate_of(node).is_majority(votes, s.has_arbiter()) {
             let missing = s.config.members().filter(|voter| Some(*voter) != dead && !votes(*voter));
             return Some(Obstacle::NoMajority { missing: missing.collect() });

@@ -66,9 +66,11 @@ impl Node {
         let alone = !self.s.hears_majority(now) && !settling;
         let groups = self.groups.iter().map(|group| {
             let nobody = self.why_no_candidate(group, now).filter(|_| !settling);
-            (group.id, nobody, alone.then(|| self.is_cut_off(group, now)))
+            // One that comes back is alone for a moment, and hears of the present master in the next.
+            let patience = self.s.lease().max(self.rollout_delay(group.id));
+            (group.id, nobody, patience, alone.then(|| self.is_cut_off(group, now)))
         });
-        let groups: Vec<(GroupId, Option<String>, Option<bool>)> = groups.collect();
+        let groups: Vec<(GroupId, Option<String>, Duration, Option<bool>)> = groups.collect();
         let seen = self.groups.iter().map(|group| group.voter.seen).max().unwrap_or_default();
         let at_end = self.groups.iter().any(Group::is_at_end);
         let mut cx = Cx { now, s: &mut self.s, out };
@@ -83,7 +85,7 @@ impl Node {
         let lost =
             lost.map(|lost| format!("the cluster cannot tolerate a further failure: {lost}"));
         cx.alarm_lasting(AlarmName::RedundancyLost, Duration::ZERO, lost);
-        for (group, nobody, cut_off) in groups {
+        for (group, nobody, patience, cut_off) in groups {
             let missing = missing.as_deref().unwrap_or("a majority of voters is unreachable");
             let alone = cut_off.map(|cut_off| match cut_off {
                 true => format!(
@@ -95,8 +97,6 @@ impl Node {
                 ),
             });
             cx.alarm_lasting(AlarmName::NoMajority(group), Duration::ZERO, alone);
-            // One that comes back is alone for a moment, and hears of the present master in the next.
-            let patience = cx.s.lease();
             cx.alarm_lasting(AlarmName::NoCandidate(group), patience, nobody);
         }
         let (me, apart) = (cx.s.config.me, cx.s.is_apart(now, seen));
@@ -125,14 +125,15 @@ impl Node {
         let judged = self.groups.iter().map(|group| {
             let trouble =
                 if settling { ServiceProblems::default() } else { self.trouble_of(group, now) };
-            (group.id, trouble)
+            (group.id, trouble, self.rollout_delay(group.id))
         });
-        let judged: Vec<(GroupId, ServiceProblems)> = judged.collect();
+        let judged: Vec<(GroupId, ServiceProblems, Duration)> = judged.collect();
         let mut cx = Cx { now, s: &mut self.s, out };
-        let patience = cx.s.lease() * 2;
-        for (group, ServiceProblems { not_serving, no_standby }) in judged {
+        for (group, ServiceProblems { not_serving, no_standby }, least) in judged {
             let (message, delay) = not_serving.unzip();
-            cx.alarm_lasting(AlarmName::NotServing(group), delay.unwrap_or_default(), message);
+            let delay = delay.unwrap_or_default().max(least);
+            cx.alarm_lasting(AlarmName::NotServing(group), delay, message);
+            let patience = least.max(cx.s.lease() * 2);
             for severity in [Severity::Page, Severity::Ticket] {
                 let message = no_standby.as_ref().filter(|(_, of)| *of == severity);
                 let message = message.map(|(message, _)| message.clone());
@@ -192,15 +193,18 @@ impl Node {
     }
 
     /// A healthy former master serves clients until the move is complete, so a slow move gets the time that it may take.
+    /// So does the first claim of a new group.
     fn outage_alarm_delay(&self, group: &Group, outage: &Outage) -> Duration {
         let s = &self.s;
+        let slow_move = OUTAGE_ALARM_DELAY + s.config.claim_takes(group.id);
         if let Outage::NotMoved { holder: Some(Holder::Node(holder)), .. } = outage
             && s.is_live(s.now, *holder)
             && !self.fails(group, *holder)
         {
-            return OUTAGE_ALARM_DELAY + s.config.claim_takes(group.id);
+            return slow_move;
         }
-        OUTAGE_ALARM_DELAY
+        let is_new = group.added_at.is_some_and(|at| s.now.since(at) < slow_move);
+        if is_new { slow_move } else { OUTAGE_ALARM_DELAY }
     }
 
     /// The active alarms for a heartbeat: one entry for each name and severity, however many groups have it.

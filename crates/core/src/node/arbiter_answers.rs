@@ -34,7 +34,7 @@ impl Node {
             return;
         }
         self.s.terms_lost = None;
-        for group in &mut self.groups {
+        for group in self.groups.iter_mut().chain(&mut self.idle) {
             group.voter.seen = Term(group.voter.seen.0.saturating_add(MAX_UNRECORDED_TERMS));
         }
     }

@@ -12,8 +12,8 @@ use crate::protocol::output::Output;
 use crate::protocol::status::Pending;
 use crate::protocol::types::{GroupId, Timestamp};
 
-/// How long an addition may wait before an alarm is raised. A rollout normally takes less.
-const PENDING_ALARM_DELAY: Duration = Duration::from_secs(60);
+/// How long a change may be incomplete before it raises alarms. A rollout normally takes less.
+const ROLLOUT_ALARM_DELAY: Duration = Duration::from_secs(60);
 
 impl Node {
     /// Applies the groups and addresses of the configuration that has just replaced `before`.
@@ -76,6 +76,12 @@ impl Node {
         groups.chain(addresses).collect()
     }
 
+    /// The least delay of a group's alarms while it is being added or removed (rule: partial group).
+    pub(super) fn rollout_delay(&self, group: GroupId) -> Duration {
+        let partial = self.s.config.peers().any(|node| self.s.lacks_group(node, group));
+        if partial { ROLLOUT_ALARM_DELAY } else { Duration::ZERO }
+    }
+
     /// Raises `address-pending`.
     pub(super) fn judge_pending(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let pending = self.pending();
@@ -104,8 +110,19 @@ impl Node {
             };
             format!("{what}{more} is not served by this node yet: {why}")
         });
+        let message = message.or_else(|| self.groups.iter().find_map(|it| self.why_unclaimed(it)));
         let mut cx = Cx { now, s: &mut self.s, out };
-        cx.alarm_lasting(AlarmName::AddressPending, PENDING_ALARM_DELAY, message);
+        cx.alarm_lasting(AlarmName::AddressPending, ROLLOUT_ALARM_DELAY, message);
+    }
+
+    fn why_unclaimed(&self, group: &Group) -> Option<String> {
+        let config = self.s.config.group(group.id)?;
+        let address = config.address_names.get(group.ownership.unclaimed_addition()?.index())?;
+        Some(format!(
+            "{address} in group {} is not served by this node yet: its first claim has not succeeded; see `vipward \
+             events`",
+            config.name
+        ))
     }
 
     /// Why groups that `new` removes cannot end at the moment.

@@ -270,7 +270,7 @@ impl Node {
         let Some(taken_in) = &mut self.s.terms_lost else { return };
         // Once per peer: each node raises its reservation above the other's, which would never end.
         if taken_in.get_mut(from.index()).is_some_and(|taken| !std::mem::replace(taken, true)) {
-            for group in &mut self.groups {
+            for group in self.groups.iter_mut().chain(&mut self.idle) {
                 group.voter.seen = group.voter.seen.max(ceiling);
             }
         }

@@ -13,6 +13,9 @@ use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::{Obstacle, StandbyReadiness};
 
+const SAME_GROUPS_REMEDY: &str =
+    "give every node the same [[groups]] and run `sudo systemctl reload vipward`";
+
 impl Node {
     /// Every standby of the group, the next master first.
     pub(super) fn able(&self, group: &Group, master: Option<NodeId>) -> Vec<StandbyReadiness> {
@@ -52,6 +55,7 @@ impl Node {
             Obstacle::Refuses(differs) => {
                 format!("rejects this node: {}", differs.describe())
             }
+            Obstacle::Check if s.lacks_group(node, group) => "does not have this group".into(),
             Obstacle::Check => match self.failing(group, node) {
                 Some(failing) => format!("is failing check {failing}"),
                 // A version that does not tell more says the same.
@@ -101,7 +105,12 @@ impl Node {
     /// What helps against it.
     pub(super) fn remedy(&self, group: GroupId, node: NodeId, obstacle: &Obstacle) -> String {
         let name = self.s.config.name(node);
+        let lacks_group = |it: &NodeId| self.s.lacks_group(*it, group);
         match obstacle {
+            Obstacle::Check if lacks_group(&node) => SAME_GROUPS_REMEDY.into(),
+            Obstacle::NoMajority { missing } if missing.iter().any(lacks_group) => {
+                SAME_GROUPS_REMEDY.into()
+            }
             Obstacle::Dead | Obstacle::Stops => {
                 format!("on {name}: `sudo systemctl start vipward`")
             }

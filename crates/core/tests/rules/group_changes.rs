@@ -94,6 +94,64 @@ fn an_added_address_is_claimed_once_every_load_balancer_has_it() {
     }
 }
 
+/// Adds an address that nobody owns, and lets lb-b confirm it.
+fn with_unowned_address(rig: &mut Rig) -> Vec<Output> {
+    rig.held_else.insert(SECOND, None);
+    let mut out = rig.give(Input::Reload(Arc::new(two(config(A)))));
+    let beat = next_beat(rig, B);
+    let Input::Answer { answer: Answer::Heartbeat(mut answer), .. } = rig.renewing(B, &beat) else {
+        panic!("a heartbeat's answer")
+    };
+    let confirmed = |it: &Assignment| (it.clone(), AssignmentReply::Confirmed);
+    answer.assignments = beat.assignments.iter().map(confirmed).collect();
+    out.extend(rig.give(rig.answer_from(B, Answer::Heartbeat(answer))));
+    out
+}
+
+#[test]
+fn a_denied_claim_of_an_added_address_is_no_outage_and_causes_no_failover() {
+    let mut rig = master_of(one(config(A)));
+    rig.give(Input::Preflight { problems: vec!["y does not exist".into()] });
+    let mut out = with_unowned_address(&mut rig);
+    for _ in 0..60 {
+        for call in mutating(&std::mem::take(&mut out)) {
+            let denied = CallOutcome::Denied { code: "UnauthorizedOperation".into() };
+            out.extend(rig.finish(&call, denied));
+        }
+        out.extend(rig.pass(H));
+        out.extend(rig.beat(B, Beat::idle()));
+        out.extend(rig.beat(W, Beat::idle()));
+        assert_eq!(rig.role(), RoleName::Master);
+        assert_ne!(rig.node.status(rig.now).verdict[0].finding.level(), Level::Down);
+    }
+    let alarms = rig.node.status(rig.now).alarms;
+    assert!(alarms.iter().any(|(name, _, _)| *name == AlarmName::ClaimFailing(WEB, SECOND)));
+}
+
+#[test]
+fn a_half_removed_group_pages_only_if_the_rollout_stalls() {
+    let removed = |node| edited(with_groups(config(node), &[("web", &["x"]), ("-api", &[])]));
+    let pages = |net: &Net, node| {
+        net.alarms(node).iter().any(|it| it.group() == Some(API) && it.severity() == Severity::Page)
+    };
+    let mut net = settled([A, B, W].map(in_web));
+    reload(&mut net, A, removed(A));
+    reload(&mut net, B, removed(B));
+    assert!(!pages(&net, W));
+    net.run(Duration::from_secs(90));
+    assert!(pages(&net, W));
+}
+
+#[test]
+fn a_voter_without_the_group_does_not_count_for_a_failover() {
+    let removed = edited(with_groups(config(W), &[("web", &["x"]), ("-api", &[])]));
+    let mut net = settled([A, B, W].map(in_web));
+    reload(&mut net, W, removed);
+    let verdicts = net.whole(A).verdict;
+    let level = |group| verdicts.iter().find(|it| it.group == group).unwrap().finding.level();
+    assert_eq!((level(WEB), level(API)), (Level::Ok, Level::AtRisk));
+}
+
 #[test]
 fn existing_addresses_fail_over_halfway_through_an_addition() {
     for base in [config as File, pair] {

@@ -8,6 +8,16 @@ use crate::protocol::event::AlarmName;
 use crate::protocol::output::Output;
 use crate::protocol::types::{AddressId, GroupId};
 
+/// The reason given for the first claim of an address that was added under the current master.
+const ADDED: &str = "added";
+
+impl Address {
+    /// Whether the master has yet to claim it for the first time. It has no clients to lose (rule: first claim).
+    pub(super) fn is_being_added(&self) -> bool {
+        matches!(self.plan, Plan::Claim { why: ADDED, .. })
+    }
+}
+
 impl Ownership {
     /// Adds the group's active addresses that are missing, and returns their IDs.
     pub(super) fn add_active(&mut self, s: &Shared, group: GroupId) -> Vec<AddressId> {
@@ -55,9 +65,14 @@ impl Ownership {
                 reader.request(Demand::Urgent);
             }
             if is_master && let Some(address) = self.addresses.get_mut(&id) {
-                address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why: "added" };
+                address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why: ADDED };
             }
         }
+    }
+
+    /// An added address that the master has not claimed yet.
+    pub(crate) fn unclaimed_addition(&self) -> Option<AddressId> {
+        self.addresses.iter().find(|(_, it)| it.is_being_added()).map(|(id, _)| *id)
     }
 
     /// Whether a call for a removed address is still in flight.

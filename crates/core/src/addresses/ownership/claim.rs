@@ -43,7 +43,8 @@ impl Ownership {
                 && (address.denied
                     || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER)
         };
-        let mut addresses = self.addresses.iter().filter(|(_, address)| !address.is_announced());
+        let mut addresses =
+            self.addresses.iter().filter(|(_, it)| !it.is_announced() && !it.is_being_added());
         addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
     }
 
