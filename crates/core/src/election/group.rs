@@ -88,6 +88,8 @@ pub(crate) struct Group {
     pub(crate) resigned: bool,
     /// The last vote's term and the candidate's cause: tells why another came to lead.
     pub(crate) voted: Option<(Term, Cause)>,
+    /// When the group started, if a reload added it.
+    pub(crate) added_at: Option<Timestamp>,
 }
 
 /// What this node is in the group. Each variant holds what that role needs.
@@ -179,7 +181,7 @@ pub(crate) struct KnownMaster {
     pub(crate) lease: Duration,
 }
 
-/// A take-back that not every voter has acknowledged.
+/// A withdrawal that not every voter has acknowledged.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct PendingTakeBack {
     pub(crate) take_back: TakeBack,
@@ -228,6 +230,7 @@ impl Group {
             moves: VecDeque::new(),
             resigned: false,
             voted: None,
+            added_at: None,
         }
     }
 
@@ -436,7 +439,7 @@ impl Group {
         self.take_backs.push(PendingTakeBack { take_back, since, acknowledged });
     }
 
-    /// A voter answered a send that carried every take-back made up to it.
+    /// A voter answered a send that carried every withdrawal made up to it.
     pub(crate) fn acknowledge_take_backs(&mut self, from: NodeId, send: SendNumber) {
         for pending in &mut self.take_backs {
             if send >= pending.since
