@@ -32,8 +32,10 @@ pub(crate) async fn run(
     drills: DrillTracker,
 ) {
     let mut repeats = RepeatFilter::default();
-    loop {
+    let mut closed = false;
+    while !closed {
         let received = tokio::time::timeout(EXPIRY_INTERVAL, events.recv()).await;
+        closed = matches!(received, Ok(None));
         let names = Arc::clone(&names.borrow());
         match lost.swap(0, Ordering::Relaxed) {
             0 => {}
@@ -47,7 +49,7 @@ pub(crate) async fn run(
                 notifications.observe(at, &event);
                 repeats.filter(clock::now(), TimedEvent { at, event })
             }
-            Ok(None) => return,
+            Ok(None) => repeats.flush(),
             Err(_) => repeats.expire(clock::now()),
         };
         for entry in entries {

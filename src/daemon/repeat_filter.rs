@@ -126,6 +126,17 @@ impl RepeatFilter {
         entries
     }
 
+    /// Returns the entries that are still unwritten when the daemon stops.
+    pub(super) fn flush(&mut self) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for (key, mut failure) in std::mem::take(&mut self.failures) {
+            let omitted = failure.repeats.omitted();
+            entries.extend(failure.release());
+            entries.extend((omitted > 0).then(|| failure.summary(key, false, omitted)));
+        }
+        entries
+    }
+
     /// Whether `event` only repeats an ownership state of an address whose calls keep failing.
     fn repeats_ownership(&mut self, event: &Event) -> bool {
         let EventKind::OwnershipChanged { address, ownership, holder, .. } = &event.kind else {

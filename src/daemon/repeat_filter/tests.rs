@@ -123,6 +123,18 @@ fn a_failure_that_stops_recurring_ends_without_another_event() {
 }
 
 #[test]
+fn a_stop_logs_the_pending_call_and_the_omitted_count() {
+    let mut log = outage(100, "error");
+    let [started, _] = call(100, "error");
+    assert!(log.logged(100, std::slice::from_ref(&started)).is_empty());
+    let entries = log.filter.flush();
+    log.keep(entries);
+    assert_eq!(log.events.last(), Some(&started));
+    let last = log.summaries.last().unwrap();
+    assert_eq!((last.ended, last.count, last.omitted), (false, 100, 39));
+}
+
+#[test]
 fn lost_elections_and_denied_votes_are_limited_but_a_won_election_is_logged_whole() {
     use RoleName::{Backup, Candidate, Master};
     let mut log = Log::default();
