@@ -67,7 +67,8 @@ impl Gauges {
         }
         last.services.observe(handler.lvs.borrow().as_deref(), metrics);
         host_metrics::measure(handler.signals.view.borrow().as_deref(), metrics);
-        if let Some(left) = handler.cloud.provider().ec2().and_then(Ec2::credentials_expiry) {
+        let expiry = handler.cloud.provider().ec2().and_then(Ec2::credentials_expiry);
+        if let Some(left) = expiry.or_else(|| handler.arbiter.as_ref()?.credentials_expiry()) {
             metrics.credentials_expiry(left);
         }
         last.at = Some(clock::now());

@@ -1,10 +1,11 @@
 //! Two balancers and no third machine: the third vote is an object of the simulated cloud.
 
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 
 use serde_json::json;
 
-use crate::fixture::{Cluster, Plan};
+use crate::fixture::{Cluster, NAMES, Plan, Process, http, serve, wait_until};
 use crate::{credentials, programs};
 
 /// Without the witness, and with a record beside the EC2 API.
@@ -110,4 +111,38 @@ fn check_outside_aws_needs_no_region_and_no_sts() {
     let checked = plan.check(0, &["--cloud"]).exits(0);
     assert!(checked.stdout.contains("conditional writes work"), "{checked:#?}");
     assert!(!checked.stdout.contains("IAM identity"), "{checked:#?}");
+}
+
+#[test]
+fn an_ec2_instance_with_a_store_outside_aws_reads_its_region_and_notices_from_metadata() {
+    let plan = outside_aws(None);
+    // One server acts as instance metadata and as the store.
+    let requests = Arc::new(Mutex::new(String::new()));
+    let recorded = Arc::clone(&requests);
+    serve(plan.endpoint(), move |asked| {
+        let line = format!("{} {}\n", asked.path, asked.header("authorization"));
+        recorded.lock().unwrap().push_str(&line);
+        match asked.path.as_str() {
+            "/latest/api/token" => {
+                http(200, "x-aws-ec2-metadata-token-ttl-seconds: 21600\r\n", "token")
+            }
+            "/latest/meta-data/placement/region" => http(200, "", "eu-north-1"),
+            _ => http(404, "", ""),
+        }
+    });
+    let (file, url) = (plan.file(0), format!("http://{}", plan.endpoint()));
+    let args = ["run", "--config", file.to_str().unwrap(), "--node", NAMES[0]];
+    let environment = [
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", url.as_str()),
+        ("AWS_ENDPOINT_URL", url.as_str()),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_CONFIG_FILE", "/dev/null"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+    ];
+    let log = plan.path("lb-a.log");
+    let _daemon = Process::start_in(&plan.path(NAMES[0]), args, &environment, &log);
+    for expected in ["/eu-north-1/s3/aws4_request", "/events/maintenance/scheduled"] {
+        wait_until(expected, || requests.lock().unwrap().contains(expected));
+    }
 }

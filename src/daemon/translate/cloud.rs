@@ -109,8 +109,8 @@ fn programs(config: &Config, me: NodeId) -> command::Settings {
     }
 }
 
-/// Returns the EC2 settings, or `None` if neither an address nor the arbiter is in AWS. An arbiter in AWS uses the same
-/// region and credentials.
+/// Returns the EC2 settings, or `None` if neither an address nor the arbiter is in AWS. With any arbiter, an EC2
+/// instance keeps the provider for its region, credentials and notices.
 fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
     let mut addresses = config.groups.iter().flat_map(|group| &group.addresses).peekable();
     let elsewhere =
@@ -119,6 +119,7 @@ fn ec2(config: &Config, me: NodeId) -> Option<ec2::Settings> {
         Some(it) => {
             matches!(config.cloud.provider, config::Provider::Aws { .. })
                 && it.endpoint_url.as_deref().is_some_and(arbiter::is_outside_aws)
+                && !ec2::has_metadata()
         }
         None => addresses.peek().is_some(),
     };

@@ -173,6 +173,12 @@ impl Arbiter {
         tokio::time::timeout(at_most, self.stores()).await.is_ok()
     }
 
+    /// The time until the credentials expire. `None` if there are none, or if they never expire.
+    #[must_use]
+    pub fn credentials_expiry(&self) -> Option<Duration> {
+        self.shared.credentials.left()
+    }
+
     /// Applies the names from a reloaded configuration, and rereads the credentials in the background.
     pub fn reload(&self, names: RecordNames) {
         self.shared.credentials.refresh();

@@ -51,8 +51,10 @@ impl S3 {
             .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
             .http_client(http_client(uses_tls(endpoint_url)));
         if let Some(url) = endpoint_url {
-            config =
-                config.endpoint_url(url).force_path_style(true).interceptor(CloseAfterConflict);
+            config = config.endpoint_url(url).force_path_style(true);
+        }
+        if endpoint_url.is_some_and(super::is_outside_aws) {
+            config = config.interceptor(CloseAfterConflict);
         }
         let labels = StoreLabels {
             location: format!("the bucket {bucket}"),

@@ -25,7 +25,7 @@ pub fn is_outside_aws(endpoint_url: &str) -> bool {
 }
 
 /// Loads a configuration that signs with `credentials`, and returns it with their source. Instance metadata is not
-/// asked for the region, because the machine's region is unrelated to the store's.
+/// asked for the region, because a machine that has it uses the EC2 provider.
 pub(super) async fn load(
     region: Option<String>,
     credentials: &CredentialCache,

@@ -1,6 +1,7 @@
 //! Reads this machine's IDs and addresses from instance metadata (IMDSv2) with the SDK's client.
 //! `AWS_EC2_METADATA_SERVICE_ENDPOINT` and `AWS_EC2_METADATA_DISABLED` work as they do in the SDK.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use aws_config::imds;
@@ -34,12 +35,10 @@ pub(super) struct Metadata {
 
 impl Metadata {
     pub(super) fn unless_disabled() -> Option<Self> {
-        let disabled = std::env::var("AWS_EC2_METADATA_DISABLED");
-        if disabled.is_ok_and(|value| value.eq_ignore_ascii_case("true")) {
+        if is_disabled() {
             return None;
         }
-        let endpoint = std::env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT").ok();
-        let endpoint = endpoint.filter(|url| !url.is_empty()).unwrap_or_else(|| {
+        let endpoint = configured_endpoint().unwrap_or_else(|| {
             let mode = std::env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE").unwrap_or_default();
             if mode.eq_ignore_ascii_case("IPv6") { IPV6.to_owned() } else { IPV4.to_owned() }
         });
@@ -160,6 +159,32 @@ impl Metadata {
         };
         tokio::time::timeout(REQUEST_TIMEOUT, asked).await.ok().flatten().unwrap_or(false)
     }
+}
+
+fn is_disabled() -> bool {
+    std::env::var("AWS_EC2_METADATA_DISABLED").is_ok_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+fn configured_endpoint() -> Option<String> {
+    std::env::var("AWS_EC2_METADATA_SERVICE_ENDPOINT").ok().filter(|url| !url.is_empty())
+}
+
+/// Whether IMDS is enabled, and either has a configured endpoint or the firmware identifies an EC2 instance. Sends no
+/// request, and never changes while the process runs.
+#[must_use]
+pub fn has_metadata() -> bool {
+    static FOUND: LazyLock<bool> = LazyLock::new(|| {
+        // Nitro instances name Amazon as the vendor, and Xen instances in the BIOS version.
+        let names_amazon = |file: &str| {
+            std::fs::read_to_string(format!("/sys/class/dmi/id/{file}"))
+                .is_ok_and(|text| text.to_ascii_lowercase().contains("amazon"))
+        };
+        !is_disabled()
+            && (configured_endpoint().is_some()
+                || names_amazon("sys_vendor")
+                || names_amazon("bios_version"))
+    });
+    *FOUND
 }
 
 const MAX_MAC_LEN: usize = "00:00:00:00:00:00".len();

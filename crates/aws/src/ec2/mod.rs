@@ -46,7 +46,7 @@ use context::{Context, NO_CLIENT};
 use elastic::ElasticIp;
 pub use identity::Mac;
 use metadata::Metadata;
-pub use metadata::instance_id;
+pub use metadata::{has_metadata, instance_id};
 use outcome::failed;
 pub use settings::{CloudStartError, KEEP_WARM_INTERVAL, Provider, Settings, check};
 use tokio::sync::{mpsc, watch};
