@@ -27,6 +27,12 @@ const TAKEOVER_GRACE: Duration = Duration::from_secs(1);
 /// A conflict ends after this time without a foreign announcement.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(60);
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after each frame, which limits the CPU cost of a broadcast storm. The kernel drops the excess.
+const READ_INTERVAL: Duration = Duration::from_millis(1);
+/// Small enough that a full buffer is read within [`TAKEOVER_GRACE`], so that no frame predates the takeover.
+const RECEIVE_BUFFER_BYTES: usize = 32 << 10;
+/// How long the list of local MAC addresses is reused.
+const LOCAL_MACS_LIFETIME: Duration = Duration::from_secs(1);
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
@@ -91,7 +97,7 @@ impl ConflictMonitor {
             (u32::from(ICMPV6_TYPE_AT), NEIGHBOUR_ADVERTISEMENT),
         ];
         let ipv6 = listen(second, IPV6, &advertisements)?;
-        let mut conflicts = Conflicts::default();
+        let (mut conflicts, mut local) = (Conflicts::default(), LocalMacs::default());
         loop {
             let announced = tokio::select! {
                 announced = receive(&arp) => announced?,
@@ -102,7 +108,7 @@ impl ConflictMonitor {
             let mut changed = conflicts.expire(now);
             if let Some((ip, mac)) = announced
                 && is_established(permits, ip, now)
-                && is_foreign(mac).await
+                && local.is_foreign(mac, now).await
             {
                 changed |= conflicts.record(ip, mac, now);
             }
@@ -110,7 +116,7 @@ impl ConflictMonitor {
                 let (with, problems) = (ProblemSource::Announcements, conflicts.describe());
                 let _ = inputs.send(Input::Problems { with, problems }).await; // Fails only at shutdown.
             }
-            tokio::task::yield_now().await; // A broadcast storm must not starve other tasks.
+            sleep(READ_INTERVAL).await;
         }
     }
 }
@@ -152,14 +158,33 @@ fn is_established(permits: &PermitTimes, ip: IpAddr, now: Timestamp) -> bool {
     permits.open_for(ip, now).is_some_and(|open| open >= TAKEOVER_GRACE)
 }
 
-/// Whether no local interface has this address. A second interface on the segment receives our own announcements.
-async fn is_foreign(mac: Mac) -> bool {
-    let snapshot = async { Netlink::open()?.snapshot().await };
-    snapshot.await.is_ok_and(|view| view.links.iter().all(|link| link.mac != Some(mac)))
+/// This host's MAC addresses. A second interface on the segment receives our own announcements.
+#[derive(Debug, Default)]
+struct LocalMacs {
+    /// `None` if they cannot be read.
+    macs: Option<Vec<Mac>>,
+    valid_until: Timestamp,
+}
+
+impl LocalMacs {
+    /// Whether no local interface has this address.
+    async fn is_foreign(&mut self, mac: Mac, now: Timestamp) -> bool {
+        if now >= self.valid_until {
+            self.macs = Self::read().await.ok();
+            self.valid_until = now + LOCAL_MACS_LIFETIME;
+        }
+        self.macs.as_ref().is_some_and(|macs| !macs.contains(&mac))
+    }
+
+    async fn read() -> io::Result<Vec<Mac>> {
+        let snapshot = Netlink::open()?.snapshot().await?;
+        Ok(snapshot.links.iter().filter_map(|link| link.mac).collect())
+    }
 }
 
 /// Opens a packet socket under the number of `descriptor`. It receives the frames of `protocol`, on all interfaces,
 /// that have the `required` byte at each offset.
+#[allow(deprecated, reason = "the replacement is unsafe; a `Socket` meets its conditions")]
 fn listen(
     mut descriptor: OwnedFd,
     protocol: u16,
@@ -177,6 +202,7 @@ fn listen(
     let protocol = Protocol::from(i32::from(protocol.to_be()));
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(protocol))?;
     socket.attach_filter(&filter)?;
+    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     socket.set_nonblocking(true)?;
     dup3(&socket, &mut descriptor, DupFlags::CLOEXEC)?;
     AsyncFd::with_interest(Socket::from(descriptor), Interest::READABLE)
