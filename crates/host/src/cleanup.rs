@@ -201,16 +201,19 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_removes_the_fence_only_if_the_vip_is_gone() {
+    fn a_shutdown_removes_the_vip_and_its_fence_unless_another_program_added_the_vip() {
         isolated(None, async {
             let vip = IpAddr::from([10, 0, 1, 60]);
             let is_fenced = || LeftoverTables::open().unwrap().fences(vip).unwrap();
             drop(serve(&[vip]).await);
+            ip("addr add 10.0.1.60/24 dev eth0");
             remove_unused_fence().await;
             assert!(is_fenced());
-            ip("addr del 10.0.1.60/32 dev eth0");
+            ip("addr del 10.0.1.60/24 dev eth0");
+            ip("addr replace 10.0.1.60/32 dev eth0 scope host valid_lft 600 preferred_lft 600");
             remove_unused_fence().await;
             assert!(!is_fenced());
+            assert!(!ip("addr").contains("10.0.1.60/"));
         });
     }
 }

@@ -67,6 +67,17 @@ def draining(lab: Lab) -> None:
     cleans_up_after_a_crash(lab, seamless.start)
 
 
+@scenario("cleanup", "stopping all nodes, the master last, leaves neither an announced VIP nor its fence", groups=ANNOUNCED, heartbeat_ms=200)
+def stop_all(lab: Lab) -> None:
+    master, standby = lab.start()
+    for node in (standby, lab.witness, master):
+        demand(node.stop() == 0, f"{node} did not stop cleanly")
+    for node in lab.balancers:
+        demand(VIP not in shown(node), f"{node} still has the VIP")
+        demand("vipward" not in node.shell("nft list tables"), f"{node} still has vipward's nftables tables")
+    lab.expect(moves={"web": [0, 1]}, converges=False)
+
+
 @scenario("cleanup", "a single surviving node serves an announced VIP as the runbook describes", groups=ANNOUNCED, heartbeat_ms=200)
 def single_survivor(lab: Lab) -> None:
     # Given that the witness and the master are lost,
@@ -77,11 +88,9 @@ def single_survivor(lab: Lab) -> None:
     # when the operator follows "Only one node survives" in docs/runbook.md,
     demand(survivor.stop() == 0, "the daemon did not stop cleanly")
     demand("vipward" not in survivor.shell("nft list tables"), "a clean stop left nftables tables")
-    done = cleanup(survivor)
-    demand(done.returncode == 0, f"cleanup failed: {done}")
     survivor.shell(f"ip address add {VIP}/32 dev eth0")
     announce(survivor.name)
-    # then clients are served. Neither a second cleanup nor a daemon without quorum removes the operator's address.
+    # then clients are served. Neither cleanup nor a daemon without quorum removes the operator's address.
     lab.users.served_by(survivor)
     demand(cleanup(survivor).returncode == 0 and VIP in shown(survivor), "cleanup removed an address that vipward did not add")
     survivor.start()

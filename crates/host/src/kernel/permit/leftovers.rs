@@ -59,12 +59,19 @@ impl LeftoverTables {
     }
 }
 
-/// Deletes the drop table at shutdown, so that the VIPs can be used without vipward. The table stays if one of its VIPs
-/// is still on an interface. [`super::Permits`] must have been dropped.
+/// Deletes the drop table at shutdown, so that the VIPs can be used without vipward. A master without a successor still
+/// has its VIPs, which are removed first. The table stays if a different program has put one of them on an interface.
+/// [`super::Permits`] must have been dropped.
 pub async fn remove_unused_fence() {
     let Ok(tables) = LeftoverTables::open() else { return };
     let removal = async {
-        for held in Netlink::open()?.snapshot().await?.addresses {
+        let netlink = Netlink::open()?;
+        for added in netlink.added_addresses(true).await? {
+            if tables.fences(added.ip)? {
+                netlink.remove_address(added).await?;
+            }
+        }
+        for held in netlink.snapshot().await?.addresses {
             if tables.fences(held.ip)? {
                 return Err(io::Error::other(format!("{} is still on an interface", held.ip)));
             }
