@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use vipward_core::{Input, ProblemSource, Timestamp};
 use vipward_sys::clock;
-use vipward_sys::netlink::Netlink;
+use vipward_sys::netlink::{Netlink, NetworkSnapshot};
 
 use super::PermitTimes;
 use crate::Context;
@@ -27,6 +27,12 @@ const TAKEOVER_GRACE: Duration = Duration::from_secs(1);
 /// A conflict ends after this time without a foreign announcement.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(60);
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after each frame, which limits the CPU cost of a broadcast storm. The kernel drops the excess.
+const READ_INTERVAL: Duration = Duration::from_millis(1);
+/// Small enough that a full buffer is read within [`TAKEOVER_GRACE`], so that no frame predates the takeover.
+const RECEIVE_BUFFER_BYTES: usize = 32 << 10;
+/// How long the list of local addresses is reused.
+const SNAPSHOT_LIFETIME: Duration = Duration::from_secs(1);
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
@@ -91,7 +97,7 @@ impl ConflictMonitor {
             (u32::from(ICMPV6_TYPE_AT), NEIGHBOUR_ADVERTISEMENT),
         ];
         let ipv6 = listen(second, IPV6, &advertisements)?;
-        let mut conflicts = Conflicts::default();
+        let (mut conflicts, mut local) = (Conflicts::default(), LocalAddresses::default());
         loop {
             let announced = tokio::select! {
                 announced = receive(&arp) => announced?,
@@ -102,7 +108,7 @@ impl ConflictMonitor {
             let mut changed = conflicts.expire(now);
             if let Some((ip, mac)) = announced
                 && is_established(permits, ip, now)
-                && is_conflict(ip, mac).await
+                && local.is_conflict(ip, mac, now).await
             {
                 changed |= conflicts.record(ip, mac, now);
             }
@@ -110,7 +116,7 @@ impl ConflictMonitor {
                 let (with, problems) = (ProblemSource::Announcements, conflicts.describe());
                 let _ = inputs.send(Input::Problems { with, problems }).await; // Fails only at shutdown.
             }
-            tokio::task::yield_now().await; // A broadcast storm must not starve other tasks.
+            sleep(READ_INTERVAL).await;
         }
     }
 }
@@ -152,18 +158,32 @@ fn is_established(permits: &PermitTimes, ip: IpAddr, now: Timestamp) -> bool {
     permits.open_for(ip, now).is_some_and(|open| open >= TAKEOVER_GRACE)
 }
 
-/// Whether `ip` is local and `mac` is not. A permit also covers pending VIPs, which another group may still serve, and a
-/// second interface on the segment receives our own announcements.
-async fn is_conflict(ip: IpAddr, mac: Mac) -> bool {
-    let snapshot = async { Netlink::open()?.snapshot().await };
-    snapshot.await.is_ok_and(|view| {
-        view.addresses.iter().any(|held| held.ip == ip)
-            && view.links.iter().all(|link| link.mac != Some(mac))
-    })
+/// This host's MAC and IP addresses.
+#[derive(Debug, Default)]
+struct LocalAddresses {
+    /// `None` if they cannot be read.
+    snapshot: Option<NetworkSnapshot>,
+    valid_until: Timestamp,
+}
+
+impl LocalAddresses {
+    /// Whether `ip` is local and `mac` is not. A permit also covers pending VIPs, which another group may still serve,
+    /// and a second interface on the segment receives our own announcements.
+    async fn is_conflict(&mut self, ip: IpAddr, mac: Mac, now: Timestamp) -> bool {
+        if now >= self.valid_until {
+            self.snapshot = async { Netlink::open()?.snapshot().await }.await.ok();
+            self.valid_until = now + SNAPSHOT_LIFETIME;
+        }
+        self.snapshot.as_ref().is_some_and(|view| {
+            view.addresses.iter().any(|held| held.ip == ip)
+                && view.links.iter().all(|link| link.mac != Some(mac))
+        })
+    }
 }
 
 /// Opens a packet socket under the number of `descriptor`. It receives the frames of `protocol`, on all interfaces,
 /// that have the `required` byte at each offset.
+#[allow(deprecated, reason = "the replacement is unsafe; a `Socket` meets its conditions")]
 fn listen(
     mut descriptor: OwnedFd,
     protocol: u16,
@@ -181,6 +201,7 @@ fn listen(
     let protocol = Protocol::from(i32::from(protocol.to_be()));
     let socket = Socket::new(Domain::PACKET, Type::RAW, Some(protocol))?;
     socket.attach_filter(&filter)?;
+    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     socket.set_nonblocking(true)?;
     dup3(&socket, &mut descriptor, DupFlags::CLOEXEC)?;
     AsyncFd::with_interest(Socket::from(descriptor), Interest::READABLE)
@@ -267,7 +288,8 @@ mod tests {
             let vips: [IpAddr; 2] = ["10.0.1.60", "2001:db8::60"].map(|ip| ip.parse().unwrap());
             ip("link set lo up");
             for vip in vips {
-                assert!(!is_conflict(vip, FOREIGN).await, "{vip} is still pending");
+                let mut pending = LocalAddresses::default();
+                assert!(!pending.is_conflict(vip, FOREIGN, clock::now()).await);
                 ip(&format!("addr add {vip} dev lo"));
             }
             let (inputs, mut reports) = mpsc::channel(8);
