@@ -18,13 +18,13 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Alert {
-    /// The name of the alert.
+    /// The alert name.
     pub name: String,
-    /// The time at which the observer first saw the alert.
+    /// When the observer first saw the alert.
     pub seen_at: String,
     /// `active`, or `suppressed` by a silence or another alert.
     pub state: String,
-    /// The receivers to which the alert is routed.
+    /// The alert's receivers.
     pub receivers: Vec<String>,
 }
 
@@ -34,9 +34,9 @@ pub struct Alert {
 pub struct Alerts {
     /// The alerts that fired, once for each name and state.
     pub seen: Vec<Alert>,
-    /// The number of notifications sent since the drill started.
+    /// Notifications sent since the drill started.
     pub sent: u64,
-    /// The number of those notifications that failed.
+    /// Notifications that failed.
     pub failed: u64,
     /// The error, if Alertmanager could not be queried.
     pub problem: Option<String>,

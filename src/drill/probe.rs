@@ -143,25 +143,25 @@ async fn ask(client: HttpClient, begun: Instant, seen: Arc<Mutex<Vec<Request>>>)
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProbeResults {
-    /// The number of requests that were scheduled.
+    /// Scheduled requests.
     pub due: usize,
-    /// The number of requests that were sent on time and received the expected response in time.
+    /// Requests that were sent on time and answered as expected in time.
     pub answered: usize,
-    /// The number of requests that failed.
+    /// Failed requests.
     pub lost: usize,
-    /// The number of requests that the prober sent late.
+    /// Requests that the prober sent late.
     pub late: usize,
-    /// The number of requests that failed because the connection was refused.
+    /// Requests whose connection was refused.
     pub refused: usize,
-    /// The number of requests that failed because the connection broke.
+    /// Requests whose connection broke.
     pub reset: usize,
-    /// The number of requests without a response within one second.
+    /// Requests without a response within one second.
     pub timeout: usize,
-    /// The number of responses with an unexpected status, body or certificate.
+    /// Responses with an unexpected status, body or certificate.
     pub status: usize,
-    /// The lower bound of the longest outage, in milliseconds.
+    /// The longest outage's lower bound.
     pub at_least_ms: u64,
-    /// The upper bound of the longest outage, in milliseconds.
+    /// The longest outage's upper bound.
     pub at_most_ms: u64,
     /// Whether at least one of the last three requests succeeded; null if an earlier version measured.
     #[serde(default)]

@@ -15,59 +15,59 @@ pub(super) const STAGES: [&str; 4] = ["detect", "elect", "claim", "verify"];
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Report {
-    /// The version of the report format.
+    /// The report format's version.
     pub schema: u32,
-    /// The ID of the drill, such as `20261215-100312-crash`.
+    /// The drill ID, such as `20261215-100312-crash`.
     pub id: String,
-    /// The name of the cluster.
+    /// The cluster name.
     pub cluster: String,
-    /// The fault that was injected.
+    /// The injected fault.
     pub fault: String,
     /// The target node, on which the fault was injected.
     pub node: String,
-    /// The groups in the drill of which the target node was master.
+    /// The drill's groups whose master was the target node.
     pub groups: Vec<String>,
     /// The result: `passed`, `failed`, `refused` or `inconclusive`.
     pub verdict: String,
-    /// The reasons for the verdict, one sentence each.
+    /// The reasons for the verdict.
     pub reasons: Vec<String>,
     /// A code for each reason, such as `outage`, `move-unverified` or `unexpected-alarm`.
     pub codes: Vec<String>,
-    /// The user who requested the drill, and the reason.
+    /// Who requested the drill, and why.
     pub by: Requester,
-    /// The time at which the drill was requested.
+    /// When the drill was requested.
     pub started: String,
-    /// The time at which the drill ended.
+    /// When the drill ended.
     pub ended: String,
-    /// The version of vipward on the target node.
+    /// The target node's vipward version.
     pub version: String,
-    /// The digest of the target node's configuration.
+    /// The target node's configuration digest.
     pub digest: String,
-    /// The longest client outage that is allowed, in milliseconds.
+    /// The longest allowed client outage.
     pub max_outage_ms: u64,
-    /// The duration of the fault in milliseconds; null for a switchover or a crash.
+    /// The duration of the fault; null for a switchover or a crash.
     pub for_ms: Option<u64>,
-    /// The time in milliseconds after which the fault paused to check for an outage; null if it did not pause.
+    /// How long the fault lasted before it paused to check for an outage.
     pub interrupted_at_ms: Option<u64>,
-    /// The reason why the drill ended early, if it did: `stopped`, `rules-gone` or `outage`.
+    /// Why the drill ended early: `stopped`, `rules-gone` or `outage`.
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub ended_early: Option<EarlyEnd>,
-    /// Whether the VIPs were moved back after a failure; null if no rollback was necessary.
+    /// Whether the VIPs were moved back after a failure.
     pub rolled_back: Option<bool>,
-    /// Errors in injecting the fault or in moving the VIPs back, one sentence each.
+    /// Errors in injecting the fault or in moving the VIPs back.
     pub problems: Vec<String>,
     /// The expected effects of the fault.
     pub expected: Expected,
     /// The checks that ran before the fault.
     pub preconditions: Vec<Condition>,
-    /// The client outage; null if it was not measured.
+    /// The client outage.
     pub measured: Option<Observation>,
-    /// The number of established connections on the load balancer's ports at the time of the fault.
+    /// Established connections on the load balancer's ports at the time of the fault.
     pub connections: Option<usize>,
     /// The failovers and switchovers that followed the fault, in order. Moves back to the target node are excluded if
     /// the drill ordered them.
     pub moves: Vec<GroupMove>,
-    /// The alarms that any node raised and that the fault does not explain.
+    /// Alarms on any node that the fault does not explain.
     pub unexpected_alarms: Vec<NodeAlarm>,
     /// The nodes whose alarms are unknown because their event logs were unavailable or incomplete.
     pub unchecked_nodes: Vec<String>,
@@ -75,11 +75,11 @@ pub struct Report {
     pub alerts: Option<Alerts>,
     /// The relevant journal events of all nodes, in order.
     pub timeline: Vec<TimelineEvent>,
-    /// The state of the cluster after the drill.
+    /// The cluster's state after the drill.
     pub after: FinalState,
-    /// The ID of the previous report on this node.
+    /// The ID of this node's previous report.
     pub previous_id: Option<String>,
-    /// The hash of the previous report on this node.
+    /// The hash of this node's previous report.
     pub previous: Option<String>,
     /// The longest outage in each recent passed drill of the same fault, in milliseconds, newest last.
     pub trend: Vec<u64>,
@@ -103,9 +103,9 @@ pub enum EarlyEnd {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Requester {
-    /// The login name of the user who requested the drill.
+    /// The requester's login name.
     pub user: String,
-    /// The reason that the user gave for the drill.
+    /// The requester's reason.
     pub reason: Option<String>,
 }
 
@@ -114,11 +114,11 @@ pub struct Requester {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Expected {
-    /// The number of groups that are expected to move.
+    /// How many groups should move.
     pub moves: usize,
-    /// The expected cause of the moves; null if none are expected.
+    /// The expected cause of the moves.
     pub cause: Option<String>,
-    /// The alerts that are expected to fire.
+    /// The alerts that should fire.
     pub alerts: Vec<String>,
 }
 
@@ -131,7 +131,7 @@ pub struct Condition {
     pub name: String,
     /// Whether the precondition was met.
     pub ok: bool,
-    /// The finding of the check.
+    /// The check's finding.
     pub detail: String,
 }
 
@@ -166,11 +166,11 @@ pub struct GroupMove {
     pub from: String,
     /// The new master.
     pub to: String,
-    /// The cause of the move, as recorded in the journal.
+    /// The move's cause.
     pub cause: String,
     /// Whether the new master confirmed that it owns every VIP; null in reports of earlier versions.
     pub verified: Option<bool>,
-    /// The duration of each stage of the failover, in milliseconds. Stages that were not recorded are absent.
+    /// The duration of each recorded failover stage, in milliseconds.
     pub stages: BTreeMap<String, f64>,
 }
 
@@ -179,13 +179,13 @@ pub struct GroupMove {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TimelineEvent {
-    /// The time of the event, by the clock of the node that recorded it.
+    /// The event's time, by the recording node's clock.
     pub at: String,
     /// The node that recorded the event.
     pub node: String,
-    /// The name of the journal event.
+    /// The journal event name.
     pub event: String,
-    /// The main fields of the event, such as its group, peer and cause, separated by spaces.
+    /// The event's main fields, such as group, peer and cause, separated by spaces.
     pub detail: String,
 }
 
@@ -196,11 +196,11 @@ pub struct TimelineEvent {
 pub struct FinalState {
     /// Whether the fault was removed completely.
     pub reverted: bool,
-    /// The time from the end of the fault until the target node recovered, in milliseconds; null if it did not.
+    /// The time from the end of the fault until the target node recovered; null if it did not.
     pub ready_after_ms: Option<u64>,
-    /// The alarms that were still active on the target node.
+    /// Alarms still active on the target node.
     pub alarms: Vec<String>,
-    /// The alarms that were still active on any node, except those with severity `note`.
+    /// Alarms still active on any node, except those with severity `note`.
     pub cluster_alarms: Vec<NodeAlarm>,
 }
 
@@ -211,7 +211,7 @@ pub struct FinalState {
 pub struct NodeAlarm {
     /// The node that raised the alarm.
     pub node: String,
-    /// The name of the alarm.
+    /// The alarm name.
     pub name: String,
 }
 

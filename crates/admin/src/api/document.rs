@@ -35,22 +35,22 @@ pub struct StatusDocument {
     pub node: String,
     /// The daemon's version.
     pub version: String,
-    /// The boot ID of the daemon process, which changes at every start.
+    /// The daemon's boot ID, new at every start.
     #[serde(default)]
     pub boot: String,
-    /// The health status of the least healthy group; null if the daemon is too old to report it.
+    /// The health status of the least healthy group; null on old daemons.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
     /// This node's eligibility to become master: `joining`, `probation`, `ready`, `quarantined` or `maintenance`.
     pub standing: String,
-    /// Why this node is ineligible or ranked behind others, and how to change that; otherwise null.
+    /// Why this node is ineligible or ranked behind others, and how to change that.
     pub standing_reason: Option<String>,
-    /// The remaining voting delay after a restart, in milliseconds.
+    /// The remaining voting delay after a restart.
     #[serde(default)]
     pub muted_ms: u64,
-    /// The digest of this node's configuration.
+    /// This node's configuration digest.
     pub digest: String,
-    /// The reference configuration, which a node must match to become master; null while unknown.
+    /// The reference configuration, which a node must match to become master.
     #[serde(default)]
     pub reference: Option<ReferenceDocument>,
     /// The groups, in configuration order. Those that a reload added come last.
@@ -62,7 +62,7 @@ pub struct StatusDocument {
     pub peers: Vec<PeerDocument>,
     /// This node's health checks.
     pub checks: Vec<CheckDocument>,
-    /// This node's failing fatal checks, built-in ones included, with their reasons; null if none fails.
+    /// This node's failing fatal checks, built-in ones included, with their reasons.
     #[serde(default)]
     pub failing: Option<String>,
     /// Whether this node can make the API calls that a failover requires.
@@ -78,13 +78,13 @@ pub struct StatusDocument {
     /// The state of LVS in this node's kernel; null if `[lvs]` does not apply to this node.
     #[serde(default)]
     pub lvs: Option<LvsDocument>,
-    /// The active drill; null if there is none.
+    /// The active drill.
     #[serde(default)]
     pub drill: Option<ActiveDrillDocument>,
-    /// Connections that are still draining on the previous master after a switchover; null if there are none.
+    /// Connections still draining on the previous master after a switchover.
     #[serde(default)]
     pub draining: Option<DrainingDocument>,
-    /// The last failover or switchover that this node observed; null if there was none since it started.
+    /// The last failover or switchover that this node observed since it started.
     pub last_failover: Option<FailoverDocument>,
 }
 
@@ -92,11 +92,11 @@ pub struct StatusDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DrainingDocument {
-    /// The node that has the draining connections.
+    /// The previous master.
     pub node: String,
-    /// The number of draining connections.
+    /// Draining connections.
     pub connections: u32,
-    /// The remaining drain time, in seconds.
+    /// The remaining drain time.
     pub left_s: u64,
 }
 
@@ -106,9 +106,9 @@ pub struct DrainingDocument {
 pub struct ActiveDrillDocument {
     /// The drill ID.
     pub id: String,
-    /// The kind of fault that the drill injects.
+    /// The injected fault.
     pub fault: String,
-    /// The node on which the fault is injected.
+    /// The fault's target node.
     pub node: String,
 }
 
@@ -123,12 +123,12 @@ pub struct VerdictDocument {
     pub level: String,
     /// The health status in one sentence.
     pub sentence: String,
-    /// The reasons for the health status, one sentence each.
+    /// The reasons for the health status.
     pub why: Vec<String>,
     /// Suggested actions, most urgent first.
     #[serde(rename = "do")]
     pub remedy: Vec<String>,
-    /// What needs no action, and what must not be touched; null if there is no such advice.
+    /// What needs no action, and what must not be touched.
     pub safe: Option<String>,
     /// The group's load balancers except the master, in order of succession.
     pub able: Vec<SuccessorDocument>,
@@ -144,12 +144,12 @@ pub struct SuccessorDocument {
     pub able: bool,
     /// What prevents a takeover: `not-running`, `unreachable`, `refused`, `check`, `joining`, `quarantined`,
     /// `maintenance`, `membership-change`, `stopping`, `reserved`, `no-quorum`, or `preflight` (the node would be
-    /// elected, but its claim may fail); null if nothing does.
+    /// elected, but its claim may fail).
     #[serde(default)]
     pub obstacle: Option<String>,
-    /// Why the node cannot take over, as a phrase that follows its name; null if it can.
+    /// Why the node cannot take over, as a phrase that follows its name.
     pub why: Option<String>,
-    /// How to make the node able to take over; null if it already is.
+    /// How to make the node able to take over.
     #[serde(rename = "do")]
     pub remedy: Option<String>,
 }
@@ -158,11 +158,11 @@ pub struct SuccessorDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReferenceDocument {
-    /// The digest of the reference configuration.
+    /// The reference configuration's digest.
     pub digest: String,
     /// The reference's version as term and counter, such as `42.1`. The highest version applies.
     pub version: String,
-    /// Whether this node's configuration matches the reference; null while unknown.
+    /// Whether this node's configuration matches the reference.
     pub consistent: Option<bool>,
 }
 
@@ -175,35 +175,35 @@ pub struct GroupDocument {
     /// This node's role: `master`, `backup` (standby), `candidate`, `holding` (former master without quorum), or `none`
     /// if it can never be the group's master.
     pub role: String,
-    /// The highest term in which a master is known to have been elected.
+    /// The highest known term with an elected master.
     pub term: u64,
-    /// The master's name; null while no master is known.
+    /// The master's name.
     pub master: Option<String>,
-    /// The remaining time of this node's lease, in milliseconds; 0 unless it is master.
+    /// This node's remaining lease time; 0 unless it is master.
     pub lease_left_ms: u64,
-    /// This node's configured priority; null if it has none, as on a witness.
+    /// This node's configured priority.
     pub priority: Option<u8>,
     /// This node's priority minus the weights of its failing checks.
     pub effective_priority: Option<u8>,
     /// Whether a majority of voters is reachable.
     #[serde(default)]
     pub quorum: bool,
-    /// The reservation of the master role for a restarting master; null if there is none.
+    /// The master role's reservation for a restarting master.
     #[serde(default)]
     pub held: Option<ReservationDocument>,
     /// What this node does with the addresses if it loses quorum as master: `hold` or `release`.
     #[serde(default)]
     pub on_isolation: String,
-    /// The state of the arbiter, the tiebreaker in cloud storage; null if there is none.
+    /// The storage arbiter's state.
     #[serde(default)]
     pub arbiter: Option<ArbiterDocument>,
-    /// The group's health status; null if the daemon is too old to report it.
+    /// The group's health status; null on old daemons.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
-    /// The result of this node's end-to-end probe of the VIP; null if the group has no probe.
+    /// The result of this node's VIP probe.
     #[serde(default)]
     pub probe: Option<ProbeDocument>,
-    /// The virtual IPs and routes that follow the master.
+    /// The group's VIPs and routes.
     pub addresses: Vec<AddressDocument>,
 }
 
@@ -213,7 +213,7 @@ pub struct GroupDocument {
 pub struct ProbeDocument {
     /// `passing`, `failing`, or `unknown` if this node cannot probe the VIP.
     pub state: String,
-    /// Why the probe fails or its state is unknown; null if it passes.
+    /// Why the probe fails or its state is unknown.
     pub reason: Option<String>,
 }
 
@@ -226,11 +226,11 @@ pub struct ArbiterDocument {
     pub vote: Option<String>,
     /// The node that holds the arbiter's vote.
     pub holder: Option<String>,
-    /// For how many more milliseconds this node's lease can rely on the arbiter's vote; 0 while it does not.
+    /// How much longer this node's lease can rely on the arbiter's vote; 0 while it does not.
     pub lease_left_ms: u64,
-    /// Why the arbiter is unavailable; null if it is available.
+    /// Why the arbiter is unavailable.
     pub problem: Option<String>,
-    /// Which node has the arbiter's vote and with what effect, in one sentence.
+    /// Which node has the arbiter's vote and with what effect.
     pub reason: String,
 }
 
@@ -238,9 +238,9 @@ pub struct ArbiterDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReservationDocument {
-    /// The node for which the master role is reserved.
+    /// The restarting master.
     pub node: String,
-    /// Milliseconds until the reservation expires and a different node may become master.
+    /// Time until the reservation expires.
     pub left_ms: u64,
 }
 
@@ -248,7 +248,7 @@ pub struct ReservationDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AddressDocument {
-    /// The address kind: `elastic-ip`, `secondary-ip`, `route`, `announced` or `command`.
+    /// The kind: `elastic-ip`, `secondary-ip`, `route`, `announced` or `command`.
     pub kind: String,
     /// The allocation ID, the IP address, `ROUTE_TABLE_DESTINATION`, or the configured `id`.
     pub id: String,
@@ -259,9 +259,9 @@ pub struct AddressDocument {
     /// The node that has the address, or the ID of an instance or network interface outside the cluster; null if the
     /// address is unassigned or its holder is unknown.
     pub holder: Option<String>,
-    /// Milliseconds since the cloud last confirmed the ownership; null if it never has.
+    /// Time since the cloud last confirmed the ownership.
     pub verified_ms_ago: Option<u64>,
-    /// Whether the address is configured on this node's interface: `present` or `absent`; null if not checked.
+    /// Whether the address is configured on this node's interface: `present` or `absent`.
     pub kernel: Option<String>,
 }
 
@@ -271,22 +271,22 @@ pub struct AddressDocument {
 pub struct PeerDocument {
     /// The peer's name.
     pub name: String,
-    /// The peer's role: `balancer` or `witness`.
+    /// The role: `balancer` or `witness`.
     pub role: String,
-    /// The peer's eligibility to become master; null while it is unreachable.
+    /// The peer's eligibility to become master.
     pub standing: Option<String>,
-    /// The digest of the peer's configuration; null while it is unreachable.
+    /// The peer's configuration digest.
     pub digest: Option<String>,
-    /// Whether the peer's configuration matches the reference; null while unknown.
+    /// Whether the peer's configuration matches the reference.
     #[serde(default)]
     pub consistent: Option<bool>,
-    /// The peer's failing fatal checks, with their reasons; null if none fails or the peer is unreachable.
+    /// The peer's failing fatal checks, with their reasons.
     #[serde(default)]
     pub failing: Option<String>,
-    /// Whether the peer can make the API calls that a failover requires; null while it is unreachable.
+    /// Whether the peer can make the API calls that a failover requires.
     #[serde(default)]
     pub preflight_ok: Option<bool>,
-    /// Why the peer's preflight fails, if it does.
+    /// Why the peer's preflight fails.
     #[serde(default)]
     pub preflight_reason: Option<String>,
     /// The peer's active alarms; empty while it is unreachable, or if its version does not report them.
@@ -302,7 +302,7 @@ pub struct PeerDocument {
 pub struct PeerAlarmDocument {
     /// The alarm name.
     pub name: String,
-    /// The alarm's urgency: `page`, `ticket` or `note`.
+    /// The urgency: `page`, `ticket` or `note`.
     pub severity: String,
     /// When the alarm was raised, on this node's clock, to within about one heartbeat interval.
     pub since: String,
@@ -316,9 +316,9 @@ pub struct LinkDocument {
     pub address: String,
     /// Whether the peer is reachable on this link.
     pub up: bool,
-    /// The last round-trip time, in microseconds; null before the first measurement.
+    /// The last round-trip time.
     pub rtt_us: Option<u64>,
-    /// Milliseconds since the last message on this link; null if none was received.
+    /// Time since the last message on this link.
     pub last_heard_ms: Option<u64>,
 }
 
@@ -335,13 +335,13 @@ pub struct CheckDocument {
     pub state: String,
     /// When the check entered its current state.
     pub since: String,
-    /// Why the check's last run failed; null if it passed.
+    /// Why the check's last run failed.
     #[serde(default)]
     pub reason: Option<String>,
     /// False if the check's program cannot be started, so that the check never passes.
     #[serde(default = "yes")]
     pub runs: bool,
-    /// When the last certificate that an HTTPS check saw expires; otherwise null.
+    /// When the last certificate that an HTTPS check saw expires.
     #[serde(default)]
     pub certificate_expires: Option<String>,
 }
@@ -356,14 +356,14 @@ fn yes() -> bool {
 pub struct PreflightDocument {
     /// Whether the preflight passes; true if there is nothing to test.
     pub ok: bool,
-    /// Milliseconds since the last preflight; null before the first.
+    /// Time since the last preflight.
     pub checked_ms_ago: Option<u64>,
-    /// The preflight's problems, one sentence each, with the fix.
+    /// The preflight's problems, with the fix.
     pub problems: Vec<String>,
-    /// Write permissions that the preflight could not prove, one sentence each. They do not affect `ok`.
+    /// Write permissions that the preflight could not prove. They do not affect `ok`.
     #[serde(default)]
     pub unproven: Vec<String>,
-    /// Harmful side effects of a claim, and checks that could not run, one sentence each. They do not affect `ok`.
+    /// Harmful side effects of a claim, and checks that could not run. They do not affect `ok`.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -376,15 +376,15 @@ pub struct AlarmDocument {
     pub name: String,
     /// When the alarm was raised.
     pub since: String,
-    /// The problem, in one sentence.
+    /// The problem.
     pub message: String,
-    /// The alarm's urgency: `page`, `ticket` or `note`.
+    /// The urgency: `page`, `ticket` or `note`.
     #[serde(default)]
     pub severity: String,
     /// Whether a group's health status (`verdict`) already describes the problem.
     #[serde(default)]
     pub explained: bool,
-    /// The affected group; null if the alarm is not about one group.
+    /// The affected group.
     #[serde(default)]
     pub group: Option<String>,
 }
@@ -397,22 +397,19 @@ pub struct FailoverDocument {
     pub group: String,
     /// The term that the new master won.
     pub term: u64,
-    /// The previous master; null if none was known.
+    /// The previous master.
     pub from: Option<String>,
     /// The new master.
     pub to: String,
-    /// The cause of the failover; null if unknown to this node.
+    /// The failover's cause.
     pub cause: Option<String>,
-    /// Milliseconds from the last message of the old master to the start of the election; null if this node did not
-    /// observe it.
+    /// Time from the old master's last message to the election's start.
     pub detect_ms: Option<f64>,
-    /// Milliseconds from the start of the election to a majority of votes; null if this node did not observe it.
+    /// Time from the election's start to a majority of votes.
     pub elect_ms: Option<f64>,
-    /// Milliseconds from the majority of votes to the cloud API's response for the last address; null if this node did
-    /// not observe it.
+    /// Time from the majority of votes to the cloud API's response for the last address.
     pub claim_ms: Option<f64>,
-    /// Milliseconds from the cloud API's last response to the read that confirmed the change; null if this node did not
-    /// observe it.
+    /// Time from the cloud API's last response to the read that confirmed the change.
     pub verify_ms: Option<f64>,
     /// When the election was won.
     pub at: String,

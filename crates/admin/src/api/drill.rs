@@ -12,7 +12,7 @@ pub struct DrillRequest {
     pub asked_at: u64,
     /// The kind of fault.
     pub fault: String,
-    /// The node on which the fault is injected.
+    /// The fault's target node.
     pub node: String,
     /// The node that measures the client outage, if any.
     pub observer: Option<String>,

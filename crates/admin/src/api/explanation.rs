@@ -11,7 +11,7 @@ use crate::names::Names;
 pub struct ExplainDocument {
     /// The group name.
     pub group: String,
-    /// The group's current health, in one sentence.
+    /// The group's current health.
     pub sentence: String,
     /// Each possible failure and its effect; empty while the group has no master.
     pub cases: Vec<FailureCaseDocument>,
@@ -19,7 +19,7 @@ pub struct ExplainDocument {
     pub candidates: Vec<CandidateDocument>,
     /// How the group fails back to its preferred node after a failover.
     pub back: String,
-    /// A warning if the heartbeat interval is several times too long or too short; otherwise null.
+    /// A warning if the heartbeat interval is several times too long or too short.
     #[serde(default)]
     pub interval: Option<String>,
 }
@@ -30,7 +30,7 @@ pub struct ExplainDocument {
 pub struct FailureCaseDocument {
     /// The component that fails.
     pub fails: String,
-    /// The effect of the failure.
+    /// The failure's effect.
     pub then: String,
 }
 
@@ -42,7 +42,7 @@ pub struct CandidateDocument {
     pub node: String,
     /// The node's configured priority.
     pub priority: Option<u8>,
-    /// Whether the node is master or is eligible to become master.
+    /// Whether the node is, or may become, master.
     pub able: bool,
     /// The node's eligibility as text, with the fix for any obstacle.
     pub says: String,

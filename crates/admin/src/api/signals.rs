@@ -27,7 +27,7 @@ pub struct SignalDocument {
     pub kind: String,
     /// `well` (healthy), `raised`, `unavailable` (this machine does not provide the metric) or `off`.
     pub state: String,
-    /// A ratio from 0 to 1, or the number of events in the last minute; null while unknown.
+    /// A ratio from 0 to 1, or the number of events in the last minute.
     pub value: Option<f64>,
     /// Whether `value` is an event count rather than a ratio.
     pub counted: bool,
@@ -35,7 +35,7 @@ pub struct SignalDocument {
     pub limit: Option<f64>,
     /// Whether the signal can trigger a switchover.
     pub moves: bool,
-    /// When the signal exceeded its limit; null while it is healthy.
+    /// When the signal exceeded its limit.
     pub since: Option<String>,
     /// Seconds until the resource is exhausted, if that forecast raised the signal.
     pub full_in_s: Option<u64>,

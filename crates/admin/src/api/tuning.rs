@@ -17,7 +17,7 @@ pub struct TuningDocument {
     pub now: TimingDocument,
     /// The recommended timing; equal to `now` if the advice is `keep`.
     pub better: TimingDocument,
-    /// The shortest observation time of any pair of nodes, in seconds.
+    /// The shortest observation time of any pair of nodes.
     pub seconds: u64,
     /// Heartbeat statistics for each node and each of its peers.
     pub heard: Vec<HeartbeatStatsDocument>,
@@ -34,11 +34,11 @@ fn assume_enough_data() -> bool {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TimingDocument {
-    /// `timing.heartbeat_interval`, in milliseconds.
+    /// `timing.heartbeat_interval`.
     pub heartbeat_interval_ms: u64,
     /// `timing.misses`.
     pub misses: u32,
-    /// The longest time to detect an unresponsive master, in milliseconds. Moving the addresses takes additional time.
+    /// The longest time to detect an unresponsive master. Moving the addresses takes additional time.
     pub silent_death_ms: u64,
     /// Expected false positives at one node during the observation time, from late and randomly lost heartbeats. A
     /// failover requires a false positive at a majority of nodes.
@@ -53,14 +53,14 @@ pub struct HeartbeatStatsDocument {
     pub node: String,
     /// The sending node.
     pub peer: String,
-    /// The observation time, in seconds.
+    /// The observation time.
     pub seconds: u64,
-    /// The number of heartbeats received.
+    /// Heartbeats received.
     pub heartbeats: u64,
-    /// The number of isolated heartbeats that were lost on all links.
+    /// Isolated heartbeats that were lost on all links.
     pub lost: u64,
     /// A histogram of heartbeat delays: counts by upper bound in milliseconds.
     pub late: BTreeMap<u32, u64>,
-    /// The number of outages of the peer or the network. They are not in `late`, and do not affect the advice.
+    /// Outages of the peer or the network. They are not in `late`, and do not affect the advice.
     pub gone: u64,
 }

@@ -19,21 +19,21 @@ pub struct FailoverSummary {
     pub term: u64,
     /// When the election was first recorded.
     pub at: String,
-    /// The previous master; null if none was known.
+    /// The previous master.
     pub from: Option<String>,
     /// The new master.
     pub to: String,
-    /// The cause of the failover; null if no journal records it.
+    /// The failover's cause.
     pub cause: Option<String>,
-    /// The user whose command caused the switchover; otherwise null.
+    /// The user whose command caused the switchover.
     pub by: Option<String>,
     /// The duration of each stage.
     #[serde(flatten)]
     pub stages: FailoverStages,
-    /// The client outage that the VIP probe measured; null if no node recorded one.
+    /// The client outage that the VIP probe measured.
     #[serde(default)]
     pub outage: Option<MeasuredOutage>,
-    /// A description of the failover in a few sentences.
+    /// The failover as text.
     pub story: Vec<String>,
 }
 
@@ -41,13 +41,13 @@ pub struct FailoverSummary {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FailoverStages {
-    /// Milliseconds from the last message of the old master to the start of the election; null if unknown.
+    /// Time from the old master's last message to the election's start.
     pub detect_ms: Option<f64>,
-    /// Milliseconds from the start of the election to a majority of votes; null if unknown.
+    /// Time from the election's start to a majority of votes.
     pub elect_ms: Option<f64>,
-    /// Milliseconds from the majority of votes to the cloud API's response for the last address; null if unknown.
+    /// Time from the majority of votes to the cloud API's response for the last address.
     pub claim_ms: Option<f64>,
-    /// Milliseconds from the cloud API's last response to the read that confirmed the change; null if unknown.
+    /// Time from the cloud API's last response to the read that confirmed the change.
     pub verify_ms: Option<f64>,
 }
 

@@ -20,9 +20,9 @@ const CLOCK_TOLERANCE_MS: f64 = 1_000.0;
 pub struct MeasuredOutage {
     /// The node that measured the outage.
     pub node: String,
-    /// The lower bound of the outage, in milliseconds.
+    /// The outage's lower bound.
     pub at_least_ms: f64,
-    /// The upper bound of the outage, in milliseconds.
+    /// The outage's upper bound.
     pub at_most_ms: f64,
 }
 

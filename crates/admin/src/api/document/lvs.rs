@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LvsDocument {
-    /// The number of established connections in the LVS table.
+    /// Established connections in the LVS table.
     pub connections: u32,
     /// Whether connection synchronization between the directors is running; null if it is not configured.
     pub synced: Option<bool>,
     /// On a standby, how many of the master's connections are synchronized; null on other nodes and without `sync`.
     pub followed: Option<LvsSyncDocument>,
-    /// Why the LVS table is not compared with `lvs.file`; otherwise null.
+    /// Why the LVS table is not compared with `lvs.file`.
     pub remark: Option<String>,
     /// The virtual services.
     pub services: Vec<LvsServiceDocument>,
@@ -22,9 +22,9 @@ pub struct LvsDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LvsSyncDocument {
-    /// The number of the master's connections that this standby has.
+    /// The master's connections that this standby has.
     pub known: u32,
-    /// The number of connections on the master.
+    /// Connections on the master.
     pub of: u32,
     /// The master's name.
     pub master: String,
@@ -56,8 +56,8 @@ pub struct LvsServerDocument {
     pub address: String,
     /// The real server's weight; at 0 it receives no new connections.
     pub weight: u32,
-    /// The number of established connections.
+    /// Established connections.
     pub active: u32,
-    /// The number of tracked connections in other states.
+    /// Tracked connections in other states.
     pub inactive: u32,
 }
