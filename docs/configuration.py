@@ -50,10 +50,12 @@ KINDS = {
 # What the keys of a map are, by the type of its values.
 BY = {"integer": "node", "string": "node", "array": "fault"}
 
-# The text to show for each `x-change` that has a condition.
+# The note that follows a key's description, for each `x-change`.
 CHANGES = {
-    "reload; the node itself: restart": "reload; restart on that node",
-    "reload; the first group: restart": "reload; restart for the first group",
+    "reload": "",
+    "restart": " **Requires restart.**",
+    "reload; the node itself: restart": " **Requires restart** of that node.",
+    "reload; the first group: restart": " **Requires restart** for the first group.",
 }
 
 
@@ -132,8 +134,10 @@ class Tables:
         self.made["file"] = self.table({**schema, "properties": plain}, None)
         for name, section in sections.items():
             required = " Required." if name in schema["required"] else ""
-            table = self.table(section.get("items", section), section.get("x-change"))
-            self.made[name] = paragraph(meaning(section) + required) + table
+            most = f" At most {section['maxItems']}." if "maxItems" in section else ""
+            change = section.get("x-change")
+            table = self.table(section.get("items", section), change)
+            self.made[name] = paragraph(meaning(section) + required + most + CHANGES[change or "reload"]) + table
         addresses = schema["properties"]["groups"]["items"]["properties"]["addresses"]
         for one in addresses["items"]["oneOf"]:
             keys = {name: it for name, it in one["properties"].items() if name != "kind"}
@@ -141,10 +145,9 @@ class Tables:
             self.made[one["properties"]["kind"]["const"]] = paragraph(meaning(one)) + table
         request = schema["properties"]["checks"]["items"]["properties"]["http"]["anyOf"][1]
         self.made["request"] = self.table(request, "reload").replace("string by node", "string by name")
-        self.made["most"] = most(sections)
 
     def table(self, schema: Schema, inherited: str | None) -> str:
-        head = "| Key | Type | Default | Change | Description |\n| --- | --- | --- | --- | --- |\n"
+        head = "| Key | Type | Default | Description |\n| --- | --- | --- | --- |\n"
         return head + "".join(self.rows("", schema, inherited))
 
     def rows(self, prefix: str, schema: Schema, inherited: str | None) -> Iterator[str]:
@@ -158,24 +161,13 @@ class Tables:
             default = "required" if name in required else f"`{json.dumps(key['default'])}`" if "default" in key else ""
             takes = ", ".join(filter(None, value(key)))
             change = key.get("x-change", inherited)
-            if change is None:
+            if change not in CHANGES:
                 raise Unknown(f"{prefix}{name} needs an x-change that says whether a reload applies it")
-            yield f"| `{prefix}{name}` | {takes} | {default} | {CHANGES.get(change, change)} | {meaning(key)} |\n"
+            # A note on the enclosing table is not repeated.
+            note = "" if change == inherited else CHANGES[change]
+            yield f"| `{prefix}{name}` | {takes} | {default} | {meaning(key)}{note} |\n"
             if "properties" in key:
                 yield from self.rows(f"{prefix}{name}.", key, change)
-
-
-def most(sections: dict[str, Schema]) -> str:
-    """The maximum lengths of the lists that define a cluster."""
-    rows = ["| List | Maximum length |\n| --- | --- |\n"]
-    for name in ("nodes", "groups", "checks"):
-        section = sections[name]
-        if "maxItems" in section:
-            rows.append(f"| `[[{name}]]` | {section['maxItems']} |\n")
-            for key, inner in section["items"]["properties"].items():
-                if "maxItems" in inner:
-                    rows.append(f"| `{name}.{key}` | {inner['maxItems']} |\n")
-    return "".join(rows)
 
 
 def differences(page: str, made: dict[str, str]) -> Iterator[str]:

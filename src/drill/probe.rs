@@ -163,7 +163,7 @@ pub struct ProbeResults {
     pub at_least_ms: u64,
     /// The longest outage's upper bound.
     pub at_most_ms: u64,
-    /// Whether at least one of the last three requests succeeded; null if an earlier version measured.
+    /// Whether any of the last three requests succeeded.
     #[serde(default)]
     pub serving_at_end: Option<bool>,
 }

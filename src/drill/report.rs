@@ -23,7 +23,7 @@ pub struct Report {
     pub cluster: String,
     /// The injected fault.
     pub fault: String,
-    /// The target node, on which the fault was injected.
+    /// The fault's target node.
     pub node: String,
     /// The drill's groups whose master was the target node.
     pub groups: Vec<String>,
@@ -45,7 +45,7 @@ pub struct Report {
     pub digest: String,
     /// The longest allowed client outage.
     pub max_outage_ms: u64,
-    /// The duration of the fault; null for a switchover or a crash.
+    /// The fault's duration; null for a switchover or a crash.
     pub for_ms: Option<u64>,
     /// How long the fault lasted before it paused to check for an outage.
     pub interrupted_at_ms: Option<u64>,
@@ -62,16 +62,15 @@ pub struct Report {
     pub preconditions: Vec<Condition>,
     /// The client outage.
     pub measured: Option<Observation>,
-    /// Established connections on the load balancer's ports at the time of the fault.
+    /// Established connections on the load balancer's ports when the fault began.
     pub connections: Option<usize>,
-    /// The failovers and switchovers that followed the fault, in order. Moves back to the target node are excluded if
-    /// the drill ordered them.
+    /// The moves that followed the fault, in order, except the drill's own moves back.
     pub moves: Vec<GroupMove>,
     /// Alarms on any node that the fault does not explain.
     pub unexpected_alarms: Vec<NodeAlarm>,
-    /// The nodes whose alarms are unknown because their event logs were unavailable or incomplete.
+    /// Nodes whose alarms are unknown because of missing or incomplete event logs.
     pub unchecked_nodes: Vec<String>,
-    /// The alerts that Alertmanager reported; null if no Alertmanager is configured.
+    /// The alerts that Alertmanager reported.
     pub alerts: Option<Alerts>,
     /// The relevant journal events of all nodes, in order.
     pub timeline: Vec<TimelineEvent>,
@@ -127,7 +126,7 @@ pub struct Expected {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Condition {
-    /// The name of the precondition, or of the voter that was asked.
+    /// The precondition's name, or the voter that was asked.
     pub name: String,
     /// Whether the precondition was met.
     pub ok: bool,
@@ -168,7 +167,7 @@ pub struct GroupMove {
     pub to: String,
     /// The move's cause.
     pub cause: String,
-    /// Whether the new master confirmed that it owns every VIP; null in reports of earlier versions.
+    /// Whether the new master confirmed that it owns every VIP.
     pub verified: Option<bool>,
     /// The duration of each recorded failover stage, in milliseconds.
     pub stages: BTreeMap<String, f64>,
@@ -196,7 +195,7 @@ pub struct TimelineEvent {
 pub struct FinalState {
     /// Whether the fault was removed completely.
     pub reverted: bool,
-    /// The time from the end of the fault until the target node recovered; null if it did not.
+    /// Time from the fault's end until the target node recovered; null if it did not.
     pub ready_after_ms: Option<u64>,
     /// Alarms still active on the target node.
     pub alarms: Vec<String>,

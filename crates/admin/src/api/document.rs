@@ -38,7 +38,7 @@ pub struct StatusDocument {
     /// The daemon's boot ID, new at every start.
     #[serde(default)]
     pub boot: String,
-    /// The health status of the least healthy group; null on old daemons.
+    /// The health status of the least healthy group.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
     /// This node's eligibility to become master: `joining`, `probation`, `ready`, `quarantined` or `maintenance`.
@@ -72,10 +72,10 @@ pub struct StatusDocument {
     /// The cloud in which addresses move: `aws` or `simulated`.
     #[serde(default)]
     pub cloud: String,
-    /// Notes about `[consistency]` that are not alarms, such as a pattern that matches no file.
+    /// Notes about `[consistency]`, such as a pattern that matches no file.
     #[serde(default)]
     pub remarks: Vec<String>,
-    /// The state of LVS in this node's kernel; null if `[lvs]` does not apply to this node.
+    /// The state of LVS in this node's kernel.
     #[serde(default)]
     pub lvs: Option<LvsDocument>,
     /// The active drill.
@@ -121,7 +121,7 @@ pub struct VerdictDocument {
     /// `down`: clients are not served; `at-risk`: a failover is impossible or delayed, or the master's cloud API calls
     /// fail; `cut-off`: this node has no quorum; `refused`: the other nodes reject this node's messages; or `ok`.
     pub level: String,
-    /// The health status in one sentence.
+    /// The health status as text.
     pub sentence: String,
     /// The reasons for the health status.
     pub why: Vec<String>,
@@ -130,7 +130,7 @@ pub struct VerdictDocument {
     pub remedy: Vec<String>,
     /// What needs no action, and what must not be touched.
     pub safe: Option<String>,
-    /// The group's load balancers except the master, in order of succession.
+    /// The group's standbys, in order of succession.
     pub able: Vec<SuccessorDocument>,
 }
 
@@ -191,13 +191,13 @@ pub struct GroupDocument {
     /// The master role's reservation for a restarting master.
     #[serde(default)]
     pub held: Option<ReservationDocument>,
-    /// What this node does with the addresses if it loses quorum as master: `hold` or `release`.
+    /// What this node does if it loses quorum as master: `hold` or `release`.
     #[serde(default)]
     pub on_isolation: String,
     /// The storage arbiter's state.
     #[serde(default)]
     pub arbiter: Option<ArbiterDocument>,
-    /// The group's health status; null on old daemons.
+    /// The group's health status.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
     /// The result of this node's VIP probe.
@@ -221,8 +221,7 @@ pub struct ProbeDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ArbiterDocument {
-    /// The arbiter's vote as last read, `free` or `held`; null if never read. It is not read while the load balancers
-    /// can reach each other.
+    /// The arbiter's vote as last read, `free` or `held`. It is not read while the load balancers reach each other.
     pub vote: Option<String>,
     /// The node that holds the arbiter's vote.
     pub holder: Option<String>,
@@ -252,16 +251,15 @@ pub struct AddressDocument {
     pub kind: String,
     /// The allocation ID, the IP address, `ROUTE_TABLE_DESTINATION`, or the configured `id`.
     pub id: String,
-    /// The IP address; null until it has been read, and for a route to a network or a prefix list.
+    /// The IP address; null for a route to a network or prefix list.
     pub address: Option<String>,
-    /// Ownership according to the cloud: `owned` by this node, `not-owned` or `unknown`.
+    /// The cloud's view: `owned` by this node, `not-owned` or `unknown`.
     pub ownership: String,
-    /// The node that has the address, or the ID of an instance or network interface outside the cluster; null if the
-    /// address is unassigned or its holder is unknown.
+    /// The owning node, or a foreign instance or network interface ID; null if unassigned or unknown.
     pub holder: Option<String>,
     /// Time since the cloud last confirmed the ownership.
     pub verified_ms_ago: Option<u64>,
-    /// Whether the address is configured on this node's interface: `present` or `absent`.
+    /// The address's state on this node's interface: `present` or `absent`.
     pub kernel: Option<String>,
 }
 
@@ -283,13 +281,13 @@ pub struct PeerDocument {
     /// The peer's failing fatal checks, with their reasons.
     #[serde(default)]
     pub failing: Option<String>,
-    /// Whether the peer can make the API calls that a failover requires.
+    /// Whether the peer's preflight passes.
     #[serde(default)]
     pub preflight_ok: Option<bool>,
     /// Why the peer's preflight fails.
     #[serde(default)]
     pub preflight_reason: Option<String>,
-    /// The peer's active alarms; empty while it is unreachable, or if its version does not report them.
+    /// The peer's active alarms; empty if it is unreachable or too old.
     #[serde(default)]
     pub alarms: Vec<PeerAlarmDocument>,
     /// The links to the peer.
@@ -304,7 +302,7 @@ pub struct PeerAlarmDocument {
     pub name: String,
     /// The urgency: `page`, `ticket` or `note`.
     pub severity: String,
-    /// When the alarm was raised, on this node's clock, to within about one heartbeat interval.
+    /// Approximately when the alarm was raised, on this node's clock.
     pub since: String,
 }
 
@@ -338,7 +336,7 @@ pub struct CheckDocument {
     /// Why the check's last run failed.
     #[serde(default)]
     pub reason: Option<String>,
-    /// False if the check's program cannot be started, so that the check never passes.
+    /// False if the check's program cannot be started.
     #[serde(default = "yes")]
     pub runs: bool,
     /// When the last certificate that an HTTPS check saw expires.
@@ -372,7 +370,7 @@ pub struct PreflightDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AlarmDocument {
-    /// The alarm name, as in the metric `vipward_alarm`.
+    /// The alarm name.
     pub name: String,
     /// When the alarm was raised.
     pub since: String,
@@ -381,7 +379,7 @@ pub struct AlarmDocument {
     /// The urgency: `page`, `ticket` or `note`.
     #[serde(default)]
     pub severity: String,
-    /// Whether a group's health status (`verdict`) already describes the problem.
+    /// Whether a `verdict` already describes the problem.
     #[serde(default)]
     pub explained: bool,
     /// The affected group.
@@ -407,9 +405,9 @@ pub struct FailoverDocument {
     pub detect_ms: Option<f64>,
     /// Time from the election's start to a majority of votes.
     pub elect_ms: Option<f64>,
-    /// Time from the majority of votes to the cloud API's response for the last address.
+    /// Time from the majority of votes to the cloud's last response.
     pub claim_ms: Option<f64>,
-    /// Time from the cloud API's last response to the read that confirmed the change.
+    /// Time from the cloud's last response to the confirming read.
     pub verify_ms: Option<f64>,
     /// When the election was won.
     pub at: String,

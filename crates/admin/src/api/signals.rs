@@ -27,9 +27,9 @@ pub struct SignalDocument {
     pub kind: String,
     /// `well` (healthy), `raised`, `unavailable` (this machine does not provide the metric) or `off`.
     pub state: String,
-    /// A ratio from 0 to 1, or the number of events in the last minute.
+    /// A ratio from 0 to 1, or events in the last minute.
     pub value: Option<f64>,
-    /// Whether `value` is an event count rather than a ratio.
+    /// Whether `value` is an event count.
     pub counted: bool,
     /// The ratio at which the signal is raised; null for event counts.
     pub limit: Option<f64>,
@@ -39,6 +39,6 @@ pub struct SignalDocument {
     pub since: Option<String>,
     /// Seconds until the resource is exhausted, if that forecast raised the signal.
     pub full_in_s: Option<u64>,
-    /// The signal's value on each other load balancer that reports it, by node name.
+    /// The signal's value on other load balancers, by node name.
     pub peers: BTreeMap<String, f64>,
 }

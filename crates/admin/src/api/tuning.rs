@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct TuningDocument {
     /// `keep` the current timing, make it `faster`, or make it `steadier` because it causes false positives.
     pub advice: String,
-    /// Whether all nodes have exchanged heartbeats for long enough. If false, there is no advice yet: `advice` is `keep`.
+    /// Whether all nodes have exchanged heartbeats for long enough. Until then, `advice` is `keep`.
     #[serde(default = "assume_enough_data")]
     pub enough_data: bool,
     /// The current timing.
@@ -38,7 +38,7 @@ pub struct TimingDocument {
     pub heartbeat_interval_ms: u64,
     /// `timing.misses`.
     pub misses: u32,
-    /// The longest time to detect an unresponsive master. Moving the addresses takes additional time.
+    /// The longest time to detect an unresponsive master.
     pub silent_death_ms: u64,
     /// Expected false positives at one node during the observation time, from late and randomly lost heartbeats. A
     /// failover requires a false positive at a majority of nodes.

@@ -45,9 +45,9 @@ pub struct FailoverStages {
     pub detect_ms: Option<f64>,
     /// Time from the election's start to a majority of votes.
     pub elect_ms: Option<f64>,
-    /// Time from the majority of votes to the cloud API's response for the last address.
+    /// Time from the majority of votes to the cloud's last response.
     pub claim_ms: Option<f64>,
-    /// Time from the cloud API's last response to the read that confirmed the change.
+    /// Time from the cloud's last response to the confirming read.
     pub verify_ms: Option<f64>,
 }
 

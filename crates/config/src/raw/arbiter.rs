@@ -9,7 +9,7 @@ use crate::scalars::{HumanDuration, Kind};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawArbiter {
-    /// The service that stores the arbiter's record.
+    /// The storage service.
     #[schemars(required)]
     pub kind: Option<RawArbiterKind>,
     /// The S3 bucket, in the nodes' region.
@@ -24,7 +24,7 @@ pub(crate) struct RawArbiter {
     /// A prefix for object or item keys, such as `vipward/`.
     #[schemars(length(min = 1, max = 200))]
     pub prefix: Option<String>,
-    /// The URL of an S3 or DynamoDB API. By default, the AWS SDK selects it.
+    /// The URL of an S3 or DynamoDB API. Default: chosen by the AWS SDK.
     #[schemars(extend("x-kind" = Kind::Url))]
     pub endpoint_url: Option<String>,
 }

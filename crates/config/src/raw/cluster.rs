@@ -19,7 +19,7 @@ pub(crate) struct RawTiming {
     /// Missed heartbeats before failover. The lease lasts `misses * heartbeat_interval`.
     #[schemars(range(min = 2, max = 10))]
     pub misses: u32,
-    /// How long a node that rejoins must stay healthy before it stops ranking last in elections.
+    /// How long a rejoining node must stay healthy to stop ranking last in elections.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     pub probation: HumanDuration,
     /// How often VIP ownership is verified with the cloud.
@@ -62,8 +62,8 @@ pub(crate) enum RawOnStop {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawSecurity {
-    /// The file of cluster keys from `vipward keygen`: one per line, in base64, at least 32 bytes each. The first key
-    /// signs messages, and all keys verify them.
+    /// Cluster keys from `vipward keygen`: one per line, base64, at least 32 bytes. The first signs messages; all
+    /// verify them.
     #[schemars(extend("x-kind" = Kind::Path))]
     #[schemars(extend("x-change" = "restart"))]
     pub key_file: PathBuf,
@@ -76,8 +76,8 @@ pub(crate) struct RawSecurity {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawTls {
-    /// The node's certificate chain (PEM). The certificate must allow server and client authentication, and have the
-    /// node's name as a DNS subjectAltName.
+    /// The node's certificate chain (PEM). It needs server and client authentication, and the node's name as DNS
+    /// subjectAltName.
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub cert: Option<PathBuf>,
     /// The node's private key (PEM).
@@ -86,7 +86,7 @@ pub(crate) struct RawTls {
     /// The CA certificate (PEM). The CA must sign only this cluster's nodes.
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub ca: Option<PathBuf>,
-    /// Whether to reject nodes without TLS. Set it to false while you enable TLS in a running cluster.
+    /// Whether to reject nodes without TLS. Use false while enabling TLS in a running cluster.
     pub required: bool,
 }
 
@@ -106,7 +106,7 @@ impl Default for RawSecurity {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawNode {
-    /// The name of the node.
+    /// The node name.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub name: Option<String>,
@@ -150,12 +150,11 @@ pub(crate) enum RawRole {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawGroup {
-    /// The name of the group.
+    /// The group name.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "reload; the first group: restart"))]
     pub name: Option<String>,
-    /// The priority of each load balancer that may become master. The highest wins, and the lexicographically first
-    /// name breaks a tie.
+    /// The priority of each possible master. The highest wins; ties go to the lexicographically first name.
     #[schemars(required)]
     #[schemars(extend("x-change" = "reload"))]
     pub priority: Option<BTreeMap<String, RawPriority>>,
@@ -180,8 +179,7 @@ pub(crate) struct RawGroup {
     #[schemars(length(min = 1, max = 16))]
     #[schemars(extend("x-change" = "reload"))]
     pub ports: Vec<u16>,
-    /// An end-to-end probe of the VIP, run by every node except the master. It raises an alarm and measures outages,
-    /// but never moves a VIP.
+    /// An end-to-end VIP probe from all nodes except the master. It reports outages, but never moves a VIP.
     #[schemars(extend("x-change" = "reload"))]
     pub probe: Option<super::RawProbe>,
     /// The group's VIPs. A group without addresses still elects a master.
@@ -227,7 +225,7 @@ pub(crate) enum RawOnIsolation {
 pub(crate) enum RawAddress {
     /// An Elastic IP (EIP).
     ElasticIp {
-        /// The allocation ID of the Elastic IP.
+        /// The Elastic IP's allocation ID.
         #[schemars(required, extend("x-kind" = Kind::AllocationId))]
         allocation_id: Option<String>,
         /// The secondary private IP to associate on each node. Default: the primary private IP.

@@ -33,10 +33,9 @@ pub(crate) struct RawConsistency {
     pub last_resort: bool,
     /// How a node repairs configuration drift.
     pub repair: RawRepair,
-    /// A command that validates pulled files in place, such as `nginx -t`. If it fails, the previous files are
-    /// restored.
+    /// Validates pulled files in place, such as `nginx -t`. If it fails, the previous files are restored.
     pub pull_test: Option<Command>,
-    /// A command that loads pulled files, such as `systemctl reload nginx`.
+    /// Loads pulled files, such as `systemctl reload nginx`.
     pub pull_reload: Option<Command>,
 }
 

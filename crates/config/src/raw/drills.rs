@@ -11,25 +11,25 @@ use crate::scalars::{HumanDuration, Kind, Window};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawDrills {
-    /// The URL of the service on its VIP. During a drill, a different node requests it every 50 ms to measure the outage.
+    /// The service's URL on its VIP. Another node requests it every 50ms to measure a drill's outage.
     #[schemars(required)]
     pub probe: Option<super::RawHttp>,
     /// The load balancer's TCP ports. The `silence` and `balancer` drills block them, and the `link` drill never does.
     #[schemars(length(max = 64))]
     pub ports: Vec<u16>,
-    /// The times at which drills may start, in UTC, such as "Mon..Thu 09:00-16:00". By default, any time.
+    /// When drills may start, in UTC, such as "Mon..Thu 09:00-16:00". Default: any time.
     pub window: Option<Window>,
-    /// A drill fails if its probe measures a longer client outage. The default is 15 s if a cloud API moves any
-    /// address, and otherwise 5 s.
+    /// A drill fails if its probe measures a longer client outage. Default: 15s if a cloud API moves any address,
+    /// otherwise 5s.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
     pub max_outage: Option<HumanDuration>,
-    /// If the client outage exceeds this duration, the drill ends its fault and moves the VIPs back.
+    /// A longer client outage ends the fault and moves the VIPs back.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
     pub abort_after: HumanDuration,
     /// How long a group must have kept its master before a drill may start.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub settle_time: HumanDuration,
-    /// The URLs of the Alertmanagers that a drill queries for the cluster's alerts.
+    /// The Alertmanagers that a drill queries for the cluster's alerts.
     #[schemars(length(max = 8), extend("x-item-kind" = Kind::Url))]
     pub alertmanager: Vec<String>,
     /// The Prometheus alerts that must fire during each kind of drill.

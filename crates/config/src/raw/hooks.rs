@@ -9,16 +9,16 @@ use crate::scalars::Command;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawHooks {
-    /// Commands to run, in order, when this node becomes master.
+    /// Runs, in order, when this node becomes master.
     #[schemars(length(max = 16))]
     pub on_master: Vec<Command>,
-    /// Commands to run when a different node becomes master.
+    /// Runs when a different node becomes master.
     #[schemars(length(max = 16))]
     pub on_backup: Vec<Command>,
-    /// Commands to run when this node loses quorum or resigns, but keeps serving.
+    /// Runs when this node loses quorum or resigns, but keeps serving.
     #[schemars(length(max = 16))]
     pub on_holding: Vec<Command>,
-    /// Commands to run when an alarm is raised.
+    /// Runs when an alarm is raised.
     #[schemars(length(max = 16))]
     pub on_alarm: Vec<Command>,
 }

@@ -25,21 +25,21 @@ pub(crate) struct RawRequest {
     /// The `http://` or `https://` URL to request. Required.
     #[schemars(extend("x-kind" = Kind::Url))]
     pub url: Option<String>,
-    /// The Host header. The default is the URL's host.
+    /// The Host header. Default: the URL's host.
     #[schemars(length(min = 1))]
     pub host: Option<String>,
-    /// The name for SNI and certificate verification. The default is the name in the Host header.
+    /// The name for SNI and certificate verification. Default: the name in the Host header.
     #[schemars(length(min = 1))]
     pub sni: Option<String>,
     /// Additional request headers.
     pub headers: Option<BTreeMap<String, String>>,
-    /// A PEM file with the trusted CA certificates. The default is the system's trust store.
+    /// The trusted CA certificates (PEM). Default: the system's trust store.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub ca_file: Option<PathBuf>,
     /// Accept any server certificate. A health check still reports its expiry.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
-    /// The accepted status codes. The default is any 2xx or 3xx.
+    /// The accepted status codes. Default: any 2xx or 3xx.
     #[schemars(length(min = 1, max = 32), inner(range(min = 200, max = 599)))]
     pub status: Option<Vec<u16>>,
     /// Text that the first 256 KiB of the response body must contain.
@@ -65,16 +65,16 @@ pub(crate) enum RawProxyProtocol {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawProbe {
-    /// The request that the probe sends. Its URL must lead to the group's VIP.
+    /// The probe's request, which must reach the group's VIP.
     #[schemars(required)]
     pub http: Option<RawHttp>,
-    /// The time between probe requests, and so the resolution of the measured outage.
+    /// The time between requests, which limits the measured outage's precision.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1min"))]
     pub interval: HumanDuration,
-    /// The timeout of a probe request.
+    /// The request timeout.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10s"))]
     pub timeout: HumanDuration,
-    /// How long all probe requests must fail before the alarm `vip-unreachable` is raised.
+    /// How long all requests must fail to raise `vip-unreachable`.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
     pub alarm_after: HumanDuration,
 }

@@ -15,11 +15,11 @@ pub(crate) struct RawAdmin {
     /// The Unix socket for operator commands. Its file permissions control access.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub socket: PathBuf,
-    /// The address of the read-only HTTP API: health, status and metrics.
+    /// The read-only HTTP API's address.
     #[schemars(extend("x-kind" = Kind::Socket))]
     pub listen: SocketAddr,
-    /// Host names that the HTTP API accepts, in addition to IP addresses and the node's name. If empty, remote requests
-    /// may use any name. Health endpoints always accept any name.
+    /// Host names that the HTTP API accepts besides IP addresses and the node's name. If empty, remote requests may use
+    /// any name.
     pub hosts: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct RawState {
     /// The directory for election state and the journal.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub directory: PathBuf,
-    /// The size at which the journal is rotated.
+    /// The journal's rotation size.
     #[schemars(extend("x-minimum" = "1MiB", "x-maximum" = "16GiB"))]
     pub journal_size: Size,
 }
@@ -59,7 +59,7 @@ pub(crate) struct RawTelemetry {
     pub log: RawLog,
     /// The minimum log level.
     pub level: RawLevel,
-    /// The OTLP/gRPC endpoint for traces and metrics. By default, export is disabled.
+    /// The OTLP/gRPC endpoint for traces and metrics. Default: no export.
     #[schemars(extend("x-kind" = Kind::Url))]
     pub otlp_endpoint: Option<String>,
 }

@@ -14,9 +14,9 @@ pub(crate) struct RawLvs {
     /// The group whose nodes are the LVS directors. Default: the first group.
     #[schemars(extend("x-kind" = Kind::Name))]
     pub group: Option<String>,
-    /// Whether the two directors synchronize connections, so that connections survive a failover.
+    /// Whether the two directors synchronize connections, which then survive failover.
     pub sync: bool,
-    /// The UDP port of the VXLAN tunnel for connection synchronization.
+    /// The VXLAN (UDP) port for connection synchronization.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
     /// The keepalived or `ipvsadm-restore` file that defines the LVS table. It is compared between nodes, and with the

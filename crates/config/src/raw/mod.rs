@@ -37,7 +37,7 @@ use super::scalars::{Command, HumanDuration, Kind};
 #[serde(default, deny_unknown_fields)]
 #[schemars(title = "vipward")]
 pub(super) struct RawConfig {
-    /// The name of the cluster. Messages from other clusters are rejected.
+    /// The cluster name. Messages from other clusters are rejected.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "restart"))]
     pub cluster: Option<String>,
@@ -83,7 +83,7 @@ pub(super) struct RawConfig {
     /// Commands to run on role changes and alarms.
     #[schemars(extend("x-change" = "reload"))]
     pub hooks: Option<RawHooks>,
-    /// HTTP endpoints that are notified of failovers, and of alarms that are raised or cleared.
+    /// HTTP endpoints that are notified of failovers and alarms.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[schemars(extend("x-change" = "reload"))]
@@ -132,11 +132,11 @@ pub(super) struct RawCloud {
     /// The cloud provider.
     #[schemars(extend("x-change" = "restart"))]
     pub provider: RawProvider,
-    /// The AWS region. By default, the AWS SDK reads it from its configuration or from instance metadata (IMDS).
+    /// The AWS region. Default: from the AWS SDK's configuration, or instance metadata (IMDS).
     #[schemars(length(min = 1))]
     #[schemars(extend("x-change" = "restart"))]
     pub region: Option<String>,
-    /// The URL of the EC2 API. By default, the AWS SDK selects it.
+    /// The URL of the EC2 API. Default: chosen by the AWS SDK.
     #[schemars(extend("x-kind" = Kind::Url))]
     #[schemars(extend("x-change" = "restart"))]
     pub endpoint_url: Option<String>,
@@ -158,7 +158,7 @@ pub(super) struct RawCloud {
     #[schemars(range(min = 6, max = 60_000))]
     #[schemars(extend("x-change" = "reload"))]
     pub calls_per_minute: Option<u32>,
-    /// The burst size of each node's API rate limit.
+    /// The API rate limit's burst size.
     #[schemars(range(min = 10, max = 10_000))]
     #[schemars(extend("x-change" = "reload"))]
     pub call_burst: u32,
@@ -209,7 +209,7 @@ pub(super) struct RawLimits {
     /// failovers from an unhealthy master.
     #[schemars(range(min = 1, max = 1000))]
     pub moves_per_hour: u32,
-    /// How many times per minute the master may reclaim a VIP before it raises an alarm instead.
+    /// Reclaims of a VIP per minute before the master raises an alarm instead.
     #[schemars(range(min = 1, max = 60))]
     pub repairs: u32,
 }
@@ -224,10 +224,10 @@ impl Default for RawLimits {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawCheck {
-    /// The name of the check.
+    /// The check name.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     pub name: Option<String>,
-    /// Passes when this HTTP or HTTPS request gets the expected response, by default any 2xx or 3xx status.
+    /// Passes when this HTTP or HTTPS request gets the expected response.
     pub http: Option<RawHttp>,
     /// Passes when this address accepts a TCP connection.
     #[schemars(extend("x-kind" = Kind::Socket))]
@@ -247,7 +247,7 @@ pub(super) struct RawCheck {
     /// Passes while this network interface is up and has a carrier.
     #[schemars(length(min = 1))]
     pub interface: Option<String>,
-    /// The time between runs of the check.
+    /// The time between runs.
     #[schemars(extend("x-minimum" = "50ms", "x-maximum" = "1h"))]
     pub interval: HumanDuration,
     /// The timeout of one run. Default: 500ms, or `interval` if that is shorter.

@@ -16,14 +16,14 @@ pub(crate) struct RawPrevention {
     pub mode: RawPreventionMode,
     /// Whether to switch over when EC2 announces an interruption or maintenance of the instance.
     pub notices: bool,
-    /// The source of connection counts: the URL of Nginx's `stub_status`, or HAProxy's socket, such as
+    /// The source of connection counts: Nginx's `stub_status`, or HAProxy's socket, such as
     /// "unix:/run/haproxy/admin.sock".
     #[schemars(extend("x-kind" = Kind::StatusPage))]
     pub balancer: Option<String>,
     /// Nginx's connection limit, including backend connections. HAProxy reports its own.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub connections: Option<u32>,
-    /// Backend addresses. Each node connects to them, to detect that it reaches fewer than its peers.
+    /// Backends that each node connects to, to detect reaching fewer than its peers.
     #[schemars(length(max = 64), extend("x-item-kind" = Kind::Socket))]
     pub backends: Vec<SocketAddr>,
     /// Overrides of each signal's default rule: `{ level, hold, move }`, or "off".

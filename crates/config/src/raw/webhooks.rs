@@ -12,27 +12,27 @@ use crate::scalars::Kind;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawWebhook {
-    /// The name that identifies the webhook in alarms and events.
+    /// The webhook's name in alarms and events.
     #[schemars(required, extend("x-kind" = Kind::Name))]
     pub name: Option<String>,
-    /// The absolute path of a file that contains the URL. It is read for each request.
+    /// The absolute path of a file with the URL, read for each request.
     #[schemars(required)]
     pub url_file: Option<PathBuf>,
-    /// The format of the request.
+    /// The request format.
     pub format: RawWebhookFormat,
-    /// The absolute path of a file that contains the DingTalk robot's signing secret.
+    /// The absolute path of a file with the DingTalk robot's signing secret.
     pub secret_file: Option<PathBuf>,
-    /// A PEM file with the trusted CA certificates. The default is the system's trust store.
+    /// The trusted CA certificates (PEM). Default: the system's trust store.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub ca_file: Option<PathBuf>,
-    /// The lowest severity of the alarms that are sent. Failovers are always sent.
+    /// The lowest alarm severity to send. Failovers are always sent.
     pub min_severity: RawSeverity,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RawWebhookFormat {
-    /// One JSON object for each event.
+    /// One JSON object per event.
     #[default]
     Json,
     /// A Slack incoming webhook.

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct LvsDocument {
     /// Established connections in the LVS table.
     pub connections: u32,
-    /// Whether connection synchronization between the directors is running; null if it is not configured.
+    /// Whether connection synchronization is running; null without `sync`.
     pub synced: Option<bool>,
-    /// On a standby, how many of the master's connections are synchronized; null on other nodes and without `sync`.
+    /// On a standby, how many of the master's connections are synchronized.
     pub followed: Option<LvsSyncDocument>,
     /// Why the LVS table is not compared with `lvs.file`.
     pub remark: Option<String>,
