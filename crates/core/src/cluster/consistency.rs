@@ -1,5 +1,8 @@
 //! The state of the configuration consistency check: this node's configuration, the reference, the peers that have
 //! answered since the check began, and how long the node was away.
+//!
+//! A file that is not loaded, or cannot be compared, changes the digest. So only digests need comparing, and two
+//! nodes do not count as in sync because they fail in the same way.
 
 use std::time::Duration;
 

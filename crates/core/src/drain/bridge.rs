@@ -1,5 +1,13 @@
 //! Bridges the cloud's delay after a failover: a former master whose load balancer has failed forwards new connections
 //! to its successor until the traffic follows.
+//!
+//! To start a bridge, the node enters *moving* and sends `prepare`, which earlier releases understand, without
+//! waiting for the response. It repeats the request every second until it gets a response or `there`, or until 30 s
+//! after it was master. A rejection turns the switch off. The successor then drives an ordinary drain, and
+//! established connections stay on this node.
+//!
+//! A daemon that resumes a drain ends the bridge until the next renewal, because the load balancer may have
+//! recovered during the restart.
 
 use std::time::Duration;
 
@@ -50,7 +58,7 @@ impl Drainer {
     }
 
     /// Turns forwarding on at both nodes at the same time. A SYN that reaches the peer too early is retransmitted,
-    /// whereas this node would refuse it (rule: start of a bridge).
+    /// whereas this node would refuse it (rule: bridge).
     pub(super) fn request_bridge(&mut self, now: Timestamp) {
         let Some(unbridged) = self.unbridged.take().filter(|it| now < it.until) else { return };
         if self.peer.is_none() || self.refusal().is_some() {

@@ -1,4 +1,8 @@
 //! Tracks whether draining would work: this node's kernel, the peer, and the tunnel from this node to the peer.
+//!
+//! A probe packet precedes every request, and the response has the peer's count of tunnel packets. After three lost
+//! probes, or if its kernel cannot be configured, a node starts and accepts no drain, and raises `seamless` after
+//! 10 s. Between drains, each node sends `meet` every 30 s, which also repairs the routes and rules.
 
 use std::time::Duration;
 

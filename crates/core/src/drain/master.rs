@@ -1,4 +1,14 @@
 //! The master's side: it prepares a move, renews forwarding on both nodes, and ends the drain.
+//!
+//! Before it resigns, the master sends `prepare`, or `leave` if it is stopping. The new master enters *here* when
+//! the API has confirmed the move and its kernel has seen a client packet, or 5 s after `propagation_delay` if
+//! there is no traffic. It renews with `renew` while it is *moving*, and with `there` afterwards. A phase may be
+//! out of date, so the kernel also replies on any path on which a client packet arrived in the last 2 s.
+//!
+//! To end a drain, the master turns its own switch off and then sends `off`: when `drain` is over, or when the peer
+//! has no connections and *here* has lasted for `propagation_delay` (at least 2 s). It ends the drain early after
+//! two failed requests in a row (one after a failover), 7 s after the peer's daemon has crashed, 23 s after it has
+//! stopped, or if the move is not confirmed within two minutes and the peer is not bridging.
 
 use std::time::Duration;
 

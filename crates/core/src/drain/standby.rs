@@ -1,4 +1,8 @@
 //! The side that receives requests, normally the standby. A request may be late, and may cross one of this node's own.
+//!
+//! A master therefore ignores `off` and the phase in `there`, and every node ignores `off` for 5 s after a
+//! preparation. A standby ends the drain after 25 s without a renewal. A daemon that starts and finds the switch on
+//! resumes in *moving*.
 
 use super::{Change, Drainer, Endpoint, Output, Phase, SETTLE_DELAY, Waiter};
 use crate::protocol::drain::DrainRequest;

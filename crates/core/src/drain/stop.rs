@@ -1,4 +1,7 @@
 //! Delays the daemon's exit while the master forwards connections to this node (rule: stop while draining).
+//!
+//! A standby that stops during a drain sends `leave`. The daemon exits at the latest 12 s after the stop request,
+//! or 20 s if the machine shuts down, because systemd kills it after 30 s.
 
 use std::time::Duration;
 

@@ -6,6 +6,9 @@
 //!
 //! The guarantee of at most one master does not depend on this: leases and promises work as usual. A voter that
 //! restarts learns of the reservation from its peers. If all of them lose it, the group fails over.
+//!
+//! The master waits up to one heartbeat interval for all reachable voters, because its new incarnation cannot vote
+//! at first and needs their votes.
 
 use std::time::Duration;
 

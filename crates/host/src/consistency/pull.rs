@@ -2,6 +2,12 @@
 //!
 //! `vipward_manifest::pull` performs the crash-safe file operations. This module fetches the content, and runs the
 //! operator's commands between the stages.
+//!
+//! New files are written next to the old ones, and tested in place before they are loaded: `nginx -t` reads
+//! absolute paths, a private mount would need `CAP_SYS_ADMIN`, and the state directory is usually on a different
+//! file system. Files are replaced one by one, because their directory may contain unmanaged files. A repair does
+//! not start if it could not bring the node in sync, because that would leave the node quarantined and half
+//! updated.
 
 use std::sync::Arc;
 use std::time::Duration;

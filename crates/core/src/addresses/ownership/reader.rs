@@ -1,4 +1,9 @@
 //! Schedules the read calls of a group: retries, polling and the rate limit (rule: read backoff).
+//!
+//! Only the failed read is retried: within 1.5 s for the first three failures, while a claim waits for it, and
+//! before the first election; otherwise at doubling intervals of up to `reconcile_interval`. A delay that the cloud
+//! requests is respected for up to 60 s. With `calls_per_minute`, routine reads slow to half the rate once half of
+//! the burst is spent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
