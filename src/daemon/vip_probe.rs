@@ -12,7 +12,9 @@ use vipward_admin::api::ProbeDocument;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
-use vipward_core::{GroupId, GroupStatus, Input, Presence, ProblemSource, RoleName, Timestamp};
+use vipward_core::{
+    AddressId, GroupId, Input, Presence, ProblemSource, RoleName, Status, Timestamp,
+};
 use vipward_host::probe::{self, Outage, ProbeState, Tracker};
 
 use super::admin_handler::AdminHandler;
@@ -31,12 +33,20 @@ pub(super) struct GroupProbe {
     id: GroupId,
     name: String,
     settings: VipProbe,
+    /// The group's address that the URL names, if any. A DNS name or an Elastic IP cannot be matched.
+    address: Option<AddressId>,
 }
 
 pub(super) fn configured(config: &Config) -> Vec<GroupProbe> {
     let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
     let probes = groups.filter_map(|(id, group)| {
-        Some(GroupProbe { id, name: group.name.clone(), settings: group.probe.clone()? })
+        let settings = group.probe.clone()?;
+        let addresses = (0..=u8::MAX).map(AddressId).zip(&group.addresses);
+        let address = addresses
+            .filter(|(id, _)| !group.removed.contains(id))
+            .find(|(_, it)| settings.target.host() == Some(it.name().as_str()))
+            .map(|(id, _)| id);
+        Some(GroupProbe { id, name: group.name.clone(), settings, address })
     });
     probes.collect()
 }
@@ -62,17 +72,17 @@ impl VipProbes {
     pub(super) async fn run(self, mut settings: watch::Receiver<Vec<GroupProbe>>) {
         loop {
             let probes = settings.borrow_and_update().clone();
-            let (publish, groups) = watch::channel(Vec::new());
+            let (publish, latest) = watch::channel(None);
             let follow_status = async {
                 while !probes.is_empty() {
                     if let Some(status) = self.handler.status().await {
-                        publish.send_replace(status.groups);
+                        publish.send_replace(Some(status));
                     }
                     sleep(STATUS_INTERVAL).await;
                 }
                 pending::<()>().await;
             };
-            let probing = join_all(probes.iter().map(|probe| self.probe(probe, &groups)));
+            let probing = join_all(probes.iter().map(|probe| self.probe(probe, &latest)));
             tokio::select! {
                 _ = async { tokio::join!(follow_status, probing) } => return,
                 changed = settings.changed() => if changed.is_err() { return },
@@ -85,11 +95,11 @@ impl VipProbes {
         }
     }
 
-    async fn probe(&self, group: &GroupProbe, groups: &watch::Receiver<Vec<GroupStatus>>) {
+    async fn probe(&self, group: &GroupProbe, status: &watch::Receiver<Option<Status>>) {
         let mut tracker = Tracker::new(group.settings.alarm_after);
         let mut recorded: Vec<Timestamp> = Vec::new();
         let (alarm, mut alarm_changes) = watch::channel(Alarms::default());
-        let can_probe = || obstacle(groups.borrow().iter().find(|it| it.group == group.id));
+        let can_probe = || obstacle(group, status.borrow().as_ref());
         let probing = probe::run(&group.settings, can_probe, |sample| {
             let now = sample.ended;
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
@@ -152,11 +162,16 @@ impl VipProbes {
 }
 
 /// Why a request from this node would not show what clients see.
-fn obstacle(group: Option<&GroupStatus>) -> Option<&'static str> {
-    let Some(group) = group else { return Some("the probe is starting") };
+fn obstacle(probe: &GroupProbe, status: Option<&Status>) -> Option<&'static str> {
+    let group = status.and_then(|status| status.groups.iter().find(|it| it.group == probe.id));
+    let Some((status, group)) = status.zip(group) else { return Some("the probe is starting") };
+    let mut waiting = status.pending.iter().filter(|it| it.group == probe.id);
+    let is_pending = waiting.any(|it| it.address == probe.address || group.addresses.is_empty());
     let is_local = group.addresses.iter().any(|it| it.kernel == Some(Presence::Present));
     if is_local || matches!(group.role, RoleName::Master | RoleName::Holding) {
         Some("this node serves the VIP, so only the other nodes probe it")
+    } else if is_pending {
+        Some("the VIP is pending")
     } else if !group.quorum {
         Some("this node has no quorum, so its own network may be at fault")
     } else {
