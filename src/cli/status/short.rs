@@ -131,7 +131,7 @@ pub(super) fn write_pending(page: &mut String, status: &StatusDocument) -> fmt::
     for pending in &status.pending {
         let what = pending.address.as_deref().unwrap_or("the group");
         let awaited = match pending.waits_for.as_slice() {
-            [] => "the membership change".to_owned(),
+            [] => "a membership change or the reference configuration".to_owned(),
             nodes => nodes.join(", "),
         };
         writeln!(page, "{FAINT}pending{FAINT:#} {}: {what} waits for {awaited}", pending.group)?;

@@ -4,6 +4,9 @@
 //! before it asks its peers, and reports it until it has stopped using it. Of two nodes with different groups for one
 //! address, at least one therefore learns of the other.
 //!
+//! A node without stored assignments, or on an earlier release, asks nobody first. Only the consistency check stops it,
+//! so the reference must never have an address in one group while a node uses it in another.
+//!
 //! rule: confirmed address
 
 use std::collections::BTreeMap;
@@ -174,10 +177,31 @@ impl Shared {
     fn awaited_for(&self, question: &Question) -> Vec<NodeId> {
         let address = &question.assignment.address;
         let retiring = self.assignments.retiring.iter().any(|(it, _)| it.address == *address);
-        let unconfirmed =
-            |node: &NodeId| question.replies.get(node) != Some(&AssignmentReply::Confirmed);
+        // A peer that has become unreachable may have lost its state since it replied.
+        let unconfirmed = |node: &NodeId| {
+            question.replies.get(node) != Some(&AssignmentReply::Confirmed)
+                || !self.is_live(self.now, *node)
+        };
         let peers = self.other_balancers().filter(unconfirmed);
         peers.chain(retiring.then_some(self.config.me)).collect()
+    }
+
+    /// Whether another load balancer may use a pending address in a different group. This node's file must then not
+    /// become the reference (rule: safe reference).
+    pub(crate) fn may_conflict(&self) -> bool {
+        let mut pending = self.assignments.questions.iter().filter(|question| !question.presumed);
+        pending.any(|question| {
+            self.other_balancers().any(|node| {
+                question.replies.get(&node).is_none_or(|it| *it == AssignmentReply::Conflict)
+            })
+        })
+    }
+
+    /// Whether the reference is some load balancer's present configuration. An older one may have a pending address
+    /// in a different group (rule: safe reference).
+    fn is_reference_current(&self) -> bool {
+        let reference = self.gate.reference.map(|reference| reference.digest);
+        self.is_as_reference() || self.other_balancers().any(|it| self.digest_of(it) == reference)
     }
 
     /// Completes removals and evaluates replies. `is_cleared` says whether an address has left the kernel and has no
@@ -195,6 +219,7 @@ impl Shared {
         let asks_all = members.agreed
             && members.in_force.is_settled()
             && members.in_force.voters == members.wanted;
+        let may_activate = asks_all && self.is_reference_current();
         let mut changed = false;
         for mut question in std::mem::take(&mut self.assignments.questions) {
             let conflict = question.replies.values().any(|it| *it == AssignmentReply::Conflict);
@@ -203,7 +228,7 @@ impl Shared {
                 self.assignments.retire(question.slot, &question.assignment);
                 changed = true;
             }
-            let confirmed = asks_all && self.awaited_for(&question).is_empty();
+            let confirmed = may_activate && self.awaited_for(&question).is_empty();
             if question.presumed {
                 if self.other_balancers().any(|node| !question.replies.contains_key(&node)) {
                     self.assignments.questions.push(question);

@@ -100,7 +100,7 @@ impl Node {
             };
             let nodes: Vec<&str> = first.waits_for.iter().map(|node| config.name(*node)).collect();
             let why = if nodes.is_empty() {
-                "it waits for the membership change to complete".to_owned()
+                "it waits for a membership change or for the reference configuration to be updated".to_owned()
             } else {
                 format!(
                     "it waits for {}; run this version with the same file there, or remove a dead node from \

@@ -39,6 +39,8 @@ impl Node {
         let applied = self.s.is_applied();
         let own = self.s.digest().known().filter(|_| applied);
         let new = own.filter(|own| known.is_none_or(|known| known.digest != *own));
+        // Without a reference, every file would pass the consistency check.
+        let new = new.filter(|_| known.is_none() || !self.s.may_conflict());
         let own = new.filter(|digest| self.is_in_service(*digest, checking, out));
         let Some(digest) = own.or(known.map(|known| known.digest)) else { return };
         let stays = known.is_some_and(|it| it.version.term == term && it.digest == digest);

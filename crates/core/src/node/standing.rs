@@ -13,6 +13,7 @@ use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::config::Repair;
 use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::message::Heartbeat;
 use crate::protocol::output::Output;
 use crate::protocol::types::{Standing, Timestamp};
 
@@ -383,7 +384,12 @@ impl Node {
             && s.other_balancers().all(|node| s.digest_of(node).is_none_or(|it| it == digest));
         // Who is added to a cluster comes with the new file, which the master's scan has yet to show.
         let new = joining && s.members.agreed_at.is_some_and(|at| now.since(at) < patience);
-        if undecided || new {
+        // A master with this file may need only this node's reply to make it the reference (rule: safe reference).
+        let asks = |beat: &Heartbeat| beat.digest == digest && !beat.assignments.is_empty();
+        let awaited = joining
+            && now.since(s.gate.joined_at) < patience
+            && s.other_balancers().any(|node| s.live_beat(node).is_some_and(asks));
+        if undecided || new || awaited {
             return ComparisonResult::Wait(MissingInput::Balancers);
         }
         ComparisonResult::Different

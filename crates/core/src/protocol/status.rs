@@ -74,7 +74,7 @@ pub struct Pending {
     /// The address; `None` if the group itself has not started.
     pub address: Option<AddressId>,
     /// The nodes that have not confirmed it, including this node while it completes an earlier removal. Empty if only
-    /// a membership change is awaited.
+    /// a membership change or the reference is awaited.
     pub waits_for: Vec<NodeId>,
 }
 

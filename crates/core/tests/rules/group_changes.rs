@@ -183,6 +183,10 @@ fn a_dead_load_balancer_delays_an_addition_and_the_alarm_names_it() {
     net.run(SETTLE);
     assert_eq!(claims(&net), [(A, WEB, SECOND)]);
     assert!(!net.alarms(A).contains(&AlarmName::AddressPending));
+    let quarantines = |event: &Event| {
+        matches!(event.kind, EventKind::StandingChanged { to: Standing::Quarantined, .. })
+    };
+    assert!(!net.journal.iter().any(|(_, _, event)| quarantines(event)));
 }
 
 #[test]
@@ -244,6 +248,94 @@ fn a_node_without_state_stops_trusting_its_file_when_a_peer_reports_a_conflict()
     net.start(B);
     net.run(SETTLE);
     assert_eq!(net.whole(B).pending, [waiting(API, Some(EIP), A)]);
+}
+
+/// The two files of a move of `x` from `from` to the other group, each with its own digest.
+fn move_steps(base: Config, from: GroupId) -> [Config; 2] {
+    let step = |target: &[&str], digest| {
+        let source: &[&str] = &["-x"];
+        let (web, api) = if from == WEB { (source, target) } else { (target, source) };
+        let file = with_groups(base.clone(), &[("web", web), ("api", api)]);
+        with(file, |config| config.shared = Digest([digest; 32]))
+    };
+    [step(&[], 8), step(&["x"], 9)]
+}
+
+/// The digest of the reference that a node has stored.
+fn stored_reference(net: &Net, node: NodeId) -> Digest {
+    net.disk(node).unwrap().reference.unwrap().digest
+}
+
+#[test]
+fn a_move_does_not_become_the_reference_while_a_peer_may_use_the_old_group() {
+    for reachable in [true, false] {
+        let mut net = settled([A, B, W].map(in_api));
+        if !reachable {
+            net.cut(A, B);
+        }
+        let [removed, moved] = move_steps(config(A), API);
+        reload(&mut net, A, removed.clone());
+        reload(&mut net, A, moved.clone());
+        assert_eq!(net.masters(), [A]);
+        assert_eq!(stored_reference(&net, W), removed.shared);
+
+        net.heal();
+        let [removed, _] = move_steps(config(B), API);
+        reload(&mut net, B, removed);
+        assert_eq!(stored_reference(&net, W), moved.shared);
+    }
+}
+
+#[test]
+fn a_node_without_stored_addresses_is_quarantined_for_an_unconfirmed_move() {
+    let mut net = settled([A, B, W].map(in_api));
+    net.cut(A, B);
+    for file in move_steps(config(A), API) {
+        reload(&mut net, A, file);
+    }
+    // This is the state after a rollback and another upgrade. lb-b cannot report its conflict.
+    net.kill(A);
+    let disk = PersistentState { addresses: None, ..net.disk(A).unwrap() };
+    net.give_disk(A, disk);
+    net.start(A);
+    net.run(SETTLE);
+    assert_eq!(net.standing(A), Standing::Quarantined);
+    assert!(claims(&net).iter().all(|(_, group, _)| *group == API));
+}
+
+#[test]
+fn an_address_stays_pending_while_the_reference_has_it_in_another_group() {
+    // Only lb-a may be master of web, and it is in maintenance, so nobody updates the reference.
+    let base = |node| with(config(node), |config| config.groups[0].priorities[B.index()] = None);
+    let file = |mut config: Config| {
+        config.groups[1].priorities[B.index()] = Some(priority(100));
+        config
+    };
+    let first = |node| file(with_groups(base(node), &[("web", &["x"]), ("api", &[])]));
+    let mut net = settled([A, B, W].map(first));
+    net.kill(A);
+    net.give_disk(A, PersistentState { maintenance: true, ..net.disk(A).unwrap() });
+    net.start(A);
+    for node in [A, B] {
+        for step in move_steps(base(node), WEB) {
+            reload(&mut net, node, file(step));
+        }
+    }
+    assert_eq!(stored_reference(&net, W), first(W).shared);
+    let pending = Pending { group: API, address: Some(EIP), waits_for: Vec::new() };
+    assert_eq!(net.whole(B).pending, [pending]);
+    assert_eq!(claims(&net), []);
+}
+
+#[test]
+fn a_node_without_stored_addresses_serves_while_its_peer_is_dead() {
+    let mut net = settled([A, B, W].map(|node| one(config(node))));
+    net.kill(A);
+    net.kill(B);
+    net.give_disk(B, PersistentState { addresses: None, ..net.disk(B).unwrap() });
+    net.start(B);
+    net.run(SETTLE);
+    assert_eq!(claims(&net), [(B, WEB, EIP)]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ pub struct PendingDocument {
     pub group: String,
     /// The ID of the new address; null if the group itself is pending.
     pub address: Option<String>,
-    /// The nodes that have not confirmed the change; empty while a membership change delays it.
+    /// The nodes that have not confirmed the change; empty while a membership change or an outdated reference delays it.
     pub waits_for: Vec<String>,
 }
 
