@@ -106,7 +106,7 @@ impl World {
                     target = target.changed(dice);
                     self.give_layout(node, target, dice);
                 }
-                1 => self.roll_out(target, dice),
+                1 => self.roll_out_layout(target, dice),
                 2 => self.give_layout(node, target.changed(dice), dice),
                 3 => self.crash(node, dice.percent(50)),
                 4 => self.network.cut[node][peer] = [1; LINKS],
@@ -116,7 +116,7 @@ impl World {
         }
         self.faults = false;
         self.network = Network::default();
-        self.roll_out(target, dice);
+        self.roll_out_layout(target, dice);
         let settled = |world: &Self, node: usize| {
             world.core(node).is_some_and(|(core, now)| core.status(now).pending.is_empty())
         };
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    fn roll_out(&mut self, layout: Layout, dice: &mut Dice) {
+    fn roll_out_layout(&mut self, layout: Layout, dice: &mut Dice) {
         let (first, nodes) = (dice.index(self.plan.voters()), self.plan.voters());
         for offset in 0..nodes {
             self.give_layout((first + offset) % nodes, layout, dice);
