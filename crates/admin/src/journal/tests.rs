@@ -288,7 +288,7 @@ fn since_leaves_out_what_was_before() {
 fn no_journal_is_an_error_with_its_path() {
     let dir = tempfile::tempdir().unwrap();
     let error = read(dir.path(), None).err().unwrap().to_string();
-    assert!(error.contains("journal.jsonl") && error.contains("[state]"), "{error}");
+    assert!(error.contains("journal.jsonl") && error.contains("state.directory"), "{error}");
 }
 
 #[tokio::test]

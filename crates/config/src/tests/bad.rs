@@ -49,7 +49,7 @@ fn keys_and_types() {
             "23: groups[0].addresses[0].allocation_id:",
             "",
         ),
-        ("cluster = \"web-prod\"\n", "", "1: cluster: is missing", "name of the cluster"),
+        ("cluster = \"web-prod\"\n", "", "1: cluster: is missing", "cluster name"),
         (
             "cluster = \"web-prod\"",
             "cluster = \"\"",
