@@ -62,13 +62,20 @@ pub fn local_addresses(config: &Config, me: NodeId) -> Vec<LocalAddress> {
 /// The announced addresses of the groups that this node may hold. Its kernel answers for them only under a permit.
 #[must_use]
 pub fn announced_addresses(config: &Config, me: NodeId) -> BTreeMap<GroupId, Vec<IpAddr>> {
+    announced_in(config, |group| group.includes(me))
+}
+
+fn announced_in(
+    config: &Config,
+    is_selected: impl Fn(&config::Group) -> bool,
+) -> BTreeMap<GroupId, Vec<IpAddr>> {
     let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
     let of = |(id, group): (GroupId, &config::Group)| {
         let ips = group.current_addresses().filter_map(|(_, address)| announced_ip(address));
         (id, ips.collect::<Vec<_>>())
     };
-    let mine = groups.filter(|(_, group)| group.includes(me));
-    mine.map(of).filter(|(_, addresses)| !addresses.is_empty()).collect()
+    let selected = groups.filter(|(_, group)| is_selected(group));
+    selected.map(of).filter(|(_, addresses)| !addresses.is_empty()).collect()
 }
 
 /// The announced addresses of a reloaded configuration, for [`super::Permits::reload`].
@@ -80,7 +87,8 @@ pub fn announced_at_reload(config: &Config, me: NodeId) -> AnnouncedAddresses {
             by_id.extend(announced_ip(entry).map(|ip| ((id, address), ip)));
         }
     }
-    AnnouncedAddresses { current: announced_addresses(config, me), by_id }
+    let without_priority = announced_in(config, |group| !group.includes(me));
+    AnnouncedAddresses { current: announced_addresses(config, me), without_priority, by_id }
 }
 
 fn announced_ip(address: &config::Address) -> Option<IpAddr> {

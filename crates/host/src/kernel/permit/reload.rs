@@ -12,6 +12,8 @@ use super::{PermitError, Permits, Socket, tables};
 pub struct AnnouncedAddresses {
     /// The VIPs that this node may hold.
     pub current: BTreeMap<GroupId, Vec<IpAddr>>,
+    /// The VIPs of the groups in which this node has no priority.
+    pub without_priority: BTreeMap<GroupId, Vec<IpAddr>>,
     /// Every VIP that has an ID, including removed ones.
     pub by_id: BTreeMap<(GroupId, AddressId), IpAddr>,
 }
@@ -29,7 +31,10 @@ impl Permits {
 
     /// Adds VIPs to the open permits, and removes others from them. Traffic to a removed VIP is dropped until
     /// [`Self::left_kernel`] is called for it.
-    pub fn reload(&mut self, new: AnnouncedAddresses) {
+    pub fn reload(&mut self, mut new: AnnouncedAddresses) {
+        // A master that loses its priority keeps serving until a different node can take over.
+        new.without_priority.retain(|group, _| self.addresses.contains_key(group));
+        new.current.append(&mut new.without_priority);
         self.by_id = new.by_id;
         if self.addresses == new.current {
             return;

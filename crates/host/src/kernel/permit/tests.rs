@@ -136,6 +136,7 @@ fn a_reload_changes_an_open_permit_and_keeps_a_removed_address_fenced_until_it_i
         let (first, second) = (first.local_addr().unwrap(), second.local_addr().unwrap());
         let configured = |current: &[SocketAddr]| AnnouncedAddresses {
             current: BTreeMap::from([(WEB, current.iter().map(SocketAddr::ip).collect())]),
+            without_priority: BTreeMap::new(),
             by_id: BTreeMap::from([
                 ((WEB, AddressId(0)), first.ip()),
                 ((WEB, AddressId(1)), second.ip()),
@@ -153,6 +154,13 @@ fn a_reload_changes_an_open_permit_and_keeps_a_removed_address_fenced_until_it_i
         permits.reload(configured(&[second]));
         assert!(permits.apply(WEB, Permit::Renew { until: after(60_000) }));
         assert!(!answers(&first) && answers(&second));
+
+        // This node loses its priority, and serves until the core closes the permit.
+        let mut demoted = configured(&[second]);
+        demoted.without_priority = std::mem::take(&mut demoted.current);
+        permits.reload(demoted);
+        assert!(permits.apply(WEB, Permit::Renew { until: after(60_000) }));
+        assert!(answers(&second));
 
         permits.left_kernel(WEB, AddressId(0));
         permits.left_kernel(WEB, AddressId(1));
