@@ -409,9 +409,9 @@ class Gateway:
         request = operator_request(action, parameters)
         query = Query(request)
         call = self.record(now(), OPERATOR, query)
-        await self.pass_on(request, query, call)
+        raw = await self.pass_on(request, query, call)
         call["answered"] = now()
-        return {"status": call["status"], "code": call["code"], "association": call["association"]}
+        return {"status": call["status"], "code": call["code"], "association": call["association"], "response": raw.decode()}
 
 
 def operator_request(action, parameters):

@@ -124,6 +124,8 @@ def secondary(lab):
     # In the cloud alone it is not served,
     lab.cloud.assign(first, "10.0.1.50")
     demand(lab.cloud.holder("10.0.1.50") == first.name, "the cloud does not show the secondary address")
+    either = {"Filter.1.Name": "addresses.private-ip-address", "Filter.1.Value.1": "10.0.1.50", "Filter.1.Value.2": "10.0.1.51"}
+    demand("10.0.1.50" in lab.cloud.operator("DescribeNetworkInterfaces", **either)["response"], "a filter does not match by one of its values")
     lab.users.settled()
     demand(not any(line["server"] for line in lab.users.requests()), "an address that no kernel has is served")
     # in a kernel too it is,
