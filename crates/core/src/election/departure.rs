@@ -29,9 +29,9 @@ pub(crate) enum Traffic {
 impl Group {
     pub(crate) fn track_traffic(&mut self, cx: &mut Cx<'_>) {
         if matches!(self.role, Role::Master(_)) {
-            if cx.s.config.group(self.id).is_some_and(|group| group.is_moved_by_cloud()) {
-                self.traffic = Traffic::Here;
-            }
+            // A reload may have removed the last cloud VIP.
+            let in_cloud = cx.s.config.group(self.id).is_some_and(|it| it.is_moved_by_cloud());
+            self.traffic = if in_cloud { Traffic::Here } else { Traffic::Elsewhere };
             return;
         }
         if self.traffic == Traffic::Here && self.another_leads(cx) {

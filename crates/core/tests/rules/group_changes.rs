@@ -433,3 +433,22 @@ fn unsafe_changes_are_refused_with_the_safe_sequence() {
     assert!(refusals(&[("-web", &["x"]), ("api", &[])]).contains("first group"));
     assert_eq!(refusals(&[("web", &["-x", "y"]), ("-api", &[]), ("mail", &["z"])]), "");
 }
+
+#[test]
+fn a_master_whose_last_cloud_address_was_removed_stops_awaiting_residual_traffic() {
+    let file = |node, address| {
+        let slow = with(config(node), |config| config.propagation_delay = SETTLE * 4);
+        with_groups(slow, &[("web", &[address])])
+    };
+    let mut net = settled([A, B, W].map(|node| file(node, "x")));
+    net.cut(A, B);
+    net.cut(A, W);
+    net.run(Duration::from_secs(5));
+    net.heal();
+    reload(&mut net, A, file(A, "-x"));
+    assert_eq!(net.masters(), [B]);
+
+    net.kill(B);
+    net.run(SETTLE * 6);
+    assert_eq!(net.masters(), [A]);
+}

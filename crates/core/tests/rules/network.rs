@@ -383,6 +383,7 @@ impl Net {
     pub(crate) fn run(&mut self, duration: Duration) {
         let until = self.now + duration;
         let mut journaled = usize::MAX;
+        let mut steps_at_once = 0;
         loop {
             let queued = self.queue.keys().next().map_or(Timestamp::NEVER, |key| key.0);
             let hosts = self.hosts.iter().filter_map(|host| host.node.as_ref());
@@ -392,6 +393,8 @@ impl Net {
                 self.now = until;
                 return;
             }
+            steps_at_once = if next > self.now { 0 } else { steps_at_once + 1 };
+            assert!(steps_at_once < 100_000, "a deadline never ends at {:?}", self.now);
             self.now = self.now.max(next);
             if queued <= timer {
                 let (_, event) = self.queue.pop_first().unwrap();
