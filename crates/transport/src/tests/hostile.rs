@@ -308,11 +308,21 @@ async fn peers_get_through_a_crowd_of_strangers_that_costs_little() {
     println!("1,000 connections with 64 KiB each cost {} KiB", cost / 1024);
     assert!(cost < 16 << 20, "{cost}");
 
-    // A peer that has to connect anew gets in as well.
+    // A peer that reconnects gets in as well. Its first heartbeat can expire behind the crowd's data, so it repeats it,
+    // as a daemon does. New strangers fill the quota before each attempt, because the earlier ones time out.
     b.transport.shutdown().await;
     let mut b = Node::start(seen_from(&settings, B, 0xbb)).await;
-    b.transport.send(A, &heartbeat(1));
-    b.wait_answer().await;
+    for attempt in 1.. {
+        crowd.drain(..crowd.len().min(200)); // Frees file descriptors.
+        for _ in 0..100 {
+            crowd.push(TcpStream::connect(to).await.unwrap());
+        }
+        b.transport.send(A, &heartbeat(attempt));
+        if timeout(Duration::from_millis(500), b.wait_answer()).await.is_ok() {
+            break;
+        }
+        assert!(attempt < 5, "the peer does not get in");
+    }
     kill();
 }
 
