@@ -1,6 +1,15 @@
-"""Planned moves under systemd, and crashes, on a cloud that takes seconds. docs/benchmarks.md describes the method.
+"""Planned moves under systemd, and crashes, on a cloud that takes seconds.
 
     realistic.py [--runs N] [--at-once N] [--only MOVE...] [--json]        called by `bench/run --realistic`
+
+Each kind of move runs in its own cluster, with and without `seamless`. The traffic lag falls from 3 s to zero over the runs.
+
+For planned moves, each load balancer is a Debian container with systemd, the shipped unit and Nginx. One client opens a connection every
+5 ms and waits 250 ms for the response. Forty others each keep a connection for 3 to 6 s, with a request every 200 ms; such a connection is
+broken if it is reset, closed early, or unanswered for 5 s. A run ends when every connection to the old master has ended.
+
+For crashes, the daemon and Nginx are killed. The cloud's time lasts from the claim's arrival until traffic follows. The rest of the time
+until the new master's first response is added by vipward.
 
 The exit code is 1 if a run fails or a target is missed.
 """

@@ -6,8 +6,7 @@ from lab import demand
 from records import now
 from scenarios import scenario
 
-# For the figures of docs/benchmarks.md, each for an hour:
-#   VIPWARD_STILL=3600 tests/lab/run loss
+# The duration of each scenario. docs/benchmarks.md uses an hour.
 SECONDS = int(os.environ.get("VIPWARD_STILL", "6"))
 
 

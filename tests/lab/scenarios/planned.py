@@ -1,6 +1,6 @@
 """Planned restarts without a move (`on_stop = "hold"`), and a master that is cut off from addresses that can be in two places (`on_isolation = "release"`).
 
-VIPWARD_RESTARTS=50 tests/lab/run restarts    the figure in docs/benchmarks.md
+VIPWARD_RESTARTS=50 tests/lab/run restarts    sets the number of restarts
 """
 import os
 import statistics
