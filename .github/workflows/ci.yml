@@ -19,6 +19,8 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      # The arbiter tests install MinIO from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
       - name: Run all tests
         run: |
           git config --global --add safe.directory "$PWD"
