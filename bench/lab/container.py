@@ -9,7 +9,6 @@ from typing import Any
 
 from balancer import SITE
 from host import Host
-from processor import prefer
 from topology import run
 from waiting import Unmet, wait_until
 
@@ -98,7 +97,6 @@ class Container(Host):  # type: ignore[misc]
             self.nspawn = subprocess.Popen(
                 ["sh", "-ec", f'{enter}exec "$@"', "sh", *command], stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True
             )
-        prefer(self.nspawn.pid)
 
     def running(self) -> bool:
         return self.nspawn is not None and self.nspawn.poll() is None

@@ -5,6 +5,7 @@
 One thread, one epoll: at 200 requests a second it takes a few per cent of a core.
 """
 import errno
+import itertools
 import json
 import os
 import select
@@ -125,13 +126,20 @@ class Client:
             due.append(self.order[0][1] + TIMEOUT_SECONDS)
         return max(min(due) - now(), 0) if due else -1
 
+    def sent_since(self, since):
+        """The finished requests, the last first. Scenarios poll this, so it does not read older ones."""
+        finished = itertools.takewhile(lambda line: line["at"] + line["took"] >= since, reversed(self.recent))
+        return [line for line in finished if line["at"] >= since]
+
     def carry_out(self, order, fields):
         if order == "start":
             self.start(**fields)
         elif order == "stop":
             self.stop()
         elif order == "requests":
-            return [line for line in self.recent if line["at"] >= fields["since"]]
+            return self.sent_since(fields["since"])[::-1]
+        elif order == "served":
+            return any(line["server"] == fields["server"] and fields["target"] in (None, line["target"]) for line in self.sent_since(fields["since"]))
         else:
             raise ValueError(order)
         return None

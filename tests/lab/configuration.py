@@ -16,7 +16,9 @@ GATE_TIMING = {"probation": "1500ms", "restart_grace": "1s"}
 ARBITER = {"kind": "s3", "bucket": BUCKET, "lease": "5s"}
 # Settings for a scenario that calls `lab.cloud.realistic()`: the product's defaults for a cloud.
 CLOUD_DEFAULTS = {"heartbeat_ms": 200, "call_timeout_ms": 5000, "propagation_delay_ms": 5000}
-FATAL_NGINX = {"name": "nginx", "http": "http://127.0.0.1:80/healthz", "interval": "100ms", "timeout": "100ms", "rise": 1, "fall": 2, "fatal": True}
+# A lease of one second with a heartbeat interval that is a bucket of the round-trip histogram, for scenarios that count late heartbeats.
+PUNCTUAL = {"heartbeat_ms": 100, "misses": 10}
+FATAL_NGINX = {"name": "nginx", "http": "http://127.0.0.1:80/healthz", "interval": "250ms", "timeout": "250ms", "rise": 1, "fall": 4, "fatal": True}
 
 
 @dataclass

@@ -16,7 +16,6 @@ from typing import Any
 
 from balancer import CONFIGURATION, Files
 from pid_namespace import MOUNT_PROC, PidNamespace
-from processor import prefer
 from records import now, read_lines
 from topology import API, OVERLAY, Filter, link_address, run
 from waiting import Unmet, demand, wait_until
@@ -25,7 +24,6 @@ BALANCERS = ("lb-a", "lb-b")
 LINK_PORT = 7400
 # Nothing of this machine's own configuration reaches a daemon.
 CLEAN = {"PATH": os.environ["PATH"], "AWS_CONFIG_FILE": "/nonexistent", "AWS_SHARED_CREDENTIALS_FILE": "/nonexistent", "RUST_BACKTRACE": "1"}
-CLEAN |= {key: os.environ[key] for key in ("VIPWARD_MUTATION",) if key in os.environ}  # tests/lab/teeth
 
 
 class Service:
@@ -45,7 +43,6 @@ class Service:
                 command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True,
                 env={**CLEAN, **self.environment},
             )  # fmt: skip
-        prefer(self.process.pid)
         self.tell("started", self.process.pid, None)
         threading.Thread(target=self.reap, args=(self.process,), daemon=True).start()
 
@@ -131,7 +128,6 @@ class Host:
         """Runs a shell command on this host, and returns its output. The command may leave a daemon running."""
         with tempfile.TemporaryFile("w+") as output, tempfile.TemporaryFile("w+") as errors:
             process = self.spawn(["sh", "-c", line], stdin=subprocess.DEVNULL, stdout=output, stderr=errors, start_new_session=True)
-            prefer(process.pid)
             try:
                 code = process.wait(300)
             finally:

@@ -6,8 +6,10 @@ from balancer import Truth
 from cloud import Cloud
 from host import BALANCERS, LINK_PORT
 from judge.tolerances import JOURNAL_TAIL
+from judge.verdict import timeouts_of
 from layouts import Layouts
 from records import Lines, both_clocks, now, read_lines
+from retries import MIN_STALL_MS, Failure
 from topology import link_address
 from users import Users
 from waiting import Unmet, demand, hold_for, wait_until
@@ -46,6 +48,7 @@ class Lab:
         self.started, self.clock, self.faults_ended = now(), both_clocks(), None
         world.gateway.ask("begin", directory=str(directory), names={ids["interface"]: name for name, ids in world.nodes.items()})
         self.expected = {"moves": {group.name: [0, 0] for group in self.settings.groups}, "master": {}, "converges": True, "lost_requests_allowed": None}
+        self.timing_failures = []
 
     def configuration(self, *successors):
         """What is the same in every node's file, with these machines in the places of those that had their names."""
@@ -157,15 +160,42 @@ class Lab:
         demand(told and told["term"] == term and told["group"] == group, f"it tells of {told}")
         return told
 
-    def unmoved(self, since, seconds=QUIET_SECONDS, interrupted_ms=None):
-        """For so long nothing changes in the cloud, and nothing has since `since`; users are served without a gap longer than `interrupted_ms`."""
+    def unmoved(self, since, seconds=QUIET_SECONDS, served=False):
+        """For so long nothing changes in the cloud, and nothing has since `since`; with `served`, no request was lost either."""
         holders = self.world.gateway.ask("holders")
         hold_for(seconds, "nothing moves", lambda: self.world.gateway.ask("holders") == holders)
         changes = self.cloud.changes(since=since)
         demand(not changes, f"something was changed: {changes}")
-        if interrupted_ms is not None:
-            outage = self.users.outage_ms(since)
-            demand(outage <= interrupted_ms, f"users were not served for {outage:.0f} ms")
+        if served:
+            self.nothing_lost(since)
+
+    def timely(self, condition: object, message: str, start: float, end: float, min_stall_ms: float = MIN_STALL_MS) -> None:
+        """Checks a bound on the duration of something between `start` and `end`. Never use this for a safety property.
+
+        A violation does not end the scenario, so that its remaining checks still run. See retries.py.
+        """
+        if not condition:
+            self.timing_failures.append(Failure(message, ((start, end),), min_stall_ms))
+
+    def nothing_lost(self, since: float, target: str | None = None) -> None:
+        """Requests were sent, and none was lost. Timeouts are timing failures; any other loss ends the scenario."""
+        self.users.settled()
+        demand(self.users.requests(since, target), "no request was sent")
+        self.none_of(self.users.lost(since, target))
+
+    def none_of(self, lost: list[dict[str, Any]]) -> None:
+        """Fails if there are lost requests."""
+        if lost:
+            failure = Failure(f"{len(lost)} requests were lost: {lost[:5]}", timeouts_of(lost))
+            demand(failure.intervals, failure.message)
+            self.timing_failures.append(failure)
+
+    def gap_below(self, limit_ms: float, name: str, since: float, target: str | None = None) -> float:
+        """Checks the longest gap between answers as a timing bound, and returns it in milliseconds."""
+        gap, outage = self.users.longest_gap(since, target), self.users.outage_ms(since, target)
+        demand(gap, f"{name}: no client was served")
+        self.timely(outage < limit_ms, f"{name}: clients were not served for {outage:.0f} ms; the limit is {limit_ms:.0f} ms", *gap)
+        return outage
 
     def stays_with(self, node, group="web"):
         """The judge is told who leads at the end."""
@@ -173,10 +203,8 @@ class Lab:
 
     def outage_below(self, milliseconds, since):
         """Users were not without service for longer. What the calls that changed something took, or waited for LocalStack, is no doing of the product's."""
-        outage = self.users.outage_ms(since)
         cloud = sum(call["landed"] - call["due"] for call in self.cloud.changes(since=since)) * 1000
-        sentence = f"users were not served for {outage:.0f} ms, which is not below {milliseconds:.0f} ms, the cloud's {cloud:.0f} ms left out"
-        demand(outage - cloud < milliseconds, sentence)
+        self.gap_below(milliseconds + cloud, f"with {cloud:.0f} ms for the cloud", since)
 
     def every_claim_is_explained(self):
         """The journals and the cloud's record agree on every change, each under an election with a cause; no term was won twice."""

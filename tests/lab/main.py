@@ -1,49 +1,35 @@
 """Runs the scenarios, inside the namespaces that `tests/lab/run` has made.
 
-    main.py [NUMBER|WORD...] [--repeat N] [--share I/N]
+    main.py [NUMBER|WORD...] [--repeat N] [--alone only|skip] [--mutation WORD=NAME]... [--directory DIRECTORY] [--worker N]
 """
 import argparse
-import os
 import re
 import shutil
 import subprocess
 import sys
 import time
 import traceback
+import zlib
+from pathlib import Path
 
 from helper import HelperDied
+from host import CLEAN
+from judge import judge
 from lab import Lab
-from processor import prefer
+from retries import Failure, run_with_retries
 from scenarios import all_scenarios
 from stalls import StallMonitor
 from waiting import Unmet
 from world import REPOSITORY, World
 
-try:
-    from judge import judge
-except ImportError:
-    judge = None
-
 LAB_FAILED = (OSError, KeyError, IndexError, ValueError, TypeError, AttributeError, subprocess.SubprocessError, HelperDied, RuntimeError)
-# A stall of the test machine makes leases expire and clients wait. A scenario that fails during a stall of at least
-# this length, or of one heartbeat interval, is repeated. Safety violations always count.
-STALL_MS = 50
-MAX_REPEATS = 2
-LIVENESS_FINDINGS = ("the judge: I3", "the judge: I6")
+NO_CLUSTER = "no cluster"
 
 
 def chosen(scenarios, words):
     """Those whose number is one of the words or whose title contains one."""
     fits = lambda s: not words or any(word == str(s.number) or (not word.isdigit() and word in s.title) for word in words)  # noqa: E731
     return [scenario for scenario in scenarios if fits(scenario)]
-
-
-def share(text):
-    """Which of how many, from "1/2"."""
-    which, shares = map(int, text.split("/"))
-    if not 1 <= which <= shares:
-        raise ValueError(text)
-    return which, shares
 
 
 def fresh(directory):
@@ -68,16 +54,18 @@ def run(world, scenario, directory):
     """One scenario from its clean cluster to the judge's verdict: its account, and every reason why it failed."""
     lab, failure = attempt(lambda: Lab(world, scenario, directory))
     if failure:
-        return "", [f"no cluster: {failure}"]
+        return "", [Failure(f"{NO_CLUSTER}: {failure}")]
     account, failure = attempt(lambda: scenario.action(lab))
     if not failure and scenario.settings.judged:
         _, failure = attempt(lab.settle)
     told, unfinished = attempt(lab.end)
-    failures = [reason for reason in (failure, unfinished) if reason]
-    failures += [f"the gateway: {trouble}" for trouble in (told or {}).get("troubles", [])]
-    if judge and scenario.settings.judged and not unfinished:
+    failures = [Failure(reason) for reason in (failure, unfinished) if reason]
+    failures += [Failure(f"the gateway: {trouble}") for trouble in (told or {}).get("troubles", [])]
+    if scenario.settings.judged and not unfinished:
         findings, broken = attempt(lambda: judge(directory))
-        failures += [f"the judge: {finding}" for finding in findings or []] + ([f"the judge: {broken}"] if broken else [])
+        failures += [Failure(f"the judge: {finding}", finding.timeouts) for finding in findings or []]
+        failures += [Failure(f"the judge: {broken}")] if broken else []
+    failures += lab.timing_failures
     own = (told or {}).get("own_ms", {}).get("median")
     shown = account if isinstance(account, str) else ""
     return " ".join(filter(None, (shown, own and f"[gateway {own} ms]"))), failures
@@ -89,30 +77,52 @@ def folder(scenario):
     return f"{number}-{words}"
 
 
-def main():
+def parse_arguments():
     parser = argparse.ArgumentParser(prog="tests/lab/run")
     parser.add_argument("words", nargs="*")
     parser.add_argument("--repeat", type=int, default=1)
-    parser.add_argument("--share", type=share, default=(1, 1), metavar="I/N", help="only the I-th of N shares")
-    parser.add_argument("--directory", default=REPOSITORY / "target/test-logs/lab")
-    arguments = parser.parse_args()
+    parser.add_argument("--alone", choices=("only", "skip"), help="selects or omits the scenarios that must run alone")
+    parser.add_argument("--mutation", action="append", metavar="WORD=NAME", help="requires that a scenario fails with this mutation")
+    parser.add_argument("--directory", type=Path, default=REPOSITORY / "target/test-logs/lab")
+    parser.add_argument("--worker", type=int, help="shares the directory, and thereby the work, with other labs")
+    return parser.parse_args()
+
+
+def jobs_of(arguments):
+    """Each job is the name of its records, a function that reports its verdict, and that function's last argument."""
+    if arguments.mutation:
+        return [(pair.replace("=", "-"), report_mutation, pair) for pair in arguments.mutation]
     scenarios = all_scenarios()
-    which, shares = arguments.share
-    wanted = chosen(scenarios, arguments.words)[which - 1 :: shares]
+    wanted = [s for s in chosen(scenarios, arguments.words) if arguments.alone != ("skip" if s.alone else "only")]
     if not wanted:
         sys.exit("no scenario is called so; there are:\n" + "\n".join(f"  {scenario.number} {scenario.title}" for scenario in scenarios))
-    prefer(os.getpid())
-    root = fresh(REPOSITORY.__class__(arguments.directory))
+    if arguments.worker:
+        # A fixed shuffle keeps similar loads apart. The short, numbered scenarios are last, so that all labs finish together.
+        wanted.sort(key=lambda s: (isinstance(s.number, int), zlib.crc32(s.title.encode())))
+    return [(folder(s) + (f"-{turn + 1}" if turn else ""), report, s) for turn in range(arguments.repeat) for s in wanted]
+
+
+def claim(directory):
+    """Creates a job's directory. Returns False if a different lab already has the job."""
+    try:
+        directory.mkdir()
+    except FileExistsError:
+        return False
+    return True
+
+
+def main():
+    arguments = parse_arguments()
+    jobs = jobs_of(arguments)
+    root = arguments.directory if arguments.worker else fresh(arguments.directory)
     began = time.monotonic()
-    world, failure = attempt(lambda: World(root))
+    world, failure = attempt(lambda: World(fresh(root / f"world-{arguments.worker or 1}")))
     if failure:
-        print(f"   FAILED: the lab comes up: {failure}\n0 passed, 1 failed, {len(wanted)} skipped")
+        print(f"   FAILED: the lab comes up: {failure}\n0 passed, 1 failed, 0 skipped")
         return 1
-    print(f"   the lab is up ({time.monotonic() - began:.1f} s){'' if judge else '; there is no judge'}")
-    verdicts, stalls = [], StallMonitor()
-    for turn in range(arguments.repeat):
-        for scenario in wanted:
-            verdicts.append(report(world, stalls, scenario, root / (folder(scenario) + (f"-{turn + 1}" if turn else ""))))
+    print(f"   the lab is up ({time.monotonic() - began:.1f} s)")
+    stalls = StallMonitor()
+    verdicts = [action(world, stalls, subject, root / name) for name, action, subject in jobs if claim(root / name)]
     stalls.close()
     world.end()
     passed, failed = verdicts.count(True), verdicts.count(False)
@@ -122,29 +132,35 @@ def main():
     return 1 if failed else 0
 
 
-def violates_safety(failures):
-    return any(failure.startswith("the judge") and not failure.startswith(LIVENESS_FINDINGS) for failure in failures)
-
-
 def report(world, stalls, scenario, directory):
     """Runs it and prints its verdict."""
-    for repeat in range(MAX_REPEATS + 1):
-        records = directory.with_name(f"{directory.name}-r{repeat}") if repeat else directory
-        records.mkdir()
-        began = time.monotonic()
-        stalls.take_longest_ms()
-        account, failures = run(world, scenario, records)
-        title = f"{scenario.number} {scenario.title} ({time.monotonic() - began:.1f} s)"
-        stall_ms = stalls.take_longest_ms()
-        stalled = stall_ms >= min(STALL_MS, scenario.settings.heartbeat_ms)
-        if not failures or not stalled or violates_safety(failures) or repeat == MAX_REPEATS:
-            break
-        print(f"   repeated: {title}: the machine stalled for {stall_ms} ms: {failures[0]}")
+    began, accounts = time.monotonic(), []
+
+    def once(retry):
+        account, failures = run(world, scenario, fresh(directory.with_name(f"{directory.name}-r{retry}")) if retry else directory)
+        accounts.append(account)
+        return failures
+
+    title = f"{scenario.number} {scenario.title}"
+    failures = run_with_retries(title, once, stalls.take)
+    title += f" ({time.monotonic() - began:.1f} s)"
     if not failures:
-        print(f"   ok: {title}{': ' + account if account else ''}")
+        print(f"   ok: {title}{': ' + accounts[-1] if accounts[-1] else ''}")
     for failure in failures:
-        print(f"   FAILED: {title}: {failure}")
+        print(f"   FAILED: {title}: {failure.message}")
     return not failures
+
+
+def report_mutation(world, _stalls, pair, directory):
+    """Runs the scenarios of WORD=NAME with that mutation until one detects it. Timing failures do not count."""
+    word, CLEAN["VIPWARD_MUTATION"] = pair.split("=")
+    for scenario in chosen(all_scenarios(), [word]):
+        _, failures = run(world, scenario, fresh(directory.with_name(f"{directory.name}-{folder(scenario)}")))
+        if found := [f.message for f in failures if not f.intervals and not f.message.startswith(NO_CLUSTER)]:
+            print(f"   caught: {pair}: {found[0].splitlines()[0][:160]}")
+            return True
+    print(f"   FAILED: {pair} was not caught")
+    return False
 
 
 if __name__ == "__main__":

@@ -8,13 +8,16 @@ import subprocess
 import sys
 import time
 
-SLEEP_SECONDS = 0.005
+from records import now
+from retries import Interval
+
+SLEEP_SECONDS = 0.01
 # Above the priority of the daemons' heartbeat threads.
 PRIORITY = 50
 
 
 class StallMonitor:
-    """Reports the longest stall between two calls of `take_longest_ms`."""
+    """Reports the stalls between two calls of `take`."""
 
     def __init__(self) -> None:
         command = [sys.executable, __file__]
@@ -24,8 +27,9 @@ class StallMonitor:
         for pipe in self.pipes:
             os.set_blocking(pipe, False)
 
-    def take_longest_ms(self) -> int:
-        return max((int(stall) for pipe in self.pipes for stall in drain(pipe).split()), default=0)
+    def take(self) -> list[Interval]:
+        lines = [line.split() for pipe in self.pipes for line in drain(pipe).splitlines()]
+        return [(float(start), float(end)) for start, end in lines]
 
     def close(self) -> None:
         for process in self.processes:
@@ -46,14 +50,13 @@ def report_stalls(cpu: int) -> None:
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(PRIORITY))
     except OSError:
         return  # Without real-time priority, ordinary load would look like a stall.
-    previous = time.monotonic()
+    previous = now()
     while True:
         time.sleep(SLEEP_SECONDS)
-        now = time.monotonic()
-        late = now - previous - SLEEP_SECONDS
-        if late > SLEEP_SECONDS:
-            print(round(1000 * late), flush=True)
-        previous = now
+        due, previous = previous + SLEEP_SECONDS, now()
+        if previous - due > SLEEP_SECONDS:
+            print(f"{due:.4f} {previous:.4f}", flush=True)
+            previous = now()  # Waiting for a full pipe is not a stall.
 
 
 if __name__ == "__main__":

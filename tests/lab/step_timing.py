@@ -28,17 +28,19 @@ class Step:
     def added(self) -> float:
         return float(self.continued - self.write["landed"])
 
-    def demand_no_delay(self) -> None:
+    def demand_no_delay(self, lab: Lab) -> None:
         """The polls follow the documented schedule, and the node continues after the first that shows the step's end."""
         name = self.write["operation"]
         for number, (before, poll) in enumerate(zip([self.write, *self.reads], self.reads)):
             pause, interval = poll["arrived"] - before["arrived"], poll_interval(number)
-            demand(abs(pause - interval) < SLACK, f"{name}: poll {number + 1} followed after {pause:.2f} s instead of {interval:.2f} s")
+            message = f"{name}: poll {number + 1} followed after {pause:.2f} s instead of {interval:.2f} s"
+            lab.timely(abs(pause - interval) < SLACK, message, before["arrived"], poll["arrived"])
         scheduled = sum(map(poll_interval, range(len(self.reads))))
         demand(self.reads[-1]["arrived"] - self.write["arrived"] >= scheduled, f"{name}: more polls than the schedule has: {self.reads}")
         demand(not self.extra, f"{name}: further requests delayed the next step: {self.extra}")
         waited = self.continued - self.reads[-1]["answered"]
-        demand(waited < SLACK, f"{name}: the node continued {waited:.2f} s after a poll had shown the step's end")
+        message = f"{name}: the node continued {waited:.2f} s after a poll had shown the step's end"
+        lab.timely(waited < SLACK, message, self.reads[-1]["answered"], self.continued)
 
 
 def steps_of(lab: Lab, node: Host, address: str, since: float) -> list[Step]:

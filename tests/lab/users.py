@@ -41,8 +41,13 @@ class Users:
         gaps = [after - before for before, after in zip(served, served[1:])]
         return max(max(gaps, default=float("inf")) - self.interval, 0) * 1000
 
+    def longest_gap(self, since=0, target=None):
+        """The start and end of the longest gap between answers, or None if fewer than two requests were served."""
+        served = sorted(line["at"] + line["took"] for line in self.requests(since, target) if line["server"])
+        return max(zip(served, served[1:]), key=lambda gap: gap[1] - gap[0], default=None)
+
     def served_by(self, node, since=None, target=None, within=45):
         """Waits until a request sent from `since` (now) on is answered by this node."""
         since = now() if since is None else since
-        answered = lambda: any(line["server"] == str(node) for line in self.requests(since, target))  # noqa: E731
+        answered = lambda: self.client.ask("served", since=since, server=str(node), target=target)  # noqa: E731
         wait_until(f"a client is served by {node}", answered, within)

@@ -9,7 +9,6 @@ import topology
 from helper import Helper
 from host import BALANCERS, Host
 from ipv6 import DualStack
-from processor import prefer
 from waiting import Unmet, wait_until
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -55,7 +54,6 @@ class World:
         with (self.directory / "localstack.log").open("wb") as log:
             command = ["ip", "netns", "exec", "api", str(REPOSITORY / "localstack/run"), "serve"]
             started = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment, start_new_session=True)
-        prefer(started.pid)
         return started
 
     def localstack_answers(self):

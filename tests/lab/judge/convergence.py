@@ -9,6 +9,7 @@ The bound after the last fault and after the last time that anything else than t
 A fight that used up the budget of repairs may leave the address elsewhere for as long as its alarm stands.
 """
 from . import tolerances
+from .verdict import timeouts_of
 
 # Faults that may keep a cluster from converging for as long as they last. The dead stay dead, and need not be waited for.
 LASTING = ("cut", "one-way", "freeze", "gateway", "metadata")
@@ -173,4 +174,4 @@ def clients_are_served(recording, group, since, verdict):
             verdict.note(None, f"only {len(rows)} requests to {address} after it came to {master}: that none are lost is not judged")
         elif len(lost) > tolerances.CLIENT_ERROR_SHARE * len(rows):
             sentence = f"{len(lost)} of the last {len(rows)} requests to {address} were lost although {master} holds it"
-            verdict.find("I3", lost[0]["at"], sentence, lost[0], lost[-1])
+            verdict.find("I3", lost[0]["at"], sentence, lost[0], lost[-1], timeouts=timeouts_of(lost))

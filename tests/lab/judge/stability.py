@@ -5,6 +5,7 @@ else becomes master, no master changes to anything but Holding unless its proces
 scenario adds or removes are judged by I3, I7 and I12 instead.
 """
 from . import tolerances
+from .verdict import timeouts_of
 
 
 def judge(recording, calls, verdict):
@@ -79,4 +80,4 @@ def no_request_is_lost(recording, group, begin, verdict):
     ]
     if len(lost) > allowed:
         sentence = f"clients lost {len(lost)} requests to {group.name}, where nothing was to move (allowed: {allowed:g})"
-        verdict.find("I6", lost[0]["at"], sentence, lost[0], lost[-1])
+        verdict.find("I6", lost[0]["at"], sentence, lost[0], lost[-1], timeouts=timeouts_of(lost))

@@ -2,6 +2,13 @@
 from dataclasses import dataclass, field
 
 
+def timeouts_of(lost):
+    """The start and end of each lost request, or nothing if any was lost for a different reason than a timeout."""
+    if any(request["error"] != "timeout" for request in lost):
+        return ()
+    return tuple((request["at"], request["at"] + (request["took"] or 0)) for request in lost)
+
+
 @dataclass(frozen=True)
 class Finding:
     """An invariant that the recording breaks (`invariant` is `input` where the recording itself cannot be judged)."""
@@ -10,6 +17,8 @@ class Finding:
     at: float | None
     sentence: str
     evidence: tuple = ()
+    # The start and end of each request, if the finding reports only requests that timed out.
+    timeouts: tuple = ()
 
     def __str__(self):
         lines = [f"{self.invariant}: {self.sentence}"]
@@ -25,10 +34,10 @@ class Verdict:
     notes: list = field(default_factory=list)
     started: float = 0.0
 
-    def find(self, invariant, at, sentence, *rows):
+    def find(self, invariant, at, sentence, *rows, timeouts=()):
         """Adds a finding; `rows` are the lines that show it."""
         evidence = tuple(row.evidence() for row in rows if row is not None)
-        self.findings.append(Finding(invariant, at, self._dated(at, sentence), evidence))
+        self.findings.append(Finding(invariant, at, self._dated(at, sentence), evidence, timeouts))
 
     def note(self, at, sentence):
         dated = self._dated(at, sentence)

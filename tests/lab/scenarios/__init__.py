@@ -12,16 +12,26 @@ class Scenario:
     title: str
     settings: Settings
     action: object
+    alone: bool = False
 
 
 REGISTERED = []
+MIN_LEASE_MS = 1000
+# The benchmarks use the defaults of `Settings` instead.
+DEFAULTS = {"heartbeat_ms": 200, "misses": 5, "client_ms": 10}
 
 
-def scenario(number, title, kind=Settings, **settings):
-    """Registers a function of one argument, the lab. What it returns is shown beside the verdict."""
+def scenario(number, title, kind=Settings, alone=False, **settings):
+    """Registers a function of one argument, the lab. What it returns is shown beside the verdict.
+
+    `alone` marks a scenario that tests timing with a short lease, or loads the CPUs. No other test may run beside it.
+    """
+    chosen = kind(**DEFAULTS | settings)
+    if chosen.heartbeat_ms * chosen.misses < MIN_LEASE_MS and not alone:
+        raise ValueError(f"{title}: a lease below {MIN_LEASE_MS} ms requires alone=True")
 
     def register(action):
-        REGISTERED.append(Scenario(number, title, kind(**settings), action))
+        REGISTERED.append(Scenario(number, title, chosen, action, alone))
         return action
 
     return register

@@ -1,7 +1,7 @@
 """Addresses and groups that are added, moved and removed while the cluster serves.
 
 VIPWARD_CHANGES=20 tests/lab/run addresses               20 additions and removals instead of 4
-VIPWARD_PREVIOUS=PROGRAM tests/lab/run "previous release"  the scenario exists only if the variable is set
+tests/run upgrade                                        the upgrade and rollback, which requires VIPWARD_PREVIOUS=PROGRAM
 """
 import dataclasses
 import itertools
@@ -57,9 +57,7 @@ def pending(node: Host) -> dict[str | None, list[str]]:
 
 
 def nothing_lost(lab: Lab, master: Host, since: float) -> str:
-    lab.users.settled()
-    lost = lab.users.lost(since)
-    demand(not lost, f"{len(lost)} requests were lost: {lost[:5]}")
+    lab.nothing_lost(since)
     lab.expect(lost_requests_allowed=0)
     lab.stays_with(master)
     return f"0 of {len(lab.users.requests(since))} requests lost"
@@ -126,17 +124,17 @@ def master_dies_halfway(lab: Lab) -> None:
 
 for kind, kept in (("EC2", EC2), ("announced", ANNOUNCED)):
     scenario(
-        "addresses", f"{kind}: additions and removals lose no request on the other VIPs", groups=(kept,), heartbeat_ms=200, limits={"moves_per_hour": 60}
+        "addresses", f"{kind}: additions and removals lose no request on the other VIPs", groups=(kept,), limits={"moves_per_hour": 60}
     )(additions_and_removals)
     scenario(
-        "addresses", f"{kind}: the master dies halfway through moving an address to another group", heartbeat_ms=200, timing=GATE_TIMING,
+        "addresses", f"{kind}: the master dies halfway through moving an address to another group", timing=GATE_TIMING,
         groups=(plus(kept, VIP), Group("mail", addresses=("10.0.1.62",), announced=kept.announced)),
     )(master_dies_halfway)  # fmt: skip
 
 
 @scenario(
     "addresses", "Elastic IPs are added with `vipward wait` after each node, and fail over",
-    groups=(Group("web", addresses=("10.0.1.50",)),), heartbeat_ms=200, timing=GATE_TIMING,
+    groups=(Group("web", addresses=("10.0.1.50",)),), timing=GATE_TIMING,
 )  # fmt: skip
 def elastic_ips_are_added(lab: Lab) -> None:
     # Given a cluster that serves, and a second private IP on each load balancer,
@@ -156,8 +154,7 @@ def elastic_ips_are_added(lab: Lab) -> None:
     # then both are served, the existing VIP has lost no request,
     for group, address in zip(("web", "api"), PUBLIC):
         wait_until(f"{address} is served", lambda g=group, a=address: server_of(a) == master.group(g)["master"])
-    lab.users.settled()
-    demand(not lab.users.lost(since), f"requests were lost: {lab.users.lost(since)[:5]}")
+    lab.nothing_lost(since)
     # and they survive the master's death.
     master.die()
     for address in PUBLIC:

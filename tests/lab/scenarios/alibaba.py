@@ -16,7 +16,7 @@ STEP_SECONDS = 5
 PROBE = {"http": f"http://{PUBLIC}/healthz"}
 SETTINGS = {
     "kind": AlibabaSettings, "groups": (Group(addresses=(PUBLIC, ROUTED), keys={"probe": PROBE}),), "consistency": CONSISTENCY,
-    "checks": ({**FATAL_NGINX, "interval": "250ms", "timeout": "250ms", "fall": 3},), "timing": {"probation": "500ms", "restart_grace": "1s"},
+    "checks": (FATAL_NGINX,), "timing": {"probation": "500ms", "restart_grace": "1s"},
     "client_ms": 20,
 }  # fmt: skip
 
@@ -77,12 +77,11 @@ def failovers(lab: Lab) -> str:
         steps = [step for address in (PUBLIC, ROUTED) for step in steps_of(lab, standby, address, since)]
         demand(len(steps) == 3, f"{name}: the steps were {[step.write for step in steps]}")
         for step in steps:
-            step.demand_no_delay()
+            step.demand_no_delay(lab)
         demand(steps[2].write["arrived"] < steps[0].write["landed"], f"{name}: the route waited for the EIP")
         wait_until("the witness's probe has measured the outage", lambda s=since: lab.witness.journal("probe-outage", since=s))
         if cause == "switchover":  # The former master serves the route's clients until the route has changed.
-            gap = lab.users.outage_ms(since - 0.5, ROUTED)
-            demand(gap < MAX_GAP_MS, f"the switchover interrupted the route's clients for {gap:.0f} ms")
+            lab.gap_below(MAX_GAP_MS, "the route's switchover", since - 0.5, ROUTED)
         rejoin(lab, master)
         demand(lab.healthy()[0] is standby, f"{name}: {master} took the group back")
     demand(not any(node.imds.ask("served") for node in lab.balancers), "a node requested EC2's instance metadata")

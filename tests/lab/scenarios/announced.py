@@ -21,7 +21,7 @@ def calm():
     return now()
 
 
-@scenario("announced", "one node answers for an announced address, whoever dies, freezes or is stopped", groups=ANNOUNCED, heartbeat_ms=200)
+@scenario("announced", "one node answers for an announced address, whoever dies, freezes or is stopped", groups=ANNOUNCED)
 def one_answers(lab):
     # Given a cluster whose address no cloud moves, and a neighbour that asks who has it,
     master, standby = lab.start()
@@ -100,8 +100,7 @@ def from_keepalived(lab):
     lab.users.settled()
     demand(master is holder, f"the address went to {master}")
     lab.stays_with(holder)
-    lost = lab.users.lost(since)
-    demand(not lost, f"{len(lost)} requests were lost: {lost[:3]}")
+    lab.nothing_lost(since)
     return f"{len(lab.users.requests(since))} requests, none lost, the longest pause {lab.users.outage_ms(since):.0f} ms"
 
 
@@ -111,7 +110,7 @@ def accepts(client: str, port: int) -> bool:
     return subprocess.run(["ip", "netns", "exec", client, sys.executable, "-c", connect], capture_output=True, check=False).returncode == 0
 
 
-@scenario("announced", "a frozen master neither answers through DNAT nor announces the VIP when it resumes", groups=ANNOUNCED, heartbeat_ms=200)
+@scenario("announced", "a frozen master neither answers through DNAT nor announces the VIP when it resumes", groups=ANNOUNCED)
 def frozen_with_dnat(lab: Lab) -> None:
     # Given a port that DNAT publishes on the master, and a neighbour that ignores announcements,
     master, standby = lab.start()
@@ -135,7 +134,7 @@ def frozen_with_dnat(lab: Lab) -> None:
         run("ip", "-n", "api", "neigh", "flush", "to", VIP, "nud", "all")
 
 
-@scenario("announced", "a foreign host that announces the VIP raises an alarm, and a switchover does not", groups=ANNOUNCED, heartbeat_ms=200)
+@scenario("announced", "a foreign host that announces the VIP raises an alarm, and a switchover does not", groups=ANNOUNCED)
 def foreign_announcement(lab: Lab) -> None:
     old, master = lab.start()
     since = now()

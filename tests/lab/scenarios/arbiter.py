@@ -26,7 +26,7 @@ def not_asked(lab):
     wait_until("both have used their own records", looked)
     # then no request at all was for the group's record.
     demand(not lab.cloud.records(since=quiet), f"the record was touched: {lab.cloud.records(since=quiet)}")
-    lab.unmoved(quiet, interrupted_ms=100)
+    lab.unmoved(quiet, served=True)
     lab.stays_with(master)
     return f"{now() - quiet:.0f} s without a request"
 
@@ -40,7 +40,6 @@ def host_dies(lab):
     # then the standby has the arbiter's vote by one write, and the address by one call;
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
     demand(vote(standby) == standby.name, f"the vote is {vote(standby)}'s")
-    lab.outage_below(lab.detection_ms, since=dead - 1)
     # and when the host is back, the vote is set free.
     master.start()
     lab.harmless_from_now()
@@ -66,8 +65,7 @@ def cut_off(lab):
     return account
 
 
-# Two LocalStack requests must fit into what is left of the lease, so this scenario uses the default heartbeat interval.
-@scenario(64, "arbiter: balancers cut from each other: exactly one acts", arbiter=ARBITER, heartbeat_ms=200)
+@scenario(64, "arbiter: balancers cut from each other: exactly one acts", arbiter=ARBITER)
 def cut_from_each_other(lab):
     # Given a cluster that serves,
     master, standby = lab.start()
@@ -76,7 +74,7 @@ def cut_from_each_other(lab):
     standby.cut_from(master)
     # then the master takes the vote before its lease ends, and nothing moves, also beyond the vote's own lease;
     wait_until(f"{master} has the vote", lambda: vote(master) == master.name)
-    lab.unmoved(cut, seconds=2 * LEASE_SECONDS, interrupted_ms=100)
+    lab.unmoved(cut, seconds=2 * LEASE_SECONDS, served=True)
     changed = [event for node in lab for event in node.journal("role-changed", since=cut) if event["to"] in ("master", "holding")]
     demand(not changed, f"roles changed: {changed}")
     # it acts: what an operator moves away is brought back;
@@ -121,7 +119,7 @@ def away(lab):
     # then nothing moves, and both say that one more failure is too much;
     for node in lab:
         wait_until(f"{node} alarms", lambda n=node: "redundancy-lost" in n.alarms(), within=NOTICED_WITHIN)
-    lab.unmoved(since, interrupted_ms=100)
+    lab.unmoved(since, served=True)
     # when the master's host dies as well,
     dead = now()
     master.die()

@@ -10,8 +10,7 @@ from scenarios import scenario, seamless
 from topology import CLIENT, run
 from world import PUBLIC
 
-CHECK = {**FATAL_NGINX, "interval": "250ms", "timeout": "250ms", "fall": 3}
-SETTINGS = {**seamless.SETTINGS, **CLOUD_DEFAULTS, "checks": (CHECK,), "timing": {"probation": "500ms"}, "client_ms": 10}
+SETTINGS = {**seamless.SETTINGS, **CLOUD_DEFAULTS, "checks": (FATAL_NGINX,), "timing": {"probation": "500ms"}, "client_ms": 10}
 # Prints the client's address as Nginx sees it.
 ASK_ADDRESS = f"import urllib.request as u; print(u.build_opener(u.ProxyHandler({{}})).open('http://{PUBLIC[0]}/address', timeout=10).read().decode())"
 

@@ -8,7 +8,6 @@ from scenarios.gate import alarm, leads_with_its_files
 
 # The lab keeps Nginx's pid file and log in /etc/nginx/run, and each node answers with its own name.
 INSTALL_GUIDE = {
-    "heartbeat_ms": 200,
     "checks": ({"name": "nginx", "http": "http://127.0.0.1:80/healthz", "interval": "1s", "timeout": "500ms", "rise": 2, "fall": 3, "fatal": True},),
     "consistency": {
         "files": ["/etc/nginx/**/*", "!/etc/nginx/run/**"],

@@ -31,7 +31,6 @@ def crashes(lab, master, standby):
     dead = now()
     master.die()
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
-    lab.outage_below(lab.detection_ms, since=dead - 1)
     return account
 
 
@@ -107,7 +106,7 @@ def replaced(lab, which):
     # when a machine is gone, and one of its name starts at other addresses, with an empty disk,
     machine.stop()
     old = [link_address(machine.name, link) for link in (0, 1)]
-    new = [f"{address[:-2]}3{address[-1]}" for address in old]  # .12 becomes .32
+    new = [f"{address[:-2]}4{address[-1]}" for address in old]  # .12 becomes .42; the refresh scenarios use .32
     for link, address in enumerate(new):
         run("ip", "-n", machine.name, "addr", "replace", f"{address}/32", "dev", f"eth{link}")
     for node in lab:

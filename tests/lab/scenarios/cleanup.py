@@ -52,7 +52,7 @@ def cleans_up_after_a_crash(lab: Lab, start, valid_config: bool = True) -> None:
             node.shell(f"nft delete table {FOREIGN_TABLE}")
 
 
-@scenario("cleanup", "cleanup removes an announced VIP and its fence without a valid configuration", groups=ANNOUNCED, heartbeat_ms=200)
+@scenario("cleanup", "cleanup removes an announced VIP and its fence without a valid configuration", groups=ANNOUNCED)
 def announced_vip(lab: Lab) -> None:
     cleans_up_after_a_crash(lab, Lab.start, valid_config=False)
 
@@ -67,7 +67,7 @@ def draining(lab: Lab) -> None:
     cleans_up_after_a_crash(lab, seamless.start)
 
 
-@scenario("cleanup", "stopping all nodes, the master last, leaves neither an announced VIP nor its fence", groups=ANNOUNCED, heartbeat_ms=200)
+@scenario("cleanup", "stopping all nodes, the master last, leaves neither an announced VIP nor its fence", groups=ANNOUNCED)
 def stop_all(lab: Lab) -> None:
     master, standby = lab.start()
     for node in (standby, lab.witness, master):
@@ -78,7 +78,7 @@ def stop_all(lab: Lab) -> None:
     lab.expect(moves={"web": [0, 1]}, converges=False)
 
 
-@scenario("cleanup", "a single surviving node serves an announced VIP as the runbook describes", groups=ANNOUNCED, heartbeat_ms=200)
+@scenario("cleanup", "a single surviving node serves an announced VIP as the runbook describes", groups=ANNOUNCED)
 def single_survivor(lab: Lab) -> None:
     # Given that the witness and the master are lost,
     master, survivor = lab.start()

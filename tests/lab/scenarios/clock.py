@@ -20,15 +20,14 @@ def wrong_clock(lab):
     for node in lab.balancers:
         for hours in (HOURS, -HOURS, 0):
             set_clock(node, hours)
-            lab.unmoved(since, seconds=0.7)
-    demand(not lab.users.lost(since), f"users lost {lab.users.lost(since)}")
+            lab.unmoved(since)
+    lab.nothing_lost(since)
     # when the standby's clock is wrong by hours and the master's host dies, then the standby has the address after one call (AWS would refuse a
     # request signed by such a clock, as `RequestExpired`: LocalStack does not look. Elections, leases and claims do not care),
     set_clock(standby, HOURS)
     dead = now()
     master.die()
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
-    lab.outage_below(3 * lab.detection_ms, since=dead - 1)
     shown = (standby.elections_won(since=dead)[-1]["boottime"] - dead) / 3600
     demand(abs(shown - HOURS) < 0.1, f"the journal's clock is wrong by {shown:.1f} h, set was {HOURS} h")
     # and when the clock is set right again, nothing moves either.

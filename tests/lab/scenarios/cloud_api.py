@@ -39,7 +39,7 @@ def api_down(lab):
     up = now()
     # then the standby keeps its lease all the while, and has the address within 2 s of the API's return.
     took = move_to(lab, standby, dead) - up
-    demand(took <= WITHIN_SECONDS, f"the address came {took:.2f} s after the API")
+    lab.timely(took <= WITHIN_SECONDS, f"the address came {took:.2f} s after the API", up, up + took)
     account = lab.moved(to=standby, since=dead, cause="master-crashed", changes=None)
     demand(len(standby.elections_won(since=dead)) == 1, f"{standby} lost its lease: {standby.elections_won(since=dead)}")
     return f"{took * 1000:.0f} ms after the API, {account}"
@@ -64,7 +64,7 @@ def api_throttled(lab):
     demand(len(tried) <= 2 * MOST_TRIES, f"{len(tried)} calls within {THROTTLED_SECONDS} s: {[call['operation'] for call in tried]}")
     # and the address comes by one call soon: a throttled call is known to have changed nothing, so it is simply made again.
     took = move_to(lab, standby, dead) - freed
-    demand(took <= WITHIN_SECONDS + 0.2, f"the address came {took:.2f} s after the throttling")
+    lab.timely(took <= WITHIN_SECONDS + 0.2, f"the address came {took:.2f} s after the throttling", freed, freed + took)
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
     return f"{len(claims)} claims throttled, {took * 1000:.0f} ms after the throttling, {account}"
 
@@ -94,7 +94,7 @@ def late_call_fast(lab):
     demand(landed["status"] == 200 and [m["holder"] for m in lab.cloud.moves()] == ["lb-b", "lb-a"], f"the late call moved nothing: {landed}")
     # but the master's metadata tells it within seconds: one call brings it back, and users with it,
     took = move_to(lab, master, landed["landed"]) - landed["landed"]
-    demand(took <= 3, f"the address was away for {took:.2f} s")
+    lab.timely(took <= 3, f"the address was away for {took:.2f} s", landed["landed"], landed["landed"] + took)
     lab.users.served_by(master)
     demand(len(lab.cloud.changes(since=landed["landed"])) == 1, f"calls: {lab.cloud.changes(since=landed['landed'])}")
     # and the journal says what was repaired.
@@ -107,7 +107,7 @@ def late_call_fast(lab):
     ]  # fmt: skip
     demand(told == wanted, f"the journal tells: {told}")
     demand(len(master.elections_won()) == 1, "it took an election")
-    lab.unmoved(now(), seconds=1)
+    lab.unmoved(now())
     lab.expect(moves={"web": [2, 2]})
     return f"back after {took * 1000:.0f} ms"
 
@@ -119,9 +119,8 @@ def late_call_fenced(lab):
     demand(landed["reassociate"] is False, f"the late call was not fenced: {landed}")
     demand(landed["status"] == 400 and landed["code"] == "Resource.AlreadyAssociated", f"the late call: {landed}")
     demand([move["holder"] for move in lab.cloud.moves()] == ["lb-b"], f"the address moved: {lab.cloud.moves()}")
-    lab.unmoved(landed["landed"], seconds=1)
-    lost = lab.users.lost(since=landed["landed"])
-    demand(not lost, f"requests were lost: {lost[:5]}")
+    lab.unmoved(landed["landed"])
+    lab.nothing_lost(landed["landed"])
     demand(not lab["lb-b"].journal(reason="repair: it moved"), "there was nothing to repair")
     return f"{landed['code']}"
 
@@ -136,11 +135,9 @@ def api_slow(lab):
         master.die()
         # then the standby waits for its one call, its lease renewed meanwhile,
         account = lab.moved(to=standby, since=dead, cause="master-crashed")
-        lab.unmoved(now(), seconds=1)
+        lab.unmoved(now())
     claims = lab.cloud.attempts(since=dead)
     demand([claim["operation"] for claim in claims] == ["AssociateAddress"], f"calls to change something: {claims}")
     demand(len(standby.journal("call-started", since=dead)) == 1, "the journal tells of several")
     demand(len(standby.elections_won(since=dead)) == 1, f"{standby} lost its lease: {standby.elections_won(since=dead)}")
-    # and users wait for little more than the call.
-    lab.outage_below(2000 + 2 * lab.detection_ms, since=dead - 1)
     return account

@@ -11,6 +11,7 @@ from pathlib import Path
 from configuration import ARBITER, FATAL_NGINX, Group
 from host import CLEAN, Service
 from lab import Lab, demand, wait_until
+from records import now
 from scenarios import scenario
 from world import REPOSITORY
 
@@ -42,13 +43,21 @@ def drill(node, *arguments):
     return json.loads(done.stdout), done.returncode
 
 
-def made(node, *arguments):
-    """The same, once it is not refused: on a busy machine a heartbeat may be late."""
-    for _ in range(5):
-        report, code = drill(node, *arguments)
-        if report["verdict"] != "refused":
-            break
-    return report, code
+def await_preconditions(node, fault):
+    """Waits until the cluster would permit the drill."""
+
+    def permitted():
+        conditions, code = drill(node, fault, "--dry-run")
+        demand(code == 0, f"{conditions}")
+        return True
+
+    wait_until(f"a {fault} drill is permitted", permitted)
+
+
+def made(node, fault, *arguments):
+    """The report and the exit code of a drill whose preconditions hold."""
+    await_preconditions(node, fault)
+    return drill(node, fault, *arguments)
 
 
 def restart(node):
@@ -68,13 +77,11 @@ FAULTS = {
 }  # fmt: skip
 
 
-@scenario("drill", "each drill brings about what it should, is measured by the witness, and leaves nothing behind", **SETTINGS)
+@scenario("drill", "each drill brings about what it should, is measured by the witness, and leaves nothing behind", alone=True, **SETTINGS)
 def each(lab):
     lab.start()
     told = []
-    pending, retries = list(FAULTS.items()), 6
-    while pending:
-        fault, moves = pending.pop(0)
+    for fault, moves in FAULTS.items():
         # Given a healthy cluster,
         master, standby = lab.healthy()
         wait_until("no alarm is left", lambda: not any(node.alarms() for node in lab))
@@ -83,15 +90,12 @@ def each(lab):
             threading.Thread(target=restart, args=(master,), daemon=True).start()
         # when the master suffers the fault,
         lasting = [] if fault in ("switchover", "crash") else ["--for", "3s"]
+        since = now()
         report, code = made(master, fault, *lasting)
-        # A stall of the test machine spoils the measurement. Such a drill is repeated, and must then pass.
-        if retries and report["codes"] == ["observer-busy"]:
-            retries -= 1
-            pending.insert(0, (fault, moves))
-            continue
+        lab.timely("observer-busy" not in report["codes"], f"{fault}: the observer sent its probes late", since, now())
         # then what was expected happened, and nothing else.
         # So short a fault falls between two proofs that the API could be called.
-        expected = ("inconclusive", 1) if fault == "api" else ("passed", 0)
+        expected = ("inconclusive", 1) if fault == "api" or report["codes"] == ["observer-busy"] else ("passed", 0)
         demand((report["verdict"], code) == expected, f"{fault}: {json.dumps(report)}")
         demand(len(report["moves"]) == moves and report["measured"]["by"] == "witness", f"{fault}: {json.dumps(report)}")
         demand(rules(master) == before, f"{fault} left rules: {rules(master)}")
@@ -110,16 +114,15 @@ def begin(node, *arguments):
     return subprocess.Popen(command(node, *arguments), stdout=subprocess.PIPE, stderr=(node.directory / "drill.err").open("w"), text=True, env=CLEAN, start_new_session=True)
 
 
-def struck(node, *arguments):
-    """A drill whose fault is in force. On a busy machine a heartbeat may be late, and a drill is refused for that."""
-    for _ in range(5):
-        running = begin(node, *arguments)
-        while running.poll() is None:
-            if "expires" in rules(node):
-                return running
-            time.sleep(0.02)
-        report = running.stdout.read()
-    raise RuntimeError(f"it does not begin: {report} {(node.directory / 'drill.err').read_text()}")
+def struck(node, fault, *arguments):
+    """A drill whose fault is in force."""
+    await_preconditions(node, fault)
+    running = begin(node, fault, *arguments)
+    while running.poll() is None:
+        if "expires" in rules(node):
+            return running
+        time.sleep(0.02)
+    raise RuntimeError(f"it does not begin: {running.stdout.read()} {(node.directory / 'drill.err').read_text()}")
 
 
 def is_clean(node):

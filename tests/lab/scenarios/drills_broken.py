@@ -10,7 +10,7 @@ from configuration import CLOUD_DEFAULTS
 from host import Host
 from lab import Lab, demand, wait_until
 from scenarios import scenario
-from scenarios.drills import DRILLS, SETTINGS, begin, made, restart, rules, struck
+from scenarios.drills import DRILLS, SETTINGS, await_preconditions, begin, made, restart, rules, struck
 from topology import API
 
 Report = dict[str, Any]
@@ -110,7 +110,7 @@ def is_loading_cpus(pid: int) -> bool:
         return False
 
 
-@scenario("drill", "link, api and busy drills fail if their fault causes a failover", **{**SETTINGS, "checks": (API_CHECK,)})
+@scenario("drill", "link, api and busy drills fail if their fault causes a failover", alone=True, **{**SETTINGS, "checks": (API_CHECK,)})
 def harmless_faults_that_move(lab: Lab) -> None:
     lab.start()
     # The second link cannot carry the heartbeats alone.
@@ -127,11 +127,9 @@ def harmless_faults_that_move(lab: Lab) -> None:
     demand_failed(stop(drill), "move-count")
     # The daemon gets no CPU time under load.
     master, standby = quiet(lab)
-    for _ in range(5):
-        drill = begin(master, "busy", "--for", "1min")
-        wait_until("the drill starts or is refused", lambda it=drill: it.poll() is not None or is_loading_cpus(it.pid))
-        if drill.poll() is None:
-            break
+    await_preconditions(master, "busy")
+    drill = begin(master, "busy", "--for", "1min")
+    wait_until("the drill loads the CPUs", lambda: is_loading_cpus(drill.pid))
     master.daemon.send(signal.SIGSTOP)
     await_takeover(standby)
     master.daemon.send(signal.SIGCONT)

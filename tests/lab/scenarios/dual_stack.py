@@ -55,10 +55,12 @@ def served(lab: Lab, node: Host) -> None:
 
 def outages(lab: Lab, name: str, since: float, one_call_ms: float, ipv6_ms: float) -> str:
     """Checks and reports the longest gap that the clients of each address saw."""
-    gaps = [lab.users.outage_ms(since - 0.5, address) for address in addresses(lab)]
-    for address, gap in zip(addresses(lab), gaps):
-        limit = ipv6_ms if address == VIP_IPV6 else one_call_ms
-        demand(gap < limit, f"{name}: {address} was not served for {gap:.0f} ms; the limit is {limit:.0f} ms")
+    gaps = []
+    for address in addresses(lab):
+        # The gateway passes writes to LocalStack one at a time. That delay comes on top of the profile's, and is not the product's.
+        calls = [call for call in lab.cloud.changes(since=since) if call["address"] == lab.world.ids.get(address, address)]
+        mock_ms = sum(call["landed"] - call["due"] for call in calls) * 1000
+        gaps.append(lab.gap_below((ipv6_ms if address == VIP_IPV6 else one_call_ms) + mock_ms, f"{name}, {address}", since - 0.5, address))
     return f"{name} {'/'.join(f'{gap:.0f}' for gap in gaps)}"
 
 
@@ -121,7 +123,7 @@ def moves(lab: Lab) -> str:
     master, standby = start(lab)
     # The old master serves until traffic follows, so a switchover costs only the time between the two calls.
     steps = [
-        ("switchover", switchover, MAX_GAP_MS, WRITE_MS + MAX_ADDED_MS),
+        ("switchover", switchover, MAX_GAP_MS, WRITE_MS + MAX_GAP_MS),
         ("dead host", kill_host, ONE_CALL_MS, TWO_CALLS_MS),
         ("partition", Host.cut, ONE_CALL_MS, TWO_CALLS_MS),
     ]

@@ -19,7 +19,7 @@ def check(lab):
         # then it passes: links, credentials and the exact calls;
         demand(answer.returncode == 0, f"{node}: check exited with {answer.returncode}: {answer.stderr.strip()}")
     # and checking changed nothing.
-    lab.unmoved(since, interrupted_ms=100)
+    lab.unmoved(since, served=True)
     lab.stays_with(master)
 
 
@@ -37,7 +37,7 @@ def comes_back(lab):
     lab.harmless_from_now()
     # then it is a backup, and nothing moves without preemption.
     demand(lab.healthy()[0] is standby, f"{master} took the group back")
-    lab.unmoved(since=back, interrupted_ms=100)
+    lab.unmoved(since=back, served=True)
     return account
 
 
@@ -51,12 +51,12 @@ def orderly_restart(lab):
         code = node.stop()
         demand(code == 0, f"{node} exited with {code} on SIGTERM")
     # then the address stays where it is while nobody runs, and its Nginx serves on;
-    lab.unmoved(since, seconds=1, interrupted_ms=100)
+    lab.unmoved(since, served=True)
     # and after the start as well.
     for node in lab:
         node.start()
     lab.harmless_from_now()
     wait_until("all run again", lambda: all(node.running() for node in lab))
     demand(lab.healthy()[0] is master, "another leads after the restart")
-    lab.unmoved(since, interrupted_ms=100)
+    lab.unmoved(since, served=True)
     lab.stays_with(master)

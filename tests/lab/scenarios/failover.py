@@ -17,7 +17,7 @@ def start(lab):
     demand(len(master.claims()) == 1 and not standby.claims(), "the journals do not tell of one claim, by the master")
     demand(master.elections_won()[-1]["cause"] == "startup", f"cause: {master.elections_won()[-1]}")
     # and so it stays.
-    lab.unmoved(since=now(), interrupted_ms=50)
+    lab.unmoved(since=now(), served=True)
     lab.stays_with(master)
     return f"{master} leads"
 
@@ -50,7 +50,7 @@ def links_cut(lab):
     master.heal()
     lab.harmless_from_now()
     follows(lab, master, standby)
-    lab.unmoved(since=healed, interrupted_ms=100)
+    lab.unmoved(since=healed, served=True)
     makes_no_call(lab, master, since=cut)
     return account
 
@@ -67,7 +67,7 @@ def one_link_cut(lab):
         # then the link is shown as down on both sides, and nothing moves;
         for node, peer in ((master, standby), (standby, master)):
             wait_until(f"{node} shows link {link} to {peer} as down", lambda n=node, p=peer, i=link: links_up(n, p) == [i != 0, i != 1])
-        lab.unmoved(since, interrupted_ms=100)
+        lab.unmoved(since, served=True)
         # and when it is back, all is well.
         master.heal()
         lab.healthy()
@@ -92,13 +92,13 @@ def one_way_cut_moves_nothing(lab, caller, called):
     cut = now()
     caller.cut_calls_to(called)
     # then nothing moves: a majority still answers the master,
-    lab.unmoved(cut, interrupted_ms=100)
+    lab.unmoved(cut, served=True)
     lost = [f'vipward_heartbeats_lost_total{{link="{link}",peer="{called}"}}' for link in (0, 1)]
     demand(all(caller.metric(line) for line in lost), f"{caller} counts no lost heartbeat: it was not cut off")
     # and nothing moves when it heals.
     caller.heal()
     master, _ = lab.healthy()
-    lab.unmoved(cut, interrupted_ms=100)
+    lab.unmoved(cut, served=True)
     lab.stays_with(master)
 
 
@@ -116,7 +116,7 @@ def master_cannot_call(lab):
     master.heal()
     lab.harmless_from_now()
     follows(lab, master, standby)
-    lab.unmoved(since=now(), interrupted_ms=100)
+    lab.unmoved(since=now(), served=True)
     makes_no_call(lab, master, since=cut)
     return account
 
@@ -130,13 +130,12 @@ def frozen(lab):
     master.freeze()
     # then its silence tells, and the standby has the address after one call;
     account = lab.moved(to=standby, since=frozen_at, cause="master-silent")
-    lab.outage_below(3 * lab.detection_ms, since=frozen_at - 1)
     # and when it goes on where it stood, it steps down and makes no call.
     thawed = now()
     master.thaw()
     lab.harmless_from_now()
     follows(lab, master, standby)
-    lab.unmoved(since=thawed, interrupted_ms=100)
+    lab.unmoved(since=thawed, served=True)
     makes_no_call(lab, master, since=frozen_at)
     left = master.journal("role-changed", since=thawed, **{"from": "master"})
     demand(left, f"{master}: the journal does not tell that it stepped down after the thaw")
@@ -170,13 +169,14 @@ def nginx_stopped(lab):
     demand(failed and failed[0]["state"] == "failing", f"{master}: the journal does not tell that the check failed: {failed}")
     # whose claim came sooner after the check's verdict than a silent master would have been given up.
     waited_ms = (lab.cloud.changes(since=stopped)[0]["arrived"] - failed[0]["boottime"]) * 1000
-    demand(waited_ms < lab.detection_ms / 2, f"it took {waited_ms:.0f} ms from the check's verdict to the claim")
+    verdict = failed[0]["boottime"]
+    lab.timely(waited_ms < lab.detection_ms / 2, f"it took {waited_ms:.0f} ms from the check's verdict to the claim", verdict, verdict + waited_ms / 1000)
     # And when Nginx is back, nothing moves.
     healed = now()
     master.start_nginx()
     lab.harmless_from_now()
     lab.healthy()
-    lab.unmoved(since=healed, interrupted_ms=100)
+    lab.unmoved(since=healed, served=True)
     return f"{account}; {waited_ms:.0f} ms after the check's verdict"
 
 

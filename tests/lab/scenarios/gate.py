@@ -5,7 +5,7 @@ Also the words of the other scenarios of the gate.
 import time
 
 from configuration import CONSISTENCY, GATE_TIMING
-from lab import demand, hold_for, wait_until
+from lab import QUIET_SECONDS, demand, hold_for, wait_until
 from records import now
 from scenarios import scenario
 
@@ -96,7 +96,6 @@ def switches(lab, to, *options, cause="switchover", asked=None):
     done = (asked or lab.witness).command("switchover", "web", "--to", to.name, *options)
     demand(done.returncode == 0, f"switchover to {to}: exit {done.returncode}: {done.stdout}{done.stderr}")
     account = lab.moved(to=to, since=since, cause=cause)
-    lab.outage_below(lab.detection_ms, since=since - 1)
     return account
 
 
@@ -114,7 +113,7 @@ def admits(lab, asked, node):
     demand(done.returncode == 0, f"admit {node}: exit {done.returncode}: {done.stdout}{done.stderr}")
 
 
-def nobody_leads(node, seconds=1.5):
+def nobody_leads(node, seconds=QUIET_SECONDS):
     """The node knows of no master, its status says so and why, and so it stays."""
     wait_until("no master is known", lambda: node.group()["master"] is None)
     told = alarm(node, "no-candidate", "quarantined", SITE)
@@ -127,9 +126,7 @@ def nobody_leads(node, seconds=1.5):
 
 def nothing_lost(lab, since):
     """Of the gate itself users notice nothing."""
-    lab.users.settled()
-    lost = lab.users.lost(since)
-    demand(not lost, f"{len(lost)} requests were lost: {lost[:3]}")
+    lab.nothing_lost(since)
 
 
 def votes_by_exception(lab, node, since):
@@ -152,7 +149,7 @@ def rejoin_equal(lab):
     said = refused(lab.witness, "switchover", "web", "--to", absent.name)
     went_through_probation(absent, back)
     demand(stations(absent, back) == ["probation", "ready"], f"it went through {stations(absent, back)}")
-    lab.unmoved(back, seconds=0.5)
+    lab.unmoved(back)
     nothing_lost(lab, back)
     # and then it may lead.
     lab.healthy()
@@ -180,7 +177,7 @@ def rejoin_different(lab):
         said = refused(lab.witness, "switchover", "web", "--to", absent.name, *options)
         demand(absent.name in said, f"the refusal: {said}")
     # and users notice nothing.
-    lab.unmoved(back, seconds=0.5)
+    lab.unmoved(back)
     # When the file is put right, but not loaded, nothing changes; when it is loaded,
     absent.files.edit(NEW, OLD)
     alarm(absent, "config-unapplied", SITE)
@@ -191,7 +188,7 @@ def rejoin_different(lab):
     demand(stations(absent, back) == ["quarantined", "probation", "ready"], f"it went through {stations(absent, back)}")
     cleared(absent, "quarantined", "config-unapplied")
     cleared(leader, "config-drift")
-    lab.unmoved(back, seconds=0.5)
+    lab.unmoved(back)
     nothing_lost(lab, back)
     return told
 
@@ -238,7 +235,7 @@ def left_alone_until_the_other_is_back(lab):
 def last_resort(lab):
     # Given a quarantined node in a cluster that allows it as the last resort,
     absent, leader, back = comes_back_different(lab)
-    lab.unmoved(back, seconds=1)
+    lab.unmoved(back)
     nothing_lost(lab, back)
     # when the master dies, then it leads.
     died = now()

@@ -5,7 +5,7 @@ import threading
 import time
 from pathlib import Path
 
-from configuration import CONSISTENCY, GATE_TIMING, PULL
+from configuration import CONSISTENCY, GATE_TIMING, PULL, PUNCTUAL
 from helper import Helper
 from lab import Unmet, demand, hold_for, wait_until
 from liar import LIES
@@ -32,17 +32,18 @@ class Punctual:
         self.lab = lab
 
     def __enter__(self):
-        self.before = Counts(self.lab)
+        self.since, self.before = now(), Counts(self.lab)
         return self
 
     def __exit__(self, kind, *_):
         if kind is None:
             after = Counts(self.lab)
             self.beats, late = after.beats - self.before.beats, after.late - self.before.late
-            demand(not late, f"{late:.0f} of {self.beats:.0f} heartbeats were lost, or late by more than an interval")
+            message = f"{late:.0f} of {self.beats:.0f} heartbeats were lost, or late by more than an interval"
+            self.lab.timely(not late, message, self.since, now(), self.lab.settings.heartbeat_ms)
 
 
-@scenario(39, "ten thousand files: heartbeats in time, little memory", consistency=WITH_MANY, timing=GATE_TIMING, client_ms=10)
+@scenario(39, "ten thousand files: heartbeats in time, little memory", consistency=WITH_MANY, timing=GATE_TIMING, client_ms=10, alone=True, **PUNCTUAL)
 def ten_thousand(lab):
     # Given ten thousand files that are not the balancers' yet, and a cluster that serves,
     first, second = lab.balancers
@@ -68,7 +69,7 @@ def ten_thousand(lab):
         # are touched, so that both nodes read all of them again,
         for path in paths:
             os.utime(first.files / path)
-        lab.unmoved(since, seconds=1)
+        lab.unmoved(since)
         more = max(node.rss_mib() - before for node, before in small.items())
         # and compared,
         asked = time.monotonic()
@@ -106,7 +107,7 @@ def restless(path, over):
             file.write("# and another\n" * 1000)
 
 
-@scenario(40, "a file that changes all the time, a FIFO, links in circles: nothing hangs, nothing moves", **GATE)
+@scenario(40, "a file that changes all the time, a FIFO, links in circles: nothing hangs, nothing moves", **GATE, **PUNCTUAL)
 def restless_files(lab):
     # Given a FIFO and links that lead to themselves, on both nodes,
     for node in lab.balancers:
@@ -123,7 +124,7 @@ def restless_files(lab):
     try:
         with Punctual(lab):
             alarm(master, "config-drift", standby.name)
-            lab.unmoved(since, seconds=1.5)
+            lab.unmoved(since)
     finally:
         over.set()
         writer.join()
@@ -165,7 +166,7 @@ def unreadable(lab):
     return told
 
 
-@scenario(40, "a command that hangs: named, nothing else waits for it", consistency=WITH_ASK, timing=GATE_TIMING)
+@scenario(40, "a command that hangs: named, nothing else waits for it", consistency=WITH_ASK, timing=GATE_TIMING, **PUNCTUAL)
 def hanging(lab):
     # Given a node that comes back, and whose command does not end,
     for node in lab.balancers:
@@ -213,7 +214,7 @@ class Lies:
         nft(self.node.name, "table ip liar\ndelete table ip liar\n")
 
 
-@scenario(41, "a member that lies about its configuration: nothing is believed, nothing grows", consistency=PULL, timing=GATE_TIMING)
+@scenario(41, "a member that lies about its configuration: nothing is believed, nothing grows", consistency=PULL, timing=GATE_TIMING, **PUNCTUAL)
 def lied_to(lab):
     # Given a node that differs, would repair itself, and hears of the master's configuration from a liar,
     absent, leader, _ = died_and_replaced(lab)

@@ -1,6 +1,6 @@
 """Scenarios 37, 38 and 42: what operators do: change files, forget to load them, roll a change out, take a node out."""
 from configuration import FATAL_NGINX
-from lab import demand, hold_for, wait_until
+from lab import QUIET_SECONDS, demand, hold_for, wait_until
 from records import now
 from scenarios import scenario
 from scenarios.gate import (
@@ -99,7 +99,7 @@ def all_at_once(lab):
     for node in lab:
         wait_until(f"{node} sees no difference", lambda n=node: all(peer.get("consistent") is not False for peer in n.status()["peers"]))
         cleared(node, "config-drift", "config-unapplied")
-    lab.unmoved(since, seconds=1, interrupted_ms=100)
+    lab.unmoved(since, served=True)
     nothing_lost(lab, since)
     demand(not quarantined(lab, since), f"quarantined: {quarantined(lab, since)}")
     lab.healthy()
@@ -116,7 +116,6 @@ def maintenance(lab):
     demand(done.returncode == 0, f"maintenance on: exit {done.returncode}: {done.stderr}")
     # then it has handed over, and is out;
     account = lab.moved(to=standby, since=since, cause="switchover")
-    lab.outage_below(lab.detection_ms, since=since - 1)
     becomes(master, "maintenance")
     # nobody takes the last one out, and nobody hands over to the one that is out;
     said = refused(standby, "maintenance", "on")
@@ -151,7 +150,7 @@ def out_when_the_master_dies(lab):
     died = now()
     master.die()
     wait_until("no master is known", lambda: standby.group()["master"] is None)
-    hold_for(1, "it does not lead", lambda: standby.group()["role"] != "master")
+    hold_for(QUIET_SECONDS, "it does not lead", lambda: standby.group()["role"] != "master")
     demand(standby.command("status").returncode == 4, "status does not say that there is no master")
     # until it is brought back.
     demand(standby.command("maintenance", "off").returncode == 0, "maintenance off failed")
@@ -167,7 +166,7 @@ def drifted(lab):
     standby.reload_nginx()
     alarm(standby, "config-drift", standby.name)
     alarm(master, "config-drift", standby.name)
-    lab.unmoved(since, seconds=0.5)
+    lab.unmoved(since)
     demand(standby.status()["standing"] == "ready", f"{standby} is {standby.status()['standing']}")
     nothing_lost(lab, since)
     # when the master dies,
@@ -175,7 +174,6 @@ def drifted(lab):
     master.die()
     # then it leads, its configuration is the reference from here on, and the journals say by what exception;
     account = lab.moved(to=standby, since=died, cause="master-crashed")
-    lab.outage_below(2 * lab.detection_ms, since=died)
     demand(votes_by_exception(lab, standby, died) == {"drift"}, f"voted for by {votes_by_exception(lab, standby, died)}")
     cleared(standby, "config-drift")
     # and the old master is the one that differs when it comes back.

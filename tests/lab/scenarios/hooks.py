@@ -32,12 +32,13 @@ def hooks(lab):
     master.die()
     # then the address moves without waiting for a hook,
     account = lab.moved(to=standby, since=since, cause="master-crashed")
-    lab.outage_below(lab.detection_ms, since)
     # the new master's hooks are told, one after another, and the journal tells how each ended;
     term = standby.elections_won(since)[-1]["term"]
     wait_until("the hooks are told", lambda: told(standby.name, "web", "master", term, "master-crashed"))
     ended = lambda: [event["outcome"] for event in standby.journal("hook-finished", since=since, hook="on_master")]  # noqa: E731
     wait_until("the journal tells how the hooks ended", lambda: ended() == ["ok", "ok", "failed"], within=10)
+    slow_hook = standby.journal("hook-finished", since=since, hook="on_master")[1]
+    demand(standby.claims(since)[0]["seq"] < slow_hook["seq"], "the claim waited for a hook")
     wait_until("the failed hook raises an alarm", lambda: told(standby.name, "hook-failed"))
     # an alarm runs its hook;
     wait_until("the alarm's hook is told", lambda: told(standby.name, "redundancy-lost"))

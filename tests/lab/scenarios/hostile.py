@@ -6,6 +6,7 @@ import threading
 from collections import Counter
 from pathlib import Path
 
+from configuration import PUNCTUAL
 from flood import HELD
 from lab import Unmet, demand
 from records import now
@@ -22,7 +23,7 @@ REASONS = {
 }  # fmt: skip
 
 
-@scenario(25, "hostile link traffic: nothing moves, nothing is late, little memory", metadata=True, client_ms=10)
+@scenario(25, "hostile link traffic: nothing moves, nothing is late, little memory", metadata=True, client_ms=10, alone=True, **PUNCTUAL)
 def hostile(lab):
     # Given a cluster that serves,
     master, _ = lab.start()
@@ -32,11 +33,12 @@ def hostile(lab):
         lab.unmoved(since, seconds=SECONDS)
         sent = floods.ended()
     # then nothing moves, no heartbeat is lost or late by more than an interval, the nodes answer all the time, and need little memory;
-    lab.unmoved(since, seconds=0.5)
+    lab.unmoved(since)
     after = Counts(lab)
     late, beats = after.late - before.late, after.beats - before.beats
-    demand(not late, f"{late:.0f} of {beats:.0f} heartbeats were lost, or late by more than an interval")
-    demand(seen.silence_ms < 2 * lab.settings.heartbeat_ms, f"a peer was not heard for {seen.silence_ms} ms on its best link")
+    during = since, now(), lab.settings.heartbeat_ms
+    lab.timely(not late, f"{late:.0f} of {beats:.0f} heartbeats were lost, or late by more than an interval", *during)
+    lab.timely(seen.silence_ms < 2 * lab.settings.heartbeat_ms, f"a peer was not heard for {seen.silence_ms} ms on its best link", *during)
     demand(not seen.unanswered, f"a node did not answer its operator: {seen.unanswered[:3]}")
     demand(seen.most_mib < MOST_MIB, f"memory grew by {seen.most_mib:.1f} MiB")
     # what was refused is counted by its reason, no less than was answered and no more than was sent; and what only holds on is let go.
@@ -55,7 +57,7 @@ def hostile(lab):
 
 
 class Floods:
-    """Hostile traffic of every kind, each a process. They get what the cluster leaves of the processors, as everything beside the lab does."""
+    """Hostile traffic of every kind, each a process. A real sender has its own CPUs, so these run at low priority."""
 
     def __init__(self, lab):
         letters = lab.directory / "letters.json"
@@ -65,7 +67,7 @@ class Floods:
         self.commands = {kind: [*PROGRAM, kind, str(SECONDS), lab.world.key, letters] for kind in REASONS}
 
     def __enter__(self):
-        start = lambda command: subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)  # noqa: E731
+        start = lambda command: subprocess.Popen(["nice", *command], stdout=subprocess.PIPE, text=True)  # noqa: E731
         self.running = {kind: start(command) for kind, command in self.commands.items()}
         return self
 

@@ -13,7 +13,7 @@ def led_by(node):
     return {group["name"] for group in node.status()["groups"] if group["role"] == "master"}
 
 
-@scenario("groups", "a cluster of 32 groups: all of them move within 30 ms of the first", groups=GROUPS)
+@scenario("groups", "a cluster of 32 groups: all of them move together", groups=GROUPS)
 def together(lab):
     # Given a cluster that serves, in which one node leads every group,
     master, standby = lab.start()
@@ -29,7 +29,8 @@ def together(lab):
     demand(sorted(event["group"] for event in won) == sorted(names), f"elections: {won}")
     # the last well before a vote that was lost would have been asked for again. On a quiet machine it is some milliseconds after the first
     # (`bench/run --groups 32`); a busy one may take longer.
-    spread_ms = (max(event["boottime"] for event in won) - min(event["boottime"] for event in won)) * 1000
-    demand(spread_ms < lab.detection_ms, f"the last group moved {spread_ms:.0f} ms after the first")
+    first, last = min(event["boottime"] for event in won), max(event["boottime"] for event in won)
+    spread_ms = (last - first) * 1000
+    lab.timely(spread_ms < lab.detection_ms, f"the last group moved {spread_ms:.0f} ms after the first", first, last)
     lab.expect(moves=dict.fromkeys(names, [1, 1]), master=dict.fromkeys(names, standby.name))
     return f"{account}; the last group {spread_ms:.0f} ms after the first"

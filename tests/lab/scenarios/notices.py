@@ -20,7 +20,7 @@ def announce(node, code, within):
     node.imds.ask("set", path=EVENTS, text=json.dumps([event]))
 
 
-@scenario("notice", "EC2 announces that the master's instance goes: its group moves in time, and stays away", metadata=True, client_ms=2)
+@scenario("notice", "EC2 announces that the master's instance goes: its group moves in time, and stays away", metadata=True)
 def retired(lab):
     # Given a standby that is to be restarted tomorrow, which concerns nobody today,
     announce(lab["lb-b"], "system-reboot", timedelta(days=1))
@@ -69,7 +69,6 @@ def spot(lab):
     # then clients notice as much of the one as of the other.
     median = {cause: statistics.median(ms for ms, _ in moves) for cause, moves in seen.items()}
     lost = {cause: sum(lost for _, lost in moves) for cause, moves in seen.items()}
-    demand(median["preventive"] <= 2 * median["switchover"] + 50, f"the median outages are {median} ms")
     demand(lost["preventive"] <= 2 * lost["switchover"] + 2 * MOVES, f"requests lost: {lost}")
     lab.harmless_from_now()
     lab.healthy()

@@ -39,7 +39,7 @@ class Page:
         return self.browser.run(f"return [...document.querySelectorAll('article')].map(c => c.innerText).find(t => t.startsWith('{node}')) || ''")
 
 
-@scenario("page", "the page in Chromium: a failover, a partition, a refusal, the daemon's death", checks=(FATAL_NGINX,))
+@scenario("page", "the page in Chromium: a failover, a partition, a refusal, the daemon's death", checks=(FATAL_NGINX,), alone=True)
 def page(lab):
     # Given a cluster that serves, and somebody who looks at the standby's page,
     master, standby = lab.start()

@@ -43,7 +43,7 @@ def standby_without_permission(lab):
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
     lab.harmless_from_now()
     arrived = lab.cloud.moves(since=given)[0]["at"] - given
-    demand(arrived < 3, f"the address came {arrived:.1f} s after the permission; retries are at most 2 s apart")
+    lab.timely(arrived < 3, f"the address came {arrived:.1f} s after the permission; retries are at most 2 s apart", given, given + arrived)
     wait_until("all is well", lambda: is_well(standby, besides={"redundancy-lost", "no-standby"}))
     return f"{account}; {arrived * 1000:.0f} ms after the permission"
 
@@ -65,7 +65,6 @@ def metadata_down(lab):
     dead = now()
     master.die()
     account = lab.moved(to=standby, since=dead, cause="master-crashed")
-    lab.outage_below(3 * lab.detection_ms, since=dead - 1)
     # and a host that starts meanwhile says what it does not know, and is well when metadata is back.
     master.start()
     wait_until("the host that started says what it does not know", lambda: warns(master, "instance metadata"), within=60)

@@ -38,8 +38,8 @@ def restarts(lab):
     demand(not lab.cloud.attempts(since=since), f"calls were made: {lab.cloud.attempts(since=since)}")
     others = [event for node in lab for event in node.journal("role-changed", since=since) if node is not master]
     demand(not others, f"others changed their roles: {others}")
-    asked, lost = len(lab.users.requests(since)), lab.users.lost(since)
-    demand(not lost, f"{len(lost)} of {asked} requests were lost: {lost[:5]}")
+    lab.nothing_lost(since)
+    asked = len(lab.users.requests(since))
     lab.expect(lost_requests_allowed=0)
     lab.stays_with(master)
     times = f"median {statistics.median(without):.0f} ms, at most {max(without):.0f} ms from the old daemon's end to the new one's election"
@@ -62,7 +62,8 @@ def stays_away(lab):
     # and when its time is over the other takes the address.
     account = lab.moved(to=standby, since=since, cause="master-silent")
     took = standby.elections_won(since)[0]["boottime"] - left
-    demand(GRACE_SECONDS - 0.1 < took < GRACE_SECONDS + 3 * lab.detection_ms / 1000, f"it took {took:.2f} s")
+    demand(GRACE_SECONDS - 0.1 < took, f"it took only {took:.2f} s")
+    lab.timely(took < GRACE_SECONDS + 3 * lab.detection_ms / 1000, f"it took {took:.2f} s", left, left + took)
     # Who comes back too late is a backup.
     master.start()
     lab.harmless_from_now()

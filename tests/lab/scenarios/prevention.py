@@ -16,7 +16,7 @@ def signal(node, name):
     return found[0]
 
 
-@scenario("prevention", "the master alone loses its way to the backends: its group moves to the node that reaches them", extra=BACKENDS, client_ms=2)
+@scenario("prevention", "the master alone loses its way to the backends: its group moves to the node that reaches them", extra=BACKENDS)
 def backends(lab):
     # Given backends that both balancers reach,
     backend = Service(lab.witness, "backend", ["python3", "-m", "http.server", PORT])

@@ -81,8 +81,7 @@ def planned_moves(lab: Lab, moves: Sequence[tuple[str, Action, str]]) -> str:
         lab.moved(to=standby, since=since, cause=cause)
         refused = [request for request in lab.users.lost(since) if request["error"] == "refused"]
         demand(not refused, f"{name}: {len(refused)} connections were refused")
-        gap = max(lab.users.outage_ms(since - 0.5, address) for address in group.addresses)
-        demand(gap < MAX_GAP_MS, f"{name}: no new connection was served for {gap:.0f} ms")
+        gap = max(lab.gap_below(MAX_GAP_MS, name, since - 0.5, address) for address in group.addresses)
         gaps.append(f"{name} {gap:.0f} ms")
         master.start()
         master, standby = standby, master
@@ -123,7 +122,7 @@ def kill_host(master: Host) -> None:
     master.die()
 
 
-@scenario("realistic", "failovers: daemon crash, dead host, dead Nginx and partition", checks=({**FATAL_NGINX, "interval": "250ms", "timeout": "250ms", "fall": 3},), **SETTINGS)
+@scenario("realistic", "failovers: daemon crash, dead host, dead Nginx and partition", checks=(FATAL_NGINX,), **SETTINGS)
 def failovers(lab: Lab) -> str:
     # Each is a name, a fault, the cause in the journal, and the lag. Nginx outlives a daemon crash, so clients lose nothing then.
     faults: list[tuple[str, Action, str, float]] = [
@@ -139,9 +138,8 @@ def failovers(lab: Lab) -> str:
         since = now()
         fault(master)
         lab.moved(to=standby, since=since, cause=cause)
-        outage = lab.users.outage_ms(since - 0.5)
         limit = MAX_GAP_MS if fault is crash_daemon else (REALISTIC.write_latency + lag) * 1000 + MAX_ADDED_MS
-        demand(outage < limit, f"{name}: clients were not served for {outage:.0f} ms; the limit is {limit:.0f} ms")
+        outage = lab.gap_below(limit, name, since - 0.5)
         outages.append(f"{name} {outage:.0f} ms")
         master.heal()
         master.start()

@@ -99,8 +99,7 @@ def served(lab, since):
     lab.users.settled()
     moves, patience = [move["at"] for move in lab.cloud.moves(since=since)], lab.detection_ms / 1000
     lost = [line for line in lab.users.lost(since) if not any(line["at"] - 0.05 <= at <= line["at"] + line["took"] + patience for at in moves)]
-    demand(not lost, f"{len(lost)} requests were lost while nothing moved ({moves}): {lost[:5]}")
-    lab.outage_below(lab.detection_ms, since)
+    lab.none_of(lost)
     return f"{len(moves)} moves, {len(lab.users.lost(since))} of {len(lab.users.requests(since))} requests lost, outage {lab.users.outage_ms(since):.0f} ms"
 
 
@@ -226,13 +225,13 @@ def found_nothing(lab):
     for machine in new:
         launch(lab, machine, *new)
     # then they start nothing, also while lb-a's daemon is away for a moment, nor when they have forgotten what it told them;
-    lab.unmoved(since, interrupted_ms=100)
+    lab.unmoved(since, served=True)
     first.stop()
     lab.users.served_by(standby)
-    lab.unmoved(now(), interrupted_ms=100)
+    lab.unmoved(now(), served=True)
     for machine in new:
         restart(machine)
-    lab.unmoved(now(), seconds=2 * QUIET_SECONDS, interrupted_ms=100)
+    lab.unmoved(now(), seconds=2 * QUIET_SECONDS, served=True)
     first.start()
     demand(well(lab) is standby, f"{standby} does not lead")
     idle(lab, *new)
@@ -246,7 +245,7 @@ def found_nothing(lab):
     demand(refused.returncode == 1 and first.name in refused.stderr, f"bootstrap: exit {refused.returncode}: {refused.stdout}{refused.stderr}")
     # Nor with that file on lb-a, as long as an old machine speaks to it: he is told which one to stop first.
     restart_with(first, lab.configuration(*new))
-    lab.unmoved(now(), interrupted_ms=100)
+    lab.unmoved(now(), served=True)
     refused = first.command("bootstrap")
     demand(refused.returncode == 1 and "stop its daemon" in refused.stderr, f"bootstrap: exit {refused.returncode}: {refused.stdout}{refused.stderr}")
     restart_with(first, lab.configuration())

@@ -194,7 +194,6 @@ def new_holder_dies(lab):
     # then the old one takes over as fast as ever,
     account = lab.moved(to=master, since=died, cause="master-crashed")
     lab.expect(moves={"web": [2, 2]})
-    lab.outage_below(lab.detection_ms, since=died - 0.5)
     # and its callers noticed nothing.
     callers.end_unharmed()
     return account
@@ -212,8 +211,7 @@ def slow_cloud(lab: Lab) -> str:
     switch_over(lab, master, standby)
     lab.expect(moves={"web": [1, 1]}, master={"web": standby.name})
     # then new connections do not wait for the cloud, and old ones survive.
-    outage = lab.users.outage_ms(since)
-    demand(outage < 2000, f"no new connection was served for {outage:.0f} ms")
+    outage = lab.gap_below(2000, "the switchover", since)
     return f"{callers.end_unharmed()}, new ones {outage:.0f} ms"
 
 

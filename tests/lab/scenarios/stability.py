@@ -6,9 +6,9 @@ from scenarios import scenario
 from topology import run
 from world import OWN_SECONDARY
 
-# A minute of an hour's troubles in half a minute: a link that is down for longer than the master-down interval of 400 ms, and up for longer than
+# A minute of an hour's troubles in half a minute: a link that is down for longer than the master-down interval, and up for longer than
 # a preemption takes, over and over.
-FLAPS, DOWN_SECONDS, UP_SECONDS = 12, 0.8, 1.2
+FLAPS, DOWN_SECONDS, UP_SECONDS = 5, 2.5, 3.5
 MOVES = 4
 AT_ONCE = {"preempt": True, "preempt_delay": "200ms"}  # Whoever leads first on a busy machine: the preferred node leads soon.
 CROSSED = (
@@ -60,9 +60,9 @@ def crossed_groups(lab):
     web_master.die()
     # then its group comes to the other node by one call, and the other group's users notice nothing.
     account = lab.moved(to=api_master, since=dead, cause="master-crashed")
-    lab.unmoved(since=now(), seconds=1)
+    lab.unmoved(since=now())
     demand(not lab.cloud.moves("198.51.100.11", since=dead), "the other group's address moved")
-    demand(not lab.users.lost(dead - 1, "198.51.100.11"), f"the other group's users lost {lab.users.lost(dead - 1, '198.51.100.11')}")
+    lab.nothing_lost(dead - 1, "198.51.100.11")
     demand(not api_master.journal("role-changed", since=dead, group="api"), "the other group's master changed its role")
     lab.stays_with(api_master, group="api")
     lab.expect(moves={"web": [before[0] + 1] * 2, "api": [before[1]] * 2})

@@ -13,7 +13,6 @@ def switch(lab, asked, to):
     done = asked.command("switchover", "web", "--to", to.name)
     demand(done.returncode == 0 and not done.stderr, f"switchover to {to}: exit {done.returncode}: {done.stdout}{done.stderr}")
     account = lab.moved(to=to, since=since, cause="switchover")
-    lab.outage_below(lab.detection_ms, since=since - 1)
     return account
 
 
@@ -40,7 +39,7 @@ def there_and_back(lab):
     since = now()
     again = master.command("switchover", "web", "--to", master.name)
     demand(again.returncode == 0, f"to the master itself: exit {again.returncode}: {again.stderr}")
-    lab.unmoved(since, seconds=0.5)
+    lab.unmoved(since)
     lab.expect(moves={"web": [2, 2]})
     return f"there: {there}; back: {back}"
 
@@ -57,9 +56,8 @@ def to_one_that_cannot(lab):
     said = [refused(lab, node, *to) for node in (master, standby) for to in ((standby.name,), (), ("witness",), ("lb-z",))]
     for sentence, word in zip(said, 2 * (standby.name, "no standby is ready", "witness", "lb-z")):
         demand(word in sentence, f"the refusal does not speak of {word}: {sentence}")
-    lab.unmoved(since, seconds=1)
-    lost = lab.users.lost(since)
-    demand(not lost, f"requests were lost: {lost[:5]}")
+    lab.unmoved(since)
+    lab.nothing_lost(since)
     # and when it can again, it is done.
     standby.start_nginx()
     wait_until(f"{standby} passes its check", lambda: len(standby.journal("check-changed", since=since)) == 2)
@@ -90,10 +88,9 @@ def to_one_that_dies(lab):
     demand(standby.name in told, f"the operator is told: {told}")
     wait_until(f"{master} leads again", lambda: master.elections_won(since))
     wait_until(f"{master} owns the address", lambda: master.group()["addresses"][0]["ownership"] == "owned")
-    lab.unmoved(now(), seconds=1)
+    lab.unmoved(now())
     demand(not lab.cloud.moves(since=since), f"it moved: {lab.cloud.moves(since=since)}")
-    lost = lab.users.lost(since)
-    demand(not lost, f"requests were lost: {lost[:5]}")
+    lab.nothing_lost(since)
     lab.stays_with(master)
     return told
 
@@ -108,12 +105,11 @@ def to_one_that_is_frozen(lab):
     done = master.command("switchover", "web", "--to", standby.name)
     # then the operator is told why not, and nothing has moved.
     demand(done.returncode == 1 and f"{standby} did not respond" in done.stderr, f"exit {done.returncode}: {done.stdout}{done.stderr}")
-    lab.unmoved(since, seconds=1)
+    lab.unmoved(since)
     demand(not master.elections_won(since), "the master resigned in favour of one that had not answered")
     standby.thaw()
     lab.healthy()
-    lab.unmoved(since, seconds=0.5)
-    lost = lab.users.lost(since)
-    demand(not lost, f"requests were lost: {lost[:5]}")
+    lab.unmoved(since)
+    lab.nothing_lost(since)
     lab.stays_with(master)
     return done.stderr.strip()

@@ -59,7 +59,9 @@ def gateway(lab):
             demand(describe(lab, second)["code"] is None, f"{kind} harms other operations")
             demand(describe(lab, first)["code"] is None, f"{kind} harms another node")
     with lab.cloud.fault("latency", node=first, seconds=0.3):
-        demand(describe(lab, first)["took"] >= 0.3 > describe(lab, second)["took"], "latency is not as long, or not only for one node")
+        demand(describe(lab, first)["took"] >= 0.3, "the latency is too short")
+        describe(lab, second)
+        demand(lab.cloud.calls(node=second.name)[-1]["fault"] is None, "the latency affects a different node")
     with lab.cloud.fault("throttled", times=1):
         demand([describe(lab, first)["code"] for _ in range(2)] == ["RequestLimitExceeded", None], "times=1 does not mean once")
     # Faults without an answer.
@@ -75,23 +77,23 @@ def gateway(lab):
 
 def late_and_stale(lab, first, second):
     # Late: the caller knows nothing, then the call takes effect, and the data plane follows.
-    with lab.cloud.fault("late", operations="mutating", seconds=0.6):
+    with lab.cloud.fault("late", operations="mutating", seconds=2):
         sent = now()
         demand(associate(lab, second, within=0.2)["code"] == "timeout", "a late call is answered")
     demand(lab.cloud.holder() == first.name, "a late call takes effect at once")
     lab.cloud.all_landed()
     lab.users.served_by(second)
     call = lab.cloud.calls("AssociateAddress", since=sent)[0]
-    demand(call["landed"] - call["arrived"] >= 0.6 and call["answered"] is None and call["fault"] == "late", f"recorded: {call}")
+    demand(call["landed"] - call["arrived"] >= 2 and call["answered"] is None and call["fault"] == "late", f"recorded: {call}")
     # Stale: reads show the state of before.
     describe(lab, first)
-    with lab.cloud.fault("stale", seconds=1):
+    with lab.cloud.fault("stale", seconds=3):
         moved = now()
         lab.cloud.associate(first)
         old, new = (lab.world.nodes[node.name]["interface"] for node in (second, first))
         demand(describe(lab, first)["holder"] == old, "a stale read shows the present")
-        wait_until("a stale read shows the move after its time", lambda: describe(lab, first)["holder"] == new, within=5)
-        demand(now() - moved >= 1, "a stale read was stale for too short a time")
+        wait_until("a stale read shows the move after its time", lambda: describe(lab, first)["holder"] == new)
+        demand(now() - moved >= 3, "a stale read was stale for too short a time")
     moves = [(line["holder"], line["by"]) for line in lab.cloud.moves()]
     demand(moves == [("lb-a", "lb-a"), ("lb-b", "lb-b"), ("lb-a", "operator")], f"recorded: {moves}")
 

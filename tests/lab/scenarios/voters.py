@@ -8,8 +8,7 @@ from scenarios import scenario
 
 def undisturbed(lab, since):
     """Users lost nothing, no node has begun a call that would change something, and nobody else was elected."""
-    lost = lab.users.lost(since)
-    demand(not lost, f"requests were lost: {lost[:5]}")
+    lab.nothing_lost(since)
     begun = [call for node in lab for call in node.journal("call-started", since=since)]
     demand(not begun and not lab.cloud.attempts(since=since), f"calls were begun: {begun or lab.cloud.attempts(since=since)}")
 
@@ -28,7 +27,7 @@ def witness_dead(lab):
     lab.unmoved(since)
     lab.witness.start()
     lab.healthy()
-    lab.unmoved(since, seconds=1)
+    lab.unmoved(since)
     changed = [event for node in lab.balancers for event in node.journal("role-changed", since=since)]
     demand(not changed, f"roles changed: {changed}")
     undisturbed(lab, since)
@@ -54,7 +53,7 @@ def majority_lost(lab):
     lab.witness.start()
     standby.heal()
     lab.healthy()
-    lab.unmoved(since, seconds=1)
+    lab.unmoved(since)
     undisturbed(lab, since)
     demand(not standby.elections_won(since), f"{standby} was elected: {standby.elections_won(since)}")
     won = master.elections_won(since)
@@ -87,7 +86,7 @@ def all_restarted(lab, holder):
     again, _ = lab.healthy()
     demand(again is master, f"{again} leads, and the address was at {master}")
     # then it leads each time without a call, and users notice nothing.
-    lab.unmoved(began, seconds=1)
+    lab.unmoved(began)
     undisturbed(lab, began)
     lab.stays_with(master)
     return f"{master} leads again"

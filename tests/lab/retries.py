@@ -1,0 +1,37 @@
+"""Decides whether a failed scenario may be repeated.
+
+A failure is final unless it is marked as timing, with the intervals that it concerns. A scenario is repeated only if every one of
+its failures is marked, and the test machine stalled in each of those intervals.
+"""
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+# The start and the end, in seconds of `records.now`.
+Interval = tuple[float, float]
+MAX_RETRIES = 2
+MIN_STALL_MS = 50
+
+
+@dataclass(frozen=True)
+class Failure:
+    """One reason why a scenario failed. Only a timing failure has intervals."""
+
+    message: str
+    intervals: tuple[Interval, ...] = ()
+    min_stall_ms: float = MIN_STALL_MS  # A shorter stall cannot have caused the failure.
+
+    def is_explained_by(self, stalls: Iterable[Interval]) -> bool:
+        long_stalls = [(start, end) for start, end in stalls if (end - start) * 1000 >= self.min_stall_ms]
+        return bool(self.intervals) and all(any(start < to and since < end for start, end in long_stalls) for since, to in self.intervals)
+
+
+def run_with_retries(title: str, attempt: Callable[[int], Sequence[Failure]], take_stalls: Callable[[], list[Interval]]) -> Sequence[Failure]:
+    """Calls `attempt` with 0, 1, ..., and returns the last attempt's failures. Prints one line per retry, which `tests/run` counts."""
+    for retry in range(MAX_RETRIES):
+        take_stalls()
+        failures = attempt(retry)
+        stalls = take_stalls()
+        if not failures or not all(failure.is_explained_by(stalls) for failure in failures):
+            return failures
+        print(f"   retried: {title}: the machine stalled: {failures[0].message}")
+    return attempt(MAX_RETRIES)
