@@ -11,6 +11,7 @@ Release: %{revision}
 Summary: Hot standby for load balancers on clouds without multicast
 License: Apache-2.0
 Requires: systemd
+Recommends: ethtool
 Suggests: iproute
 Suggests: nftables
 Requires(post): systemd

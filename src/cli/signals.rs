@@ -40,7 +40,7 @@ fn report_error(what: impl std::fmt::Display) -> Exit {
 }
 
 fn table(document: &SignalsDocument) -> String {
-    let SignalsDocument { node, mode, signals } = document;
+    let SignalsDocument { node, mode, signals, warnings } = document;
     let mut text = String::new();
     let what = match mode.as_str() {
         "act" => "degradation triggers a switchover if a standby is healthier",
@@ -93,6 +93,9 @@ fn table(document: &SignalsDocument) -> String {
             );
         }
         text.push('\n');
+    }
+    for warning in warnings {
+        let _ = writeln!(text, "warning: {warning}");
     }
     text
 }
@@ -287,6 +290,7 @@ mod tests {
             node: "lb-a".into(),
             mode: "watch".into(),
             signals: vec![signal("memory", Some(0.914), false), signal("listen", Some(3.0), true)],
+            warnings: vec!["ethtool is not installed".into()],
         };
         let text = plain(&table(&document));
         let lines: Vec<&str> = text.lines().collect();
@@ -297,6 +301,7 @@ mod tests {
                 "signal           kind        now   limit      lb-b  state",
                 "memory           decline    91 %    90 %      38 %  raised since 2026-12-18T21:30:00Z",
                 "listen           decline       3       -         -  raised",
+                "warning: ethtool is not installed",
             ]
         );
     }

@@ -164,6 +164,7 @@ impl AdminHandler {
             }
             .to_owned(),
             signals: view.iter().flat_map(|view| &view.signals).map(of).collect(),
+            warnings: view.iter().filter_map(|view| view.warning.clone()).collect(),
         }
     }
 }

@@ -8,7 +8,7 @@ use vipward_config::{Address, Config, Node};
 use vipward_core::NodeId;
 use vipward_host::checks::{self, CheckOutcome};
 use vipward_host::kernel;
-use vipward_host::prevention::is_available;
+use vipward_host::prevention::{ena_warning, is_available};
 
 use super::super::print::err;
 use super::Findings;
@@ -79,9 +79,13 @@ pub(super) async fn check_signals(config: &Config, me: NodeId, findings: &mut Fi
             }
         }
     }
-    for signal in
-        config.prevention.named.iter().filter(|it| !is_available(**it, &config.prevention))
-    {
+    if let Some(warning) = ena_warning(&config.prevention).await {
+        err(format_args!("warning: prevention: {warning}"));
+    }
+    for signal in &config.prevention.named {
+        if is_available(*signal, &config.prevention).await {
+            continue;
+        }
         err(format_args!(
             "warning: prevention.signals.{}: this machine does not provide the metric, so the signal is never \
              raised",

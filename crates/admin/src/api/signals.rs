@@ -14,6 +14,9 @@ pub struct SignalsDocument {
     pub mode: String,
     /// All signals.
     pub signals: Vec<SignalDocument>,
+    /// Why signals that this machine should provide are unavailable, with the remedy.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// One monitored host metric.

@@ -59,7 +59,12 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                 }
                 (AdminRequest::Signals { reply }, _) => {
                     let (node, mode) = ("lb-a".to_owned(), "watch".to_owned());
-                    let _ = reply.send(SignalsDocument { node, mode, signals: Vec::new() });
+                    let _ = reply.send(SignalsDocument {
+                        node,
+                        mode,
+                        signals: Vec::new(),
+                        warnings: Vec::new(),
+                    });
                 }
                 (AdminRequest::Tuning { .. }, _) => {} // Not answered: its loop does not turn.
                 (AdminRequest::Check { reply }, _) => {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use collectors::{
-    BalancerError, HeartbeatCounters, host_sampler, is_available, try_status_page,
+    BalancerError, HeartbeatCounters, ena_warning, host_sampler, is_available, try_status_page,
 };
 pub use evaluator::{Reading, SignalEvaluator};
 pub use format::{format_duration, format_percent};
@@ -104,6 +104,8 @@ pub struct SignalStatus {
     pub at: Duration,
     /// Each signal with its rule and current reading.
     pub signals: Vec<(Signal, SignalRule, Reading)>,
+    /// Why signals that this machine should provide are unavailable, with the remedy.
+    pub warning: Option<String>,
 }
 
 /// A signal was raised or cleared.
@@ -193,7 +195,7 @@ impl HostMonitor<'_> {
                 let what = format::describe(signal, &reading, at);
                 self.observer.changed(&SignalChange { signal, raised, limit, reading, what });
             }
-            if self.report(at, &evaluator).await.is_err() {
+            if self.report(at, &evaluator, latest.warning()).await.is_err() {
                 return;
             }
             if recording.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -206,6 +208,7 @@ impl HostMonitor<'_> {
         &self,
         at: Duration,
         evaluator: &SignalEvaluator,
+        warning: Option<String>,
     ) -> Result<(), mpsc::error::SendError<Input>> {
         let readings = evaluator
             .readings()
@@ -213,7 +216,7 @@ impl HostMonitor<'_> {
         let signals: Vec<_> = readings.collect();
         let acts = self.settings.section.mode == PreventionMode::Act;
         let vitals = vitals(acts, at, &signals);
-        self.view.send_replace(Some(Arc::new(SignalStatus { acts, at, signals })));
+        self.view.send_replace(Some(Arc::new(SignalStatus { acts, at, signals, warning })));
         self.inputs.send(Input::Vitals(Some(vitals))).await
     }
 

@@ -5,6 +5,7 @@ mod backends;
 mod balancer;
 mod disks;
 mod ena;
+mod ethtool;
 mod links;
 mod procfs;
 
@@ -12,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 pub use balancer::{BalancerError, try_status_page};
+pub use ena::ena_warning;
 pub use links::HeartbeatCounters;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -27,19 +29,33 @@ const MAX_VALUE_AGE: Duration = Duration::from_secs(25);
 
 /// The latest value of each signal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LatestValues(Arc<Mutex<Vec<(Signal, f64, Instant)>>>);
+pub(super) struct LatestValues {
+    values: Arc<Mutex<Vec<(Signal, f64, Instant)>>>,
+    /// Why ENA's counters cannot be read.
+    warning: Arc<Mutex<Option<String>>>,
+}
 
 impl LatestValues {
     fn note(&self, signal: Signal, value: Option<f64>) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.values.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|(known, ..)| *known != signal);
         seen.extend(value.map(|value| (signal, value, Instant::now())));
+    }
+
+    fn replace_warning(&self, warning: Option<String>) -> Option<String> {
+        let mut current = self.warning.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut current, warning)
+    }
+
+    /// Why signals that this machine should provide are unavailable, with the remedy.
+    pub(super) fn warning(&self) -> Option<String> {
+        self.warning.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// All of it, as one sample.
     pub(super) fn sample(&self) -> SignalSample {
         let mut sample = SignalSample::default();
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.values.lock().unwrap_or_else(PoisonError::into_inner);
         for (signal, value, _) in seen.iter().filter(|(.., at)| at.elapsed() <= MAX_VALUE_AGE) {
             sample.set(*signal, Some(*value));
         }
@@ -62,8 +78,9 @@ pub(super) fn spawn(
         settings.state_directory.clone(),
     ]);
     tasks.spawn(repeat(latest.clone(), move || disks.collect("/".as_ref())));
-    let mut card = ena::EnaCollector::default();
-    tasks.spawn(repeat(latest.clone(), move || card.collect()));
+    if ena::is_watched(section) {
+        tasks.spawn(ena::watch(latest.clone()));
+    }
     let mut links = links::LinkCollector::new(heartbeats);
     tasks.spawn(repeat(latest.clone(), move || links.collect()));
     if let Some(balancer) = section.balancer.clone() {
@@ -76,8 +93,7 @@ pub(super) fn spawn(
 }
 
 /// Whether this machine provides `signal`, judging by a single check.
-#[must_use]
-pub fn is_available(signal: Signal, section: &Prevention) -> bool {
+pub async fn is_available(signal: Signal, section: &Prevention) -> bool {
     let there = |path: &str| std::path::Path::new(path).exists();
     match signal {
         Signal::Degradation(DegradationSignal::MemoryStall) => there("/proc/pressure/memory"),
@@ -87,8 +103,7 @@ pub fn is_available(signal: Signal, section: &Prevention) -> bool {
             there("/proc/sys/net/netfilter/nf_conntrack_max")
         }
         Signal::Load(LoadSignal::EnaConntrack | LoadSignal::EnaDrops) => {
-            let seen = ena::EnaCollector::default().collect();
-            seen.iter().any(|(_, value)| value.is_some())
+            ena::provides(signal).await
         }
         Signal::Degradation(DegradationSignal::Backends) => !section.backends.is_empty(),
         Signal::Load(LoadSignal::Connections) => section.balancer.is_some(),
@@ -106,14 +121,13 @@ pub fn is_available(signal: Signal, section: &Prevention) -> bool {
     }
 }
 
-/// Reads the host's own signals (`/proc`, disks and NIC) synchronously, once for each call of the returned function.
+/// Reads the signals from `/proc` and the disks synchronously, once for each call of the returned function.
 pub fn host_sampler() -> impl FnMut() -> SignalSample {
     let mut procfs = procfs::ProcCollector::default();
     let mut disks = disks::DiskCollector::new(vec!["/".into(), "/var/log".into()]);
-    let (mut card, latest) = (ena::EnaCollector::default(), LatestValues::default());
+    let latest = LatestValues::default();
     move || {
-        let seen =
-            [procfs.collect("/".as_ref()), disks.collect("/".as_ref()), card.collect()].concat();
+        let seen = [procfs.collect("/".as_ref()), disks.collect("/".as_ref())].concat();
         seen.into_iter().for_each(|(signal, value)| latest.note(signal, value));
         latest.sample()
     }
