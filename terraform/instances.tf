@@ -132,13 +132,13 @@ locals {
     configuration = local.configuration_parameter
     key           = local.key_parameter
   }))
-  bare_user_data = templatefile("${path.module}/templates/user-data.sh.tftpl", { bootstrap = local.bootstrap, setup = "", first_boot = false, login = false, nftables = true })
+  bare_user_data = templatefile("${path.module}/templates/user-data.sh.tftpl", { bootstrap = local.bootstrap, setup = "", first_boot = false, login = false, tools = true })
   user_data = {
     for name, node in var.nodes : name => templatefile("${path.module}/templates/user-data.sh.tftpl", {
       bootstrap  = local.bootstrap
       first_boot = true
       login      = var.session_manager
-      nftables   = node.role == "balancer"
+      tools      = node.role == "balancer"
       setup      = join("\n", compact([node.role == "balancer" ? trimspace(var.setup) : "", trimspace(node.setup)]))
     })
   }

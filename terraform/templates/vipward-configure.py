@@ -161,7 +161,8 @@ def unpack(content):
         fresh = f"{directory}/fetched.deb"
         write(fresh, content, 0o644)
         os.environ["DEBIAN_FRONTEND"] = "noninteractive"
-        run("apt-get", "install", "-yq", "--allow-downgrades", "-o", "DPkg::Lock::Timeout=300", fresh)
+        # A recommended package would fail the installation on a node without a package mirror.
+        run("apt-get", "install", "-yq", "--no-install-recommends", "--allow-downgrades", "-o", "DPkg::Lock::Timeout=300", fresh)
 
 
 def login():

@@ -101,8 +101,8 @@ run "people_log_in_by_session_manager" {
     error_message = "Nobody installs the agent."
   }
   assert {
-    condition     = [for name, text in local.user_data : name if strcontains(text, "install -yq --no-install-recommends")] == ["lb-a", "lb-b"]
-    error_message = "nftables must be installed on the load balancers only."
+    condition     = [for name, text in local.user_data : name if strcontains(text, "missing+=(nftables)") && strcontains(text, "missing+=(ethtool)")] == ["lb-a", "lb-b"]
+    error_message = "nftables and ethtool must be installed on the load balancers only."
   }
   assert {
     condition     = aws_network_interface.node["lb-a"].private_ips_count == 2

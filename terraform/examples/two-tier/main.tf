@@ -35,7 +35,7 @@ variable "web_route_table_id" {
 }
 
 variable "ami_id" {
-  description = "Debian image with nginx, ipvsadm, nftables and vipward, because a standby director cannot download them."
+  description = "Debian image with nginx, ipvsadm, nftables, ethtool and vipward, because a standby director cannot download them."
   type        = string
 }
 
