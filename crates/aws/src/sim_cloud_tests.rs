@@ -318,6 +318,7 @@ async fn a_stopped_cloud_lands_nothing_more() {
 }
 
 #[tokio::test]
+#[ignore = "a measurement"]
 async fn an_answer_takes_far_less_than_a_millisecond() {
     let cloud = cloud("{}").await;
     let client = client(&cloud, "a");

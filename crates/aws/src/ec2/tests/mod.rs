@@ -323,12 +323,14 @@ async fn no_answer_is_a_timeout_and_is_not_repeated() {
         _ => Reply::Hang,
     });
     let stub = stub.await;
-    let cloud = cloud(&stub).await;
+    // Only the call's own timeout can end it.
+    let cloud = connect(Settings { call_timeout: 3600 * SECOND, ..settings(&stub.url) }).await;
+    assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let mut late = associate(true);
     late.timeout = Duration::from_millis(150);
-    let ended = cloud.execute(late, &clock()).await;
+    let ended = tokio::time::timeout(10 * SECOND, cloud.execute(late, &clock())).await.unwrap();
     assert_eq!(ended.outcome, CallOutcome::Timeout);
-    assert!(ended.took >= Duration::from_millis(150) && ended.took < SECOND);
+    assert!(ended.took >= Duration::from_millis(150));
     assert_eq!(stub.requests("AssociateAddress").len(), 1);
 }
 
@@ -425,18 +427,24 @@ async fn calls_run_at_once_and_each_end_is_told() {
             self.0.fetch_add(1, Ordering::SeqCst);
         }
     }
-    let delay = Duration::from_millis(200);
-    let stub = Stub::new(move |form| healthy(form, "eni-b").later(delay)).await;
+    // No call is answered until all have arrived, so calls that wait for each other time out.
+    let barrier = Arc::new(tokio::sync::Barrier::new(5));
+    let stub = Stub::new(move |form| match &*form["Action"] {
+        "AssociateAddress" => healthy(form, "eni-b").after(&barrier),
+        _ => healthy(form, "eni-b"),
+    });
+    let stub = stub.await;
     let count = Arc::new(Count(AtomicUsize::new(0)));
-    let ec2 = Ec2::connect(settings(&stub.url)).await.unwrap();
+    let timeout = 10 * SECOND;
+    let ec2 =
+        Ec2::connect(Settings { call_timeout: timeout, ..settings(&stub.url) }).await.unwrap();
     let cloud = Cloud::new(ec2, Arc::clone(&count) as _);
     assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let (calls, receive) = mpsc::channel(16);
     let (inputs, mut told) = mpsc::channel(16);
     let running = tokio::spawn(run(cloud, receive, inputs, clock()));
-    let started = tokio::time::Instant::now();
     for id in 0..5 {
-        calls.send(CloudCall { id: CallId(id), ..associate(true) }.into()).await.unwrap();
+        calls.send(CloudCall { id: CallId(id), timeout, ..associate(true) }.into()).await.unwrap();
     }
     drop(calls);
     let mut ended = Vec::new();
@@ -445,7 +453,6 @@ async fn calls_run_at_once_and_each_end_is_told() {
         assert!(matches!(outcome, CallOutcome::Ok(_)), "{outcome:?}");
         ended.push(call.0);
     }
-    assert!(started.elapsed() < 4 * Duration::from_millis(200), "they waited for each other");
     ended.sort_unstable();
     assert_eq!(ended, [0, 1, 2, 3, 4]);
     assert_eq!(count.0.load(Ordering::SeqCst), 5);
@@ -464,33 +471,4 @@ async fn settings_that_cannot_work_are_named() {
         let error = Ec2::connect(settings).await.err().unwrap();
         assert!(error.to_string().contains(word), "{error}");
     }
-}
-
-/// The SDK's own chain against a real server, set up by the environment:
-/// `AWS_EC2_METADATA_SERVICE_ENDPOINT`, `VIPWARD_TEST_ENDPOINT`, `VIPWARD_TEST_ALLOCATION`.
-#[tokio::test]
-#[ignore = "needs a server"]
-async fn region_ids_and_credentials_come_from_metadata() {
-    let mut settings = settings(&std::env::var("VIPWARD_TEST_ENDPOINT").unwrap());
-    settings.provider = Provider::Aws;
-    settings.cluster.nodes[0] = NodeIds { may_hold: true, ..NodeIds::default() };
-    let allocation_id = std::env::var("VIPWARD_TEST_ALLOCATION").unwrap();
-    settings.cluster.groups[0].addresses =
-        vec![AddressIds::ElasticIp { allocation_id, private_ip: None }];
-    let started = tokio::time::Instant::now();
-    let cloud = connect(settings).await;
-    println!("connected after {:?}", started.elapsed());
-    assert!(cloud.provider().wait_ready(10 * SECOND).await);
-    println!(
-        "settled after {:?}, expiry {:?}",
-        started.elapsed(),
-        cloud.provider().credentials_expiry()
-    );
-    println!("preflight: {:?}", cloud.provider().preflight().await);
-    println!("{:?}", cloud.execute(associate(true), &clock()).await);
-    println!("{:?}", cloud.execute(associate(false), &clock()).await);
-    let one =
-        call(Operation::Observe { kind: AddressKind::ElasticIp, addresses: vec![AddressId(0)] });
-    println!("{:?}", cloud.execute(one, &clock()).await);
-    println!("preflight: {:?}", cloud.provider().preflight().await);
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Barrier;
 use tokio_util::task::AbortOnDropHandle;
 
 /// What the stub does with a request.
@@ -16,6 +17,8 @@ pub(super) enum Reply {
     ProviderResponse(u16, String),
     /// Answers later.
     Later(Duration, u16, String),
+    /// Answers once enough requests wait at the barrier.
+    After(Arc<Barrier>, u16, String),
     /// Promises more than it sends, and closes.
     Truncated(String),
     /// Never answers.
@@ -29,6 +32,12 @@ impl Reply {
     pub(super) fn later(self, delay: Duration) -> Self {
         let Self::ProviderResponse(status, text) = self else { panic!("not an answer: {self:?}") };
         Self::Later(delay, status, text)
+    }
+
+    /// The same answer, once enough requests wait at `barrier`.
+    pub(super) fn after(self, barrier: &Arc<Barrier>) -> Self {
+        let Self::ProviderResponse(status, text) = self else { panic!("not an answer: {self:?}") };
+        Self::After(Arc::clone(barrier), status, text)
     }
 }
 
@@ -102,6 +111,10 @@ async fn serve(mut stream: TcpStream, seen: Arc<StubState>) {
             Reply::ProviderResponse(status, text) => (status, text, 0),
             Reply::Later(delay, status, text) => {
                 tokio::time::sleep(delay).await;
+                (status, text, 0)
+            }
+            Reply::After(barrier, status, text) => {
+                barrier.wait().await;
                 (status, text, 0)
             }
             Reply::Truncated(text) => (200, text, 1000),
