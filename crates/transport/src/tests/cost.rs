@@ -3,6 +3,15 @@
 use super::*;
 
 #[tokio::test]
+async fn connections_disable_nagles_algorithm() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    crate::exchange::tune(&stream);
+    assert!(stream.nodelay().unwrap());
+}
+
+#[tokio::test]
+#[ignore = "a measurement"]
 async fn a_round_trip_takes_well_below_a_millisecond() {
     let settings = pair(1);
     let mut a = Node::start(settings.clone()).await;

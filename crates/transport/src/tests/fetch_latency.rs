@@ -1,4 +1,4 @@
-//! Measures and prints how a manifest fetch affects heartbeat latency, and checks a generous bound.
+//! Tests that heartbeats do not wait for a manifest fetch, and measures their latency during one.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,7 +74,26 @@ fn heartbeat_thread(
     (hands, end)
 }
 
+#[tokio::test]
+async fn heartbeats_are_answered_while_a_fetch_is_pending() {
+    let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(1) };
+    let mut a = Node::start(settings.clone()).await;
+    let b = Node::start(seen_from(&settings, B, 0xb)).await;
+    let mut queries = b.transport.serve_queries();
+    drop(b.answer_all());
+    let fetcher = a.transport.fetcher();
+    let fetch = tokio::spawn(async move { fetcher.fetch_manifest(B).await.is_ok() });
+    let _unanswered = timeout(TEST_TIMEOUT, queries.recv()).await.unwrap().unwrap();
+    for send in 1..=10 {
+        a.transport.send(B, &heartbeat(send));
+        a.wait_answer().await;
+    }
+    assert!(!fetch.is_finished());
+    assert_eq!(a.stats.lost_heartbeats(B, LinkId(0)), 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a measurement"]
 async fn eight_mebibytes_delay_no_heartbeat() {
     let mut settings = pair(1);
     settings.timeouts.heartbeat = TEST_TIMEOUT;

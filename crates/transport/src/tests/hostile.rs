@@ -2,6 +2,7 @@
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::super::admission::AUTHENTICATION_TIMEOUT;
 use super::super::auth::SignedFields;
 use super::super::header::Envelope;
 use super::*;
@@ -256,21 +257,20 @@ async fn a_slow_stranger_is_hung_up() {
     let settings = pair(1);
     let to = settings.listen[0];
     let _a = Node::start(settings).await;
-    let began = tokio::time::Instant::now();
     let mut slow = say_open(to, b"POST /v1/vote HTTP/1.1\r\n").await;
     // A byte now and then does not help.
-    let mut byte = [0];
+    let (mut byte, mut written) = ([0], 0);
     loop {
-        match timeout(Duration::from_millis(100), slow.read(&mut byte)).await {
+        match timeout(AUTHENTICATION_TIMEOUT / 10, slow.read(&mut byte)).await {
             Ok(Ok(0) | Err(_)) => break,
             Ok(Ok(_)) => {}
             Err(_) => {
                 let _ = slow.write_all(b"x").await;
+                written += 1;
             }
         }
-        assert!(began.elapsed() < TEST_TIMEOUT);
+        assert!(written < 20, "the bytes extend the authentication timeout");
     }
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
 }
 
 /// Memory of this process, in bytes.
@@ -282,7 +282,7 @@ fn resident() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_get_through_a_crowd_of_strangers_that_costs_little() {
-    let settings = pair(1);
+    let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(1) };
     let to = settings.listen[0];
     let kill = process_of(settings.clone());
     let b = Node::start(seen_from(&settings, B, 0xb)).await;
@@ -308,21 +308,22 @@ async fn peers_get_through_a_crowd_of_strangers_that_costs_little() {
     println!("1,000 connections with 64 KiB each cost {} KiB", cost / 1024);
     assert!(cost < 16 << 20, "{cost}");
 
-    // A peer that reconnects gets in as well. Its first heartbeat can expire behind the crowd's data, so it repeats it,
-    // as a daemon does. New strangers fill the quota before each attempt, because the earlier ones time out.
+    // The listen queue is served in order, at a speed that depends on the machine. Wait until the server has closed
+    // all but the newest strangers, so that the next step tests the quota and not that speed.
+    for mut stream in crowd.drain(..crowd.len().saturating_sub(100)) {
+        let end = timeout(TEST_TIMEOUT, stream.read(&mut [0])).await.expect("it is closed");
+        assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
+    }
+
+    // A peer that reconnects gets in with its first heartbeat, although new strangers have just filled the quota.
     b.transport.shutdown().await;
     let mut b = Node::start(seen_from(&settings, B, 0xbb)).await;
-    for attempt in 1.. {
-        crowd.drain(..crowd.len().min(200)); // Frees file descriptors.
-        for _ in 0..100 {
-            crowd.push(TcpStream::connect(to).await.unwrap());
-        }
-        b.transport.send(A, &heartbeat(attempt));
-        if timeout(Duration::from_millis(500), b.wait_answer()).await.is_ok() {
-            break;
-        }
-        assert!(attempt < 5, "the peer does not get in");
+    for _ in 0..100 {
+        crowd.push(TcpStream::connect(to).await.unwrap());
     }
+    b.transport.send(A, &heartbeat(1));
+    b.wait_answer().await;
+    assert_eq!(b.stats.lost_heartbeats(A, LinkId(0)), 0);
     kill();
 }
 

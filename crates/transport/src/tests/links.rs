@@ -166,25 +166,19 @@ async fn a_restarted_peer_is_known_by_its_new_boot_and_hears_the_same_request() 
 
 #[tokio::test]
 async fn a_slow_link_and_a_stuck_connection_delay_nobody() {
-    let mut settings = pair(2);
+    // Without timeouts, a heartbeat that waited for the stuck link would never be answered.
+    let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(2) };
     // Link 1 leads to a hole: it accepts and never answers.
     let hole = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut seen_by_a = settings.clone();
     seen_by_a.nodes[1].links[1] = hole.local_addr().unwrap();
-    settings.timeouts.heartbeat = Duration::from_millis(50);
     let mut a = Node::start(seen_by_a).await;
     drop(Node::start(seen_from(&settings, B, 0xb)).await.answer_all());
-    let mut delays = Vec::new();
     for send in 1..=20 {
-        let began = tokio::time::Instant::now();
         a.transport.send(B, &heartbeat(send));
         let (link, _) = a.wait_answer().await;
         assert_eq!(link, LinkId(0));
-        delays.push(began.elapsed());
     }
-    // Waiting for the stuck link would delay each heartbeat that uses it. A busy machine may delay one or two.
-    let late = delays.iter().filter(|it| **it >= Duration::from_millis(100)).count();
-    assert!(late <= 2, "{delays:?}");
     // Every other one goes there, too. Beyond four busy connections, what cannot be sent is lost at once.
     assert!(a.stats.lost_heartbeats(B, LinkId(1)) >= 6);
     assert_eq!(a.stats.lost_heartbeats(B, LinkId(0)), 0);
@@ -192,41 +186,48 @@ async fn a_slow_link_and_a_stuck_connection_delay_nobody() {
 
 #[tokio::test]
 async fn a_heartbeat_goes_over_one_link_in_turn_and_soon_over_the_others() {
-    let mut settings = pair(2);
-    settings.timeouts.interval = Duration::from_millis(400);
+    let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(2) };
     let mut a = Node::start(settings.clone()).await;
     let mut b = Node::start(seen_from(&settings, B, 0xb)).await;
-    // Nothing is known of either link: over both.
-    a.transport.send(B, &heartbeat(1));
-    let mut first = answer_copies(&mut a, &mut b).await;
-    first.sort_unstable();
-    assert_eq!(first, [0, 1]);
-    // A slow answer causes a resend, so on a busy machine the links alternate only most of the time.
-    let (mut send, mut came) = (2, Vec::new());
-    while !came.ends_with(&[vec![0], vec![1], vec![0], vec![1], vec![0], vec![1]]) {
-        assert!(send < 200, "{came:?}");
-        a.transport.send(B, &heartbeat(send));
-        came.push(answer_copies(&mut a, &mut b).await);
-        send += 1;
+    // The delay before a resend is a multiple of the last round trip, but at most a fraction of the interval.
+    let set_round_trip = |node: &Node, took| {
+        for link in [LinkId(0), LinkId(1)] {
+            node.stats.round_trip(B, link, took);
+        }
+    };
+    // The first heartbeat uses both links, because neither is known to work.
+    assert_eq!(exchange_copies(&mut a, &mut b, 1, 2).await, [0, 1]);
+    // Heartbeats that are answered before the resend delay alternate between the links.
+    let mut links = Vec::new();
+    for send in 2..=7 {
+        set_round_trip(&a, NEVER);
+        links.extend(exchange_copies(&mut a, &mut b, send, 1).await);
     }
-    // One that is not answered comes over the other link as well, long before the next is due.
-    a.transport.send(B, &heartbeat(send));
-    let sent = tokio::time::Instant::now();
-    let ((first, ..), (second, ..)) = (next_heartbeat(&mut b).await, next_heartbeat(&mut b).await);
-    assert_ne!(first, second);
-    assert!(sent.elapsed() < Duration::from_millis(400), "{:?}", sent.elapsed());
+    assert_eq!(links, [1, 0, 1, 0, 1, 0]);
+    // An unanswered one is resent on the other link after a few round trips, before the interval or a timeout ends,
+    set_round_trip(&a, Duration::from_millis(1));
+    assert_eq!(exchange_copies(&mut a, &mut b, 8, 2).await, [0, 1]);
+    // and a slow round trip does not postpone the resend indefinitely.
+    set_round_trip(&a, NEVER);
+    a.transport.set_timeouts(Timeouts { interval: Duration::from_millis(100), ..NO_TIMEOUTS });
+    assert_eq!(exchange_copies(&mut a, &mut b, 9, 2).await, [0, 1]);
 }
 
-/// Answers every copy of a heartbeat, and returns the links that carried them.
-async fn answer_copies(sender: &mut Node, receiver: &mut Node) -> Vec<u8> {
-    let mut links = Vec::new();
-    let mut next = Some(next_heartbeat(receiver).await);
-    while let Some((link, id, beat)) = next {
-        links.push(link.0);
-        receiver.transport.answer(id, answer_to(&beat));
-        sender.wait_answer().await;
-        next = tokio::time::timeout(Duration::from_millis(50), next_heartbeat(receiver)).await.ok();
+/// Sends heartbeat `send`, and answers it once `copies` copies have arrived. Returns their links, sorted.
+async fn exchange_copies(a: &mut Node, b: &mut Node, send: u64, copies: usize) -> Vec<u8> {
+    a.transport.send(B, &heartbeat(send));
+    let mut received = Vec::new();
+    for _ in 0..copies {
+        received.push(next_heartbeat(b).await);
     }
+    let mut links = Vec::new();
+    for (link, id, beat) in received {
+        assert_eq!(beat.send, SendNumber(send), "an earlier heartbeat was resent");
+        b.transport.answer(id, answer_to(&beat));
+        a.wait_answer().await;
+        links.push(link.0);
+    }
+    links.sort_unstable();
     links
 }
 
@@ -287,8 +288,8 @@ pub(super) fn process(settings: Settings) -> impl FnOnce() {
 }
 
 #[tokio::test]
-async fn a_killed_peer_is_noticed_within_milliseconds() {
-    let settings = pair(2);
+async fn a_killed_peer_is_detected_without_a_heartbeat_or_a_timeout() {
+    let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(2) };
     let mut a = Node::start(settings.clone()).await;
     let kill = process(seen_from(&settings, B, 0xb));
     for send in 1..=6 {
@@ -297,9 +298,7 @@ async fn a_killed_peer_is_noticed_within_milliseconds() {
     }
     a.told();
     kill();
-    let killed = tokio::time::Instant::now();
     a.wait_connections(|open| open == 0).await;
-    let closed = killed.elapsed();
     a.transport.probe(B);
     for refused in [LinkId(0), LinkId(1)] {
         a.transport.probe(B);
@@ -309,8 +308,6 @@ async fn a_killed_peer_is_noticed_within_milliseconds() {
         })
         .await;
     }
-    println!("killed: connections gone after {closed:?}, refused after {:?}", killed.elapsed());
-    assert!(killed.elapsed() < Duration::from_millis(200));
 }
 
 #[tokio::test]
@@ -444,17 +441,15 @@ async fn a_hole_in_the_path_is_left_soon_after_it_heals() {
         drop(recorder(front, back).await);
         std::future::pending::<()>().await;
     });
-    let healed = tokio::time::Instant::now();
     let answered = async {
-        loop {
+        let mut sent = 0;
+        while !a.told().iter().any(|input| matches!(input, Input::Answer { .. })) {
             beat(&a);
+            sent += 1;
             tokio::time::sleep(Duration::from_millis(50)).await;
-            if a.told().iter().any(|input| matches!(input, Input::Answer { .. })) {
-                return;
-            }
         }
+        sent
     };
-    timeout(TEST_TIMEOUT, answered).await.unwrap();
-    println!("healed: answered after {:?}", healed.elapsed());
-    assert!(healed.elapsed() < Duration::from_millis(800));
+    let sent = timeout(TEST_TIMEOUT, answered).await.unwrap();
+    assert!(sent < 16, "the link recovered only after {sent} heartbeats");
 }

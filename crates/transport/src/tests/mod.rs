@@ -26,6 +26,12 @@ use super::*;
 /// How long a test waits for an expected event.
 const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Longer than any test: a timeout of this length cannot cause an expected event, or prevent one.
+const NEVER: Duration = Duration::from_secs(3600);
+/// Timeouts that never expire during a test.
+const NO_TIMEOUTS: Timeouts =
+    Timeouts { interval: NEVER, heartbeat: NEVER, vote: NEVER, operator: NEVER };
+
 /// The key of every test cluster, unless a test says otherwise.
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 

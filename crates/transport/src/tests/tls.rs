@@ -180,17 +180,16 @@ async fn who_does_not_prove_its_name_is_refused_counted_and_told_about() {
 }
 
 #[tokio::test]
-async fn a_killed_peer_is_noticed_as_soon_and_a_probe_tells_the_boot() {
+async fn a_probe_returns_the_boot_id_and_a_killed_peer_is_detected_without_a_timeout() {
     let authority = Authority::new();
     let [(of_a, _a), (of_b, _b)] = encrypted(2, &authority);
-    let mut a = Node::start(of_a).await;
-    let kill = super::links::process(of_b);
+    let mut a = Node::start(Settings { timeouts: NO_TIMEOUTS, ..of_a }).await;
+    let kill = super::links::process(Settings { timeouts: NO_TIMEOUTS, ..of_b });
     for send in 1..=6 {
         a.transport.send(B, &heartbeat(send));
         a.wait_answer().await;
     }
     a.told();
-    let probed = tokio::time::Instant::now();
     a.transport.probe(B);
     let boot = a
         .wait(|input| match input {
@@ -199,17 +198,12 @@ async fn a_killed_peer_is_noticed_as_soon_and_a_probe_tells_the_boot() {
         })
         .await;
     assert_eq!(boot, BootId(0xb));
-    println!("a probe with its handshake took {:?}", probed.elapsed());
     kill();
-    let killed = tokio::time::Instant::now();
     a.wait_connections(|open| open == 0).await;
-    let closed = killed.elapsed();
     a.transport.probe(B);
     for _ in 0..2 {
         a.wait(|input| matches!(input, Input::ConnectRefused { peer: B, .. }).then_some(())).await;
     }
-    println!("killed: connections gone after {closed:?}, refused after {:?}", killed.elapsed());
-    assert!(killed.elapsed() < Duration::from_millis(200));
     assert_eq!(a.stats.tls_faults().len(), 0);
 }
 
