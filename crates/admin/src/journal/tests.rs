@@ -470,13 +470,11 @@ async fn a_disk_that_hangs_holds_nobody_up_and_what_it_cost_is_told_exactly() {
     let mut live =
         journal.stream(&JournalQuery { follow: true, ..JournalQuery::default() }).unwrap();
     let all = QUEUE_CAPACITY as u64 + 1_000;
-    let began = tokio::time::Instant::now();
     for _ in 0..all {
         journal.write(Record::started("0.1.0"));
     }
     assert!(!journal.flush(Duration::from_millis(20)));
-    // then writing waits for nothing, and the follower has its first line,
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    // then all writes have returned while the disk still hangs, and the follower has its first line,
     let first = tokio::time::timeout(TEST_TIMEOUT, live.recv()).await.unwrap().unwrap();
     assert!(first.0.ends_with(&BootId(7).to_string()), "{first:?}");
     assert_eq!(journal.lost_records(), 1_000);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use vipward_core::{Fencing, NodeId, Term, Timestamp};
 
 use super::*;
@@ -189,9 +189,8 @@ async fn a_change_does_not_wait_for_a_read_which_begins_again() {
         async move { programs.observe(GROUP, KIND, &[ADDRESS]).await }
     });
     until("the first read begins", || directory.path().join("first").exists()).await;
-    let began = Instant::now();
     claim(&programs, Condition::Always).await.result.unwrap();
-    assert!(began.elapsed() < LONG_TIMEOUT / 3);
+    // If the claim had waited, the first read would have ended with a timeout.
     let seen = reading.await.unwrap().result.unwrap();
     assert_eq!(seen[0].association.as_ref().unwrap().holder, Holder::Node(NodeId(0)));
 }

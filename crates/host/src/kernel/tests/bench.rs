@@ -1,5 +1,7 @@
 //! Test fixture: the reconciler on a pair of interfaces, with a listening neighbour.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use pnet_datalink::{Channel, Config, NetworkInterface};
@@ -7,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tracing::{Event, Level, Metadata, Subscriber, span};
 use vipward_core::{AddressId, GroupId, Input, KernelState, Presence};
 use vipward_sys::netlink::Netlink;
 use vipward_test_support::namespace::ip;
@@ -106,12 +109,38 @@ impl Bench {
         assert!(told.is_err(), "{told:?}");
     }
 
-    pub(super) async fn stop(self) -> Duration {
-        let begun = tokio::time::Instant::now();
+    /// Stops the reconciler, and returns the number of errors that it logged during the shutdown.
+    pub(super) async fn stop(self) -> usize {
+        let errors = Arc::new(ErrorCounter::default());
+        // The reconciler runs on this thread.
+        let _guard = tracing::subscriber::set_default(Arc::clone(&errors));
         self.stop.cancel();
         timeout(TEST_TIMEOUT, self.task).await.unwrap().unwrap();
-        begun.elapsed()
+        errors.0.load(Ordering::Relaxed)
     }
+}
+
+/// Counts log lines of level `ERROR`.
+#[derive(Default)]
+struct ErrorCounter(AtomicUsize);
+
+impl Subscriber for ErrorCounter {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        *metadata.level() == Level::ERROR
+    }
+
+    fn event(&self, _: &Event<'_>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
 }
 
 /// The IPv4 addresses of an interface, as `address/prefix scope`.

@@ -94,8 +94,8 @@ isolated_test! {
         bench.want(Present);
         bench.told_nothing().await;
         assert_eq!(addresses("lo"), [""; 0]);
-        // At the end no more than the time set aside for it is spent on that.
-        assert!(bench.stop().await < SHUTDOWN_TIMEOUT * 2);
+        // The shutdown gives up at its timeout, and logs that.
+        assert_eq!(bench.stop().await, 1);
     }
 }
 

@@ -254,9 +254,7 @@ isolated_test! {
             bench.told_is(Present).await;
             ip("link del eth0");
             bench.told_is(Absent).await;
-            // The kernel removes the address first, so one repair can still reach the vanishing interface.
-            let is_missing = |what: String| what.contains("there is no interface \"eth0\"");
-            assert!(is_missing(bench.told_failed().await) || is_missing(bench.told_failed().await));
+            assert!(bench.told_failed().await.contains("there is no interface \"eth0\""));
         }
     }
 }
@@ -297,7 +295,7 @@ isolated_test! {
         .await;
         // The order comes with the end.
         bench.want(Absent);
-        assert!(bench.stop().await < SHUTDOWN_TIMEOUT);
+        assert_eq!(bench.stop().await, 0, "the shutdown timed out");
         let left = ["10.0.1.20/32 host", "10.0.1.10/24 global"];
         assert_eq!(addresses("eth0"), left, "its own stays");
     }
@@ -310,7 +308,7 @@ isolated_test! {
         let mut bench = Bench::start(vec![ordered(Some("eth0"))]);
         bench.told_is(Present).await;
         bench.told_nothing().await;
-        assert!(bench.stop().await < SHUTDOWN_TIMEOUT);
+        assert_eq!(bench.stop().await, 0, "the shutdown timed out");
         assert_eq!(addresses("eth0"), ["10.0.1.10/24 global", "10.0.1.50/32 global"]);
     }
 }
