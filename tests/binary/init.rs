@@ -65,7 +65,10 @@ fn configure(plan: &mut Plan, cloud: &Cloud, vip: &str) {
     let (text, _) = text.split_once("[[checks]]\nname = \"nginx-process\"").unwrap();
     let (_, local) = plan.config.split_once("[admin]").unwrap();
     let key = output.join("cluster.key");
-    plan.config = format!("{text}[security]\nkey_file = \"{}\"\n[admin]{local}", key.display());
+    // The default lease is shorter than a second, and these tests are not about timing.
+    let timing = "[timing]\nmisses = 10\n";
+    plan.config =
+        format!("{text}{timing}[security]\nkey_file = \"{}\"\n[admin]{local}", key.display());
 }
 
 #[test]
