@@ -91,8 +91,9 @@ def each(lab):
         # when the master suffers the fault,
         lasting = [] if fault in ("switchover", "crash") else ["--for", "3s"]
         since = now()
-        report, code = made(master, fault, *lasting)
-        lab.timely("observer-busy" not in report["codes"], f"{fault}: the observer sent its probes late", since, now())
+        # The drill tolerates that 1 % of its probes are sent 25 ms late, so it needs at least 100 of them.
+        report, code = made(master, fault, *lasting, "--after", "5s")
+        lab.timely("observer-busy" not in report["codes"], f"{fault}: the observer sent its probes late", since, now(), min_stall_ms=20)
         # then what was expected happened, and nothing else.
         # So short a fault falls between two proofs that the API could be called.
         expected = ("inconclusive", 1) if fault == "api" or report["codes"] == ["observer-busy"] else ("passed", 0)
