@@ -129,7 +129,7 @@ class User:
         terminal, device = pty.openpty()
         enter = ["nsenter", "-t", machine.init(), "-m", "-u", "-i", "-n", "-p", "-r", "-w"]
         shell = [*enter, "setsid", "--ctty", "--wait", "sh", "-c", f"cd /srv && {command}"]
-        screen, has_pasted, deadline = b"", False, time.monotonic() + TIMEOUT
+        screen, has_pasted, has_confirmed, deadline = b"", False, False, time.monotonic() + TIMEOUT
         process = subprocess.Popen(shell, stdin=device, stdout=device, stderr=device, env=ENVIRONMENT)
         try:
             while time.monotonic() < deadline:
@@ -138,6 +138,9 @@ class User:
                     screen += os.read(terminal, 4096)
                 elif has_ended:
                     break
+                if b"[Y/n]" in screen and not has_confirmed:  # apt asks before it installs recommended packages.
+                    os.write(terminal, b"\n")
+                    has_confirmed = True
                 if b"press Enter" in screen and not has_pasted:
                     os.write(terminal, f"{self.token}\n".encode())
                     has_pasted = True

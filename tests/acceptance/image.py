@@ -9,7 +9,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vipward"
 BASE = CACHE / "bookworm"
 LAYER = CACHE / "acceptance"
-PACKAGES = "openssh-server sudo nginx-light nftables postfix"
+PACKAGES = "openssh-server sudo nginx-light nftables ethtool postfix"
 INSTALL = f"""
 printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d && chmod 755 /usr/sbin/policy-rc.d
 apt-get update -q
