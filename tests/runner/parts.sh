@@ -1,0 +1,289 @@
+# The parts of tests/run and their prerequisites. Part NAME is the function part_NAME, which reports its results with
+# `check`, `count` and `skip`.
+# shellcheck shell=bash
+
+# --- prerequisites --------------------------------------------------------------------------
+
+# need COMMAND PACKAGE...: makes sure that COMMAND is there, by apt where that is possible.
+need() {
+    local command=$1
+    shift
+    command -v "$command" >/dev/null && return 0
+    if [[ $EUID -ne 0 ]] || ! command -v apt-get >/dev/null; then
+        echo "   $command is missing: install $* (automatic installation requires root on Debian or Ubuntu)"
+        return 1
+    fi
+    echo "   $command is missing: installing $*"
+    apt_install "$@" || { apt-get update -q && apt_install "$@"; } || true
+    command -v "$command" >/dev/null || {
+        echo "   $command is still missing after apt-get install $*"
+        return 1
+    }
+}
+
+apt_install() {
+    DEBIAN_FRONTEND=noninteractive apt-get install -yq --no-install-recommends \
+        -o DPkg::Lock::Timeout=300 "$@"
+}
+
+need_rust() {
+    command -v cargo >/dev/null || PATH=$PATH:${CARGO_HOME:-${HOME:-/root}/.cargo}/bin
+    command -v cargo >/dev/null || {
+        echo "Rust is missing. Install it from https://rustup.rs:"
+        echo "  curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y"
+        return 1
+    }
+    need cc gcc libc6-dev # Links, and builds the C of the TLS library.
+}
+
+# conda-forge's build where micromamba is available, because compiling it takes minutes.
+need_cargo_deny() {
+    local tools version=0.19.0
+    tools=$(realpath "$target")/cargo-deny
+    PATH=$PATH:$tools/bin
+    command -v cargo-deny >/dev/null ||
+        { command -v micromamba >/dev/null && micromamba create -qy -p "$tools" -c conda-forge "cargo-deny=$version"; } ||
+        cargo install -q --locked --root "$tools" "cargo-deny@$version"
+}
+
+# Ruff and mypy, in an environment of their own.
+python_tools() {
+    local venv=$target/python packages=(ruff==0.17.8 mypy==2.5.0)
+    [[ $(cat "$venv/packages" 2>/dev/null) == "${packages[*]}" ]] && return 0
+    python3 -m venv --clear "$venv" && "$venv/bin/pip" install -q --disable-pip-version-check "${packages[@]}" &&
+        echo "${packages[*]}" >"$venv/packages"
+}
+
+need_package_tools() { need dh debhelper && need debootstrap debootstrap && need systemd-nspawn systemd-container; }
+
+need_acceptance_tools() { need_package_tools && need ssh openssh-client && need nft nftables; }
+
+# Errors are ignored here, because each part repeats its own preparation and reports them.
+install_prerequisites() {
+    local part
+    for part in "${parts[@]}"; do
+        case $part in
+        lab | terraform | lvs | keepalived | alibaba) "tests/$part/run" --prepare ;;
+        docs) tests/alerts --prepare ;;
+        package-build) need_package_tools && package/test --prepare ;;
+        acceptance) need_acceptance_tools && tests/acceptance/run --prepare ;;
+        arbiter) tests/stores --prepare ;;
+        sessions) tests/recipes/run --prepare ;;
+        esac || true
+    done
+}
+
+# --- helpers --------------------------------------------------------------------------------
+
+# Always the whole workspace: with -p, cargo selects other features and rebuilds the dependencies.
+cargo_test() { RUST_TEST_THREADS=$(nproc) cargo test --no-fail-fast "$@"; }
+
+shellcheck_all() {
+    local scripts
+    mapfile -t scripts < <(
+        find . \( -name target -o -name .git \) -prune -o -type f -perm -u+x \
+            -exec awk '/^#!.*[\/ ](ba)?sh$/ { print FILENAME } { nextfile }' {} +
+    )
+    shellcheck --external-sources --check-sourced "${scripts[@]}"
+}
+
+# Builds the binary unless VIPWARD_BUILT names one, and passes it to the suites.
+build_program() {
+    [[ -n ${VIPWARD_BUILT:-} ]] || cargo build || check "cargo build" false
+    export VIPWARD=${VIPWARD_BUILT:-$target/debug/vipward}
+}
+
+# prepared RUNNER: installs a suite's prerequisites, or reports the suite as skipped.
+prepared() {
+    local reason
+    reason=$("$1" --prepare) && return 0
+    skip "$1" "${reason:---prepare failed}"
+    return 1
+}
+
+# suite RUNNER [ARGUMENT...]
+suite() {
+    prepared "$1" || return 0
+    build_program
+    count "$@"
+}
+
+# --- the parts ------------------------------------------------------------------------------
+
+# Builds once for all parts, and installs their prerequisites meanwhile. The stripped copy is half the size to package
+# and to load into the guest.
+part_build() {
+    install_prerequisites >"$logs/prerequisites.log" 2>&1 &
+    local installation=$!
+    rm -f "$target/tested/vipward"
+    check "cargo test --no-run" cargo_test --no-run
+    install -Ds "$target/debug/vipward" "$target/tested/vipward"
+    wait "$installation"
+}
+
+part_lints() {
+    if cargo fmt --version >/dev/null 2>&1; then
+        check "cargo fmt" cargo fmt --all --check
+    else
+        skip "cargo fmt" "not installed (rustup component add rustfmt)"
+    fi
+    # A target directory of their own, so that they can run during the build.
+    if cargo clippy --version >/dev/null 2>&1; then
+        check "clippy" cargo clippy --all-targets --target-dir "$target/lints" -- -D warnings
+    else
+        skip "clippy" "not installed (rustup component add clippy)"
+    fi
+    check "mutations" cargo check --bin vipward --features mutations --target-dir "$target/lints"
+    check "rustdoc" env RUSTDOCFLAGS=-Dwarnings cargo doc --no-deps --document-private-items --target-dir "$target/lints"
+    if need_cargo_deny; then
+        check "cargo deny" cargo deny check licenses sources
+    else
+        skip "cargo deny" "not installed (cargo install --locked cargo-deny)"
+    fi
+    if need shellcheck shellcheck; then
+        check "shellcheck" shellcheck_all
+    else
+        skip "shellcheck" "not installed"
+    fi
+    if python_tools; then
+        check "ruff" "$target/python/bin/ruff" check .
+        check "mypy" "$target/python/bin/mypy" --cache-dir "$target/python/mypy"
+    else
+        skip "the Python lints" "cannot create the Python environment (see above)"
+    fi
+}
+
+part_unit() {
+    # Whether a file is loaded is asked of real balancers. They are only run by the tests.
+    need nginx nginx-light || skip "the tests with nginx" "not installed"
+    need haproxy haproxy || skip "the tests with HAProxy" "not installed"
+    # What a file of keepalived's means is asked of keepalived, in a network namespace of its own.
+    need keepalived keepalived || skip "the comparison with keepalived's parser" "not installed"
+    local path selection=()
+    for path in crates/*/tests/*.rs; do
+        [[ $path == crates/core/* ]] || selection+=(--test "$(basename "$path" .rs)")
+    done
+    count cargo_test --lib --bins --examples "${selection[@]}"
+    count cargo_test --doc
+}
+
+part_core() {
+    local path name selection=()
+    for path in crates/core/tests/*.rs crates/core/tests/*/main.rs; do
+        [[ -e $path ]] || continue
+        name=${path#crates/core/tests/}
+        name=${name%/main.rs}
+        name=${name%.rs}
+        [[ $name == simulation ]] || selection+=(--test "$name")
+    done
+    count cargo_test "${selection[@]}"
+}
+
+part_simulation() {
+    record @seeds
+    [[ -z $seed ]] || export VIPWARD_SEED=$seed
+    VIPWARD_SEEDS=${seeds:-$default_seeds} count cargo_test --test simulation -- --nocapture
+}
+
+part_binary() {
+    # They mostly wait, for elections and for deadlines.
+    count env "RUST_TEST_THREADS=$(($(nproc) * 2))" cargo test --no-fail-fast --test binary
+}
+
+part_fuzz() { count tests/fuzz; }
+
+part_histories() {
+    count python3 -B -m unittest discover -s tests/lab
+    count python3 -B -m unittest discover -s tests/runner
+}
+
+part_docs() {
+    build_program
+    count tests/docs
+    suite tests/alerts
+}
+
+part_terraform() { suite tests/terraform/run; }
+
+part_terraform-apply() {
+    prepared tests/terraform/run || return 0
+    if [[ $EUID -ne 0 ]]; then # The daemons must not touch this machine's addresses.
+        skip "applying the examples" "dropping the daemons' capabilities requires root"
+    elif localstack/run install; then
+        build_program
+        count tests/terraform/apply
+    else
+        skip "applying the examples" "cannot install LocalStack (see above)"
+    fi
+}
+
+part_package-build() {
+    need_package_tools || { skip "package/build" "required tools are missing (see above)"; return; }
+    prepared package/test || return 0
+    build_program
+    check "package/build" package/build
+}
+
+part_package() {
+    prepared package/test || return 0
+    count package/test
+    count package/new_user.py
+}
+
+part_acceptance() {
+    need_acceptance_tools || { skip "the acceptance run" "required tools are missing (see above)"; return; }
+    prepared tests/acceptance/run || return 0
+    count tests/acceptance/run
+}
+
+part_arbiter() { suite tests/stores; }
+
+part_lab() { suite tests/lab/run --at-once "$labs" --alone skip; }
+
+part_lab-alone() { suite tests/lab/run --alone only --directory "$logs/lab-alone"; }
+
+part_lvs() { suite tests/lvs/run; }
+
+part_keepalived() { suite tests/keepalived/run; }
+
+part_alibaba() { suite tests/alibaba/run; }
+
+part_sessions() {
+    prepared tests/recipes/run || return 0
+    build_program
+    count tests/recipes/run
+    check "the certbot recipe" tests/recipes/certbot
+}
+
+part_gate() {
+    count cargo test -p vipward-manifest
+    suite tests/lab/run {31..43}
+}
+
+# --- the release checks ---------------------------------------------------------------------
+
+part_mutations() { count tests/mutations; }
+
+part_lab-mutations() {
+    prepared tests/lab/run || return 0
+    count tests/lab/teeth
+}
+
+part_seeds() {
+    local first=${VIPWARD_FIRST:-$((1000000000 + SRANDOM))} number=${seeds:-20000}
+    echo "   to repeat this run: VIPWARD_FIRST=$first tests/run seeds --seeds $number"
+    record "@seeds $first"
+    VIPWARD_FIRST=$first VIPWARD_SEEDS=$number count cargo_test --test simulation -- --nocapture
+}
+
+part_operators() { VIPWARD_DEPTH=4 count cargo_test --test rules operator_actions; }
+
+part_upgrade() {
+    prepared tests/lab/run || return 0
+    if VIPWARD_PREVIOUS=${VIPWARD_PREVIOUS:-$(tests/runner/previous-release)}; then
+        export VIPWARD_PREVIOUS
+        suite tests/lab/run "from the previous release" --directory "$logs/upgrade"
+    else
+        check "building the previous release" false
+    fi
+}
