@@ -21,6 +21,18 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
       # The tests install MinIO and Terraform's AWS provider from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
+      # The toolchain is cached too, because compiled dependencies are valid only for the compiler that built them.
+      - uses: actions/cache@v4
+        with:
+          key: dependencies-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          path: |
+            ~/.cargo
+            ~/.rustup
+            ~/.cache/pip
+            target/debug/.fingerprint
+            target/debug/build
+            target/debug/deps
+            target/lints/debug
       - name: Run all tests
         run: |
           git config --global --add safe.directory "$PWD"
