@@ -5,6 +5,7 @@ use vipward_config::Config;
 use vipward_core::NodeId;
 use vipward_sys::netlink::Netlink;
 
+use super::interface::ObservedAddress;
 use super::settings::local_addresses;
 use super::{AddressPolicy, Permits};
 
@@ -27,7 +28,16 @@ pub async fn missing_support(current: &Config, new: &Config, me: NodeId) -> Opti
         }
         Err(error) => return Some(format!("[[groups]]: cannot add {ip}: netlink failed: {error}")),
     }
-    let ip = added.iter().find(|address| address.policy == AddressPolicy::Announced)?.ip;
+    added.retain(|address| address.policy == AddressPolicy::Announced);
+    let ip = added.first()?.ip;
+    let view = match async { Netlink::open()?.snapshot().await }.await {
+        Ok(view) => view,
+        Err(error) => return Some(format!("[[groups]]: cannot add {ip}: netlink failed: {error}")),
+    };
+    if let Some(error) = added.iter().find_map(|it| ObservedAddress::of(it, &view, None).link.err())
+    {
+        return Some(format!("[[groups]]: {error}, or correct the address"));
+    }
     let error = spawn_blocking(Permits::check_support).await.ok()?.err()?;
     Some(format!("[[groups]]: cannot add {ip}: {error}"))
 }
