@@ -10,7 +10,7 @@ use vipward_admin::api::{CheckFinding, CheckReport, Client, FindingSeverity, Sta
 use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config, NodeChoice};
-use vipward_core::{BootId, NodeId};
+use vipward_core::{BootId, NodeId, WriteBudget};
 use vipward_host::consistency;
 use vipward_transport::{self as transport, LinkReport};
 
@@ -297,6 +297,11 @@ async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
     match arbiter.preflight().await {
         Some(problem) => findings.problem(&format!("{}: {problem}", arbiter::UNUSABLE_PREFIX)),
         None => findings.good(arbiter::USABLE_MESSAGE),
+    }
+    let budget = identified.config.core(&identified.name).ok().and_then(|it| WriteBudget::of(&it));
+    if let Some(message) = budget.zip(arbiter.write_time()).and_then(|(it, took)| it.warning(took))
+    {
+        findings.cloud(&CheckFinding { severity: FindingSeverity::Warning, message });
     }
 }
 

@@ -223,7 +223,15 @@ impl AdminHandler {
             };
             findings.push(CheckFinding { severity, message });
         }
-        findings.extend(self.status().await.and_then(|status| self.interval_finding(&status)));
+        if let Some(status) = self.status().await {
+            let write_time = self.arbiter.as_ref().and_then(Arbiter::write_time);
+            let timed = status.arbiter_write_budget.zip(write_time);
+            let slow = timed.and_then(|(budget, write_time)| budget.warning(write_time));
+            findings.extend(
+                slow.map(|message| CheckFinding { severity: FindingSeverity::Warning, message }),
+            );
+            findings.extend(self.interval_finding(&status));
+        }
         if let Some(problem) = &self.draining.borrow().problem {
             let message = format!("a planned move would break connections: {problem}");
             findings.push(CheckFinding { severity: FindingSeverity::Warning, message });

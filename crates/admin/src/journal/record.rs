@@ -392,6 +392,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::ServiceCertificate
         | AlarmName::CheckTarget
         | AlarmName::AddressPending
+        | AlarmName::ArbiterSlow
         | AlarmName::HookFailed
         | AlarmName::VotersChanging
         | AlarmName::Unlisted

@@ -131,6 +131,8 @@ struct Backend {
     unfit: watch::Sender<Option<Arc<str>>>,
     /// Whether the last successful self-test had to send versions without their quotes.
     unquoted: AtomicBool,
+    /// The fastest write of the last successful self-test.
+    write_time: watch::Sender<Option<Duration>>,
     credentials: CredentialCache,
     read_failures: FailureLog,
     write_failures: FailureLog,
@@ -161,6 +163,7 @@ impl Arbiter {
             stores: watch::Sender::new(None),
             unfit: watch::Sender::new(None),
             unquoted: AtomicBool::new(false),
+            write_time: watch::Sender::new(None),
             credentials,
             read_failures: FailureLog::default(),
             write_failures: FailureLog::default(),

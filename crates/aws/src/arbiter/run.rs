@@ -49,7 +49,7 @@ pub async fn run_checks(arbiter: Arbiter, inputs: mpsc::Sender<Input>) {
     let mut random = Random::new(getrandom::u64().unwrap_or(0));
     let usual = arbiter.shared.settings.keep_warm_interval.max(Duration::from_millis(10));
     let mut proven: Option<Instant> = None;
-    let mut reported: Option<Option<Arc<str>>> = None;
+    let mut reported: Option<Input> = None;
     let mut failures = 0;
     let stores = arbiter.stores().await;
     loop {
@@ -68,9 +68,10 @@ pub async fn run_checks(arbiter: Arbiter, inputs: mpsc::Sender<Input>) {
             _ => (INITIAL_RETRY_DELAY * 2_u32.saturating_pow(failures - 1)).min(usual),
         };
         let once = failures == 1 && reported.is_some();
-        if !once && reported.as_ref() != Some(&problem) {
-            reported = Some(problem.clone());
-            if inputs.send(Input::ArbiterChecked { problem }).await.is_err() {
+        let report = Input::ArbiterChecked { problem, write_time: arbiter.write_time() };
+        if !once && reported.as_ref() != Some(&report) {
+            reported = Some(report.clone());
+            if inputs.send(report).await.is_err() {
                 return;
             }
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::store::{EncodedRecord, Store, StoreError, StoreLabels, StoredRecord, condition};
 use super::{Arbiter, Stores};
@@ -73,6 +73,12 @@ impl Arbiter {
         self.try_out("probe").await
     }
 
+    /// The fastest write of the last successful self-test.
+    #[must_use]
+    pub fn write_time(&self) -> Option<Duration> {
+        *self.shared.write_time.borrow()
+    }
+
     /// Waits until there are clients.
     pub(super) async fn stores(&self) -> Arc<Stores> {
         let mut stores = self.shared.stores.subscribe();
@@ -98,7 +104,8 @@ impl Arbiter {
         let found = test.find_version_form().await;
         let labels = pool.client.labels();
         let why = match found {
-            Ok(unquoted) => {
+            Ok((unquoted, write_time)) => {
+                shared.write_time.send_replace(Some(write_time));
                 shared.unquoted.store(unquoted, Ordering::Relaxed);
                 shared.unfit.send_replace(None);
                 return None;
@@ -173,17 +180,21 @@ struct SelfTest<'a> {
 impl SelfTest<'_> {
     /// Runs the test, and returns the value of `unquoted` with which it passed. The other form is tried only if the
     /// store rejects current versions, and must then pass the whole test too.
-    async fn find_version_form(&self) -> Result<bool, SelfTestError> {
+    async fn find_version_form(&self) -> Result<(bool, Duration), SelfTestError> {
         match self.run().await {
             Err(SelfTestError::Conflicts) => {
                 let other = SelfTest { unquoted: !self.unquoted, ..*self };
-                other.run().await.map(|()| other.unquoted).map_err(|_| SelfTestError::Conflicts)
+                other
+                    .run()
+                    .await
+                    .map(|took| (other.unquoted, took))
+                    .map_err(|_| SelfTestError::Conflicts)
             }
-            ended => ended.map(|()| self.unquoted),
+            ended => ended.map(|took| (self.unquoted, took)),
         }
     }
 
-    async fn run(&self) -> Result<(), SelfTestError> {
+    async fn run(&self) -> Result<Duration, SelfTestError> {
         for _ in 0..MAX_ATTEMPTS {
             match self.once().await {
                 Err(SelfTestError::Request(RequestKind::Write, StoreError::Changed)) => {}
@@ -194,11 +205,15 @@ impl SelfTest<'_> {
     }
 
     /// Writes twice, as the votes of a takeover are written, and then against either condition.
-    async fn once(&self) -> Result<(), SelfTestError> {
+    /// Returns the duration of the faster successful write.
+    async fn once(&self) -> Result<Duration, SelfTestError> {
         let written = |fault| SelfTestError::Request(RequestKind::Write, fault);
         let before = self.get().await?.map(|stored| stored.version);
+        let started = Instant::now();
         let old = self.put(before.as_deref()).await.map_err(written)?;
+        let first_write = started.elapsed();
         let new = self.put(Some(&old)).await.map_err(written)?;
+        let write_time = first_write.min(started.elapsed().saturating_sub(first_write));
         for over in [Some(&*old), None] {
             match self.put(over).await {
                 Err(StoreError::Changed) => {}
@@ -207,7 +222,7 @@ impl SelfTest<'_> {
             }
         }
         match self.get().await? {
-            Some(stored) if stored.version == new => Ok(()),
+            Some(stored) if stored.version == new => Ok(write_time),
             Some(_) | None => Err(SelfTestError::Stale),
         }
     }

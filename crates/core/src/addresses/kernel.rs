@@ -92,26 +92,30 @@ impl Kernel {
         self.addresses.get(id.index())?.known
     }
 
-    /// Whether at least one address is configured.
-    pub(crate) fn has_any(&self) -> bool {
-        self.active().any(|it| it.known == Some(Presence::Present))
+    /// Whether an address is an announced VIP.
+    pub(crate) fn is_announced(&self, id: AddressId) -> bool {
+        self.addresses.get(id.index()).is_some_and(|it| it.kind == AddressKind::Announced)
     }
 
-    /// Why an announced VIP could not be added for a whole lease.
-    pub(crate) fn failure(&self, s: &Shared) -> Option<&str> {
-        let missing = |it: &&KernelEntry| {
-            it.kind == AddressKind::Announced
-                && it.ordered == Some(Presence::Present)
-                && it.known != it.ordered
-        };
-        let mut failures =
-            self.addresses.iter().filter(missing).filter_map(|it| it.failure.as_ref());
-        failures.find(|(since, _)| s.now.since(*since) >= s.lease()).map(|(_, why)| &**why)
+    /// Whether the kernel is known to be unable to receive an address's traffic.
+    pub(crate) fn lacks(&self, id: AddressId) -> bool {
+        self.has(id) == Some(Presence::Absent) || self.interface_problem(id).is_some()
     }
 
-    /// Why the interface of an announced VIP cannot carry traffic.
-    pub(crate) fn interface_problem(&self) -> Option<&str> {
-        self.active().find_map(|it| it.interface_problem.as_deref())
+    /// Why an address could not be added for a whole lease.
+    pub(crate) fn refusal(&self, s: &Shared, id: AddressId) -> Option<Arc<str>> {
+        let entry = self.addresses.get(id.index())?;
+        let (since, why) = entry.failure.as_ref()?;
+        // The private address behind an Elastic IP is needed in every role.
+        let is_needed = entry.ordered == Some(Presence::Present) || !entry.kind.is_in_kernel();
+        // If the kernel cannot be read, other software may have configured a cloud VIP.
+        let is_missing = entry.known.map_or(self.is_announced(id), |it| it == Presence::Absent);
+        (is_needed && is_missing && s.now.since(*since) >= s.lease()).then(|| Arc::clone(why))
+    }
+
+    /// Why the interface of an address cannot carry its traffic.
+    pub(crate) fn interface_problem(&self, id: AddressId) -> Option<Arc<str>> {
+        self.addresses.get(id.index())?.interface_problem.clone()
     }
 
     /// Whether it has addresses of the group for a master.

@@ -5,6 +5,7 @@
 
 mod changes;
 pub(crate) mod claim;
+mod departure;
 mod reader;
 mod reconcile;
 mod release;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use self::departure::Departure;
 use self::reader::Reader;
 use self::reconcile::VERIFY_READ_DELAYS;
 use self::release::Releases;
@@ -58,6 +60,10 @@ pub(crate) struct Ownership {
     guarded_since: Option<Timestamp>,
     /// When the master reads again after a hint, because the first read may be stale.
     recheck_at: Timestamp,
+    /// Since when the current master has reported, without interruption, a confirmed claim of every VIP.
+    claimed_by_peer_at: Option<Timestamp>,
+    /// The target of the routes that point to this node, once one has.
+    pub(crate) route_target: Option<AssociationId>,
     /// The account of the takeover under way.
     pub(crate) takeover: Option<Failover>,
 }
@@ -107,9 +113,7 @@ pub(crate) struct Address {
     acknowledged_at: Option<Timestamp>,
     /// First seen then: a state that a second read must confirm.
     suspected_at: Option<Timestamp>,
-    /// By a node that does not lead: when reads began to show it at another, and the last that
-    /// did.
-    elsewhere: Option<(Timestamp, Timestamp)>,
+    departure: Departure,
     /// Repairs within the last minute.
     repairs: VecDeque<Timestamp>,
     /// When it was found elsewhere and claimed back, within the last hour.
@@ -181,6 +185,8 @@ impl Ownership {
             readers: Vec::new(),
             guarded_since: None,
             recheck_at: Timestamp::NEVER,
+            claimed_by_peer_at: None,
+            route_target: None,
             takeover: None,
         };
         ownership.add_active(s, group);
@@ -253,6 +259,18 @@ impl Ownership {
         })
     }
 
+    /// How many cloud VIPs the cloud has confirmed on this node in the current mastership.
+    pub(crate) fn confirmed_claims(&self) -> usize {
+        let is_confirmed =
+            |it: &&Address| it.claimed && matches!(it.known, OwnershipState::Owned(_));
+        self.addresses.values().filter(is_confirmed).count()
+    }
+
+    /// The VIPs that may have clients: all except those that wait for their first claim (rule: first claim).
+    pub(crate) fn in_service(&self) -> impl Iterator<Item = AddressId> {
+        self.addresses.iter().filter(|(_, it)| !it.is_being_added()).map(|(id, _)| *id)
+    }
+
     fn verified(&self) -> bool {
         self.addresses.values().all(|address| {
             matches!(address.known, OwnershipState::Owned(_))
@@ -291,6 +309,7 @@ impl Ownership {
         self.readers.iter_mut().for_each(Reader::start_term);
         self.read_at = if claims { now + VERIFY_READ_DELAYS[0] } else { now };
         self.guarded_since = Some(now);
+        self.claimed_by_peer_at = None;
         for address in self.addresses.values_mut() {
             address.claimed = false;
             address.inherited = false;
@@ -302,7 +321,7 @@ impl Ownership {
             address.releases = Releases::default();
             address.retry_at = now;
             address.suspected_at = None;
-            address.elsewhere = None;
+            address.departure = Departure::default();
             address.plan = match address.known {
                 OwnershipState::Owned(_) if kept => Plan::Settled,
                 OwnershipState::Owned(_)
@@ -413,7 +432,7 @@ impl Ownership {
 
 impl Ownership {
     fn changed(
-        &self,
+        &mut self,
         cx: &mut Cx<'_>,
         of: &Authority,
         id: AddressId,
@@ -421,6 +440,9 @@ impl Ownership {
         reason: &'static str,
     ) {
         let Some(address) = self.addresses.get(&id) else { return };
+        if let (true, OwnershipState::Owned(target)) = (address.kind.is_route(), &address.known) {
+            self.route_target = Some(target.clone());
+        }
         let (ownership, holder) = address.known.name();
         if (ownership, &holder) == (before.0, &before.1) {
             return;
@@ -528,7 +550,7 @@ impl Address {
             seen_during_call: None,
             acknowledged_at: None,
             suspected_at: None,
-            elsewhere: None,
+            departure: Departure::default(),
             repairs: VecDeque::new(),
             taken: VecDeque::new(),
             taker: None,

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use crate::cluster::shared::Shared;
-use crate::protocol::types::{NodeId, Timestamp};
-use crate::protocol::voters::Membership;
+use crate::protocol::arbiter::arbiter_delay;
+use crate::protocol::types::{GroupId, NodeId, Timestamp};
+use crate::protocol::voters::{Membership, Voters};
 
 /// The request timeout is the record's lease divided by this.
 const TIMEOUTS_PER_LEASE: u32 = 5;
@@ -38,6 +41,20 @@ impl Shared {
         self.records_told.values().copied().min().flatten()
     }
 
+    /// The voters that the first group's record lists. That group cannot be removed, so its record misses no
+    /// membership change (rule: arbiter membership).
+    pub(crate) fn first_record_voters(&self) -> Option<&Voters> {
+        self.records_listed.get(&GroupId(0))?.as_ref()
+    }
+
+    /// Whether the first group's record has been read, and does not exclude this node.
+    #[fault(RecordsDecideAlone = true)]
+    #[fault(ArbiterVotesForAll = true)]
+    pub(crate) fn may_use_records(&self) -> bool {
+        self.records_told.get(&GroupId(0)).is_some_and(Option::is_some)
+            && self.first_record_voters().is_none_or(|it| self.config.is_in(self.config.me, it))
+    }
+
     /// Whether a voter answers nothing for long, however often it speaks: it cannot hear this node.
     pub(crate) fn is_deaf(&self, voter: NodeId) -> bool {
         self.peer(voter).is_some_and(|peer| {
@@ -60,9 +77,14 @@ impl Shared {
             && self.arbiter_told().is_some_and(|told| told >= since)
     }
 
+    /// Whether a peer reports that its daemon is stopping.
+    pub(crate) fn is_peer_stopping(&self, node: NodeId) -> bool {
+        self.live_beat(node).is_some_and(|beat| beat.groups.iter().any(|it| it.stopping))
+    }
+
     /// So long a voter is silent before the arbiter is turned to.
     pub(crate) fn missed(&self) -> Duration {
-        self.interval() * 3 / 2
+        arbiter_delay(&self.config)
     }
 
     /// Whether a voter was heard just now, so that it is worth asking.

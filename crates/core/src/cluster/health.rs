@@ -16,6 +16,8 @@ pub(crate) struct Check {
     pub(crate) since: Timestamp,
     /// What its last run said, if that failed.
     pub(crate) reason: Option<Arc<str>>,
+    /// When the last result arrived.
+    pub(crate) ran_at: Timestamp,
     /// Results in a row against the present state.
     against: u32,
     /// The digest of this node's configuration when the last result arrived.
@@ -30,6 +32,7 @@ impl Check {
             state: CheckState::Unknown,
             since: now,
             reason: None,
+            ran_at: now,
             against: 0,
             last_digest: None,
             passed_with: None,
@@ -43,6 +46,7 @@ impl Check {
 
     /// Takes one result in. Whether the state changed.
     pub(crate) fn result(&mut self, now: Timestamp, passed: bool, config: &CheckConfig) -> bool {
+        self.ran_at = now;
         let (towards, needed) = if passed {
             (CheckState::Passing, config.rise)
         } else {
@@ -77,6 +81,18 @@ pub(crate) fn effective_priority(
         })
         .fold(0_u32, u32::saturating_add);
     Some(configured.less(lost))
+}
+
+/// The total weight of the checks that have only ever failed, but have not reached `fall`.
+pub(crate) fn unproven_weight(config: &Config, checks: &[Check], group: GroupId) -> u32 {
+    let unproven = config.checks.iter().zip(checks).filter(|(config, check)| {
+        config.concerns(group) && check.state == CheckState::Unknown && check.last_run_failed()
+    });
+    let weights = unproven.map(|(config, _)| match config.effect {
+        CheckEffect::Weight(weight) => weight,
+        CheckEffect::Fatal => 0,
+    });
+    weights.fold(0, u32::saturating_add)
 }
 
 /// Whether no fatal check fails for `group`.

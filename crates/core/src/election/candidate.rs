@@ -274,6 +274,7 @@ impl Group {
             self.ownership.takeover = None; // Nothing fails over.
             self.ownership.place_taken_up(cx.now);
         }
+        self.begin_attempt(cx);
     }
 
     /// A candidate asks for this node's vote.

@@ -12,14 +12,14 @@ use crate::addresses::kernel::Kernel;
 use crate::addresses::ownership::Ownership;
 use crate::addresses::permit::PermitState;
 use crate::cluster::shared::{Cx, SentMessage, Shared};
+use crate::election::ability::Ability;
 use crate::election::arbiter::Record;
 use crate::election::candidate_order::ElectionWait;
 use crate::election::damping::Damping;
-use crate::election::departure::Traffic;
 use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
 use crate::election::prevention::Prevention;
-use crate::election::vip_checks::HoldDown;
+use crate::election::takeover::Resignation;
 use crate::election::voter::Voter;
 use crate::protocol::config::Config;
 use crate::protocol::event::{AlarmName, Event, EventKind, RoleName};
@@ -60,18 +60,16 @@ pub(crate) struct Group {
     pub(crate) answers: Vec<Option<(Timestamp, Option<Promised>)>>,
     pub(crate) take_backs: Vec<PendingTakeBack>,
     pub(crate) handover: Option<Handover>,
-    pub(crate) traffic: Traffic,
+    /// Whether this node was master, and has no evidence yet that the traffic has left.
+    pub(crate) expects_traffic: bool,
     /// The daemon stops to come back.
     pub(crate) parting: Option<PendingRestart>,
     /// Who would preempt this master, and since when it could.
     pub(crate) better: Option<(NodeId, Timestamp)>,
     pub(crate) evacuation: Evacuation,
     pub(crate) damping: Damping,
-    pub(crate) hold_down: Option<HoldDown>,
-    /// Whether this node has had a hold-down since it last served every VIP.
-    pub(crate) has_yielded: bool,
-    /// Since when this node has been unhealthy while a standby may be electable without its knowledge.
-    pub(crate) possible_standby_since: Option<Timestamp>,
+    pub(crate) ability: Ability,
+    pub(crate) resignation: Resignation,
     /// When the last candidacy began, if too few nodes answered it as voters.
     pub(crate) unanswered_at: Option<Timestamp>,
     /// What is done because this machine declines.
@@ -213,14 +211,13 @@ impl Group {
             answers: vec![None; nodes],
             take_backs: Vec::new(),
             handover: None,
-            traffic: Traffic::default(),
+            expects_traffic: false,
             parting: None,
             better: None,
             evacuation: Evacuation::default(),
             damping: Damping::default(),
-            hold_down: None,
-            has_yielded: false,
-            possible_standby_since: None,
+            ability: Ability::default(),
+            resignation: Resignation::default(),
             unanswered_at: None,
             prevention: Prevention::default(),
             ownership: Ownership::new(s, id),
@@ -394,7 +391,7 @@ impl Group {
         !matches!(self.role, Role::None)
             && s.stopping.is_none()
             && self.may_stand(s).is_some()
-            && s.is_healthy(self.id)
+            && (s.is_healthy(self.id) || self.may_undo_resignation(s))
             && s.effective_priority(self.id).is_some()
             && s.is_reserved(self.next_term())
             && !self.is_at_end()

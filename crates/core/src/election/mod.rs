@@ -1,5 +1,6 @@
 //! The election of one group: masters, candidates and voters.
 
+pub(crate) mod ability;
 pub(crate) mod arbiter;
 pub(crate) mod candidate;
 pub(crate) mod candidate_order;
@@ -16,5 +17,4 @@ pub(crate) mod prevention;
 pub(crate) mod role_effects;
 pub(crate) mod takeover;
 pub(crate) mod timers;
-pub(crate) mod vip_checks;
 pub(crate) mod voter;

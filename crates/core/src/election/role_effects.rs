@@ -9,7 +9,6 @@ use vipward_faults::fault;
 
 use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::shared::{Cx, Shared};
-use crate::election::departure::Traffic;
 use crate::election::group::{Group, Role};
 use crate::protocol::config::OnIsolation;
 use crate::protocol::input::{CallOutcome, KernelState};
@@ -27,11 +26,19 @@ impl Group {
                 confirmed: mastership.confirmed(s),
                 is_ending: self.parting.is_some()
                     || self.is_resigning(s)
+                    || self.would_claim_in_vain(s)
                     || self.handover.as_ref().is_some_and(|it| it.is_before_resignation()),
             }),
             Role::None | Role::Backup | Role::Holding(_) => None,
         };
         Authority { group: self.id, elected: self.term(), lead }
+    }
+
+    /// Whether a claim would take a VIP to a load balancer that is down, from an owner that may still serve it
+    /// (rule: takeover).
+    #[fault(FailingMasterClaims = false)]
+    fn would_claim_in_vain(&self, s: &Shared) -> bool {
+        self.last_failure(s).is_some()
     }
 
     /// Orders what is to be done about the addresses now.
@@ -105,10 +112,8 @@ impl Group {
         self.ownership.on_call_finished(cx, &authority, call, outcome, request_id, took)
     }
 
-    /// Orders what the kernel is to have. A Master's kernel has its addresses. A Holding one keeps
-    /// what it has, and so does a node that just started: traffic may still come here, until
-    /// another is known to lead or to hold the address (rule: kernel follows the role). A former master keeps them
-    /// until its traffic has left.
+    /// A master's kernel has the VIPs. Any other node keeps those that it has until their traffic has left
+    /// (rule: kernel follows the role).
     fn order_kernel(&mut self, cx: &mut Cx<'_>) {
         let mut kernel = std::mem::take(&mut self.kernel);
         kernel.order(cx, self.id, |cx, id| self.wanted_in_kernel(cx, id));
@@ -129,10 +134,9 @@ impl Group {
         match &self.role {
             Role::None | Role::Holding(_) => None,
             Role::Master(_) => Some(Presence::Present),
-            Role::Backup if self.traffic != Traffic::Elsewhere && !self.releases(cx.s) => None,
             Role::Backup => {
-                let elsewhere = self.ownership.addresses.get(&id)?.is_elsewhere();
-                (elsewhere || self.another_leads(cx)).then_some(Presence::Absent)
+                let is_replaced = self.releases(cx.s) && self.another_leads(cx);
+                (is_replaced || self.ownership.has_left(cx.s, id)).then_some(Presence::Absent)
             }
         }
     }

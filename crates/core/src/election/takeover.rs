@@ -11,10 +11,28 @@ use crate::cluster::electorate::Electorate;
 use crate::cluster::peer::Peer;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
+use crate::protocol::event::CheckState;
 use crate::protocol::message::Rank;
+use crate::protocol::output::Output;
 use crate::protocol::types::{Cause, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::Obstacle;
 use crate::protocol::voters::Membership;
+
+/// Without an arbiter, a successor is expected within twice this many leases.
+const SUCCESSOR_LEASES: u32 = 5;
+/// How soon a master whose resignation was undone resigns again for a standby that it cannot reach.
+const RESIGNATION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The timers of a master that cannot serve.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Resignation {
+    /// When this node resigns for a standby that may be electable without its knowledge.
+    for_possible_standby_at: Option<Timestamp>,
+    /// Since when the resignation has been due.
+    due_since: Option<Timestamp>,
+    /// The earliest time at which a refused handover is offered again.
+    retry_at: Timestamp,
+}
 
 impl Group {
     /// What prevents `node` from becoming master, regardless of quorum.
@@ -110,7 +128,7 @@ impl Group {
     }
 
     /// Whether a standby lacks only a quorum, and may reach a voter that is in its membership but not in this node's.
-    fn may_have_quorum(&self, s: &Shared, node: NodeId) -> bool {
+    pub(crate) fn may_have_quorum(&self, s: &Shared, node: NodeId) -> bool {
         s.different_membership(node).is_some()
             && matches!(self.obstacle(s, node, None), Some(Obstacle::NoMajority { .. }))
     }
@@ -154,28 +172,32 @@ impl Group {
         if !matches!(self.role, Role::Master(_)) || self.handover.is_some() {
             return false;
         }
-        if !s.is_healthy(self.id) || s.effective_priority(self.id).is_none() {
-            // A standby that is starting or has just died looks partitioned for a moment.
-            let possible =
-                self.possible_standby_since.is_some_and(|at| s.now.since(at) >= s.lease());
-            return self.electable_peers(s).next().is_some() || possible;
+        let has_vip_failure = s.vip_failure(self.id).is_some();
+        if !has_vip_failure
+            && self.last_failure(s).is_none()
+            && s.effective_priority(self.id).is_some()
+        {
+            return false;
         }
-        let unseen = self.standbys(s, Some(s.config.me)).filter(|it| self.may_have_quorum(s, *it));
-        let mut peers = self.electable_peers(s).chain(unseen);
-        if self.kernel_failure(s).is_some() {
-            // A VIP that no node can add must not keep the group's working VIPs moving.
-            let futile = self.has_yielded && self.kernel.has_any() && !self.permitted.is_refused(s);
-            return !futile && peers.next().is_some();
-        }
-        // During an outage of the whole API, only the node that still has the VIPs can serve.
-        let helps = |node| {
-            s.live_beat(node).is_some_and(|it| it.preflight_ok)
-                || self.ownership.was_last_seen_at(node)
-        };
-        self.ownership.claims_fail(s.preflight_ok()) && peers.any(helps)
+        let mut standbys = self.standbys(s, Some(s.config.me));
+        self.electable_peers(s).next().is_some()
+            || has_vip_failure && standbys.any(|node| self.may_have_quorum(s, node))
+            || self.resignation.for_possible_standby_at.is_some_and(|at| at <= s.now)
     }
 
-    /// Whether this master resigns as soon as its cloud calls have finished.
+    /// When a failing fatal check last ran. A check whose last run passed has recovered, although `rise` is pending
+    /// (rule: current failure).
+    #[fault(RecoveredMasterResigns: has_recovered = false)]
+    pub(crate) fn last_failure(&self, s: &Shared) -> Option<Timestamp> {
+        let failing = s.fatal_checks(self.id).filter(|it| it.state == CheckState::Failing);
+        let times = failing.filter_map(|check| {
+            let has_recovered = !check.last_run_failed();
+            (!has_recovered).then_some(check.ran_at)
+        });
+        times.max()
+    }
+
+    /// Whether this master resigns as soon as its cloud calls have finished and its checks have run again.
     pub(crate) fn is_resigning(&self, s: &Shared) -> bool {
         self.damping.until() <= s.now && self.should_resign(s)
     }
@@ -183,21 +205,101 @@ impl Group {
     /// Resigns without naming a successor, so that the election is the same as after a crash.
     #[fault(FatalIgnored = ())]
     pub(crate) fn resign_if_unable(&mut self, cx: &mut Cx<'_>) {
-        let possible = !cx.s.is_healthy(self.id) && self.has_possible_standby(cx.s);
-        self.possible_standby_since =
-            self.possible_standby_since.or(Some(cx.now)).filter(|_| possible);
-        if !self.is_resigning(cx.s) || cx.s.is_healthy(self.id) && self.ownership.is_calling() {
+        let s = &*cx.s;
+        // A standby that is starting or has just died looks partitioned for a moment.
+        let possible = !s.is_healthy(self.id) && self.has_possible_standby(s);
+        let at = self.resignation.for_possible_standby_at.or(Some(s.now + s.lease()));
+        self.resignation.for_possible_standby_at = at.filter(|_| possible);
+        if !self.is_resigning(s) {
+            self.resignation.due_since = None;
             return;
         }
-        let claims = cx.s.is_healthy(self.id) && self.ownership.claims_fail(cx.s.preflight_ok());
-        self.start_hold_down(cx);
-        self.resign(cx, None, if claims { Cause::Preventive } else { Cause::CheckFailed });
+        let is_new = self.resignation.due_since.is_none();
+        let due_since = *self.resignation.due_since.get_or_insert(s.now);
+        let last_failure = self.last_failure(s);
+        // The load balancer may have recovered since its check last ran.
+        let is_outdated = last_failure.is_some_and(|at| at < due_since);
+        if is_outdated && s.now < due_since + s.lease() {
+            cx.out.extend(is_new.then_some(Output::RunChecks));
+            return;
+        }
+        let claims_fail = last_failure.is_none() && self.ability.claims_fail();
+        if claims_fail && self.ownership.is_calling() {
+            return;
+        }
+        self.resignation.due_since = None;
+        self.remember_attempt(s);
+        self.resign(cx, None, if claims_fail { Cause::Preventive } else { Cause::CheckFailed });
     }
 
-    /// When flap damping stops delaying a resignation.
+    /// When flap damping or a running check stops delaying a resignation.
     pub(crate) fn resignation_deadline(&self, s: &Shared) -> Timestamp {
-        let until = self.damping.until();
-        if until > s.now { until } else { Timestamp::NEVER }
+        let checked_by = self.resignation.due_since.map(|since| since + s.lease());
+        let times = [Some(self.damping.until()), checked_by].into_iter().flatten();
+        times.filter(|at| *at > s.now).min().unwrap_or(Timestamp::NEVER)
+    }
+
+    /// Whether an unhealthy former master may be elected again because no successor was (rule: failed resignation).
+    /// Only announced VIPs depend on that: cloud VIPs stay where they are.
+    #[fault(ResignationIsFinal = false)]
+    pub(crate) fn may_undo_resignation(&self, s: &Shared) -> bool {
+        let patience = s.arbiter_lease().max(s.lease() * SUCCESSOR_LEASES) * 2;
+        matches!(self.role, Role::Holding(_))
+            && s.now.since(self.wait.from) >= patience
+            && self.ownership.cloud_addresses() == 0
+            && self.vip_report().able > 0
+            && self.electable_peers(s).next().is_none()
+    }
+
+    /// Called when this node has been elected.
+    pub(crate) fn begin_attempt(&mut self, cx: &mut Cx<'_>) {
+        self.ability.forget_attempt();
+        self.update_ability(cx);
+        if !cx.s.is_healthy(self.id) {
+            self.resignation.for_possible_standby_at = Some(cx.now + RESIGNATION_RETRY_INTERVAL);
+        }
+    }
+
+    /// With `preempt`: the best standby that outranks this master and passes a weighted check that fails here.
+    #[fault(WeightIsFailback = None)]
+    pub(crate) fn weighted_successor(&self, s: &Shared) -> Option<NodeId> {
+        let own = s.effective_priority(self.id)?;
+        let penalty = |node, effective| {
+            s.config.priority(self.id, node).map_or(0, u8::from).saturating_sub(u8::from(effective))
+        };
+        let own_penalty = penalty(s.config.me, own);
+        let standbys = self.standbys(s, Some(s.config.me)).filter(|_| own_penalty > 0);
+        let ranked = standbys.filter_map(|node| Some((self.peer_rank(s, node)?, node)));
+        let better = ranked.filter(|(rank, node)| {
+            rank.priority > own
+                && penalty(*node, rank.priority) < own_penalty
+                && self.obstacle(s, *node, None).is_none()
+                // Voters reject a drifted candidate while a node with the reference can serve.
+                && rank.reference
+        });
+        better.max().map(|(_, node)| node)
+    }
+
+    /// Fails over because of a weighted check. The limits of a failback do not apply (rule: weighted failover).
+    pub(crate) fn fail_over_to(&mut self, cx: &mut Cx<'_>, successor: NodeId) {
+        let s = &*cx.s;
+        let mut checks = s.config.checks.iter().zip(&s.checks);
+        let still_fails = checks.any(|(config, check)| {
+            config.concerns(self.id)
+                && check.state == CheckState::Failing
+                && check.last_run_failed()
+        });
+        if !still_fails || s.now < self.damping.until().max(self.resignation.retry_at) {
+            return;
+        }
+        self.resignation.retry_at = s.now + s.lease();
+        // A handover keeps connections, but is refused by a node on probation.
+        if self.best_of(s, false, |node| node == successor).is_some() {
+            self.hand_over(cx, successor, Cause::CheckFailed, false, None);
+            self.advance_handover(cx);
+        } else {
+            self.resign(cx, Some(successor), Cause::CheckFailed);
+        }
     }
 }
 

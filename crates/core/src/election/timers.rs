@@ -23,7 +23,7 @@ const fn after_each_step(act: fn(&mut Group, &mut Cx<'_>)) -> StepTask {
 
 const TASKS: &[StepTask] = &[
     after_each_step(Group::forget_old_moves),
-    after_each_step(Group::update_vip_checks),
+    after_each_step(Group::update_ability),
     after_each_step(Group::give_up_place),
     at(Group::waiting_deadline, Group::answer_waiting),
     at(|group, s| group.candidacy_ends_at(s).unwrap_or(Timestamp::NEVER), Group::count_votes),
@@ -36,7 +36,7 @@ const TASKS: &[StepTask] = &[
         |group, _| group.handover.as_ref().map_or(Timestamp::NEVER, Handover::deadline),
         Group::advance_handover,
     ),
-    at(Group::traffic_leaves_at, Group::track_traffic),
+    at(|group, s| group.ownership.next_departure(s), Group::track_traffic),
     at(|group, s| group.address_deadline(s.now), Group::drive_addresses),
     at(Group::arbiter_deadline, Group::drive_arbiter),
     after_each_step(Group::run_hooks),

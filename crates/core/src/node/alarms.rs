@@ -7,6 +7,7 @@ use super::Node;
 use crate::cluster::lvs::LVS_SYNC_TIMEOUT;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
+use crate::protocol::arbiter::WriteBudget;
 use crate::protocol::event::{AlarmName, Severity};
 use crate::protocol::input::{ClockSkew, Mismatch};
 use crate::protocol::message::AlarmSummary;
@@ -85,6 +86,9 @@ impl Node {
         let lost =
             lost.map(|lost| format!("the cluster cannot tolerate a further failure: {lost}"));
         cx.alarm_lasting(AlarmName::RedundancyLost, Duration::ZERO, lost);
+        let timed = WriteBudget::of(&cx.s.config).zip(cx.s.arbiter_write_time);
+        let slow = timed.and_then(|(budget, write_time)| budget.warning(write_time));
+        cx.alarm_lasting(AlarmName::ArbiterSlow, Duration::ZERO, slow);
         for (group, nobody, patience, cut_off) in groups {
             let missing = missing.as_deref().unwrap_or("a majority of voters is unreachable");
             let alone = cut_off.map(|cut_off| match cut_off {
@@ -150,17 +154,19 @@ impl Node {
         // Whether a group is down does not depend on its successor.
         let finding = self.judge(group, owner.then(|| self.next(group, now)).flatten(), now);
         let mut trouble = ServiceProblems::default();
-        let failing =
-            matches!(&finding, Finding::Down(Outage::Failing { holder, .. }) if *holder == me);
-        if owner && (failing || group.kernel_failure(s).is_some()) {
+        let failing = matches!(
+            &finding,
+            Finding::Down(Outage::Failing { holder, .. } | Outage::NotConfigured { holder }) if *holder == me
+        );
+        if owner && (failing || group.is_refused_by_kernel(s)) {
             trouble.not_serving = Some((self.in_full(group, now), s.lease() * 2));
         } else if let Finding::Down(outage) = &finding {
             // Every node times the outage, so that a change of master does not reset the delay. The alarm is left to a
             // reachable peer that has the problem, and is omitted if this node already pages for the group.
             let affected = match outage {
-                Outage::NotMoved { master: node, .. } | Outage::Failing { holder: node, .. } => {
-                    *node
-                }
+                Outage::NotMoved { master: node, .. }
+                | Outage::Failing { holder: node, .. }
+                | Outage::NotConfigured { holder: node } => *node,
                 Outage::NoMaster { .. } | Outage::ProbeFails { .. } => me,
             };
             let pages = |name: &AlarmName| {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::Node;
 use crate::addresses::ownership::claim::FAILURES_BEFORE_HANDOVER;
+use crate::election::ability::VIP_INTERFACE;
 use crate::election::candidate_order::DAMPED_TIMEOUT_FACTOR;
 use crate::election::group::Group;
 use crate::election::lifecycle::find;
-use crate::election::vip_checks::VIP_INTERFACE;
 use crate::protocol::config::CheckEffect;
 use crate::protocol::types::{CheckId, GroupId, NodeId, Timestamp};
 use crate::protocol::verdict::{

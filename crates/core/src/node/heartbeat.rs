@@ -177,6 +177,7 @@ impl Node {
                 && !group.ownership.is_calling()
                 && !group.keeps_arbiter(&self.s)
                 && !group.is_vote_awaited(&self.s)
+                && !group.is_needed_by_master(&self.s)
                 && !group.leaves_kernel_later(&self.s)
             });
         if (given_up || until <= now) && !self.s.stopped {

@@ -151,7 +151,9 @@ impl Node {
             Input::ArbiterFinished { call, outcome, .. } => {
                 self.on_arbiter_finished(now, call, outcome, out);
             }
-            Input::ArbiterChecked { problem } => self.s.arbiter_problem = problem,
+            Input::ArbiterChecked { problem, write_time } => {
+                (self.s.arbiter_problem, self.s.arbiter_write_time) = (problem, write_time);
+            }
             Input::Kernel { group, address, state } => {
                 let mut cx = Cx { now, s: &mut self.s, out };
                 let mut all = self.groups.iter_mut().chain(&mut self.idle);
@@ -252,7 +254,7 @@ impl Node {
             self.s.beat_now = true;
             if problems.is_empty() {
                 // The cause of failed claims has been fixed.
-                self.groups.iter_mut().for_each(|group| group.hold_down = None);
+                self.groups.iter_mut().for_each(|group| group.ability.forget_attempt());
             }
         }
         let changed = self.s.preflight != problems;
@@ -278,6 +280,7 @@ impl Node {
         let before = std::mem::replace(&mut self.s.config, config);
         self.reload_groups(now, &before, out);
         for group in &mut self.groups {
+            group.ability.forget_attempt();
             let member = self.s.config.priority(group.id, self.s.config.me).is_some();
             match (&group.role, member) {
                 (Role::None, true) => group.role = Role::Backup,

@@ -6,6 +6,7 @@ use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
 use crate::node::Node;
+use crate::protocol::arbiter::WriteBudget;
 use crate::protocol::config::{GroupConfig, OnIsolation};
 use crate::protocol::event::{AlarmName, OwnershipName};
 use crate::protocol::status::{AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Status};
@@ -38,6 +39,7 @@ impl Node {
                 .filter_map(|node| Some(peer_status(s, node, s.peer(node)?, now)))
                 .collect(),
             checks: s.checks.iter().map(|check| (check.state, check.since)).collect(),
+            arbiter_write_budget: WriteBudget::of(&s.config),
             failing: self.groups.iter().find_map(|group| s.fatal_reasons(group.id)),
             preflight_problems: s.preflight.iter().cloned().chain(s.arbiter_unfit()).collect(),
             alarms: s

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::Node;
 use super::ineligibility::entries;
+use crate::election::ability::built_in_remedy;
 use crate::election::group::Group;
-use crate::election::vip_checks::built_in_remedy;
 use crate::protocol::event::AlarmName;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};

@@ -6,7 +6,10 @@ mod text;
 
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use super::Node;
+use crate::election::ability::VIP_CLAIM;
 use crate::election::group::Group;
 use crate::protocol::event::{AlarmName, CheckState, OwnershipName};
 use crate::protocol::input::Mismatch;
@@ -68,11 +71,13 @@ impl Node {
 
     fn judge_led(&self, group: &Group, master: NodeId, next: Option<NodeId>) -> Finding {
         if !self.has_addresses(group, master) {
-            let holder = self.holder(group, Some(master));
-            return Finding::Down(Outage::NotMoved { master, holder });
+            return self.judge_unclaimed(group, master);
         }
         if self.fails(group, master) {
             return Finding::Down(Outage::Failing { holder: master, next });
+        }
+        if !self.has_vips_configured(group, master) {
+            return Finding::Down(Outage::NotConfigured { holder: master });
         }
         let (holder, service) = (master, self.service(group, master));
         match next {
@@ -93,6 +98,40 @@ impl Node {
         }
     }
 
+    /// While the master's claims fail, clients are served wherever the VIPs were last seen.
+    fn judge_unclaimed(&self, group: &Group, master: NodeId) -> Finding {
+        let s = &self.s;
+        let serves = |node: &NodeId| {
+            let only_claims_fail =
+                self.failing(group.id, *node).is_some_and(|it| it.starts_with(VIP_CLAIM));
+            group.ownership.was_last_seen_at(*node)
+                && (*node == s.config.me || s.is_live(s.now, *node))
+                && (!self.fails(group, *node) || only_claims_fail)
+                && self.has_vips_configured(group, *node)
+        };
+        let is_stuck = group.ownership.cloud_addresses() > 0
+            && !group.permitted.is_used()
+            && self.is_refused_calls(group, master);
+        if let Some(holder) = s.config.members().filter(|_| is_stuck).find(serves) {
+            let (service, risk) = (self.service(group, holder), Risk::ClaimsFail { master });
+            return Finding::AtRisk { holder, service, risk };
+        }
+        let mut last_known = group.ownership.last_holders().flatten();
+        let holder = self
+            .holder(group, Some(master))
+            .or_else(|| last_known.find(|it| **it != Holder::Node(master)).cloned());
+        Finding::Down(Outage::NotMoved { master, holder })
+    }
+
+    /// Whether a node's kernel has every VIP that belongs there, as far as this node knows.
+    #[fault(VerdictIgnoresKernel = true)]
+    fn has_vips_configured(&self, group: &Group, node: NodeId) -> bool {
+        match node == self.s.config.me {
+            true => group.has_vips_configured(),
+            false => self.told(group, node).is_none_or(GroupBeat::has_vips_configured),
+        }
+    }
+
     fn judge_unled(&self, group: &Group, next: Option<NodeId>, now: Timestamp) -> Finding {
         if let Some(held) = group.held_now(now) {
             let (holder, service) = (held.node, self.service(group, held.node));
@@ -106,6 +145,11 @@ impl Node {
             }
             Some(Holder::Node(holder)) if heard(holder) && self.has_released(group, holder) => {
                 Finding::Down(Outage::NoMaster { holder: None, next })
+            }
+            Some(Holder::Node(holder))
+                if heard(holder) && !self.has_vips_configured(group, holder) =>
+            {
+                Finding::Down(Outage::NotConfigured { holder })
             }
             Some(Holder::Node(holder)) if heard(holder) => {
                 let risk = if next.is_some() { Risk::NoMaster } else { Risk::NoStandby };

@@ -250,10 +250,9 @@ impl AddressKind {
         matches!(self, Self::Command { .. })
     }
 
-    /// Whether a node that is not master removes the address from its kernel as soon as reads show it elsewhere. A
-    /// route's destination stays until there is a different master, because one table says nothing about the others.
-    pub(crate) fn leaves_kernel(self) -> bool {
-        matches!(self, Self::SecondaryIp | Self::SecondaryIpv6)
+    /// Whether the address is a route, whose association is identified by its target.
+    pub(crate) fn is_route(self) -> bool {
+        self.rank() == Self::Route { in_kernel: false }.rank()
     }
 
     /// Whether the address is also configured in the owner's kernel.

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::config::{Config, OnIsolation};
 use crate::protocol::reference::Reference;
+use crate::protocol::timing::own_lease;
 use crate::protocol::types::{BootId, CallId, GroupId, Term, Timestamp};
 use crate::protocol::voters::Voters;
 
@@ -17,6 +19,39 @@ use crate::protocol::voters::Voters;
 pub struct ArbiterConfig {
     /// How long a held record excludes all other nodes.
     pub lease: Duration,
+}
+
+/// The time that a master has to acquire the record after its standby has stopped responding (rule: idle arbiter).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct WriteBudget(Duration);
+
+impl WriteBudget {
+    /// `None` if there is no arbiter, or if every group keeps its VIPs when the lease ends.
+    #[must_use]
+    pub fn of(config: &Config) -> Option<Self> {
+        let releases =
+            config.groups.iter().any(|it| !it.gone && it.on_isolation == OnIsolation::Release);
+        let budget = own_lease(config.timing.lease()).saturating_sub(arbiter_delay(config));
+        (config.arbiter.is_some() && releases).then_some(Self(budget))
+    }
+
+    /// The warning about a store whose writes take `write_time`; `None` if it is fast enough.
+    #[must_use]
+    pub fn warning(self, write_time: Duration) -> Option<String> {
+        (write_time >= self.0).then(|| {
+            format!(
+                "a write to the arbiter's storage takes {} ms, but the lease leaves only {} ms for it, so losing the \
+                 standby would interrupt the VIPs: raise `timing.misses`, or use a faster store",
+                write_time.as_millis(),
+                self.0.as_millis()
+            )
+        })
+    }
+}
+
+/// How long a voter may be silent before a node turns to the arbiter.
+pub(crate) fn arbiter_delay(config: &Config) -> Duration {
+    config.timing.heartbeat_interval() * 3 / 2
 }
 
 /// A group's arbiter record. It contains node names, never IDs, and may name a node that is no longer configured.

@@ -388,6 +388,8 @@ pub enum AlarmName {
     VotersChanging,
     /// An added address or group has been waiting for other nodes.
     AddressPending,
+    /// The arbiter's storage is too slow to replace a lost standby's vote before the lease ends.
+    ArbiterSlow,
     /// This node is missing from its peers' memberships.
     Unlisted,
     /// Clients are not served: the owner of the addresses is failing, or an outage has persisted for any other reason.
@@ -487,7 +489,7 @@ impl ProblemSource {
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 45] = {
+    pub const ALL: [Self; 46] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -511,6 +513,7 @@ impl AlarmName {
             Self::KernelAddress(group, address),
             Self::StateNotWritable,
             Self::AddressPending,
+            Self::ArbiterSlow,
             Self::ReloadRefused,
             Self::ConfigDrift(node),
             Self::ConfigUnreadable,
@@ -563,6 +566,7 @@ impl AlarmName {
             | Self::StateNotWritable
             | Self::ReloadRefused
             | Self::AddressPending
+            | Self::ArbiterSlow
             | Self::ConfigDrift(_)
             | Self::ConfigUnreadable
             | Self::PullFailed
@@ -625,6 +629,7 @@ impl AlarmName {
             | Self::Refused(_)
             | Self::ReloadRefused
             | Self::AddressPending
+            | Self::ArbiterSlow
             | Self::LinkDown(_)
             | Self::LinkAddress
             | Self::AddressConflict
@@ -672,6 +677,7 @@ impl AlarmName {
             Self::VipUnreachable(_) => "vip-unreachable",
             Self::ProbeUnanswered(_) => "probe-unanswered",
             Self::AddressPending => "address-pending",
+            Self::ArbiterSlow => "arbiter-slow",
             Self::VotersChanging => "voters-changing",
             Self::Unlisted => "unlisted",
             Self::NotServing(_) => "not-serving",

@@ -143,6 +143,8 @@ pub enum Input {
     ArbiterChecked {
         /// Why this node cannot use the storage, in one sentence with the remedy; `None` if it can.
         problem: Option<Arc<str>>,
+        /// The fastest write of the last successful self-test.
+        write_time: Option<Duration>,
     },
     /// The state of an address in the kernel changed, or a [`crate::Output::Kernel`] action failed.
     Kernel {
@@ -412,9 +414,9 @@ pub enum PullOutcome {
 pub enum KernelState {
     /// The address is present or absent, as given.
     Is(Presence),
-    /// The state of an announced VIP's interface changed. Reported on every load balancer, whatever its role.
+    /// The state of a VIP's interface changed. Reported on every load balancer, whatever its role.
     Interface {
-        /// Why the interface cannot carry traffic; `None` if it can.
+        /// Why the interface cannot carry traffic, or the VIP could not be added to it; `None` if there is no problem.
         problem: Option<Arc<str>>,
     },
     /// The requested state could not be applied. The adapter keeps retrying.

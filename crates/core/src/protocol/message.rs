@@ -10,8 +10,8 @@ use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::event::Severity;
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
-    BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber, Standing,
-    Term, Timestamp,
+    AssociationId, BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber,
+    Standing, Term, Timestamp,
 };
 use crate::protocol::voters::{Membership, Voters};
 
@@ -148,6 +148,34 @@ pub struct GroupBeat {
     /// From the master: the reservation that it requests because its daemon is stopping. From other nodes: the
     /// reservation that they are keeping.
     pub hold: Option<RestartReservation>,
+    /// The state of the VIPs on the sender; `None` from a witness or an earlier release.
+    pub vips: Option<VipReport>,
+    /// Whether the sender's daemon is stopping.
+    pub stopping: bool,
+    /// Whether the sender is a master whose lease counts the arbiter's vote.
+    pub has_arbiter_vote: bool,
+}
+
+impl GroupBeat {
+    /// Whether the sender's kernel has every VIP. An earlier release does not report a missing one.
+    pub(crate) fn has_vips_configured(&self) -> bool {
+        self.vips.as_ref().is_none_or(|it| it.configured)
+    }
+}
+
+/// The state of a group's VIPs on one load balancer.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct VipReport {
+    /// How many VIPs the node can serve (rule: ability).
+    pub able: u16,
+    /// How many VIPs the node has in use.
+    pub total: u16,
+    /// From a master: how many VIPs the cloud has confirmed on it in this term.
+    pub claimed: u16,
+    /// Whether every VIP that belongs in the kernel is on a working interface.
+    pub configured: bool,
+    /// The cloud's ID for this node as the target of a route, if known.
+    pub route_target: Option<AssociationId>,
 }
 
 /// A reservation of the master role while the master's daemon restarts. Until it expires, voters vote for no other

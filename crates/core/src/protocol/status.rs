@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::arbiter::ArbiterStatus;
+use crate::protocol::arbiter::{ArbiterStatus, WriteBudget};
 use crate::protocol::config::OnIsolation;
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{AlarmName, CheckState, OwnershipName, RoleName};
@@ -48,6 +48,8 @@ pub struct Status {
     pub checks: Vec<(CheckState, Timestamp)>,
     /// The fatal checks that fail, built-in ones included, with their reasons.
     pub failing: Option<Arc<str>>,
+    /// How long a write to the arbiter's storage may take, if a VIP depends on that.
+    pub arbiter_write_budget: Option<WriteBudget>,
     /// The problems that the last preflight found.
     pub preflight_problems: Vec<Arc<str>>,
     /// The active alarms, each with its start time and message.

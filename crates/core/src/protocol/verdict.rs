@@ -138,6 +138,11 @@ pub enum Outage {
         /// The node that takes over, if any can.
         next: Option<NodeId>,
     },
+    /// A VIP is missing from the kernel of the node that receives its traffic, or its interface is down.
+    NotConfigured {
+        /// The owner of the addresses.
+        holder: NodeId,
+    },
     /// The owner of the addresses appears healthy, but this node's probe of the VIP keeps failing.
     ProbeFails {
         /// The owner of the addresses.
@@ -165,6 +170,11 @@ pub enum Risk {
     Damped,
     /// The master's cloud calls fail, so it would not notice or repair the loss of a VIP.
     Unverified,
+    /// The master's claims fail, but the last known owner of the VIPs still serves them.
+    ClaimsFail {
+        /// The master.
+        master: NodeId,
+    },
     /// An LVS service on the master has too few usable real servers.
     TooFewServers,
 }

@@ -186,7 +186,7 @@ fn the_storage_fails_alone_nothing_moves_and_there_is_an_alarm() {
     // Nobody asks it: the preflight finds out.
     for id in [A, B] {
         let problem = Some("s3://web: connection refused; look at the endpoint".into());
-        net.give(id, Input::ArbiterChecked { problem });
+        net.give(id, Input::ArbiterChecked { problem, write_time: None });
     }
     net.run(H * 60);
     assert_eq!((net.role_changes(), net.moves.len()), (Vec::new(), 0));
@@ -195,7 +195,7 @@ fn the_storage_fails_alone_nothing_moves_and_there_is_an_alarm() {
         assert!(alarm.contains("s3://web: conn"), "{alarm}");
         assert!(!net.whole(id).explained.contains(&AlarmName::RedundancyLost));
         assert!(net.status(id).unwrap().quorum, "the other is heard");
-        net.give(id, Input::ArbiterChecked { problem: None });
+        net.give(id, Input::ArbiterChecked { problem: None, write_time: None });
     }
     net.run(H * 2);
     assert!(net.alarms(A).is_empty());

@@ -11,7 +11,7 @@ use crate::network::Net;
 use crate::storage::pair;
 
 /// `lb-b` as it was, or the machine that replaced it: at other links, after all others.
-fn replaced(me: NodeId, is_done: bool) -> Config {
+pub(crate) fn replaced(me: NodeId, is_done: bool) -> Config {
     with(pair(me), |config| {
         let new = NodeConfig { at: "elsewhere:7400".into(), ..config.nodes[B.index()].clone() };
         config.nodes.push(new);

@@ -1,4 +1,4 @@
-//! A former master keeps serving until the cloud has moved its traffic (rule: residual traffic).
+//! A former master keeps serving until the cloud has moved its traffic (rule: departure).
 
 use std::time::Duration;
 
@@ -69,6 +69,7 @@ fn a_successor_that_dies_is_not_waited_for() {
 #[test]
 fn the_kernel_keeps_the_address_until_the_traffic_has_left() {
     let mut rig = resigned(secondary(A));
+    rig.held = held_by("eni-b", B);
     let out = hear(&mut rig, &Beat::owner(900), DELAY - millis(1));
     assert_eq!(kernel_orders(&out), []);
     assert_eq!(kernel_orders(&rig.pass(millis(1))), [(SIP, Presence::Absent)]);
@@ -77,8 +78,57 @@ fn the_kernel_keeps_the_address_until_the_traffic_has_left() {
 #[test]
 fn a_node_that_stops_just_after_a_switchover_waits_for_the_rest_of_the_delay() {
     let mut rig = master_of(with(config(A), |config| config.propagation_delay = DELAY));
+    rig.held = held_by("assoc-b", B);
     hear(&mut rig, &Beat::owner(900), DELAY / 2);
     assert!(!stopped(&rig.give(Input::Stop)));
     assert!(!stopped(&hear(&mut rig, &Beat::owner(900), DELAY / 2 - millis(1))));
     assert!(stopped(&rig.pass(millis(1))));
+}
+
+#[test]
+fn the_kernel_keeps_the_address_while_the_successor_cannot_claim_it() {
+    let mut rig = master_of(with(secondary(A), |config| config.propagation_delay = DELAY));
+    rig.reads = false;
+    assert_eq!(kernel_orders(&hear(&mut rig, &Beat::master(900), H * 120)), []);
+}
+
+#[test]
+fn a_restarted_daemon_waits_for_the_claim_and_the_propagation_delay() {
+    let mut rig = Rig::new(with(secondary(A), |config| config.propagation_delay = DELAY));
+    rig.reads = false;
+    assert_eq!(kernel_orders(&hear(&mut rig, &Beat::master(900), H * 30)), []);
+    assert_eq!(kernel_orders(&hear(&mut rig, &Beat::owner(900), DELAY - millis(1))), []);
+    assert_eq!(kernel_orders(&rig.pass(millis(1))), [(SIP, Presence::Absent)]);
+}
+
+#[test]
+fn a_read_that_contradicts_the_claim_keeps_the_address() {
+    let mut rig = master_of(with(secondary(A), |config| config.propagation_delay = DELAY));
+    rig.held = held_by("eni-a", A);
+    assert_eq!(kernel_orders(&hear(&mut rig, &Beat::owner(900), H * 10)), []);
+    rig.held = held_by("eni-b", B);
+    assert_eq!(
+        kernel_orders(&hear(&mut rig, &Beat::owner(900), H * 10)),
+        [(SIP, Presence::Absent)]
+    );
+}
+
+#[test]
+fn a_master_that_has_not_claimed_every_vip_is_no_evidence() {
+    let mut rig = master_of(secondary(A));
+    rig.reads = false;
+    let vips = VipReport { able: 0, total: 0, claimed: 0, configured: true, route_target: None };
+    let beat = Beat { vips: Some(vips), ..Beat::owner(900) };
+    assert_eq!(kernel_orders(&hear(&mut rig, &beat, H * 30)), []);
+}
+
+#[test]
+fn a_route_to_a_peer_is_recognised_by_the_target_that_the_peer_reports() {
+    let mut rig = Rig::new(routes(A));
+    let target = AssociationId("eni-b".into());
+    rig.held = Some(Association { id: target.clone(), holder: Holder::Outside("eni-b".into()) });
+    let vips =
+        VipReport { able: 2, total: 2, claimed: 2, configured: true, route_target: Some(target) };
+    hear(&mut rig, &Beat { vips: Some(vips), ..Beat::owner(900) }, H * 10);
+    assert_eq!(rig.group().addresses[0].holder, Some(Holder::Node(B)));
 }

@@ -120,6 +120,15 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                         .then(|| MasterLease { term: Term(dice.big()), lease: dice.d() }),
                     elected: dice.elected(),
                     elected_term: Term(dice.big()),
+                    vips: dice.b().then(|| VipReport {
+                        able: dice.big() as u16,
+                        total: dice.big() as u16,
+                        claimed: dice.big() as u16,
+                        configured: dice.b(),
+                        route_target: None,
+                    }),
+                    stopping: dice.b(),
+                    has_arbiter_vote: dice.b(),
                     hold: dice.hold(),
                 })
                 .collect();

@@ -380,6 +380,9 @@ impl Rig {
                 elected: beat.elected.filter(|_| group == WEB),
                 elected_term: beat.elected_term,
                 seen: beat.seen,
+                vips: beat.vips.clone(),
+                stopping: false,
+                has_arbiter_vote: false,
                 hold: beat.hold.filter(|_| group == WEB),
             }
         });

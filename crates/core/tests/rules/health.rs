@@ -119,20 +119,11 @@ fn a_weight_alone_moves_nothing_without_preempt() {
 }
 
 #[test]
-fn a_weight_moves_with_preempt_after_its_delay() {
+fn with_preempt_a_failing_weighted_check_starts_a_handover_immediately() {
     let config = with(checked(A, CheckEffect::Weight(150), 1, 1), |config| {
         config.groups[0].preempt = true;
     });
-    let mut rig = master_of(config);
-    let mut out = rig.give(result(false));
-    let failed_at = rig.now;
-    while commands(&out).is_empty() {
-        let next = rig.node.next_deadline().min(rig.now + H);
-        out = rig.run_to(next);
-        rig.beat(B, Beat::idle());
-        assert!(rig.now.since(failed_at) < H * 70);
-    }
-    assert!(rig.now.since(failed_at) >= H * 60, "{:?}", rig.now.since(failed_at));
+    let out = master_of(config).give(result(false));
     assert_eq!(crate::handover::offer(&out).0, B);
 }
 

@@ -187,7 +187,7 @@ fn one_that_just_started_orders_nothing_until_something_is_known() {
 }
 
 #[test]
-fn one_that_just_started_lets_go_of_what_another_leads_or_has() {
+fn a_new_process_removes_an_address_only_on_evidence_that_it_has_moved() {
     // Given a fresh life whose kernel has an address from the life before,
     let start = || {
         let mut rig = Rig::new(secondary(A));
@@ -195,11 +195,11 @@ fn one_that_just_started_lets_go_of_what_another_leads_or_has() {
         rig.give(is(Present));
         rig
     };
-    // when it hears who leads, then it goes;
+    // then an election is no evidence, but the new master's claim is;
     let mut rig = start();
-    assert_eq!(kernel_orders(&rig.beat(W, elected_elsewhere(5))), [(SIP, Absent)]);
-    let mut rig = start();
-    assert_eq!(kernel_orders(&rig.beat(B, Beat::master(5))), [(SIP, Absent)]);
+    assert_eq!(kernel_orders(&rig.beat(W, elected_elsewhere(5))), []);
+    assert_eq!(kernel_orders(&rig.beat(B, Beat::master(5))), []);
+    assert_eq!(kernel_orders(&rig.beat(B, Beat::owner(5))), [(SIP, Absent)]);
     // and when the cloud shows it elsewhere, also outside the cluster: by one read and another
     // two seconds later, for the first may show how it was before the life before claimed it.
     let outside = Association {

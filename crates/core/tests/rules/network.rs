@@ -61,6 +61,10 @@ pub(crate) struct Net {
     pub(crate) write_time: Duration,
     /// Nodes whose cloud calls all end that way.
     pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
+    /// Addresses that a node cannot claim.
+    pub(crate) refused: BTreeSet<(NodeId, AddressId)>,
+    /// Whether every read times out.
+    pub(crate) reads_fail: bool,
     /// Nodes whose state cannot be written.
     pub(crate) unwritable: BTreeSet<NodeId>,
     /// Who associated the address with itself, in order.
@@ -104,6 +108,8 @@ impl Net {
             denies: false,
             write_time: CALL,
             failing: BTreeMap::new(),
+            refused: BTreeSet::new(),
+            reads_fail: false,
             unwritable: BTreeSet::new(),
             moves: Vec::new(),
             journal: Vec::new(),
@@ -231,6 +237,11 @@ impl Net {
         }
     }
 
+    /// The first check of a node would pass now, but has not run yet.
+    pub(crate) fn recover_unnoticed(&mut self, id: NodeId) {
+        self.checks.insert((id, 0), true);
+    }
+
     fn carry_out(&mut self, id: NodeId, output: Output) {
         let life = self.hosts[id.index()].boot;
         match output {
@@ -337,7 +348,11 @@ impl Net {
         if let Some(outcome) = self.failing.get(&of).cloned() {
             return self.finish_call(of, life, call, outcome);
         }
-        if self.denies && call.operation.mutates().is_some() {
+        if self.reads_fail && call.operation.mutates().is_none() {
+            return self.finish_call(of, life, call, CallOutcome::Timeout);
+        }
+        let is_denied = |address| self.denies || self.refused.contains(&(of, address));
+        if call.operation.mutates().is_some_and(is_denied) {
             let denied = CallOutcome::Denied { code: "UnauthorizedOperation".into() };
             return self.finish_call(of, life, call, denied);
         }

@@ -96,7 +96,7 @@ fn one_read_is_no_proof_of_a_move_and_two_are_repaired() {
 }
 
 #[test]
-fn an_overlay_address_leaves_the_kernel_only_when_another_leads() {
+fn an_overlay_address_leaves_the_kernel_only_when_every_route_has_moved() {
     // Given a node that just started, whose reads show the first route at another for long,
     let mut rig = Rig::new(with(routes(B), |config| config.nodes[0].witness = false));
     rig.held = held_by("eni-a", A);
@@ -108,7 +108,8 @@ fn an_overlay_address_leaves_the_kernel_only_when_another_leads() {
     }
     // then traffic may still come by the other table, and the kernel is left alone;
     assert_eq!(kernel_orders(&out), []);
-    // but not once another is known to lead.
-    let out = rig.beat(A, Beat::master(TERM));
+    // also after an election, until the new master has claimed both routes.
+    assert_eq!(kernel_orders(&rig.beat(A, Beat::master(TERM))), []);
+    let out = rig.beat(A, Beat::owner(TERM));
     assert_eq!(kernel_orders(&out), [(BOTH[0], Presence::Absent)]);
 }

@@ -23,6 +23,7 @@ pub(crate) struct Beat {
     pub(crate) ceiling: Term,
     pub(crate) seen: Term,
     pub(crate) elected_term: Term,
+    pub(crate) vips: Option<VipReport>,
     pub(crate) take_backs: Vec<TakeBack>,
     pub(crate) hold: Option<RestartReservation>,
 }
@@ -44,6 +45,7 @@ impl Beat {
             ceiling: Term(0),
             seen: Term(0),
             elected_term: Term(0),
+            vips: None,
             take_backs: Vec::new(),
             hold: None,
         }

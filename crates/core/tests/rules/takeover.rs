@@ -13,21 +13,21 @@ use crate::storage::pair;
 
 const NEW: Digest = Digest([42; 32]);
 
-fn checked(config: Config) -> Config {
+pub(crate) fn checked(config: Config) -> Config {
     with(config, |config| {
         let (name, effect) = ("nginx".into(), CheckEffect::Fatal);
         config.checks = vec![CheckConfig { name, rise: 1, fall: 2, effect, groups: vec![] }];
     })
 }
 
-fn announced(config: Config) -> Config {
+pub(crate) fn announced(config: Config) -> Config {
     with(config, |config| {
         config.groups[0].addresses = vec![AddressKind::Announced];
         config.groups[0].on_isolation = OnIsolation::Release;
     })
 }
 
-fn running(configs: impl IntoIterator<Item = Config>) -> Net {
+pub(crate) fn running(configs: impl IntoIterator<Item = Config>) -> Net {
     let mut net = Net::new(configs.into_iter().map(checked));
     net.run(H * 40);
     assert_eq!(net.masters(), [A]);
@@ -39,15 +39,15 @@ fn cluster() -> Net {
     running([A, B, W].map(config))
 }
 
-fn result(passed: bool) -> Input {
+pub(crate) fn result(passed: bool) -> Input {
     Input::CheckResult { check: CheckId(0), passed }
 }
 
-fn set_health(net: &mut Net, node: NodeId, passed: bool) {
+pub(crate) fn set_health(net: &mut Net, node: NodeId, passed: bool) {
     (0..2).for_each(|_| net.give(node, result(passed)));
 }
 
-fn verdict(net: &Net, node: NodeId) -> Verdict {
+pub(crate) fn verdict(net: &Net, node: NodeId) -> Verdict {
     net.whole(node).verdict.remove(0)
 }
 
@@ -55,7 +55,7 @@ fn predicted(net: &Net, failure: Failure) -> Prediction {
     net.explain(A, WEB).unwrap().cases.iter().find(|it| it.failure == failure).unwrap().outcome
 }
 
-fn kernel(state: KernelState) -> Input {
+pub(crate) fn kernel(state: KernelState) -> Input {
     Input::Kernel { group: WEB, address: SIP, state }
 }
 
@@ -154,12 +154,12 @@ fn failing_claims_cause_a_failover_although_the_preflight_passes_and_the_standby
             |net: &Net| verdict(net, W).able.into_iter().find(|it| it.node == B).unwrap().obstacle;
         assert_eq!(obstacle(&net), Some(Obstacle::Check));
         net.run(H * 90);
-        assert_eq!(obstacle(&net), None, "the hold-down expires");
+        assert_eq!(obstacle(&net), None, "the failed attempt is forgotten");
     }
 }
 
 #[test]
-fn a_hold_down_ends_when_no_other_node_can_be_master() {
+fn a_failed_attempt_does_not_exclude_the_only_eligible_node() {
     let mut net = cluster();
     net.failing.insert(B, denied());
     net.give(A, switchover(Some(B), false));
@@ -322,8 +322,8 @@ fn a_vip_that_no_kernel_accepts_does_not_keep_the_group_moving() {
         net.run(H);
     }
     let elected = net.role_changes().into_iter().filter(|it| it.2 == RoleName::Master);
-    assert_eq!(elected.map(|it| it.0).collect::<Vec<_>>(), [B, A]);
-    assert!(net.alarms(A).contains(&AlarmName::NotServing(WEB)));
+    assert_eq!(elected.map(|it| it.0).collect::<Vec<_>>(), [B]);
+    assert!(net.alarms(B).contains(&AlarmName::NotServing(WEB)));
 }
 
 #[test]
@@ -369,4 +369,96 @@ fn when_the_quorum_returns_a_standby_lets_the_former_master_go_first() {
     out.extend(rig.pass(H));
     assert_eq!(requests(&out), []);
     candidacy(&rig.pass(H));
+}
+
+#[test]
+fn a_master_that_recovered_after_its_last_check_does_not_resign() {
+    let mut net = cluster();
+    set_health(&mut net, B, false);
+    net.run(H);
+    set_health(&mut net, A, false);
+    net.run(H * 2);
+    net.recover_unnoticed(A);
+    set_health(&mut net, B, true);
+    net.run(LEASE * 2);
+    assert_eq!(net.role_changes(), []);
+}
+
+#[test]
+fn a_master_resigns_only_if_its_last_check_failed() {
+    let slow_rise = |me| with(checked(config(me)), |it| it.checks[0].rise = 3);
+    let mut net = Net::new([A, B, W].map(slow_rise));
+    net.run(H * 40);
+    set_health(&mut net, B, false);
+    net.run(H);
+    set_health(&mut net, A, false);
+    net.run(H);
+    net.forget();
+    net.give(A, result(true));
+    (0..3).for_each(|_| net.give(B, result(true)));
+    net.run(LEASE * 2);
+    assert_eq!(net.role_changes(), []);
+    net.give(A, result(false));
+    net.run(H);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn a_failing_master_takes_no_vip_from_a_different_owner() {
+    let mut net = cluster();
+    net.kill(B);
+    net.run(H * 20);
+    set_health(&mut net, A, false);
+    net.held = held_by("manual", B);
+    net.give(A, Input::OwnershipHint { group: WEB });
+    net.run(H * 20);
+    assert_eq!((net.masters(), net.holder()), (vec![A], Some(B)));
+    set_health(&mut net, A, true);
+    net.run(H);
+    assert_eq!(net.holder(), Some(A));
+}
+
+#[test]
+fn a_resignation_for_a_powered_off_standby_is_undone() {
+    let mut net = running([A, B].map(pair).map(announced));
+    net.vanish(B);
+    net.kill(B);
+    net.run(H * 20);
+    set_health(&mut net, A, false);
+    net.run(LEASE * 2);
+    assert_eq!(net.masters(), []);
+    net.run(LEASE * 10);
+    assert_eq!(net.masters(), [A]);
+    net.forget();
+    net.run(H * 45);
+    assert_eq!(net.role_changes(), []);
+    net.heal();
+    net.start(B);
+    net.run(H * 10);
+    assert_eq!(net.masters(), [B]);
+}
+
+#[test]
+fn failing_claims_name_the_last_known_owner_and_its_repair() {
+    let mut net = cluster();
+    for node in [A, B] {
+        net.failing.insert(node, CallOutcome::Timeout);
+        net.give(node, Input::Preflight { problems: vec!["timeout".into()] });
+    }
+    set_health(&mut net, A, false);
+    net.run(H * 10);
+    for node in [A, B, W] {
+        let verdict = verdict(&net, node);
+        let holder = Some(Holder::Node(A));
+        assert_eq!(verdict.finding, Finding::Down(Outage::NotMoved { master: B, holder }));
+        assert_eq!(&*verdict.remedy[0], "on lb-a: fix or restart the load balancer");
+    }
+    set_health(&mut net, A, true);
+    for _ in 0..20 {
+        net.run(H);
+        for node in [A, B, W] {
+            let verdict = verdict(&net, node);
+            assert!(matches!(verdict.finding, Finding::AtRisk { holder: A, .. }), "{verdict:?}");
+        }
+    }
 }

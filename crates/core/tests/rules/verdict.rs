@@ -132,7 +132,10 @@ const TROUBLES: &[Trouble] = &[
                 B,
                 "DOWN: 198.51.100.10 is still on lb-a, whose daemon is not running; the new master lb-b cannot claim it",
             ),
-            (W, "DOWN: the new master lb-b cannot claim web"),
+            (
+                W,
+                "DOWN: web is still on lb-a, whose daemon is not running; the new master lb-b cannot claim it",
+            ),
         ],
     ),
     ("the standby differs", |net| net.reload(B, OTHER), &[(A, OK), (B, OK), (W, OK_W)]),

@@ -47,12 +47,12 @@ pub(crate) struct Host {
     pub(crate) kernel: Kernel,
     pub(crate) passes: Passes,
     pub(crate) slept: Option<Slept>,
-    /// Whether its orders fail.
-    pub(crate) kernel_fails: bool,
+    /// By address, in every group: whether the kernel refuses changes.
+    pub(crate) kernel_fails: [bool; ADDRESSES],
     /// Whether nftables refuses the allow rules of announced VIPs.
     pub(crate) refuses_permits: bool,
-    /// Whether the interface of announced VIPs has lost carrier.
-    pub(crate) no_carrier: bool,
+    /// By address, in every group: whether the interface of an announced VIP has lost carrier.
+    pub(crate) no_carrier: [bool; ADDRESSES],
     /// The deadline told to the queue, and the number of that telling.
     pub(crate) wake_at: Nanos,
     pub(crate) wake: u32,
@@ -85,6 +85,8 @@ pub(crate) struct Process {
     pub(crate) unwritten: Option<PersistentState>,
     /// Since when it was asked to stop.
     pub(crate) stopping: Option<Nanos>,
+    /// How many results of the fatal check in a row were failures.
+    pub(crate) fatal_failures: u32,
     /// What its edge knows of the kernel.
     pub(crate) edges: [[Edge; ADDRESSES]; GROUPS],
 }
@@ -120,9 +122,9 @@ impl Host {
             kernel: Kernel::default(),
             passes: Passes::default(),
             slept: None,
-            kernel_fails: false,
+            kernel_fails: [false; ADDRESSES],
             refuses_permits: false,
-            no_carrier: false,
+            no_carrier: [false; ADDRESSES],
             wake_at: Nanos::MAX,
             wake: 0,
             connections: [Connections::default(); MACHINES],

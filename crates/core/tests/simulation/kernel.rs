@@ -35,8 +35,9 @@ impl World {
 
     /// A fresh life's edge looks at what is there.
     pub(crate) fn kernel_begins(&mut self, node: usize) {
-        if self.hosts[node].no_carrier {
-            self.set_carrier(node, false);
+        let no_carrier = self.hosts[node].no_carrier;
+        if no_carrier.contains(&true) {
+            self.set_no_carrier(node, no_carrier);
         }
         for place in self.in_kernels() {
             self.kernel_later(node, place, self.plan.heartbeat / 10);
@@ -51,15 +52,15 @@ impl World {
         self.kernel_begins(node);
     }
 
-    /// The interface of the announced VIPs loses or regains carrier.
-    pub(crate) fn set_carrier(&mut self, node: usize, carrier: bool) {
-        self.hosts[node].no_carrier = !carrier;
-        for group in 0..self.plan.groups() {
+    /// The interfaces of announced VIPs lose or regain carrier.
+    pub(crate) fn set_no_carrier(&mut self, node: usize, no_carrier: [bool; ADDRESSES]) {
+        self.hosts[node].no_carrier = no_carrier;
+        for (group, address) in self.in_kernels() {
             if self.plan.is_announced(group) {
-                let state =
-                    KernelState::Interface { problem: (!carrier).then(|| "no carrier".into()) };
+                let problem = no_carrier[address].then(|| "no carrier".into());
+                let (group, address) = (GroupId(group as u8), AddressId(address as u8));
                 let input =
-                    Input::Kernel { group: GroupId(group as u8), address: AddressId(0), state };
+                    Input::Kernel { group, address, state: KernelState::Interface { problem } };
                 self.queue
                     .push(self.now, Event::Local { node, life: self.hosts[node].life, input });
             }
@@ -68,6 +69,9 @@ impl World {
 
     /// The core orders.
     pub(crate) fn kernel_ordered(&mut self, node: usize, place: Place, wanted: Presence) {
+        if wanted == Presence::Absent {
+            self.judge_removal(node, place);
+        }
         let Some(process) = &mut self.hosts[node].process else { return };
         process.edges[place.0][place.1].wanted = Some(wanted);
         let slow = if self.faults { self.plan.mix.kernel_delay } else { self.plan.heartbeat / 10 };
@@ -112,7 +116,7 @@ impl World {
         if *has == (wanted == Presence::Present) {
             return;
         }
-        if host.kernel_fails {
+        if host.kernel_fails[place.1] {
             let what = "operation not permitted".into();
             self.give_kernel(node, place, KernelState::Failed { what });
             return self.kernel_later(node, place, self.plan.heartbeat);

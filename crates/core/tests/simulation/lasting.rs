@@ -69,6 +69,9 @@ impl Plan {
         if dice.percent(20) {
             self.mix.kinds.push(Kind::Drill);
         }
+        if dice.percent(20) {
+            self.mix.kinds.push(Kind::Full);
+        }
     }
 
     /// What stays broken, if anything; by dice of its own, so that the seeds without are what they

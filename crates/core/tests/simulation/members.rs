@@ -384,7 +384,7 @@ impl World {
         if self.plan.storage.is_some() && self.reaches_storage(node) {
             // The edge tries the storage by itself now and then, and tells.
             let life = self.hosts[node].life;
-            self.local(node, life, Input::ArbiterChecked { problem: None });
+            self.local(node, life, Input::ArbiterChecked { problem: None, write_time: None });
         }
         let mut anew = self.members.was_out(node, next);
         let waits = self.hosts[node].frozen.is_some() || !anew && self.is_ahead(node, next);

@@ -100,6 +100,8 @@ pub(super) struct AddressState {
     retry: Option<Instant>,
     reported: Option<Presence>,
     failure: Option<Arc<str>>,
+    /// Whether `failure` has been reported for the current order.
+    is_failure_reported: bool,
     /// As last reported to the core.
     interface_problem: Option<Arc<str>>,
 }
@@ -120,6 +122,7 @@ impl AddressState {
             retry: None,
             reported: None,
             failure: None,
+            is_failure_reported: false,
             interface_problem: None,
         }
     }
@@ -129,6 +132,8 @@ impl AddressState {
             self.wanted = wanted;
             self.reached = false;
             self.retry = None;
+            // The core has cleared its alarm, so a lasting failure is reported again.
+            self.is_failure_reported = false;
             // With a new order the old fight is over.
             self.repair_limit = RepairLimit::default();
             self.flag_repair = FlagRepair::default();
@@ -157,12 +162,23 @@ impl AddressState {
         self.wanted.is_none() || self.reached || self.is_retired()
     }
 
-    /// Reports a change in whether the interface of an announced VIP can carry traffic.
-    pub(super) fn check_interface(&mut self, seen: &ObservedAddress) -> Option<KernelState> {
+    /// Reports a change in whether this node could serve the VIP, so that a standby knows before it is elected.
+    /// `permitted`: this process may change addresses.
+    pub(super) fn check_interface(
+        &mut self,
+        seen: &ObservedAddress,
+        permitted: bool,
+    ) -> Option<KernelState> {
         let problem: Option<Arc<str>> = match &seen.link {
-            _ if self.removed || self.address.policy != AddressPolicy::Announced => None,
-            Ok(link) if link.running => None,
-            Ok(link) => Some(format!("{} is down or has no carrier", link.name).into()),
+            _ if self.removed || self.address.policy == AddressPolicy::Always => None,
+            _ if !permitted && seen.held.is_empty() => {
+                Some(AddressError::not_permitted(self.address.ip).to_string().into())
+            }
+            Ok(link) if !link.running => {
+                Some(format!("{} is down or has no carrier", link.name).into())
+            }
+            // The cloud may name the interface later. A master that cannot add the VIP reports that as a failure.
+            Ok(_) | Err(InterfaceError::UnknownMac { .. }) => None,
             Err(missing) => Some(missing.to_string().into()),
         };
         if problem == self.interface_problem {
@@ -295,7 +311,8 @@ impl AddressState {
         }
         let what: Arc<str> = error.to_string().into();
         let failure = self.failure.replace(Arc::clone(&what));
-        (failure.as_ref() != Some(&what)).then_some(KernelState::Failed { what })
+        let was_reported = std::mem::replace(&mut self.is_failure_reported, true);
+        (!was_reported || failure.as_ref() != Some(&what)).then_some(KernelState::Failed { what })
     }
 
     /// When there is something to be done or told, if nothing happens before.

@@ -147,7 +147,7 @@ impl Reconciler {
                 self.warned = warn_once(announce(link, ip, allowed), &ip.to_string(), self.warned);
             }
             next = item.due(now).map_or(next, |due| due.min(next));
-            let interface = item.check_interface(&seen);
+            let interface = item.check_interface(&seen, self.permitted);
             report(&self.inputs, item, interface.into_iter().chain(states)).await;
         }
         self.update_inventory(kernel, &view, mac).await?;
@@ -250,7 +250,7 @@ async fn reconcile_address(
             let able = permitted || item.address.policy == AddressPolicy::Always;
             let result = match &seen.link {
                 _ if !able => Err(AddressError::not_permitted(ip)),
-                // A standby reports this before a failover needs the address. `check_interface` covers announced VIPs.
+                // A standby reports this before a failover needs the address.
                 Err(disabled @ InterfaceError::Ipv6Disabled { .. }) if lasts.is_none() => {
                     Err(AddressError::from(disabled.clone()))
                 }
@@ -278,6 +278,10 @@ async fn reconcile_address(
                 item.note_added(now);
                 item.announcements.begin(now);
                 item.note((before, Presence::Present), Ok(()), now)
+            }
+            // The interface was removed after it was read. That event triggers another pass, which reports it.
+            Err(error) if is_errno(&error, Errno::NODEV) => {
+                item.note((before, before), Ok(()), now)
             }
             Err(error) => {
                 item.note((before, before), Err(AddressError::refused(ip, "added", error)), now)

@@ -110,7 +110,7 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
         (term(), term()),
         option::of(mastered),
         option::of(elected()),
-        (option::of(hold()), option::of(words()), any::<bool>()),
+        (option::of(hold()), option::of(words()), any::<[bool; 3]>(), option::of(vips())),
     )
         .prop_map(|(group, rank, healthy, holds, terms, mastered, elected, more)| GroupBeat {
             group,
@@ -118,13 +118,25 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
             healthy,
             failing: more.1,
             holds,
-            unserved: more.2,
+            unserved: more.2[0],
             seen: terms.0,
             mastered,
             elected,
             elected_term: terms.1,
             hold: more.0,
+            vips: more.3,
+            stopping: more.2[1],
+            has_arbiter_vote: more.2[2],
         })
+}
+
+fn vips() -> impl Strategy<Value = vipward_core::VipReport> {
+    (any::<[u16; 3]>(), any::<bool>(), option::of(words())).prop_map(
+        |([able, total, claimed], configured, target)| {
+            let route_target = target.map(vipward_core::AssociationId);
+            vipward_core::VipReport { able, total, claimed, configured, route_target }
+        },
+    )
 }
 
 /// What one node tells another in its own words.

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    AlarmSummary, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat, HeartbeatAnswer,
-    MasterLease, Membership, Promised, Renewal, RestartReservation, SendNumber, Severity,
-    Timestamp, Voters,
+    AlarmSummary, AssociationId, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat,
+    HeartbeatAnswer, MasterLease, Membership, Promised, Renewal, RestartReservation, SendNumber,
+    Severity, Timestamp, VipReport, Voters,
 };
 
 use super::assignment::WireAssignment;
@@ -123,6 +123,37 @@ struct WireGroup<'a> {
     /// An older neighbour does not know it and keeps no place: then the master hands over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold: Option<WireReservation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    vips: Option<WireVips>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    stopping: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_arbiter_vote: bool,
+}
+
+/// The state of a group's VIPs on the sender.
+#[derive(Debug, Deserialize, Serialize)]
+struct WireVips {
+    able: u16,
+    total: u16,
+    claimed: u16,
+    configured: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    route_target: Option<String>,
+}
+
+impl WireVips {
+    fn encode(report: &VipReport) -> Self {
+        let VipReport { able, total, claimed, configured, ref route_target } = *report;
+        let route_target = route_target.as_ref().map(|it| it.0.to_string());
+        Self { able, total, claimed, configured, route_target }
+    }
+
+    fn decode(self) -> VipReport {
+        let Self { able, total, claimed, configured, route_target } = self;
+        let route_target = route_target.as_deref().map(sanitize_text).map(AssociationId);
+        VipReport { able, total, claimed, configured, route_target }
+    }
 }
 
 /// The reservation of the master role for a restarting master.
@@ -268,6 +299,9 @@ impl<'a> WireGroup<'a> {
             seen: beat.seen.0,
             elected: beat.elected.map(|elected| WireElected::encode(elected, names)).transpose()?,
             elected_term: beat.elected_term.0,
+            vips: beat.vips.as_ref().map(WireVips::encode),
+            stopping: beat.stopping,
+            has_arbiter_vote: beat.has_arbiter_vote,
             hold: beat.hold.map(|hold| WireReservation::encode(hold, names)).transpose()?,
         })
     }
@@ -284,6 +318,9 @@ impl<'a> WireGroup<'a> {
             seen: bounds::term(self.seen)?,
             elected: self.elected.map(|winner| winner.decode(names)).transpose()?,
             elected_term: bounds::term(self.elected_term)?,
+            vips: self.vips.map(WireVips::decode),
+            stopping: self.stopping,
+            has_arbiter_vote: self.has_arbiter_vote,
             hold: self.hold.map(|hold| hold.decode(names)).transpose()?.flatten(),
         })
     }

@@ -20,6 +20,7 @@ pub(in crate::api) fn status() -> Status {
     let at = Timestamp::from_millis(100_000);
     let ago = |ms| at - Duration::from_millis(ms);
     Status {
+        arbiter_write_budget: None,
         at,
         standing: Standing::Ready,
         timing: Timing::new(Duration::from_millis(100), 3, Duration::from_secs(30), true).unwrap(),

@@ -138,7 +138,11 @@ async fn connections_are_open_and_records_untouched(store: TestStore) {
     let arbiter = store.arbiter(&gateway, "lb-a");
     let (inputs, mut told) = mpsc::channel(8);
     let checks = tokio::spawn(run_checks(arbiter.clone(), inputs));
-    assert_eq!(told.recv().await, Some(Input::ArbiterChecked { problem: None }));
+    let report = told.recv().await;
+    assert!(
+        matches!(report, Some(Input::ArbiterChecked { problem: None, write_time: Some(_) })),
+        "{report:?}"
+    );
     let touched = async {
         // Some rounds of reads, by as many connections as there are groups.
         while gateway.seen("lb-a.probe").len() < 16 {
@@ -180,7 +184,7 @@ async fn trouble_is_told(store: TestStore) {
 async fn expect_report(reports: &mut mpsc::Receiver<Input>, text: Option<&str>) {
     let mut others = Vec::new();
     let found = async {
-        while let Some(Input::ArbiterChecked { problem }) = reports.recv().await {
+        while let Some(Input::ArbiterChecked { problem, .. }) = reports.recv().await {
             match (problem.as_deref(), text) {
                 (None, None) => return true,
                 (Some(problem), Some(text)) if problem.contains(text) => return true,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::departure::Departure;
 use super::reader::{Demand, Reader};
 use super::reconcile::VERIFY_READ_DELAYS;
 use super::release::ExpectedRefusal;
@@ -32,22 +33,15 @@ pub(crate) const FAILURES_BEFORE_HANDOVER: u32 = 5;
 const MAX_RELEASE_REFUSALS: u32 = 2;
 
 impl Ownership {
-    /// Whether this master's claims fail so persistently that another node should try. If it has some of the VIPs,
-    /// its preflight must fail too: a VIP that no node can claim must not keep the others moving.
-    pub(crate) fn claims_fail(&self, preflight_ok: bool) -> bool {
-        let fails = |(id, address): (&AddressId, &Address)| {
-            // A fenced claim starts with a read.
-            let reader = self.readers.iter().find(|reader| reader.addresses.contains(id));
-            let waits = address.observed.is_none() && !address.kind.is_released_by_node();
-            let reads = reader.filter(|_| waits).map_or(0, |it| it.failures);
-            let pending = matches!(address.plan, Plan::Claim { .. });
-            pending
-                && (address.denied
-                    || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER)
-        };
-        let mut addresses =
-            self.addresses.iter().filter(|(_, it)| !it.is_announced() && !it.is_being_added());
-        addresses.clone().any(fails) && (!preflight_ok || addresses.all(fails))
+    /// Whether this master's claim of a VIP fails so persistently that a different node should try.
+    pub(crate) fn claim_fails(&self, id: AddressId) -> bool {
+        let is_pending = |it: &&Address| matches!(it.plan, Plan::Claim { .. });
+        let Some(address) = self.addresses.get(&id).filter(is_pending) else { return false };
+        // A fenced claim starts with a read.
+        let reader = self.readers.iter().find(|reader| reader.addresses.contains(&id));
+        let waits = address.observed.is_none() && !address.kind.is_released_by_node();
+        let reads = reader.filter(|_| waits).map_or(0, |it| it.failures);
+        address.denied || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER
     }
 
     /// A master reports that it has every VIP.
@@ -57,9 +51,14 @@ impl Ownership {
             .for_each(|address| address.last_holder = Some(Holder::Node(node)));
     }
 
-    /// Whether the cloud or a master last reported every VIP on `node`.
+    /// The owner of each cloud VIP, as last reported by the cloud or a master.
+    pub(crate) fn last_holders(&self) -> impl Iterator<Item = Option<&Holder>> {
+        self.addresses.values().filter(|it| !it.is_announced()).map(|it| it.last_holder.as_ref())
+    }
+
+    /// Whether the cloud or a master last reported every cloud VIP on `node`.
     pub(crate) fn was_last_seen_at(&self, node: NodeId) -> bool {
-        self.addresses.values().all(|address| address.last_holder == Some(Holder::Node(node)))
+        self.last_holders().all(|holder| holder == Some(&Holder::Node(node)))
     }
 
     /// Orders the calls that are due.
@@ -260,6 +259,7 @@ impl Ownership {
         let Some(address) = self.addresses.get_mut(&id) else { return };
         let before = address.known.name();
         address.changed_at = now;
+        address.departure = Departure::default();
         if !matches!(outcome, CallOutcome::Busy | CallOutcome::NotStarted) {
             address.busy_since = None;
         }

@@ -16,7 +16,9 @@ use crate::protocol::address_kind::AddressKind;
 use crate::protocol::config::Config;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::input::{Association, CallOutcome, CallReply, Observation};
-use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Timestamp};
+use crate::protocol::types::{
+    AddressId, AssociationId, CallId, GroupId, Holder, NodeId, Timestamp,
+};
 
 /// The times of the reads after a claim. Further reads follow every [`VERIFY_INTERVAL`] for [`VERIFY_PERIOD`], the
 /// lifetime of a signed request.
@@ -29,7 +31,7 @@ pub(super) const VERIFY_READ_DELAYS: [Duration; 4] = [
 const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
 const VERIFY_PERIOD: Duration = Duration::from_secs(300);
 /// How long after an acknowledged change a read may still return the previous state.
-const STALE_READ_PERIOD: Duration = Duration::from_secs(15);
+pub(super) const STALE_READ_PERIOD: Duration = Duration::from_secs(15);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 /// An address that is taken away this often within an hour is being taken deliberately, or by a program.
@@ -108,7 +110,7 @@ impl Ownership {
         }
         if let CallOutcome::Ok(CallReply::Described(observations)) = outcome {
             for observation in observations {
-                self.observe(cx, of, began, observation);
+                self.observe(cx, of, began, &with_known_owner(cx.s, of.group, observation));
             }
             self.account_verification(cx);
         }
@@ -157,7 +159,6 @@ impl Ownership {
                 address.known = OwnershipState::Owned(association);
                 address.verified_at = Some(cx.now);
                 address.suspected_at = None;
-                address.elsewhere = None;
                 address.inherited = false;
                 address.observed = Some((seen.association.clone(), began));
                 address.plan = Plan::Settled;
@@ -187,19 +188,18 @@ impl Ownership {
                 address.suspected_at = None;
                 address.inherited = false;
                 address.observed = Some((seen.association.clone(), began));
-                if !master {
-                    let again = address.note_elsewhere(cx.now);
-                    self.read_at = self.read_at.min(again);
-                    // The master may be between two steps. A takeover must not start from that state.
-                    if became_free && address.kind.is_slow() && !address.kind.reassigns() {
-                        self.read_at = self.read_at.min(cx.now + CONFIRMATION_INTERVAL);
-                    }
+                // The master may be between two steps. A takeover must not start from that state.
+                if !master && became_free && address.kind.is_slow() && !address.kind.reassigns() {
+                    self.read_at = self.read_at.min(cx.now + CONFIRMATION_INTERVAL);
                 }
                 self.changed(cx, of, id, before, "the cloud reports a different owner");
                 if master {
                     self.repair(cx, of, id);
                 }
             }
+        }
+        if !master {
+            self.note_standby_read(cx.s, id);
         }
     }
 
@@ -248,6 +248,19 @@ impl Ownership {
         address.plan = Plan::Claim { permit: CallAuthorization::Undecided, why };
         self.drive_address(cx, of, id);
     }
+}
+
+/// Names the peer behind a route's target. A file need not list the nodes' interface IDs, so each node reports its own.
+#[fault(RouteTargetUnknown = seen.clone())]
+fn with_known_owner(s: &Shared, group: GroupId, seen: &Observation) -> Observation {
+    let mut seen = seen.clone();
+    if let Some(Association { id, holder: holder @ Holder::Outside(_) }) = &mut seen.association {
+        let target_of = |node| s.vip_report(node, group)?.route_target.as_ref();
+        if let Some(node) = s.config.peers().find(|node| target_of(*node) == Some(id)) {
+            *holder = Holder::Node(node);
+        }
+    }
+    seen
 }
 
 /// What a read shows about an address.
@@ -355,26 +368,5 @@ impl Address {
     fn is_agreed(&mut self, now: Timestamp) -> bool {
         let since = *self.suspected_at.get_or_insert(now);
         now.since(since) >= CONFIRMATION_INTERVAL
-    }
-
-    /// Notes that a node that does not lead was shown it at another. When to look again: the
-    /// kernel lets go of a secondary address only when two reads agree, where an earlier life of
-    /// this node may have claimed it just now.
-    fn note_elsewhere(&mut self, now: Timestamp) -> Timestamp {
-        if !matches!(self.known, OwnershipState::NotOwned(Some(_))) || !self.kind.leaves_kernel() {
-            self.elsewhere = None;
-            return Timestamp::NEVER;
-        }
-        let first = self.elsewhere.map_or(now, |(first, _)| first);
-        self.elsewhere = Some((first, now));
-        if self.is_elsewhere() { Timestamp::NEVER } else { first + CONFIRMATION_INTERVAL }
-    }
-
-    /// Whether reads some time apart agree that another has it.
-    #[fault(OneReadEmptiesKernel = self.elsewhere.is_some())]
-    pub(crate) fn is_elsewhere(&self) -> bool {
-        let agreed =
-            |(first, last): (Timestamp, Timestamp)| last.since(first) >= CONFIRMATION_INTERVAL;
-        self.elsewhere.is_some_and(agreed)
     }
 }

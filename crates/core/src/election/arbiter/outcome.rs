@@ -107,6 +107,8 @@ impl Group {
         let reason = match taken {
             Some(taken) => {
                 self.count_arbiter(taken);
+                // A stopping standby waits for this.
+                cx.s.beat_now |= cx.s.config.peers().any(|node| cx.s.is_peer_stopping(node));
                 "too few other voters are reachable"
             }
             None => "the vote is no longer needed",

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::election::ability::built_in_remedy;
 use crate::election::group::{Group, Role};
-use crate::election::vip_checks::built_in_remedy;
 use crate::node::Node;
 use crate::node::successors::clause;
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::event::AlarmName;
 use crate::protocol::input::{CHECK_NOT_RUNNABLE, CallFailure, Mismatch};
-use crate::protocol::types::{Holder, NodeId, Timestamp};
+use crate::protocol::types::{AddressId, Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, StandbyReadiness};
 
 /// How long a failed cloud call determines the advice.
@@ -59,6 +59,17 @@ impl Node {
                     Risk::Unverified => format!(
                         "{serves}; its cloud calls fail, so it cannot verify or reclaim a VIP"
                     ),
+                    Risk::ClaimsFail { master } if master == holder => {
+                        format!(
+                            "{serves}, as last seen; its cloud calls fail, so no failover is possible"
+                        )
+                    }
+                    Risk::ClaimsFail { master } => {
+                        format!(
+                            "{serves}, as last seen; the new master {} cannot claim it",
+                            name(master)
+                        )
+                    }
                     Risk::TooFewServers => {
                         format!("{serves}; an LVS service there has too few real servers")
                     }
@@ -137,6 +148,12 @@ impl Node {
                 };
                 format!("{} holds {what} but {why}{unknown}; {follows}", name(holder))
             }
+            Outage::NotConfigured { holder } => {
+                format!(
+                    "{} holds {what}, but a VIP is not on a working interface there",
+                    name(holder)
+                )
+            }
             Outage::ProbeFails { holder } => {
                 let me = name(&self.s.config.me);
                 format!("{} has {what}, but the VIP probe from {me} fails", name(holder))
@@ -199,6 +216,9 @@ impl Node {
         match finding {
             Finding::Down(outage) => self.on_outage(group, outage, able, &mut advice),
             Finding::AtRisk { holder, service, risk } => {
+                if let Risk::ClaimsFail { master } = risk {
+                    self.on_pending_claim(group, *master, &mut advice);
+                }
                 self.on_unable(able, Some(*holder), &mut advice);
                 if *risk == Risk::NoStandby {
                     self.on_witnesses(group, &mut advice, now);
@@ -293,15 +313,20 @@ impl Node {
     ) {
         let name = |node: &NodeId| self.s.config.name(*node);
         match outage {
-            Outage::NotMoved { master, .. } => {
-                if let Some(failure) = group.kernel_failure(&self.s) {
-                    advice.because(failure);
+            Outage::NotMoved { master, holder } => {
+                if let Some(problem) =
+                    group.ability.local_problem().filter(|_| *master == self.s.config.me)
+                {
+                    advice.because(problem);
                 }
                 if self.damping_left(group) > 0 {
                     advice.because(self.why_damped(group));
                 }
                 if group.ownership.cloud_addresses() > 0 {
                     self.on_pending_claim(group, *master, advice);
+                }
+                if let Some(Holder::Node(holder)) = holder {
+                    self.on_failing_holder(group, *holder, advice);
                 }
                 // One that is dead may still have it, and what the other lacks.
                 for able in able.iter().filter(|it| it.obstacle == Some(Obstacle::Dead)) {
@@ -343,6 +368,19 @@ impl Node {
                     ),
                 });
             }
+            Outage::NotConfigured { holder } => {
+                let is_me = *holder == self.s.config.me;
+                if self.master(group, self.s.now).is_none() {
+                    advice.because("only a master adds VIPs to its interfaces, and there is none");
+                    return self.on_unable(able, None, advice);
+                }
+                advice.why.extend(group.ability.local_problem().filter(|_| is_me).map(Arc::from));
+                advice.try_this(format!(
+                    "on {}: `sudo journalctl -u vipward` shows what is wrong with the VIP or its interface",
+                    name(holder)
+                ));
+                self.on_unable(able, Some(*holder), advice);
+            }
             Outage::ProbeFails { holder } => {
                 let alarm = self.s.alarms.get(&AlarmName::VipUnreachable(group.id));
                 advice.why.extend(alarm.map(|(_, message)| Arc::clone(message)));
@@ -361,6 +399,16 @@ impl Node {
             }
             Outage::NoMaster { next: None, .. } => self.on_unable(able, None, advice),
         }
+    }
+
+    /// While a claim is pending, repairing the node that still receives the traffic ends the outage soonest.
+    fn on_failing_holder(&self, group: &Group, holder: NodeId, advice: &mut Advice) {
+        let failing = self.failing(group.id, holder).filter(|it| built_in_remedy(it).is_none());
+        let Some(failing) = failing else { return };
+        let name = self.s.config.name(holder);
+        advice
+            .because(format!("{name} still receives the traffic, but is failing check {failing}"));
+        advice.remedy.insert(0, format!("on {name}: fix or restart the load balancer").into());
     }
 
     /// Why each of them cannot take over; who serves is no matter of that.
@@ -467,7 +515,9 @@ impl Node {
         if master == self.s.config.me {
             return !self.s.preflight_ok() || self.claims_failing(group).next().is_some();
         }
+        let alarm = AlarmName::ClaimFailing(group.id, AddressId(0));
         self.s.live_beat(master).is_some_and(|beat| !beat.preflight_ok)
+            || self.has_alarm(master, alarm)
     }
 
     fn claims_failing(&self, group: &Group) -> impl Iterator<Item = Arc<str>> + '_ {

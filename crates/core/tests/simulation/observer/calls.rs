@@ -15,7 +15,7 @@ use crate::observer::{Observer, letter};
 use crate::plan::{ADDRESSES, GROUPS};
 
 /// Where no id tells a move from a stale read, two reads so far apart must agree.
-pub(super) const AGREEMENT: Nanos = 2 * SEC;
+const AGREEMENT: Nanos = 2 * SEC;
 const MINUTE: Nanos = 60 * SEC;
 /// Of a minute of repairs: a repair is decided before it is ordered.
 const REPAIRS_WITHIN: Nanos = 45 * SEC;
@@ -324,8 +324,6 @@ impl Observer {
                     account.moved_last = at.local;
                     account.gone |= seen.association.is_none();
                 }
-                let place = (group, seen.address.index());
-                life.local.seen(at.local, place, !own && seen.association.is_some());
             }
             return;
         };
@@ -351,6 +349,11 @@ impl Observer {
         account.unknown |= outcome.is_unknown();
         account.unknown &= !owned;
         account.finished = Some((at.local, owned));
+    }
+
+    /// Whether the node's current process has resigned from the group.
+    pub(crate) fn has_resigned(&self, node: usize, group: usize) -> bool {
+        self.lives[node].resigned[group] > 0
     }
 
     /// Whether the node has journaled that it holds the address.

@@ -1,13 +1,10 @@
 //! What a role means on its machine: the kernel's addresses and the operator's hooks follow it.
 
 use vipward_core::{
-    Config, Event, EventKind, Hook, HookPoint, OnIsolation, OnStop, PersistentState, Presence,
-    RoleName,
+    Config, Event, EventKind, Hook, HookPoint, OnIsolation, OnStop, Presence, RoleName,
 };
 
-use crate::clock::Nanos;
 use crate::kernel::Place;
-use crate::observer::calls::AGREEMENT;
 use crate::observer::{Observer, letter};
 use crate::plan::{ADDRESSES, GROUPS};
 
@@ -16,10 +13,6 @@ use crate::plan::{ADDRESSES, GROUPS};
 pub(crate) struct Local {
     /// What the kernel is to have.
     pub(super) kernel: [[Option<Presence>; ADDRESSES]; GROUPS],
-    /// The first and the last read in a row that showed it at another.
-    elsewhere: [[Option<(Nanos, Nanos)>; ADDRESSES]; GROUPS],
-    /// The highest election that its disk knew of when it started.
-    floor: [u64; GROUPS],
     /// The last role hook of each group.
     last_hook: [Option<HookPoint>; GROUPS],
     /// Whether the core has reported that it stopped.
@@ -32,16 +25,6 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Of a life that starts with this on its disk.
-    pub(super) fn new(disk: Option<&PersistentState>) -> Self {
-        let mut local = Self::default();
-        let elected = disk.into_iter().flat_map(|disk| &disk.elected);
-        for (floor, term) in local.floor.iter_mut().zip(elected) {
-            *floor = term.0;
-        }
-        local
-    }
-
     /// Whether a group's last hook matches its role at the end of a step. `on_master` must be undone when the node
     /// becomes a standby or stops without a reserved role, and never while it keeps its VIPs (rule: undo hook).
     fn fits(&self, config: &Config, group: usize, role: RoleName) -> bool {
@@ -57,16 +40,10 @@ impl Local {
             RoleName::Backup | RoleName::Candidate | RoleName::None => !needs_undo(last),
         }
     }
-
-    /// A read showed an address at this node, at another, or at nobody.
-    pub(super) fn seen(&mut self, at: Nanos, (group, address): Place, elsewhere: bool) {
-        let seen = &mut self.elsewhere[group][address];
-        *seen = elsewhere.then(|| (seen.map_or(at, |(first, _)| first), at));
-    }
 }
 
 impl Observer {
-    /// I6: a kernel loses an address only to somebody else.
+    /// I6: only a master's kernel gets an address, and only a standby's loses one.
     pub(super) fn kernel_ordered(&mut self, node: usize, place: Place, wanted: Presence) {
         let (group, address) = place;
         let life = &mut self.lives[node];
@@ -87,28 +64,6 @@ impl Observer {
             let role = role.as_str();
             self.violate("I6", || format!("{who} orders {wanted:?} for {place:?} as {role}"));
         }
-        if wanted == Presence::Absent && !releases && !self.is_elsewhere(node, place) {
-            self.violate("I6", || format!("{who} drops {place:?}, though nobody else has it"));
-        }
-    }
-
-    fn is_elsewhere(&self, node: usize, (group, address): Place) -> bool {
-        let seen = self.lives[node].local.elsewhere[group][address];
-        let agreed = seen.is_some_and(|(first, last)| last >= first + AGREEMENT);
-        agreed || self.another_was_elected_since(node, group)
-    }
-
-    /// Whether another was elected in a higher term than this node ever was, as far as it can
-    /// know: by itself or from its disk.
-    fn another_was_elected_since(&self, node: usize, group: usize) -> bool {
-        let life = &self.lives[node];
-        let own = self.elections[group].iter().filter(|election| {
-            let known = election.at >= life.born.real || election.term <= life.local.floor[group];
-            election.node == node && known
-        });
-        let own = own.map(|election| election.term).max().unwrap_or(0);
-        let others = || self.elections[group].iter().filter(|election| election.node != node);
-        others().any(|election| election.term > own || !self.terms_last)
     }
 
     fn another_was_elected(&self, node: usize, group: usize) -> bool {

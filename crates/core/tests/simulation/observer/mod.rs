@@ -210,7 +210,7 @@ impl Observer {
         let mute_until = at.local + nanos(mute);
         self.lives[node] = Life::new(number, boot, Arc::clone(config), at, mute_until);
         self.places.forget_told(node);
-        self.lives[node].local = local::Local::new(disk);
+        self.lives[node].local = local::Local::default();
         self.lives[node].lists = Lists::new(config, disk);
         self.lives[node].has_list = disk.is_some_and(|disk| disk.membership.is_some());
         self.gate_born(node, disk);

@@ -79,15 +79,28 @@ impl Bench {
         self.told_of(0).await
     }
 
-    /// What it is told next of an address.
+    /// The next report about an address, except reports about its interface.
     pub(super) async fn told_of(&mut self, id: u8) -> KernelState {
         loop {
             match timeout(TEST_TIMEOUT, self.inputs.recv()).await.expect("nothing is told") {
+                Some(Input::Kernel { state: KernelState::Interface { .. }, .. }) => {}
                 Some(Input::Kernel { address, state, .. }) if address == AddressId(id) => {
                     return state;
                 }
                 Some(Input::Kernel { .. }) => {}
                 other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    /// The problem in the next report about an interface.
+    pub(super) async fn interface_problem(&mut self) -> Option<String> {
+        loop {
+            let input =
+                timeout(TEST_TIMEOUT, self.inputs.recv()).await.expect("nothing is reported");
+            if let Input::Kernel { state: KernelState::Interface { problem }, .. } = input.unwrap()
+            {
+                return problem.map(|it| it.to_string());
             }
         }
     }
@@ -105,8 +118,11 @@ impl Bench {
     }
 
     pub(super) async fn told_nothing(&mut self) {
-        let told = timeout(SETTLE_DELAY, self.inputs.recv()).await;
-        assert!(told.is_err(), "{told:?}");
+        while let Ok(told) = timeout(SETTLE_DELAY, self.inputs.recv()).await {
+            let is_interface =
+                matches!(told, Some(Input::Kernel { state: KernelState::Interface { .. }, .. }));
+            assert!(is_interface, "{told:?}");
+        }
     }
 
     /// Stops the reconciler, and returns the number of errors that it logged during the shutdown.

@@ -3,8 +3,6 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use vipward_core::KernelState;
-
 use super::*;
 
 isolated_test! {
@@ -91,7 +89,9 @@ isolated_test! {
         let sentence = bench.told_failed().await;
         let expected = "10.0.1.50 cannot be added without CAP_NET_ADMIN; add it and CAP_NET_RAW";
         assert!(sentence.contains(expected), "{sentence}");
+        // The core clears its alarm with each new order, so the failure is reported again.
         bench.want(Present);
+        assert!(bench.told_failed().await.contains(expected));
         bench.told_nothing().await;
         assert_eq!(addresses("lo"), [""; 0]);
         // The shutdown gives up at its timeout, and logs that.
@@ -119,9 +119,8 @@ isolated_test! {
     async fn a_standby_reports_the_interface_of_an_announced_vip() {
         let mut bench = Bench::start(vec![LocalAddress { policy: AddressPolicy::Announced, ..ordered(Some("eth7")) }]);
         let mut reported = async |expected: Option<&str>| loop {
-            if let KernelState::Interface { problem } = bench.told().await
-                && problem.as_deref().map(|it| it.contains(expected.unwrap_or("?"))) == expected.map(|_| true)
-            {
+            let problem = bench.interface_problem().await;
+            if problem.map(|it| it.contains(expected.unwrap_or("?"))) == expected.map(|_| true) {
                 return;
             }
         };
@@ -132,5 +131,14 @@ isolated_test! {
         reported(Some("eth7 is down or has no carrier")).await;
         ip("link set peer7 up");
         reported(None).await;
+    }
+}
+
+isolated_test! {
+    #[without("-net_admin")]
+    async fn a_standby_reports_that_it_could_not_add_a_cloud_vip() {
+        let mut bench = Bench::start(vec![ordered(Some("lo"))]);
+        let problem = bench.interface_problem().await.unwrap();
+        assert!(problem.contains("without CAP_NET_ADMIN"), "{problem}");
     }
 }

@@ -1,0 +1,100 @@
+//! Collects evidence that the cloud delivers a VIP's traffic to a different machine (rule: departure).
+//!
+//! Evidence is the current master's confirmed claim, or two reads that agree. It counts after `propagation_delay`,
+//! unless a later read has shown the VIP on this node.
+
+use vipward_faults::fault;
+
+use super::reconcile::STALE_READ_PERIOD;
+use super::{Address, CONFIRMATION_INTERVAL, Ownership, OwnershipState};
+use crate::cluster::shared::Shared;
+use crate::protocol::input::Association;
+use crate::protocol::types::{AddressId, Holder, Timestamp};
+
+/// The evidence about one VIP.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub(super) struct Departure {
+    /// The first and the latest of the consecutive reads that showed a different owner.
+    reads: Option<(Timestamp, Timestamp)>,
+    /// Since when there has been evidence without contradiction.
+    since: Option<Timestamp>,
+}
+
+impl Departure {
+    #[fault(OneReadEmptiesKernel = self.reads.is_some())]
+    fn reads_agree(self) -> bool {
+        self.reads.is_some_and(|(first, last)| last.since(first) >= CONFIRMATION_INTERVAL)
+    }
+
+    #[fault(PropagationIgnored = self.since.unwrap_or(Timestamp::NEVER))]
+    fn complete_at(self, s: &Shared) -> Timestamp {
+        self.since.map_or(Timestamp::NEVER, |since| since + s.config.propagation_delay)
+    }
+}
+
+impl Address {
+    /// Whether the cloud has reported this node as the owner since `time`, and no other owner after that.
+    fn was_here_since(&self, s: &Shared, time: Timestamp) -> bool {
+        matches!(
+            &self.observed,
+            Some((Some(Association { holder, .. }), at))
+                if *holder == Holder::Node(s.config.me) && *at >= time
+        )
+    }
+}
+
+impl Ownership {
+    /// Updates the evidence on a node that is not master. `claimed`: the current master reports a confirmed claim of
+    /// every VIP.
+    pub(crate) fn track_departure(&mut self, s: &Shared, claimed: bool) {
+        self.claimed_by_peer_at = self.claimed_by_peer_at.or(Some(s.now)).filter(|_| claimed);
+        for address in self.addresses.values_mut() {
+            let is_elsewhere = match self.claimed_by_peer_at {
+                Some(at) => !address.was_here_since(s, at),
+                None => address.departure.reads_agree(),
+            };
+            let since = address.departure.since.or(Some(s.now));
+            address.departure.since = since.filter(|_| is_elsewhere && address.calling.is_none());
+        }
+    }
+
+    /// Records a read on a node that is not master, and schedules another one while the evidence is incomplete.
+    pub(super) fn note_standby_read(&mut self, s: &Shared, id: AddressId) {
+        let uses_kernel = self.addresses.values().any(|it| it.kind.is_in_kernel());
+        let Some(address) = self.addresses.get_mut(&id) else { return };
+        let is_elsewhere = matches!(address.known, OwnershipState::NotOwned(Some(_)));
+        let first = address.departure.reads.map_or(s.now, |(first, _)| first);
+        address.departure.reads = is_elsewhere.then_some((first, s.now));
+        let is_pending = is_elsewhere && uses_kernel && address.departure.complete_at(s) > s.now;
+        // A read that contradicts a recent claim may be stale.
+        let is_contradicted = self
+            .claimed_by_peer_at
+            .is_some_and(|at| address.was_here_since(s, at) && s.now.since(at) < STALE_READ_PERIOD);
+        if is_pending || is_contradicted {
+            let awaits_second_read = is_elsewhere && !address.departure.reads_agree();
+            let from = if awaits_second_read { first } else { s.now };
+            self.read_at = self.read_at.min(from + CONFIRMATION_INTERVAL);
+        }
+    }
+
+    /// Whether the traffic of a VIP has left this node. The routes to one destination leave together.
+    pub(crate) fn has_left(&self, s: &Shared, id: AddressId) -> bool {
+        let is_gone = |it: &Address| it.departure.complete_at(s) <= s.now;
+        let Some(address) = self.addresses.get(&id).filter(|it| is_gone(it)) else { return false };
+        let is_related = |it: &Address| {
+            it.ip.zip(address.ip).is_none_or(|(a, b)| a == b) && it.kind.is_read_as(address.kind)
+        };
+        self.addresses.values().all(|it| is_gone(it) || !is_related(it))
+    }
+
+    /// Whether the traffic of every cloud VIP has left this node.
+    pub(crate) fn have_all_left(&self, s: &Shared) -> bool {
+        self.addresses.values().all(|it| it.is_announced() || it.departure.complete_at(s) <= s.now)
+    }
+
+    /// When the traffic of the next VIP will have left, unless something contradicts the evidence.
+    pub(crate) fn next_departure(&self, s: &Shared) -> Timestamp {
+        let times = self.addresses.values().map(|it| it.departure.complete_at(s));
+        times.filter(|at| *at > s.now).min().unwrap_or(Timestamp::NEVER)
+    }
+}

@@ -1,0 +1,212 @@
+//! Determines which VIPs this node can serve, and compares that with its peers (rule: ability).
+//!
+//! A node that can serve fewer VIPs than an electable peer counts as unhealthy, so it resigns or starts no election.
+//! Refused claims and kernel changes are visible only to the master, which remembers them after it has resigned.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use vipward_faults::fault;
+
+use crate::cluster::shared::{Cx, Shared};
+use crate::election::group::{Group, Role};
+use crate::protocol::message::VipReport;
+use crate::protocol::types::{AddressId, GroupId, NodeId, Timestamp};
+
+pub(crate) const VIP_INTERFACE: &str = "vip-interface";
+const VIP_KERNEL: &str = "vip-kernel";
+pub(crate) const VIP_CLAIM: &str = "vip-claim";
+
+/// The least time for which a failed attempt is remembered, in call timeouts plus leases. It outlasts a successor's
+/// failed claims, so that a third load balancer is tried before this one is tried again.
+const RETRY_FACTOR: u32 = 8;
+
+/// This node's ability to serve the VIPs of one group.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Ability {
+    /// The VIPs that this node cannot serve.
+    problems: BTreeMap<AddressId, Problem>,
+    failed_attempt: Option<FailedAttempt>,
+    /// Whether this node is a master whose kernel lacks a VIP.
+    is_missing_vip: bool,
+}
+
+/// Why this node cannot serve a VIP.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+enum Problem {
+    Interface(Arc<str>),
+    Kernel(Arc<str>),
+    Claim,
+}
+
+/// The problems for which this node last resigned (rule: failed attempt).
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+struct FailedAttempt {
+    problems: BTreeMap<AddressId, Problem>,
+    /// Whether the attempt took a VIP, so that repeating it would disturb clients.
+    took_vips: bool,
+    retry_at: Timestamp,
+}
+
+impl Problem {
+    /// The problem as the failure of a built-in check.
+    fn describe(&self) -> String {
+        match self {
+            Self::Interface(detail) => format!("{VIP_INTERFACE} ({detail})"),
+            Self::Kernel(detail) => format!("{VIP_KERNEL} ({detail})"),
+            Self::Claim => format!("{VIP_CLAIM} (its cloud calls failed; see `vipward events`)"),
+        }
+    }
+}
+
+impl Ability {
+    /// Forgets the failed attempt, because its cause may have been fixed or this node tries again.
+    pub(crate) fn forget_attempt(&mut self) {
+        self.failed_attempt = None;
+    }
+
+    /// Whether a failed claim is among the problems.
+    pub(crate) fn claims_fail(&self) -> bool {
+        self.problems.values().any(|it| *it == Problem::Claim)
+    }
+
+    /// The first problem with an interface or the kernel.
+    pub(crate) fn local_problem(&self) -> Option<String> {
+        self.problems.values().find(|it| **it != Problem::Claim).map(Problem::describe)
+    }
+}
+
+impl Group {
+    /// Why the kernel has refused a VIP or its allow rule for a whole lease.
+    #[fault(KernelFailureIgnored = None)]
+    fn kernel_refusal(&self, s: &Shared, id: AddressId) -> Option<Arc<str>> {
+        if self.permitted.is_refused(s) && self.kernel.is_announced(id) {
+            return Some("nftables refuses the allow rule".into());
+        }
+        self.kernel.refusal(s, id)
+    }
+
+    /// Whether the kernel has refused any VIP of this master for a whole lease.
+    pub(crate) fn is_refused_by_kernel(&self, s: &Shared) -> bool {
+        self.ownership.in_service().any(|id| self.kernel_refusal(s, id).is_some())
+    }
+
+    fn problem(&self, s: &Shared, id: AddressId) -> Option<Problem> {
+        let remembered = || self.ability.failed_attempt.as_ref()?.problems.get(&id).cloned();
+        (self.kernel.interface_problem(id).map(Problem::Interface))
+            .or_else(|| self.kernel_refusal(s, id).map(Problem::Kernel))
+            .or_else(|| self.ownership.claim_fails(id).then_some(Problem::Claim))
+            .or_else(remembered)
+    }
+
+    /// Called just before a master that cannot serve resigns. Every node can observe its interfaces, so their
+    /// problems need not be remembered.
+    #[fault(FailedAttemptForgotten = ())]
+    pub(crate) fn remember_attempt(&mut self, s: &Shared) {
+        let mut problems = self.ability.problems.clone();
+        problems.retain(|_, it| !matches!(it, Problem::Interface(_)));
+        let retry_at = s.now + (s.config.longest_step(self.id) + s.lease()) * RETRY_FACTOR;
+        let took_vips = self.ownership.confirmed_claims() > 0;
+        self.ability.failed_attempt =
+            (!problems.is_empty()).then_some(FailedAttempt { problems, took_vips, retry_at });
+    }
+
+    /// Whether forgetting a failed attempt cannot cause a move that disturbs a working VIP.
+    fn may_retry(&self, s: &Shared, attempt: &FailedAttempt) -> bool {
+        let master = self.leader(s, s.now).and_then(|node| s.vip_report(node, self.id));
+        let preempts = s.config.group(self.id).is_some_and(|it| it.preempt);
+        master.is_none_or(|it| {
+            it.able == 0 || it.able == it.total && !(preempts && attempt.took_vips)
+        })
+    }
+
+    /// Updates this node's ability, and makes the comparison with its peers part of its health.
+    pub(crate) fn update_ability(&mut self, cx: &mut Cx<'_>) {
+        let s = &*cx.s;
+        let is_over = |it: &FailedAttempt| it.retry_at <= s.now && self.may_retry(s, it);
+        if self.ability.failed_attempt.as_ref().is_some_and(is_over) {
+            self.ability.forget_attempt();
+        }
+        let ids = self.ownership.in_service();
+        let problems: BTreeMap<_, _> =
+            ids.filter_map(|id| Some((id, self.problem(s, id)?))).collect();
+        let is_missing_vip = matches!(self.role, Role::Master(_)) && !self.has_vips_configured();
+        let mut changed = problems.len() != self.ability.problems.len()
+            || is_missing_vip != self.ability.is_missing_vip && self.ownership.holds_all();
+        (self.ability.problems, self.ability.is_missing_vip) = (problems, is_missing_vip);
+        let failure = self.ability.problems.values().next().filter(|_| self.must_yield(s));
+        let failure = failure.map(|it| it.describe().into());
+        if let Some(known) = cx.s.vip_failures.get_mut(self.id.index()) {
+            changed |= *known != failure;
+            *known = failure;
+        }
+        cx.s.beat_now |= changed;
+    }
+
+    /// Whether this node, which cannot serve some VIP, must leave the group to others.
+    fn must_yield(&self, s: &Shared) -> bool {
+        // Such a node serves nothing, so it also yields to a standby that it cannot reach.
+        let is_disconnected = self.ownership.cloud_addresses() == 0
+            && self.ownership.in_service().all(|id| self.kernel.interface_problem(id).is_some());
+        let is_master = matches!(self.role, Role::Master(_));
+        let standbys = self.standbys(s, Some(s.config.me));
+        let uncertain = standbys.filter(|node| is_master && self.may_have_quorum(s, *node));
+        is_disconnected
+            || self.electable_peers(s).chain(uncertain).any(|node| self.can_serve_more(s, node))
+    }
+
+    /// Whether a peer can serve more VIPs than this node. An earlier release reports only whether it is healthy.
+    #[fault(TieMovesGroup = true)]
+    fn can_serve_more(&self, s: &Shared, node: NodeId) -> bool {
+        let own = self.vip_report();
+        // While a change is rolled out, a peer may have more or fewer VIPs. That alone is no advantage.
+        let serves_more = s.vip_report(node, self.id).is_none_or(|peer| {
+            peer.able > own.able && peer.total.saturating_sub(peer.able) < own.total - own.able
+        });
+        // During an outage of the whole API, only the node that still has the VIPs can serve.
+        let can_claim = s.live_beat(node).is_some_and(|it| it.preflight_ok)
+            || self.ownership.was_last_seen_at(node);
+        serves_more && (can_claim || !self.ability.claims_fail())
+    }
+
+    /// Whether every VIP that belongs in the kernel is on a working interface, as far as is known.
+    pub(crate) fn has_vips_configured(&self) -> bool {
+        self.ownership.in_service().all(|id| !self.kernel.lacks(id))
+    }
+
+    /// This node's ability and claims, for its heartbeat.
+    pub(crate) fn vip_report(&self) -> VipReport {
+        let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX);
+        let is_able = |id: &AddressId| !self.ability.problems.contains_key(id);
+        VipReport {
+            able: count(self.ownership.in_service().filter(is_able).count()),
+            total: count(self.ownership.in_service().count()),
+            claimed: count(self.ownership.confirmed_claims()),
+            configured: self.has_vips_configured(),
+            route_target: self.ownership.route_target.clone(),
+        }
+    }
+}
+
+impl Shared {
+    /// The report in a peer's last heartbeat.
+    pub(crate) fn vip_report(&self, node: NodeId, group: GroupId) -> Option<&VipReport> {
+        self.peer(node)?.group(group)?.1.vips.as_ref()
+    }
+}
+
+/// What an operator should do about `failure`, if it is the failure of a built-in check.
+pub(crate) fn built_in_remedy(failure: &str) -> Option<&'static str> {
+    match failure.split(' ').next()? {
+        VIP_INTERFACE => {
+            Some("restore the VIP's interface and its link, or fix the reported error")
+        }
+        VIP_KERNEL => Some(
+            "`sudo journalctl -u vipward` shows why the kernel refused the VIP; after the fix, run `sudo vipward reload`",
+        ),
+        VIP_CLAIM => Some(
+            "`sudo vipward check --cloud` tests its cloud calls; after the fix, run `sudo vipward reload`",
+        ),
+        _ => None,
+    }
+}

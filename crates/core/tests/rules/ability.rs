@@ -1,0 +1,125 @@
+//! The node that can serve the most VIPs is master (rule: ability).
+
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::handover::switchover;
+use crate::network::Net;
+use crate::storage::pair;
+use crate::takeover::{announced, checked, kernel, running, verdict};
+
+const SECOND: AddressId = AddressId(1);
+
+fn with_two_vips(config: Config) -> Config {
+    with(config, |it| it.groups[0].addresses = vec![it.groups[0].addresses[0]; 2])
+}
+
+fn set_second_carrier(net: &mut Net, node: NodeId, is_up: bool) {
+    let state = KernelState::Interface { problem: (!is_up).then(|| "no carrier".into()) };
+    net.give(node, Input::Kernel { group: WEB, address: SECOND, state });
+    net.run(H);
+}
+
+fn elected(net: &Net) -> Vec<NodeId> {
+    net.role_changes().into_iter().filter(|it| it.2 == RoleName::Master).map(|it| it.0).collect()
+}
+
+/// Refuses the claims of the second VIP. Reads fail, because this cloud has one owner for all addresses.
+fn refuse_second_vip(net: &mut Net, node: NodeId) {
+    net.refused.insert((node, SECOND));
+    net.reads_fail = true;
+}
+
+#[test]
+fn a_standby_that_cannot_add_a_cloud_vip_receives_no_switchover() {
+    let mut net = running([A, B, W].map(secondary));
+    net.give(B, kernel(KernelState::Interface { problem: Some("no CAP_NET_ADMIN".into()) }));
+    net.run(H);
+    assert!(matches!(verdict(&net, A).finding, Finding::AtRisk { risk: Risk::NoStandby, .. }));
+    net.give(A, switchover(Some(B), true));
+    assert_eq!(net.told, [Err(Refusal::Unhealthy(B))]);
+}
+
+#[test]
+fn a_master_whose_kernel_refuses_a_cloud_vip_is_down_and_replaced() {
+    let mut net = running([A, B, W].map(secondary));
+    net.give(A, kernel(KernelState::Is(Presence::Absent)));
+    net.give(A, kernel(KernelState::Failed { what: "not permitted".into() }));
+    net.run(H);
+    for node in [A, B, W] {
+        assert_eq!(verdict(&net, node).finding, Finding::Down(Outage::NotConfigured { holder: A }));
+    }
+    net.run(LEASE + H);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn an_owner_without_the_vip_pages_if_the_group_has_no_master() {
+    let mut net = running([A, B, W].map(secondary));
+    net.kill(B);
+    net.restart_with(A, Digest([42; 32]));
+    net.give(A, kernel(KernelState::Is(Presence::Absent)));
+    net.run(H * 30);
+    for node in [A, W] {
+        assert_eq!(verdict(&net, node).finding, Finding::Down(Outage::NotConfigured { holder: A }));
+    }
+    assert!(net.alarms(A).contains(&AlarmName::NotServing(WEB)));
+}
+
+#[test]
+fn a_failure_that_both_nodes_share_moves_nothing_and_prevents_no_failover() {
+    let mut net = running([A, B].map(pair).map(announced).map(with_two_vips));
+    [B, A].into_iter().for_each(|node| set_second_carrier(&mut net, node, false));
+    net.cut(A, B);
+    net.run(H * 10);
+    net.heal();
+    net.run(H * 20);
+    assert_eq!((net.masters(), elected(&net)), (vec![A], vec![]));
+    assert_eq!(verdict(&net, B).finding.level(), Level::Down);
+    net.kill(A);
+    net.run(H * 10);
+    assert_eq!(net.masters(), [B]);
+}
+
+#[test]
+fn a_standby_that_can_serve_more_takes_over() {
+    let mut net = running([A, B, W].map(config).map(announced).map(with_two_vips));
+    [B, A].into_iter().for_each(|node| set_second_carrier(&mut net, node, false));
+    set_second_carrier(&mut net, B, true);
+    assert_eq!(elected(&net), [B]);
+}
+
+#[test]
+fn a_switchover_that_claims_only_some_vips_is_undone() {
+    let mut net = running([A, B, W].map(config).map(with_two_vips));
+    refuse_second_vip(&mut net, B);
+    net.give(A, switchover(Some(B), false));
+    net.run(H * 10);
+    assert_eq!(elected(&net), [B, A]);
+    assert_eq!(net.told, [Err(Refusal::RolledBack(B))]);
+}
+
+#[test]
+fn a_vip_that_no_node_can_claim_does_not_keep_the_group_moving() {
+    let mut net = running([A, B, W].map(config).map(with_two_vips));
+    [A, B].into_iter().for_each(|node| refuse_second_vip(&mut net, node));
+    net.give(A, switchover(Some(B), false));
+    net.run(H * 1_000);
+    assert_eq!(elected(&net), [B, A]);
+}
+
+#[test]
+fn preemption_repeats_a_partial_claim_only_after_a_reload() {
+    let preempting = |me| with(with_two_vips(config(me)), |it| it.groups[0].preempt = true);
+    let mut net = running([A, B, W].map(preempting));
+    refuse_second_vip(&mut net, A);
+    net.kill(A);
+    net.run(H * 5);
+    net.start(A);
+    net.run(H * 1_000);
+    assert_eq!(elected(&net), [B, A, B]);
+    net.refused.clear();
+    assert_eq!(net.tell(A, checked(preempting(A))), Vec::<String>::new());
+    net.run(H * 100);
+    assert_eq!(net.masters(), [A]);
+}

@@ -1,0 +1,90 @@
+//! The arbiter with several groups, a stopping standby and a slow store (rule: arbiter membership).
+
+use std::time::Duration;
+
+use vipward_core::*;
+
+use crate::arbiter_lists::replaced;
+use crate::fixture::*;
+use crate::network::Net;
+use crate::storage::pair;
+use crate::takeover::{announced, running};
+
+const API: GroupId = GroupId(1);
+
+fn with_api(config: Config) -> Config {
+    with(config, |it| {
+        it.groups[0].addresses.clear();
+        it.groups.push(GroupConfig { name: "api".into(), ..it.groups[0].clone() });
+    })
+}
+
+/// A pair whose standby was replaced by `W`. The second group's record still lists the retired `B`, which is off.
+fn with_obsolete_record() -> Net {
+    let configs = [replaced(A, false), replaced(B, false), replaced(W, true)].map(with_api);
+    let old_voters = configs[0].voters();
+    let mut net = Net::new(configs);
+    net.kill(W);
+    net.run(H * 200);
+    net.kill(B);
+    net.start(W);
+    assert_eq!(net.tell(A, with_api(replaced(A, true))), Vec::<String>::new());
+    net.run(H * 200);
+    [A, W].into_iter().for_each(|node| net.kill(node));
+    let (vote, voters) = (ArbiterVote::Free, Some(old_voters));
+    let lease = Duration::from_secs(5);
+    net.storage
+        .put(API, ArbiterRecord { vote, term: Term(1), lease, reference: None, voters, nonce: 1 });
+    net
+}
+
+fn is_master_of_api(net: &Net, node: NodeId) -> bool {
+    net.whole(node).groups[API.index()].role == RoleName::Master
+}
+
+#[test]
+fn a_retired_node_does_not_use_an_obsolete_record() {
+    let mut net = with_obsolete_record();
+    net.start(B);
+    net.run(H * 200);
+    assert!(!is_master_of_api(&net, B));
+    assert_eq!(net.storage.holder_of(API), None);
+}
+
+#[test]
+fn the_members_rewrite_an_obsolete_record() {
+    let mut net = with_obsolete_record();
+    [A, W].into_iter().for_each(|node| net.start(node));
+    net.run(H * 60);
+    assert!(is_master_of_api(&net, A));
+    net.kill(A);
+    net.run(H * 10);
+    assert!(is_master_of_api(&net, W));
+}
+
+#[test]
+fn a_stopping_standby_waits_until_the_master_has_the_record() {
+    let mut net = Net::settled_pair();
+    net.give(B, Input::Stop);
+    for _ in 0..1_000 {
+        if net.stopped.is_empty() {
+            net.run(millis(1));
+        }
+    }
+    assert_eq!(net.stopped, [B]);
+    assert_eq!(net.storage.holder().as_deref(), Some("lb-a"));
+}
+
+#[test]
+fn a_slow_store_raises_an_alarm_only_if_a_vip_depends_on_the_lease() {
+    let budget = OWN_LEASE - H * 3 / 2;
+    for (is_announced, write_time, expected) in
+        [(true, budget, true), (true, budget - TICK, false), (false, LEASE, false)]
+    {
+        let mut net =
+            running([A, B].map(pair).map(|it| if is_announced { announced(it) } else { it }));
+        net.give(A, Input::ArbiterChecked { problem: None, write_time: Some(write_time) });
+        net.run(H);
+        assert_eq!(net.alarms(A).contains(&AlarmName::ArbiterSlow), expected);
+    }
+}

@@ -1,0 +1,67 @@
+//! Leaving a master whose weighted check fails is a failover, not a failback (rule: weighted failover).
+
+use std::time::Duration;
+
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::network::Net;
+use crate::takeover::{result, set_health};
+
+/// A cluster in which a failing check ranks `lb-a` below `lb-b`, and failback is limited.
+fn cluster() -> Net {
+    let weighted = |me| {
+        with(config(me), |it| {
+            let (name, effect) = ("nginx".into(), CheckEffect::Weight(150));
+            it.checks = vec![CheckConfig { name, rise: 2, fall: 2, effect, groups: vec![] }];
+            (it.groups[0].preempt, it.groups[0].preempt_delay) = (true, H * 20);
+            it.moves_per_hour = 2;
+        })
+    };
+    let mut net = Net::new([A, B, W].map(weighted));
+    [A, B].into_iter().for_each(|node| net.give(node, result(true)));
+    net.run(H * 60);
+    net.forget();
+    net
+}
+
+#[test]
+fn neither_the_preempt_delay_nor_the_move_budget_applies() {
+    let mut net = cluster();
+    for holder in [A, B] {
+        set_health(&mut net, A, false);
+        net.run(H);
+        assert_eq!(net.holder(), Some(B));
+        set_health(&mut net, A, true);
+        net.run(H * 30);
+        assert_eq!(net.holder(), Some(holder), "only one failback is within the budget");
+    }
+    set_health(&mut net, B, false);
+    net.run(H);
+    assert_eq!(net.holder(), Some(A));
+}
+
+#[test]
+fn a_standby_on_probation_takes_over() {
+    let mut net = cluster();
+    net.kill(B);
+    net.run(Duration::from_secs(120));
+    net.start(B);
+    net.run(H * 5);
+    assert_eq!(net.standing(B), Standing::Probation);
+    set_health(&mut net, A, false);
+    net.run(H);
+    assert_eq!(net.holder(), Some(B));
+}
+
+#[test]
+fn a_standby_whose_check_has_only_failed_is_not_chosen() {
+    let mut net = cluster();
+    net.kill(B);
+    net.run(H);
+    set_health(&mut net, A, false);
+    net.start(B);
+    net.give(B, result(false));
+    net.run(H * 15);
+    assert_eq!(net.masters(), [A]);
+}

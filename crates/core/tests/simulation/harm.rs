@@ -1,0 +1,68 @@
+//! I13: no action of vipward leaves unserved a VIP that would have been served without it.
+//!
+//! Each order that can interrupt a cloud VIP is judged by the state of the simulated world, not by what the node
+//! knows. `docs/protocol.md` lists the exemptions.
+
+use vipward_core::{CloudCall, OnIsolation};
+
+use crate::availability::FATAL;
+use crate::clock::SEC;
+use crate::cloud::Owner;
+use crate::kernel::Place;
+use crate::observer::{letter, nanos};
+use crate::world::World;
+
+impl World {
+    /// The machine that receives a cloud VIP's traffic and answers it.
+    pub(crate) fn cloud_server(&self, (group, address): Place) -> Option<usize> {
+        let Some(Owner::Node(node)) = self.cloud.addresses[group][address].receiver(self.now)
+        else {
+            return None;
+        };
+        let host = &self.hosts[node];
+        let is_configured =
+            host.kernel[group][address] || !self.plan.kind(group, address).is_in_kernel();
+        (host.up && !host.sick[FATAL] && is_configured).then_some(node)
+    }
+
+    /// A node orders the removal of a VIP from its kernel.
+    pub(crate) fn judge_removal(&mut self, node: usize, place: Place) {
+        let (group, address) = place;
+        let config = &self.hosts[node].config;
+        let is_override = config.groups.get(group).is_none_or(|it| {
+            it.on_isolation == OnIsolation::Release || it.gone || !it.removed.is_empty()
+        });
+        if is_override || self.cloud_server(place) != Some(node) {
+            return;
+        }
+        let (state, mix) = (&self.cloud.addresses[group][address], &self.plan.mix.cloud);
+        // Every read of the propagation delay may show the owner from before the VIP arrived.
+        let stale_for = mix.stale_most + 2 * mix.latency.1 + nanos(config.propagation_delay);
+        let looks_elsewhere =
+            mix.stale > 0 && self.now < state.arrived_at(node) + stale_for + 2 * SEC;
+        if !looks_elsewhere && !state.arrived_unclaimed(node) {
+            self.observer.violate("I13", || {
+                format!(
+                    "{} removes {place:?} from its kernel while it serves that VIP",
+                    letter(node)
+                )
+            });
+        }
+    }
+
+    /// A node orders a call that takes a VIP from its owner.
+    pub(crate) fn judge_claim(&mut self, node: usize, call: &CloudCall) {
+        let Some(address) = call.operation.mutates() else { return };
+        let place = (call.group.index(), address.index());
+        let is_down = self.hosts[node].process.as_ref().is_some_and(|it| it.fatal_failures >= 2);
+        if let Some(server) = self.cloud_server(place).filter(|it| is_down && *it != node) {
+            self.observer.violate("I13", || {
+                format!(
+                    "{} cannot serve, but takes {place:?} from {}",
+                    letter(node),
+                    letter(server)
+                )
+            });
+        }
+    }
+}
