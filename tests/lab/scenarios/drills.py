@@ -72,8 +72,9 @@ def rules(node):
     return subprocess.run(["ip", "netns", "exec", node.name, "nft", "list", "ruleset"], capture_output=True, text=True, check=True).stdout
 
 
+# `api` is first, so that it ends before the first periodic preflight, which would notice the fault.
 FAULTS = {
-    "switchover": 1, "crash": 1, "silence": 1, "balancer": 1, "link": 0, "api": 0, "busy": 0,
+    "api": 0, "switchover": 1, "crash": 1, "silence": 1, "balancer": 1, "link": 0, "busy": 0,
 }  # fmt: skip
 
 
