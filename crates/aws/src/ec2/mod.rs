@@ -209,7 +209,10 @@ impl AddressProvider for Ec2 {
         only: Condition,
         fence: Fence,
     ) -> ProviderResponse<AssociationId> {
-        let Some(used) = PoolGuard::now(&self.context) else { return failed(NO_CLIENT).into() };
+        let Some(used) = PoolGuard::now(&self.context) else {
+            // Nothing was sent. An unknown outcome would make the next claim release the address first.
+            return CallOutcome::Refused { code: NO_CLIENT.into() }.into();
+        };
         let cluster = self.context.cluster();
         let ids = cluster.address(group, address);
         let answer = self.move_here(used.client(), ids, only, fence.clone()).await;

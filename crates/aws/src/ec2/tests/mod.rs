@@ -472,3 +472,12 @@ async fn settings_that_cannot_work_are_named() {
         assert!(error.to_string().contains(word), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_claim_before_the_client_exists_is_refused_and_not_unknown() {
+    // The client is created by a background task, which has not run yet on this single-threaded runtime.
+    let stub = Stub::new(|form| healthy(form, "eni-b")).await;
+    let cloud = Cloud::new(Ec2::start(settings(&stub.url), None), Arc::new(()));
+    let outcome = cloud.execute(associate(true), &clock()).await.outcome;
+    assert_eq!(outcome, CallOutcome::Refused { code: NO_CLIENT.into() });
+}
