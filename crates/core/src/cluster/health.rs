@@ -83,11 +83,13 @@ pub(crate) fn effective_priority(
     Some(configured.less(lost))
 }
 
-/// The total weight of the checks that have only ever failed, but have not reached `fall`.
+/// The total weight of the checks that have not passed yet, and have not reached `fall`.
 pub(crate) fn unproven_weight(config: &Config, checks: &[Check], group: GroupId) -> u32 {
-    let unproven = config.checks.iter().zip(checks).filter(|(config, check)| {
-        config.concerns(group) && check.state == CheckState::Unknown && check.last_run_failed()
-    });
+    let unproven = config
+        .checks
+        .iter()
+        .zip(checks)
+        .filter(|(config, check)| config.concerns(group) && check.state == CheckState::Unknown);
     let weights = unproven.map(|(config, _)| match config.effect {
         CheckEffect::Weight(weight) => weight,
         CheckEffect::Fatal => 0,

@@ -105,19 +105,48 @@ impl Group {
     pub(crate) fn remember_attempt(&mut self, s: &Shared) {
         let mut problems = self.ability.problems.clone();
         problems.retain(|_, it| !matches!(it, Problem::Interface(_)));
+        if self.ability.claims_fail() {
+            // Otherwise each node would notice one more failing VIP than the last, and resign for it.
+            problems.extend(self.ownership.retried_claims().map(|id| (id, Problem::Claim)));
+        }
         let retry_at = s.now + (s.config.longest_step(self.id) + s.lease()) * RETRY_FACTOR;
         let took_vips = self.ownership.confirmed_claims() > 0;
         self.ability.failed_attempt =
             (!problems.is_empty()).then_some(FailedAttempt { problems, took_vips, retry_at });
     }
 
+    /// The peer that was elected last, unless it is gone.
+    fn serving_peer(&self, s: &Shared) -> Option<NodeId> {
+        let is_present = |node: NodeId| s.is_live(s.now, node) || self.is_held_for(s.now, node);
+        self.elected.map(|it| it.node).filter(|node| *node != s.config.me && is_present(*node))
+    }
+
+    /// Whether a peer serves only some VIPs, and would give them up for a node that reports no problem.
+    fn is_partly_served(&self, s: &Shared) -> bool {
+        let report = self.serving_peer(s).and_then(|node| s.vip_report(node, self.id));
+        report.is_some_and(|it| 0 < it.able && it.able < it.total)
+    }
+
     /// Whether forgetting a failed attempt cannot cause a move that disturbs a working VIP.
     fn may_retry(&self, s: &Shared, attempt: &FailedAttempt) -> bool {
-        let master = self.leader(s, s.now).and_then(|node| s.vip_report(node, self.id));
-        let preempts = s.config.group(self.id).is_some_and(|it| it.preempt);
-        master.is_none_or(|it| {
-            it.able == 0 || it.able == it.total && !(preempts && attempt.took_vips)
-        })
+        let would_preempt = self.serving_peer(s).is_some_and(|node| {
+            s.config.group(self.id).is_some_and(|it| it.preempt)
+                && s.config.priority(self.id, s.config.me) > s.config.priority(self.id, node)
+                && s.vip_report(node, self.id).is_none_or(|it| it.able > 0)
+        });
+        !(self.is_partly_served(s) || would_preempt && attempt.took_vips)
+    }
+
+    /// A reload tells this node that the cause may have been fixed. Every rollout reloads, so it must not move VIPs.
+    pub(crate) fn retry_after_reload(&mut self, s: &Shared) {
+        if !self.is_partly_served(s) {
+            self.ability.forget_attempt();
+        }
+    }
+
+    /// Whether a node that has claimed the VIPs has configured them too, or at least as many as this node could.
+    pub(crate) fn is_takeover_complete(&self, report: &VipReport) -> bool {
+        report.configured || report.able < report.total && report.able >= self.vip_report().able
     }
 
     /// Updates this node's ability, and makes the comparison with its peers part of its health.

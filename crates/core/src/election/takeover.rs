@@ -246,7 +246,7 @@ impl Group {
         let patience = s.arbiter_lease().max(s.lease() * SUCCESSOR_LEASES) * 2;
         matches!(self.role, Role::Holding(_))
             && s.now.since(self.wait.from) >= patience
-            && self.ownership.cloud_addresses() == 0
+            && self.permitted.is_used()
             && self.vip_report().able > 0
             && self.electable_peers(s).next().is_none()
     }
@@ -274,6 +274,10 @@ impl Group {
             rank.priority > own
                 && penalty(*node, rank.priority) < own_penalty
                 && self.obstacle(s, *node, None).is_none()
+                // It would return the group.
+                && s.is_sound(*node)
+                // An earlier release reports its full priority until its checks have failed.
+                && s.vip_report(*node, self.id).is_some()
                 // Voters reject a drifted candidate while a node with the reference can serve.
                 && rank.reference
         });

@@ -280,7 +280,7 @@ impl Node {
         let before = std::mem::replace(&mut self.s.config, config);
         self.reload_groups(now, &before, out);
         for group in &mut self.groups {
-            group.ability.forget_attempt();
+            group.retry_after_reload(&self.s);
             let member = self.s.config.priority(group.id, self.s.config.me).is_some();
             match (&group.role, member) {
                 (Role::None, true) => group.role = Role::Backup,

@@ -104,7 +104,9 @@ fn a_vip_that_no_node_can_claim_does_not_keep_the_group_moving() {
     let mut net = running([A, B, W].map(config).map(with_two_vips));
     [A, B].into_iter().for_each(|node| refuse_second_vip(&mut net, node));
     net.give(A, switchover(Some(B), false));
-    net.run(H * 1_000);
+    net.run(H * 500);
+    assert_eq!(net.tell(B, checked(with_two_vips(config(B)))), Vec::<String>::new());
+    net.run(H * 100);
     assert_eq!(elected(&net), [B, A]);
 }
 
@@ -122,4 +124,25 @@ fn preemption_repeats_a_partial_claim_only_after_a_reload() {
     assert_eq!(net.tell(A, checked(preempting(A))), Vec::<String>::new());
     net.run(H * 100);
     assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn a_standby_that_would_not_preempt_forgets_a_partial_claim() {
+    let preempting = |me| with(with_two_vips(config(me)), |it| it.groups[0].preempt = true);
+    let mut net = running([A, B, W].map(preempting));
+    refuse_second_vip(&mut net, B);
+    net.give(A, switchover(Some(B), false));
+    net.run(H * 10);
+    assert_eq!(verdict(&net, A).finding.level(), Level::AtRisk);
+    net.run(H * 200);
+    assert_eq!(verdict(&net, A).finding.level(), Level::Ok);
+}
+
+#[test]
+fn a_switchover_succeeds_if_both_nodes_have_the_same_interface_problem() {
+    let mut net = running([A, B, W].map(secondary).map(with_two_vips));
+    [B, A].into_iter().for_each(|node| set_second_carrier(&mut net, node, false));
+    net.give(A, switchover(Some(B), false));
+    net.run(H * 3);
+    assert_eq!(net.told, [Ok(Done::Leads(B))]);
 }

@@ -123,7 +123,10 @@ fn with_preempt_a_failing_weighted_check_starts_a_handover_immediately() {
     let config = with(checked(A, CheckEffect::Weight(150), 1, 1), |config| {
         config.groups[0].preempt = true;
     });
-    let out = master_of(config).give(result(false));
+    let mut rig = master_of(config);
+    let vips = VipReport { able: 1, total: 1, claimed: 0, configured: true, route_target: None };
+    rig.beat(B, Beat { vips: Some(vips), ..Beat::idle() });
+    let out = rig.give(result(false));
     assert_eq!(crate::handover::offer(&out).0, B);
 }
 

@@ -10,7 +10,7 @@ use crate::network::Net;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn announced(net: &Net, kind: NoticeKind, within: Duration) -> Input {
+pub(crate) fn announced(net: &Net, kind: NoticeKind, within: Duration) -> Input {
     Input::Notices(vec![Notice {
         kind,
         at: net.now + within,

@@ -47,6 +47,7 @@ fn a_standby_on_probation_takes_over() {
     net.kill(B);
     net.run(Duration::from_secs(120));
     net.start(B);
+    net.give(B, result(true));
     net.run(H * 5);
     assert_eq!(net.standing(B), Standing::Probation);
     set_health(&mut net, A, false);
@@ -55,13 +56,24 @@ fn a_standby_on_probation_takes_over() {
 }
 
 #[test]
-fn a_standby_whose_check_has_only_failed_is_not_chosen() {
+fn a_standby_whose_check_has_not_passed_is_not_chosen() {
     let mut net = cluster();
     net.kill(B);
     net.run(H);
     set_health(&mut net, A, false);
     net.start(B);
+    net.run(H * 5);
     net.give(B, result(false));
     net.run(H * 15);
     assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn a_standby_that_is_going_away_is_not_chosen() {
+    let mut net = cluster();
+    net.give(B, crate::notices::announced(&net, NoticeKind::Ends, Duration::from_secs(600)));
+    net.run(H);
+    set_health(&mut net, A, false);
+    net.run(H * 60);
+    assert_eq!(net.role_changes(), []);
 }

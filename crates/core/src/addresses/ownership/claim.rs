@@ -44,6 +44,12 @@ impl Ownership {
         address.denied || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER
     }
 
+    /// The VIPs whose claim has failed at least once, and has not succeeded since.
+    pub(crate) fn retried_claims(&self) -> impl Iterator<Item = AddressId> {
+        let is_retried = |it: &Address| it.failures > 0 && matches!(it.plan, Plan::Claim { .. });
+        self.addresses.iter().filter(move |(_, it)| is_retried(it)).map(|(id, _)| *id)
+    }
+
     /// A master reports that it has every VIP.
     pub(crate) fn note_holder(&mut self, node: NodeId) {
         self.addresses

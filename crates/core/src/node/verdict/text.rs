@@ -10,7 +10,7 @@ use crate::node::successors::clause;
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::event::AlarmName;
 use crate::protocol::input::{CHECK_NOT_RUNNABLE, CallFailure, Mismatch};
-use crate::protocol::types::{AddressId, Holder, NodeId, Timestamp};
+use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, StandbyReadiness};
 
 /// How long a failed cloud call determines the advice.
@@ -515,9 +515,9 @@ impl Node {
         if master == self.s.config.me {
             return !self.s.preflight_ok() || self.claims_failing(group).next().is_some();
         }
-        let alarm = AlarmName::ClaimFailing(group.id, AddressId(0));
+        let report = self.s.vip_report(master, group.id);
         self.s.live_beat(master).is_some_and(|beat| !beat.preflight_ok)
-            || self.has_alarm(master, alarm)
+            || report.is_some_and(|it| it.configured && it.able < it.total)
     }
 
     fn claims_failing(&self, group: &Group) -> impl Iterator<Item = Arc<str>> + '_ {
