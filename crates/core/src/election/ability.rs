@@ -21,11 +21,16 @@ pub(crate) const VIP_CLAIM: &str = "vip-claim";
 /// failed claims, so that a third load balancer is tried before this one is tried again.
 const RETRY_FACTOR: u32 = 8;
 
+/// How many leases a new process waits for the first report about its kernel, which may be unreadable.
+const FIRST_REPORT_LEASES: u32 = 10;
+
 /// This node's ability to serve the VIPs of one group.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Ability {
     /// The VIPs that this node cannot serve.
     problems: BTreeMap<AddressId, Problem>,
+    /// The VIPs that this process has not looked up in the kernel yet. No master should resign for them.
+    untested: Vec<AddressId>,
     failed_attempt: Option<FailedAttempt>,
     /// Whether this node is a master whose kernel lacks a VIP.
     is_missing_vip: bool,
@@ -159,6 +164,11 @@ impl Group {
         let ids = self.ownership.in_service();
         let problems: BTreeMap<_, _> =
             ids.filter_map(|id| Some((id, self.problem(s, id)?))).collect();
+        let may_be_tested = s.now.since(s.started) < s.lease() * FIRST_REPORT_LEASES
+            && !matches!(self.role, Role::Master(_));
+        let ids = self.ownership.in_service();
+        self.ability.untested =
+            ids.filter(|id| may_be_tested && self.kernel.is_unreported(*id)).collect();
         let is_missing_vip = matches!(self.role, Role::Master(_)) && !self.has_vips_configured();
         let mut changed = problems.len() != self.ability.problems.len()
             || is_missing_vip != self.ability.is_missing_vip && self.ownership.holds_all();
@@ -206,7 +216,8 @@ impl Group {
     /// This node's ability and claims, for its heartbeat.
     pub(crate) fn vip_report(&self) -> VipReport {
         let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX);
-        let is_able = |id: &AddressId| !self.ability.problems.contains_key(id);
+        let Ability { problems, untested, .. } = &self.ability;
+        let is_able = |id: &AddressId| !problems.contains_key(id) && !untested.contains(id);
         VipReport {
             able: count(self.ownership.in_service().filter(is_able).count()),
             total: count(self.ownership.in_service().count()),

@@ -146,3 +146,15 @@ fn a_switchover_succeeds_if_both_nodes_have_the_same_interface_problem() {
     net.run(H * 3);
     assert_eq!(net.told, [Ok(Done::Leads(B))]);
 }
+
+#[test]
+fn a_master_does_not_resign_for_a_standby_that_has_not_read_its_kernel_yet() {
+    let mut net = running([A, B, W].map(secondary).map(with_two_vips));
+    [B, A].into_iter().for_each(|node| set_second_carrier(&mut net, node, false));
+    net.kill(B);
+    net.start(B);
+    net.run(LEASE * 2);
+    set_second_carrier(&mut net, B, false);
+    net.run(H * 60);
+    assert_eq!(elected(&net), []);
+}
