@@ -74,6 +74,7 @@ class Gateway:
         self.changes_made = self.changes_routed = 0
         self.vpc = Vpc({})
         self.one_at_a_time = asyncio.Lock()
+        self.handlers = set()
         self.calls = []
         self.holders = None
         self.holder = {}
@@ -89,6 +90,10 @@ class Gateway:
 
     async def serve(self, reader, writer):
         writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # Once the caller has disconnected, asyncio keeps no reference to this task, but its request must still land.
+        task = asyncio.current_task()
+        self.handlers.add(task)
+        task.add_done_callback(self.handlers.discard)
         peer = writer.get_extra_info("peername")[0]
         node = NODES.get(peer, peer)
         try:

@@ -5,7 +5,7 @@ from typing import Any
 from balancer import Truth
 from cloud import Cloud
 from host import BALANCERS, LINK_PORT
-from judge.tolerances import JOURNAL_TAIL
+from judge.tolerances import JOURNAL_TAIL, SIGNAL
 from judge.verdict import timeouts_of
 from layouts import Layouts
 from records import Lines, both_clocks, now, read_lines
@@ -234,7 +234,8 @@ class Lab:
         reads = self.cloud.calls(node=call["node"], since=call["landed"])
         shown = next((read["arrived"] for read in reads if read["address"] == call["address"] and read["changing"] is False), now())
         kills = (row for row in read_lines(self.directory / "faults.jsonl") if (row["fault"], row["node"]) == ("kill", call["node"]))
-        return any(call["arrived"] <= kill["at"] <= shown + JOURNAL_TAIL for kill in kills)
+        # A kill is recorded before its signal takes effect, so the node's last request can arrive after the record.
+        return any(call["arrived"] - SIGNAL <= kill["at"] <= shown + JOURNAL_TAIL for kill in kills)
 
     def nobody_panicked(self):
         for node in self.machines.values():
