@@ -187,8 +187,11 @@ part_simulation() {
 
 part_binary() {
     # They mostly wait, for elections and for deadlines.
-    count env "RUST_TEST_THREADS=$(($(nproc) * 2))" cargo test --no-fail-fast --test binary
+    count env "RUST_TEST_THREADS=$(($(nproc) * 2))" cargo test --no-fail-fast --test binary -- --skip demo
 }
+
+# The demo's lease is 300 ms, so nothing else runs beside these tests.
+part_binary-alone() { count cargo_test --test binary demo; }
 
 part_fuzz() { count tests/fuzz; }
 
