@@ -47,6 +47,7 @@ mod draining;
 mod drills;
 mod event_loop;
 mod event_sink;
+mod former_arbiter;
 mod gauges;
 mod heartbeat_thread;
 mod host_metrics;

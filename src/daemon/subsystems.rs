@@ -27,7 +27,10 @@ use super::observers::HookObserver;
 use super::queues::OutputReceivers;
 use super::start::{Daemon, RunError};
 use super::vip_probe::{self, GroupProbe, ProbeResults, VipProbes};
-use super::{check_watch, draining, drills, event_sink, host_metrics, listen_watch, peer_queries};
+use super::{
+    check_watch, draining, drills, event_sink, former_arbiter, host_metrics, listen_watch,
+    peer_queries,
+};
 use crate::drill::{self, Archive};
 
 /// How long the first cloud call waits for the node's IDs and credentials.
@@ -156,6 +159,8 @@ impl Subsystems {
         context.spawn(peer_queries::serve(consistency.checker.clone(), sources, requests));
         spawn_admin(daemon, &handler).await?;
         spawn_preflight(daemon, &handler);
+        let node = daemon.identified.name.clone();
+        context.spawn(former_arbiter::run(config.clone(), node, Arc::clone(&handler)));
         let check_watch = check_watch::spawn(context, config, &handler, metrics);
         let probes = spawn_probes(daemon, &handler, probe_updates);
         Ok(Self {

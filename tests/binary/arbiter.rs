@@ -58,6 +58,38 @@ fn a_killed_master_is_followed_by_the_vote_of_a_record() {
 }
 
 #[test]
+fn a_record_left_from_a_migration_to_a_witness_admits_no_wiped_node() {
+    let plan = Plan::new();
+    let with_witness = plan.config.clone();
+    let plan = with_arbiter(plan, None);
+    let with_record = plan.config.clone();
+    let cloud = plan.start_cloud();
+    let nodes = [Some(plan.start_node(0)), Some(plan.start_node(1)), None];
+    let mut cluster = Cluster::new(nodes, cloud, plan);
+    cluster.wait_leads(cluster.wait_master());
+
+    [1, 0].into_iter().for_each(|node| cluster.kill(node));
+    cluster.plan.config = with_witness;
+    (0..3).for_each(|node| cluster.start_again(node));
+    let state = |node: usize| cluster.plan.path(NAMES[node]).join("state");
+    let states = [state(0), state(1)];
+    wait_until("a node has retired the record", || {
+        states.iter().any(|state| !state.join("arbiter.json").exists())
+    });
+
+    // A partition would look the same to lb-b as these stopped daemons do.
+    (0..3).for_each(|node| cluster.kill(node));
+    std::fs::remove_dir_all(&states[1]).unwrap();
+    std::fs::create_dir(&states[1]).unwrap();
+    cluster.plan.config = with_record;
+    cluster.start_again(1);
+    cluster.wait_status(1, "the record objects", |status| {
+        status["standing_reason"].as_str().is_some_and(|it| it.contains("lists different nodes"))
+    });
+    assert_eq!(cluster.group(1).unwrap()["role"], "backup");
+}
+
+#[test]
 fn an_arbiter_that_may_not_be_written_is_told_by_check() {
     let plan = pair();
     let cloud = plan.start_cloud();

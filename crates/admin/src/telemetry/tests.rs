@@ -29,6 +29,7 @@ fn settings() -> TelemetrySettings {
 
 fn status() -> Status {
     Status {
+        settled_voters: None,
         arbiter_write_budget: None,
         failing: None,
         at: Timestamp::from_millis(1),

@@ -15,6 +15,7 @@
 mod dynamodb;
 mod execute;
 mod record;
+mod retirement;
 mod run;
 mod s3;
 mod self_test;

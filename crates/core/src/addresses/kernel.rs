@@ -97,13 +97,6 @@ impl Kernel {
         self.addresses.get(id.index()).is_some_and(|it| it.kind == AddressKind::Announced)
     }
 
-    /// Whether an address belongs in the kernel, and its state has not been reported yet.
-    pub(crate) fn is_unreported(&self, id: AddressId) -> bool {
-        self.addresses
-            .get(id.index())
-            .is_some_and(|it| it.kind.is_in_kernel() && it.known.is_none())
-    }
-
     /// Whether the kernel is known to be unable to receive an address's traffic.
     pub(crate) fn lacks(&self, id: AddressId) -> bool {
         self.has(id) == Some(Presence::Absent) || self.interface_problem(id).is_some()

@@ -6,6 +6,7 @@
 mod changes;
 pub(crate) mod claim;
 mod departure;
+mod dispute;
 mod reader;
 mod reconcile;
 mod release;
@@ -15,6 +16,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use self::departure::Departure;
+use self::dispute::{Dispute, PeerClaim};
 use self::reader::Reader;
 use self::reconcile::VERIFY_READ_DELAYS;
 use self::release::Releases;
@@ -62,6 +64,7 @@ pub(crate) struct Ownership {
     recheck_at: Timestamp,
     /// Since when the current master has reported, without interruption, a confirmed claim of every VIP.
     claimed_by_peer_at: Option<Timestamp>,
+    peer_claim: Option<PeerClaim>,
     /// The target of the routes that point to this node, once one has.
     pub(crate) route_target: Option<AssociationId>,
     /// The account of the takeover under way.
@@ -114,6 +117,7 @@ pub(crate) struct Address {
     /// First seen then: a state that a second read must confirm.
     suspected_at: Option<Timestamp>,
     departure: Departure,
+    dispute: Dispute,
     /// Repairs within the last minute.
     repairs: VecDeque<Timestamp>,
     /// When it was found elsewhere and claimed back, within the last hour.
@@ -186,6 +190,7 @@ impl Ownership {
             guarded_since: None,
             recheck_at: Timestamp::NEVER,
             claimed_by_peer_at: None,
+            peer_claim: None,
             route_target: None,
             takeover: None,
         };
@@ -310,6 +315,7 @@ impl Ownership {
         self.read_at = if claims { now + VERIFY_READ_DELAYS[0] } else { now };
         self.guarded_since = Some(now);
         self.claimed_by_peer_at = None;
+        self.peer_claim = None;
         for address in self.addresses.values_mut() {
             address.claimed = false;
             address.inherited = false;
@@ -551,6 +557,7 @@ impl Address {
             acknowledged_at: None,
             suspected_at: None,
             departure: Departure::default(),
+            dispute: Dispute::default(),
             repairs: VecDeque::new(),
             taken: VecDeque::new(),
             taker: None,

@@ -47,11 +47,16 @@ impl Shared {
         self.records_listed.get(&GroupId(0))?.as_ref()
     }
 
+    /// When the newest request was sent that showed the first group's record.
+    pub(crate) fn first_record_read_at(&self) -> Option<Timestamp> {
+        *self.records_told.get(&GroupId(0))?
+    }
+
     /// Whether the first group's record has been read, and does not exclude this node.
     #[fault(RecordsDecideAlone = true)]
     #[fault(ArbiterVotesForAll = true)]
     pub(crate) fn may_use_records(&self) -> bool {
-        self.records_told.get(&GroupId(0)).is_some_and(Option::is_some)
+        self.first_record_read_at().is_some()
             && self.first_record_voters().is_none_or(|it| self.config.is_in(self.config.me, it))
     }
 

@@ -215,10 +215,7 @@ impl Shared {
             });
         }
         // During a membership change, a load balancer that is not asked can still be elected.
-        let members = &self.members;
-        let asks_all = members.agreed
-            && members.in_force.is_settled()
-            && members.in_force.voters == members.wanted;
+        let asks_all = self.members.settled_voters().is_some();
         let may_activate = asks_all && self.is_reference_current();
         let mut changed = false;
         for mut question in std::mem::take(&mut self.assignments.questions) {

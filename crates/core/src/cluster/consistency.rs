@@ -12,7 +12,7 @@ use crate::cluster::commands::ReplyTarget;
 use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::protocol::command::Refusal;
-use crate::protocol::input::{ConfigScan, Differences};
+use crate::protocol::input::{ConfigScan, Differences, PersistentState};
 use crate::protocol::message::Heartbeat;
 use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, NodeId, Timestamp};
@@ -33,6 +33,8 @@ pub(crate) struct Gate {
     pub(crate) inventory: Option<ConfigScan>,
     /// The highest reference known.
     pub(crate) reference: Option<Reference>,
+    /// This node's configuration as master, while only *safe reference* keeps it from being the reference.
+    pub(crate) proposed: Option<Reference>,
     /// By node the newest, none that is void.
     pub(crate) admissions: Vec<Admission>,
     /// Since when the standing is as it is.
@@ -123,16 +125,15 @@ pub(crate) struct PendingMaintenance {
 }
 
 impl Gate {
-    #[fault(StaleReferenceAfterRestart if reference.is_some() = Self::new(None, admissions, now))]
-    pub(crate) fn new(
-        reference: Option<Reference>,
-        admissions: Vec<Admission>,
-        now: Timestamp,
-    ) -> Self {
+    #[fault(StaleReferenceAfterRestart: reference = None)]
+    pub(crate) fn new(disk: &PersistentState, now: Timestamp) -> Self {
+        let reference = disk.reference;
         Self {
             inventory: None,
             reference,
-            admissions,
+            // Without stored addresses, the node would use those of its proposal unconfirmed.
+            proposed: disk.proposed.filter(|_| disk.addresses.is_some()),
+            admissions: disk.admissions.clone(),
             since: now,
             joined_at: now,
             absence: Absence::Restart,

@@ -71,17 +71,18 @@ impl Shared {
             return settled && self.is_invited() && !self.has_arbiter();
         }
         let elsewhere = |node| self.peer(node).is_some_and(|peer| self.is_elsewhere(node, peer));
-        let recorded = self.is_arbiter_told() && !self.config.peers().any(elsewhere);
+        let recorded = self.first_record_voters() == Some(&self.members.wanted)
+            && !self.config.peers().any(elsewhere);
         // Either source alone may be left over from before the arbiter was replaced by a witness.
         let confirmed =
             recorded && reported.is_some() || (recorded || settled) && !self.is_contested();
         confirmed && !self.may_arbiter_object() && self.records_fenced.values().all(|it| *it)
     }
 
-    /// Whether an arbiter record has not been read yet, or names other voters than this node's file.
+    /// Whether an arbiter record has not been read yet, or the first one names other voters than this node's file.
     pub(crate) fn may_arbiter_object(&self) -> bool {
         let wanted = &self.members.wanted;
-        let differs = self.records_listed.values().flatten().any(|listed| listed != wanted);
+        let differs = self.first_record_voters().is_some_and(|listed| listed != wanted);
         wanted.have_arbiter() && (self.arbiter_told().is_none() || differs)
     }
 

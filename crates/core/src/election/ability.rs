@@ -21,16 +21,14 @@ pub(crate) const VIP_CLAIM: &str = "vip-claim";
 /// failed claims, so that a third load balancer is tried before this one is tried again.
 const RETRY_FACTOR: u32 = 8;
 
-/// How many leases a new process waits for the first report about its kernel, which may be unreadable.
-const FIRST_REPORT_LEASES: u32 = 10;
+/// How many leases a new process may need to find its own problems. A refusal by the kernel counts after one.
+const SELF_TEST_LEASES: u32 = 4;
 
 /// This node's ability to serve the VIPs of one group.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Ability {
     /// The VIPs that this node cannot serve.
     problems: BTreeMap<AddressId, Problem>,
-    /// The VIPs that this process has not looked up in the kernel yet. No master should resign for them.
-    untested: Vec<AddressId>,
     failed_attempt: Option<FailedAttempt>,
     /// Whether this node is a master whose kernel lacks a VIP.
     is_missing_vip: bool,
@@ -96,11 +94,25 @@ impl Group {
         self.ownership.in_service().any(|id| self.kernel_refusal(s, id).is_some())
     }
 
+    /// Whether a standby has read that this master has lost a VIP (rule: disputed claim).
+    #[fault(DisputeIgnored = false)]
+    fn is_disputed(&self, s: &Shared) -> bool {
+        let Role::Master(mastership) = &self.role else { return false };
+        let beats = s.config.peers().filter_map(|node| s.live_beat(node));
+        beats.flat_map(|beat| &beat.groups).any(|it| {
+            (it.group, it.elected_term) == (self.id, mastership.term)
+                && it.vips.as_ref().is_some_and(|vips| vips.disputes)
+        })
+    }
+
     fn problem(&self, s: &Shared, id: AddressId) -> Option<Problem> {
+        let claim_fails = || {
+            self.ownership.claim_fails(id) || self.ownership.reads_fail(id) && self.is_disputed(s)
+        };
         let remembered = || self.ability.failed_attempt.as_ref()?.problems.get(&id).cloned();
         (self.kernel.interface_problem(id).map(Problem::Interface))
             .or_else(|| self.kernel_refusal(s, id).map(Problem::Kernel))
-            .or_else(|| self.ownership.claim_fails(id).then_some(Problem::Claim))
+            .or_else(|| claim_fails().then_some(Problem::Claim))
             .or_else(remembered)
     }
 
@@ -164,11 +176,6 @@ impl Group {
         let ids = self.ownership.in_service();
         let problems: BTreeMap<_, _> =
             ids.filter_map(|id| Some((id, self.problem(s, id)?))).collect();
-        let may_be_tested = s.now.since(s.started) < s.lease() * FIRST_REPORT_LEASES
-            && !matches!(self.role, Role::Master(_));
-        let ids = self.ownership.in_service();
-        self.ability.untested =
-            ids.filter(|id| may_be_tested && self.kernel.is_unreported(*id)).collect();
         let is_missing_vip = matches!(self.role, Role::Master(_)) && !self.has_vips_configured();
         let mut changed = problems.len() != self.ability.problems.len()
             || is_missing_vip != self.ability.is_missing_vip && self.ownership.holds_all();
@@ -190,8 +197,14 @@ impl Group {
         let is_master = matches!(self.role, Role::Master(_));
         let standbys = self.standbys(s, Some(s.config.me));
         let uncertain = standbys.filter(|node| is_master && self.may_have_quorum(s, *node));
-        is_disconnected
-            || self.electable_peers(s).chain(uncertain).any(|node| self.can_serve_more(s, node))
+        // A daemon that has just started may have the same problem without knowing it yet.
+        let is_credible = |node: &NodeId| {
+            !is_master
+                || self.ability.claims_fail()
+                || s.live_beat(*node).is_some_and(|it| it.up_for >= s.lease() * SELF_TEST_LEASES)
+        };
+        let mut peers = self.electable_peers(s).chain(uncertain).filter(is_credible);
+        is_disconnected || peers.any(|node| self.can_serve_more(s, node))
     }
 
     /// Whether a peer can serve more VIPs than this node. An earlier release reports only whether it is healthy.
@@ -216,13 +229,13 @@ impl Group {
     /// This node's ability and claims, for its heartbeat.
     pub(crate) fn vip_report(&self) -> VipReport {
         let count = |number: usize| u16::try_from(number).unwrap_or(u16::MAX);
-        let Ability { problems, untested, .. } = &self.ability;
-        let is_able = |id: &AddressId| !problems.contains_key(id) && !untested.contains(id);
+        let is_able = |id: &AddressId| !self.ability.problems.contains_key(id);
         VipReport {
             able: count(self.ownership.in_service().filter(is_able).count()),
             total: count(self.ownership.in_service().count()),
             claimed: count(self.ownership.confirmed_claims()),
             configured: self.has_vips_configured(),
+            disputes: self.ownership.disputes_claim(),
             route_target: self.ownership.route_target.clone(),
         }
     }

@@ -82,10 +82,16 @@ enum StartupOwner {
 }
 
 impl Group {
+    /// Whether a node with this preflight result is expected to succeed in claiming the group's VIPs.
+    #[fault(ReferenceBeforePreflight = true)]
+    pub(crate) fn expects_claims(&self, preflight_ok: bool) -> bool {
+        preflight_ok || self.ownership.cloud_addresses() == 0
+    }
+
     /// This node's place in the order of candidates.
     pub(crate) fn own_rank(&self, s: &Shared) -> Option<Rank> {
         Some(Rank {
-            reference: s.is_as_reference(),
+            reference: s.is_as_reference() && self.expects_claims(s.preflight_ok()),
             standing: s.standing,
             preflight_ok: s.preflight_ok() && !s.is_on_the_wane(),
             holds: self.hints_holder(s, s.config.me),
@@ -116,7 +122,8 @@ impl Group {
         }
         let reference = s.gate.reference;
         Some(Rank {
-            reference: reference.is_none_or(|reference| reference.digest == beat.digest),
+            reference: reference.is_none_or(|reference| reference.digest == beat.digest)
+                && self.expects_claims(beat.preflight_ok),
             standing: beat.standing,
             preflight_ok: beat.preflight_ok
                 && beat.leaves_in.is_none()

@@ -7,6 +7,7 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
+use crate::protocol::message::GroupBeat;
 
 impl Group {
     pub(crate) fn track_traffic(&mut self, cx: &mut Cx<'_>) {
@@ -14,21 +15,27 @@ impl Group {
             Role::None => {}
             Role::Master(_) => self.expects_traffic = self.ownership.cloud_addresses() > 0,
             Role::Backup | Role::Holding(_) => {
+                let owner = self.elected.filter(|_| self.beat_of_owning_master(cx.s).is_some());
+                self.ownership.track_peer_claim(cx.now, owner);
                 self.ownership.track_departure(cx.s, self.is_claimed_by_master(cx.s));
                 self.expects_traffic &= !self.ownership.have_all_left(cx.s);
             }
         }
     }
 
+    /// The current master's heartbeat, if it reports that it owns every VIP.
+    fn beat_of_owning_master<'a>(&self, s: &'a Shared) -> Option<&'a GroupBeat> {
+        let (_, beat) = s.peer(self.elected?.node)?.group(self.id)?;
+        let is_current = beat.mastered.is_some_and(|lease| lease.term == self.term());
+        (beat.holds && is_current).then_some(beat)
+    }
+
     /// Whether the current master reports that the cloud has confirmed its claim of every VIP.
     #[fault(ElectionEmptiesKernel = self.elected.is_some_and(|it| it.node != s.config.me))]
     fn is_claimed_by_master(&self, s: &Shared) -> bool {
-        let beat = self.elected.and_then(|elected| s.peer(elected.node)?.group(self.id));
-        beat.is_some_and(|(_, beat)| {
-            let needed = self.ownership.cloud_addresses();
-            beat.holds
-                && beat.mastered.is_some_and(|lease| lease.term == self.term())
-                && beat.vips.as_ref().is_none_or(|vips| usize::from(vips.claimed) >= needed)
+        let needed = self.ownership.cloud_addresses();
+        self.beat_of_owning_master(s).is_some_and(|beat| {
+            beat.vips.as_ref().is_none_or(|vips| usize::from(vips.claimed) >= needed)
         })
     }
 

@@ -8,7 +8,7 @@ use vipward_faults::fault;
 use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
-use crate::protocol::message::{DenialReason, Heartbeat, VoteRequest};
+use crate::protocol::message::{DenialReason, Heartbeat, Rank, VoteRequest};
 use crate::protocol::reference::{Exception, Reference};
 use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 
@@ -78,7 +78,7 @@ impl Group {
                 return shut(DenialReason::Standing(standing));
             }
         };
-        match self.in_service(s, reference, from) {
+        match self.in_service(s, reference, from, Some(request.rank)) {
             Some((node, until)) => {
                 Err(GateRejection { reason: DenialReason::ReferenceHeard(node), until })
             }
@@ -112,7 +112,7 @@ impl Group {
         } else {
             return None;
         };
-        let until = match self.in_service(s, reference, s.config.me) {
+        let until = match self.in_service(s, reference, s.config.me, self.own_rank(s)) {
             Some((_, until)) => until?,
             None => now,
         };
@@ -121,16 +121,21 @@ impl Group {
 
     /// Whether a balancer with the reference's configuration is in service, other than `except`:
     /// Ready or on probation, able to lead this group, and heard. The one heard last, and when it
-    /// will have been silent for too long; this node itself has no such time.
+    /// will have been silent for too long; this node itself has no such time. `rank` is the rank of `except`.
     #[fault(DriftIgnoresBetter = None)]
     fn in_service(
         &self,
         s: &Shared,
         reference: Reference,
         except: NodeId,
+        rank: Option<Rank>,
     ) -> Option<(NodeId, Option<Timestamp>)> {
         let me = s.config.me;
+        // A drifted node that can claim the VIPs goes before a node that cannot.
+        let can_claim = rank.is_some_and(|it| it.standing.may_lead() && it.preflight_ok);
+        let goes_first = |preflight_ok| !can_claim || self.expects_claims(preflight_ok);
         let able = s.standing.may_lead()
+            && goes_first(s.preflight_ok())
             && s.digest() == reference.digest
             && s.is_healthy(self.id)
             && s.stopping.is_none()
@@ -142,6 +147,7 @@ impl Group {
         let able = |beat: &Heartbeat| {
             let mut groups = beat.groups.iter().filter(|of_group| of_group.group == self.id);
             beat.standing.may_lead()
+                && goes_first(beat.preflight_ok)
                 && beat.digest == reference.digest
                 && groups.any(|of_group| of_group.healthy && of_group.priority.is_some())
         };

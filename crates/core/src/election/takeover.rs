@@ -88,7 +88,7 @@ impl Group {
             return Some(Obstacle::NoMajority { missing: missing.collect() });
         }
         let preflight_ok = if me { s.preflight_ok() } else { s.live_beat(node)?.preflight_ok };
-        (!preflight_ok && self.ownership.cloud_addresses() > 0).then_some(Obstacle::Preflight)
+        (!self.expects_claims(preflight_ok)).then_some(Obstacle::Preflight)
     }
 
     /// The load balancers of this group other than `master`.

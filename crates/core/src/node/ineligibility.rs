@@ -111,6 +111,7 @@ impl Node {
             | ComparisonResult::Equal
             | ComparisonResult::Admitted
             | ComparisonResult::ColdStart
+            | ComparisonResult::NewestChange
             | ComparisonResult::Different => alone,
         }
     }

@@ -53,6 +53,7 @@ impl Node {
             followed: self.followed(now),
             drill: s.drill.map(|(drill, _)| drill),
             pending: self.pending(),
+            settled_voters: s.members.settled_voters().cloned(),
         }
     }
 

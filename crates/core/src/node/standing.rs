@@ -33,6 +33,8 @@ pub(super) enum ComparisonResult {
     Admitted,
     /// It differs, and so do all others, who equal one another, and there is no master.
     ColdStart,
+    /// The difference is the newest change, which this node made as master.
+    NewestChange,
     Different,
 }
 
@@ -197,6 +199,7 @@ impl Node {
                 self.change_standing(now, Standing::Ready, reason, out);
             }
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
+            ComparisonResult::NewestChange => self.enter_with_drift(now, out),
             ComparisonResult::Different => {
                 let reason = "its configuration differs from the reference";
                 self.change_standing(now, Standing::Quarantined, reason, out);
@@ -243,12 +246,18 @@ impl Node {
         self.s.gate.cold_under = self.s.gate.reference.map(|reference| reference.version);
     }
 
+    fn enter_with_drift(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        let reason = "it made the newest change as master, and has been the last master";
+        self.change_standing(now, Standing::Probation, reason, out);
+    }
+
     /// A quarantined node, when anything may have changed.
     fn judge_again(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         match self.compared(now) {
             ComparisonResult::Wait(_) | ComparisonResult::Different => {}
             ComparisonResult::Admitted => self.enter_by_admission(now, out),
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
+            ComparisonResult::NewestChange => self.enter_with_drift(now, out),
             ComparisonResult::New | ComparisonResult::Equal => {
                 let reason = "its configuration now matches the reference";
                 self.change_standing(now, Standing::Probation, reason, out);
@@ -376,6 +385,9 @@ impl Node {
         let first = self.groups.first();
         if first.is_none_or(|group| group.is_cold_start(s, s.config.me, digest)) {
             return ComparisonResult::ColdStart;
+        }
+        if self.is_newest_change(digest) {
+            return ComparisonResult::NewestChange;
         }
         let patience = s.interval() * PROPAGATION_HEARTBEATS;
         let undecided = joining

@@ -437,6 +437,8 @@ pub struct PersistentState {
     pub longest_promise: Duration,
     /// The last known reference configuration of the cluster.
     pub reference: Option<Reference>,
+    /// The configuration that this node had in service as master, but could not make the reference yet.
+    pub proposed: Option<Reference>,
     /// The last known operator overrides of the consistency check.
     pub admissions: Vec<Admission>,
     /// Whether this node is in maintenance mode.

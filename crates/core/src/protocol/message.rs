@@ -174,6 +174,8 @@ pub struct VipReport {
     pub claimed: u16,
     /// Whether every VIP that belongs in the kernel is on a working interface.
     pub configured: bool,
+    /// From a standby: whether it has read that a VIP is not on the master (rule: disputed claim).
+    pub disputes: bool,
     /// The cloud's ID for this node as the target of a route, if known.
     pub route_target: Option<AssociationId>,
 }
@@ -301,7 +303,8 @@ pub struct VoteRequest {
 /// A candidate's rank. The highest-ranked candidate starts an election first (rule: order of candidates).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Rank {
-    /// Whether the candidate has the reference configuration. This outranks all other fields.
+    /// Whether the candidate has the reference configuration, and its claims are not expected to fail. This outranks
+    /// all other fields.
     pub reference: bool,
     /// The eligibility state: Ready outranks Probation.
     pub standing: Standing,

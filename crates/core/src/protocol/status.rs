@@ -16,6 +16,7 @@ use crate::protocol::types::{
     AddressId, BootId, Cause, Digest, GroupId, Holder, NodeId, Priority, Standing, Term, Timestamp,
 };
 use crate::protocol::verdict::Verdict;
+use crate::protocol::voters::Voters;
 
 /// A snapshot of a node's state. Lists follow the order of the configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -66,6 +67,8 @@ pub struct Status {
     pub drill: Option<Drill>,
     /// The added groups and addresses that are not in use yet. `groups` omits them, and removed ones too.
     pub pending: Vec<Pending>,
+    /// The membership, if it matches the configuration and no change is in progress.
+    pub settled_voters: Option<Voters>,
 }
 
 /// An added group or address that waits for other nodes.

@@ -148,13 +148,58 @@ fn a_switchover_succeeds_if_both_nodes_have_the_same_interface_problem() {
 }
 
 #[test]
-fn a_master_does_not_resign_for_a_standby_that_has_not_read_its_kernel_yet() {
+fn a_master_does_not_resign_for_a_standby_that_has_just_started() {
     let mut net = running([A, B, W].map(secondary).map(with_two_vips));
     [B, A].into_iter().for_each(|node| set_second_carrier(&mut net, node, false));
     net.kill(B);
     net.start(B);
     net.run(LEASE * 2);
     set_second_carrier(&mut net, B, false);
+    net.run(H * 60);
+    assert_eq!(elected(&net), []);
+}
+
+fn outside() -> Option<Association> {
+    Some(Association { id: AssociationId("taken".into()), holder: Holder::Outside("eni-9".into()) })
+}
+
+#[test]
+fn a_master_without_api_access_resigns_only_after_losing_a_vip() {
+    for owner in [None, outside()] {
+        let mut net = running([A, B, W].map(config));
+        net.failing.insert(A, CallOutcome::Timeout);
+        net.run(H * 200);
+        assert_eq!(elected(&net), []);
+        net.held = owner;
+        net.run(H * 100);
+        assert_eq!((elected(&net), net.holder()), (vec![B], Some(B)));
+    }
+}
+
+#[test]
+fn a_standby_that_never_recognised_the_master_disputes_no_claim() {
+    let mut net = running([A, B, W].map(config));
+    net.failing.insert(A, CallOutcome::Timeout);
+    net.held = outside();
+    net.kill(B);
+    net.start(B);
+    net.run(H * 200);
+    assert_eq!(elected(&net), []);
+}
+
+#[test]
+fn a_private_address_that_no_node_can_configure_moves_nothing_when_a_standby_starts() {
+    let mut net = running([A, B, W].map(config));
+    let refuse = |net: &mut Net, node| {
+        net.give(node, kernel(KernelState::Is(Presence::Absent)));
+        net.give(node, kernel(KernelState::Failed { what: "no such interface".into() }));
+    };
+    net.kill(B);
+    refuse(&mut net, A);
+    net.run(LEASE * 2);
+    net.start(B);
+    net.run(LEASE);
+    refuse(&mut net, B);
     net.run(H * 60);
     assert_eq!(elected(&net), []);
 }

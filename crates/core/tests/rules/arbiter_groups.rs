@@ -63,6 +63,16 @@ fn the_members_rewrite_an_obsolete_record() {
 }
 
 #[test]
+fn an_obsolete_record_does_not_keep_a_node_from_joining() {
+    let mut net = with_obsolete_record();
+    net.lose_disk(W);
+    [A, W].into_iter().for_each(|node| net.start(node));
+    net.run(H * 60);
+    assert!(is_master_of_api(&net, A));
+    assert_eq!(net.standing(W), Standing::Ready);
+}
+
+#[test]
 fn a_stopping_standby_waits_until_the_master_has_the_record() {
     let mut net = Net::settled_pair();
     net.give(B, Input::Stop);

@@ -117,7 +117,14 @@ fn a_read_that_contradicts_the_claim_keeps_the_address() {
 fn a_master_that_has_not_claimed_every_vip_is_no_evidence() {
     let mut rig = master_of(secondary(A));
     rig.reads = false;
-    let vips = VipReport { able: 0, total: 0, claimed: 0, configured: true, route_target: None };
+    let vips = VipReport {
+        able: 0,
+        total: 0,
+        claimed: 0,
+        configured: true,
+        disputes: false,
+        route_target: None,
+    };
     let beat = Beat { vips: Some(vips), ..Beat::owner(900) };
     assert_eq!(kernel_orders(&hear(&mut rig, &beat, H * 30)), []);
 }
@@ -127,8 +134,14 @@ fn a_route_to_a_peer_is_recognised_by_the_target_that_the_peer_reports() {
     let mut rig = Rig::new(routes(A));
     let target = AssociationId("eni-b".into());
     rig.held = Some(Association { id: target.clone(), holder: Holder::Outside("eni-b".into()) });
-    let vips =
-        VipReport { able: 2, total: 2, claimed: 2, configured: true, route_target: Some(target) };
+    let vips = VipReport {
+        able: 2,
+        total: 2,
+        claimed: 2,
+        configured: true,
+        disputes: false,
+        route_target: Some(target),
+    };
     hear(&mut rig, &Beat { vips: Some(vips), ..Beat::owner(900) }, H * 10);
     assert_eq!(rig.group().addresses[0].holder, Some(Holder::Node(B)));
 }

@@ -125,6 +125,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                         total: dice.big() as u16,
                         claimed: dice.big() as u16,
                         configured: dice.b(),
+                        disputes: dice.b(),
                         route_target: None,
                     }),
                     stopping: dice.b(),

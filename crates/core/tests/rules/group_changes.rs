@@ -94,6 +94,36 @@ fn an_added_address_is_claimed_once_every_load_balancer_has_it() {
     }
 }
 
+#[test]
+fn the_last_master_is_not_quarantined_for_its_pending_addition() {
+    for base in [config as File, pair] {
+        let mut net = settled(base(A).members().map(|node| one(base(node))).collect::<Vec<_>>());
+        net.kill(B);
+        reload(&mut net, A, two(base(A)));
+        for _ in 0..2 {
+            net.kill(A);
+            net.start(A);
+            net.run(SETTLE * 2);
+            assert_eq!(net.masters(), [A]);
+        }
+        assert!(claims(&net).iter().all(|(_, _, address)| *address == EIP));
+    }
+}
+
+#[test]
+fn a_pending_addition_is_quarantined_after_a_later_master() {
+    let mut net = settled([A, B, W].map(|node| one(config(node))));
+    net.kill(B);
+    reload(&mut net, A, two(config(A)));
+    net.kill(A);
+    net.start(B);
+    net.run(SETTLE);
+    net.kill(B);
+    net.start(A);
+    net.run(SETTLE);
+    assert_eq!(net.standing(A), Standing::Quarantined);
+}
+
 /// Adds an address that nobody owns, and lets lb-b confirm it.
 fn with_unowned_address(rig: &mut Rig) -> Vec<Output> {
     rig.held_else.insert(SECOND, None);

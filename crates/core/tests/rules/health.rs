@@ -124,7 +124,14 @@ fn with_preempt_a_failing_weighted_check_starts_a_handover_immediately() {
         config.groups[0].preempt = true;
     });
     let mut rig = master_of(config);
-    let vips = VipReport { able: 1, total: 1, claimed: 0, configured: true, route_target: None };
+    let vips = VipReport {
+        able: 1,
+        total: 1,
+        claimed: 0,
+        configured: true,
+        disputes: false,
+        route_target: None,
+    };
     rig.beat(B, Beat { vips: Some(vips), ..Beat::idle() });
     let out = rig.give(result(false));
     assert_eq!(crate::handover::offer(&out).0, B);

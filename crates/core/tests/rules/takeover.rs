@@ -462,3 +462,23 @@ fn failing_claims_name_the_last_known_owner_and_its_repair() {
         }
     }
 }
+
+#[test]
+fn a_drifted_standby_goes_before_one_whose_preflight_fails() {
+    let three = |me| {
+        with(config(me), |config| {
+            config.nodes[W.index()].witness = false;
+            config.groups[0].priorities[W.index()] = Some(priority(50));
+        })
+    };
+    let failing = || Input::Preflight { problems: vec!["no permission".into()] };
+    for (failing_nodes, successor) in [(&[B][..], W), (&[B, W], B)] {
+        let mut net = running([A, B, W].map(three));
+        net.reload(W, NEW);
+        failing_nodes.iter().for_each(|node| net.give(*node, failing()));
+        net.run(H * 2);
+        net.kill(A);
+        net.run(LEASE);
+        assert_eq!(net.moves, [successor]);
+    }
+}

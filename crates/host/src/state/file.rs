@@ -45,6 +45,9 @@ pub(super) struct StateFile {
     /// What a node's configuration must be before it may lead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reference: Option<ReferenceState>,
+    /// The configuration that this node had as master, but could not make the reference yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    proposed: Option<ReferenceState>,
     /// What operators admitted instead, by node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     admissions: BTreeMap<String, AdmissionState>,
@@ -81,6 +84,17 @@ struct ReferenceState {
     term: u64,
     count: u64,
     digest: String,
+}
+
+impl ReferenceState {
+    fn encode(Reference { version, digest }: Reference) -> Self {
+        Self { term: version.term.0, count: version.count, digest: digest.to_string() }
+    }
+
+    fn decode(&self) -> Option<Reference> {
+        let version = ReferenceVersion { term: Term(self.term), count: self.count };
+        Some(Reference { version, digest: self.digest.parse::<Digest>().ok()? })
+    }
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -120,6 +134,7 @@ impl Default for StateFile {
             longest_promise_ns: 0,
             groups: BTreeMap::new(),
             reference: None,
+            proposed: None,
             admissions: BTreeMap::new(),
             maintenance: false,
             voters: None,
@@ -215,17 +230,14 @@ impl StateFile {
             let (digest, over) = (state.digest.parse().ok()?, state.over.parse().ok()?);
             Some(Admission { version, node, digest, over })
         };
-        let reference = self.reference.as_ref().and_then(|state| {
-            let version = ReferenceVersion { term: Term(state.term), count: state.count };
-            Some(Reference { version, digest: state.digest.parse::<Digest>().ok()? })
-        });
         let addresses = self.addresses.as_ref().filter(|it| it.ceiling == self.ceiling);
         let assignment = |(group, address): (String, String)| Assignment { address, group };
         PersistentState {
             ceiling: Term(self.ceiling),
             elected: groups.iter().map(elected).collect(),
             longest_promise: Duration::from_nanos(self.longest_promise_ns),
-            reference,
+            reference: self.reference.as_ref().and_then(ReferenceState::decode),
+            proposed: self.proposed.as_ref().and_then(ReferenceState::decode),
             admissions: (0..).map(NodeId).zip(nodes).filter_map(admission).collect(),
             maintenance: self.maintenance,
             membership: self.voters.clone().map(|voters| Membership {
@@ -272,11 +284,8 @@ impl StateFile {
             ceiling: durable.ceiling.0,
             longest_promise_ns: longest,
             groups: all,
-            reference: durable.reference.map(|Reference { version, digest }| ReferenceState {
-                term: version.term.0,
-                count: version.count,
-                digest: digest.to_string(),
-            }),
+            reference: durable.reference.map(ReferenceState::encode),
+            proposed: durable.proposed.map(ReferenceState::encode),
             admissions: durable.admissions.iter().filter_map(admission).collect(),
             maintenance: durable.maintenance,
             voters: durable.membership.as_ref().map(|it| it.voters.to_map()),

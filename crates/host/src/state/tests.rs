@@ -33,6 +33,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         elected: elected.iter().copied().map(Term).collect(),
         longest_promise: Duration::from_millis(600),
         reference: None,
+        proposed: None,
         admissions: Vec::new(),
         maintenance: false,
         membership: None,
@@ -335,6 +336,15 @@ fn a_file_with_absurd_numbers_is_no_state() {
         assert!(lost.contains("9007199254740992"), "{lost}");
         *file.pointer_mut(path).unwrap() = before;
     }
+}
+
+#[tokio::test]
+async fn a_proposed_reference_survives_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let reopen = || open_as(dir.path(), owner("web-test", "lb-a"));
+    let proposed = whole().reference.map(|it| Reference { digest: Digest([3; 32]), ..it });
+    let _ = write(reopen().0, PersistentState { proposed, ..whole() }).await;
+    assert_eq!(reopen().1.durable.unwrap().proposed, proposed);
 }
 
 #[tokio::test]

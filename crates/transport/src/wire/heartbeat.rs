@@ -138,21 +138,23 @@ struct WireVips {
     total: u16,
     claimed: u16,
     configured: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    disputes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     route_target: Option<String>,
 }
 
 impl WireVips {
     fn encode(report: &VipReport) -> Self {
-        let VipReport { able, total, claimed, configured, ref route_target } = *report;
+        let VipReport { able, total, claimed, configured, disputes, ref route_target } = *report;
         let route_target = route_target.as_ref().map(|it| it.0.to_string());
-        Self { able, total, claimed, configured, route_target }
+        Self { able, total, claimed, configured, disputes, route_target }
     }
 
     fn decode(self) -> VipReport {
-        let Self { able, total, claimed, configured, route_target } = self;
+        let Self { able, total, claimed, configured, disputes, route_target } = self;
         let route_target = route_target.as_deref().map(sanitize_text).map(AssociationId);
-        VipReport { able, total, claimed, configured, route_target }
+        VipReport { able, total, claimed, configured, disputes, route_target }
     }
 }
 

@@ -20,6 +20,7 @@ pub(in crate::api) fn status() -> Status {
     let at = Timestamp::from_millis(100_000);
     let ago = |ms| at - Duration::from_millis(ms);
     Status {
+        settled_voters: None,
         arbiter_write_budget: None,
         at,
         standing: Standing::Ready,

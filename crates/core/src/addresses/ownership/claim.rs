@@ -44,6 +44,12 @@ impl Ownership {
         address.denied || address.failures.saturating_add(reads) >= FAILURES_BEFORE_HANDOVER
     }
 
+    /// Whether the reads of a cloud VIP keep failing.
+    pub(crate) fn reads_fail(&self, id: AddressId) -> bool {
+        let reader = self.readers.iter().find(|reader| reader.addresses.contains(&id));
+        reader.is_some_and(|it| it.failures >= FAILURES_BEFORE_HANDOVER)
+    }
+
     /// The VIPs whose claim has failed at least once, and has not succeeded since.
     pub(crate) fn retried_claims(&self) -> impl Iterator<Item = AddressId> {
         let is_retried = |it: &Address| it.failures > 0 && matches!(it.plan, Plan::Claim { .. });

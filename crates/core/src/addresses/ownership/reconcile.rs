@@ -136,6 +136,7 @@ impl Ownership {
         let master = of.lead.is_some();
         let Some(address) = self.addresses.get_mut(&id) else { return };
         address.ip = seen.ip.or(address.ip);
+        address.dispute.note_owner(seen.association.as_ref());
         if address.calling.is_some() {
             address.seen_during_call = seen.association.as_ref().map(|it| it.id.clone());
         }
@@ -200,6 +201,7 @@ impl Ownership {
         }
         if !master {
             self.note_standby_read(cx.s, id);
+            self.compare_with_claim(id, began);
         }
     }
 

@@ -119,8 +119,9 @@ impl Group {
 
     /// Notes for which list the record votes.
     fn note_listed(&self, cx: &mut Cx<'_>) {
+        let is_fenced = self.record.is_fenced || self.record.excludes(cx.s);
         if let Some(fenced) = cx.s.records_fenced.get_mut(&self.id) {
-            *fenced = self.record.is_fenced;
+            *fenced = is_fenced;
         }
         if let Some(listed) = cx.s.records_listed.get_mut(&self.id) {
             *listed = self.record.content().and_then(|record| record.voters.clone());

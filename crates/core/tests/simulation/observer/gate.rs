@@ -98,6 +98,7 @@ enum Absence {
 struct Said {
     digest: Digest,
     standing: Standing,
+    preflight_ok: bool,
     /// By group: whether it could lead it.
     able: [bool; GROUPS],
     /// By node: whether it is reachable from the speaker.
@@ -127,6 +128,8 @@ struct Stand {
     digest: Digest,
     standing: Standing,
     reference: Option<Reference>,
+    /// Whether it goes before a node that has the reference but a failing preflight.
+    can_claim: bool,
     /// In force when it asked.
     force: Option<Reference>,
     /// Whether it is in service: it has passed the gate, was admitted as far as it knows, or leads
@@ -194,7 +197,13 @@ impl Said {
             able[group.group.index()] = group.healthy && group.priority.is_some();
         }
         let hears = std::array::from_fn(|node| beat.hears.contains(&NodeId(node as u8)));
-        Self { digest: beat.digest, standing: beat.standing, able, hears }
+        Self {
+            digest: beat.digest,
+            standing: beat.standing,
+            preflight_ok: beat.preflight_ok,
+            able,
+            hears,
+        }
     }
 
     /// Whether it is in service with that configuration, and could lead the group.

@@ -1,6 +1,6 @@
 //! Who asked for votes and got them, and whether it might: judged from what each voter had heard.
 
-use vipward_core::{Answer, Digest, NodeId, Reference, Standing, VoteRequest};
+use vipward_core::{AddressKind, Answer, Digest, NodeId, Reference, Standing, VoteRequest};
 
 use crate::clock::Moment;
 use crate::observer::gate::{Grant, Handed, Said, Stand};
@@ -64,7 +64,12 @@ impl Observer {
         let admitted = self.is_admitted(node, request.digest, request.reference);
         let masteries = self.lives[node].masteries.iter().flatten();
         let leads = masteries.into_iter().any(|m| m.ends(self.lives[node].lists) > at.local);
+        let mut kinds = self.lives[node].config.groups[group].addresses.iter();
+        let can_claim = request.rank.preflight_ok
+            && passage.standing.may_lead()
+            && kinds.any(|kind| *kind != AddressKind::Announced);
         let mut stand = Stand {
+            can_claim,
             term,
             digest: request.digest,
             standing: passage.standing,
@@ -76,8 +81,7 @@ impl Observer {
             cold: [false; MACHINES],
         };
         if own {
-            let digest = request.digest;
-            stand.better[node] = self.better_heard(node, node, group, digest, request.reference);
+            stand.better[node] = self.better_heard(node, node, group, &stand, request.reference);
         }
         stand.cold[node] = self.is_cold(node, node, request.digest);
         self.gate.stands[node][group] = Some(stand);
@@ -89,9 +93,9 @@ impl Observer {
             let stand = self.gate.stands[to][group].as_ref();
             // A further copy is answered in the same way, whatever was learnt since.
             let stand = stand.filter(|it| it.term == term && !it.granted[voter]);
-            let Some(digest) = stand.map(|stand| stand.digest) else { continue };
-            let better = self.better_heard(voter, to, group, digest, reference);
-            let cold = self.is_cold(voter, to, digest);
+            let Some(stand) = stand else { continue };
+            let better = self.better_heard(voter, to, group, stand, reference);
+            let cold = self.is_cold(voter, to, stand.digest);
             if let Some(stand) = &mut self.gate.stands[to][group] {
                 stand.granted[voter] = true;
                 stand.better[voter] = better;
@@ -102,14 +106,15 @@ impl Observer {
 
     /// A balancer in service with the reference's configuration that `voter` hears, and that could
     /// lead instead of `candidate`.
-    pub(super) fn better_heard(
+    fn better_heard(
         &self,
         voter: usize,
         candidate: usize,
         group: usize,
-        own: Digest,
+        stand: &Stand,
         reference: Option<Reference>,
     ) -> Option<usize> {
+        let own = stand.digest;
         let Reference { digest, .. } = reference?;
         if self.is_admitted(candidate, own, reference) {
             return None;
@@ -122,7 +127,9 @@ impl Observer {
         let fit = |node: usize, said: Option<Said>| {
             let lists = [life.lists_before, life.lists];
             said.is_some_and(|said| {
-                said.serves(digest, group) && lists.iter().all(|it| it.can_elect(node, &said.hears))
+                said.serves(digest, group)
+                    && (said.preflight_ok || !stand.can_claim)
+                    && lists.iter().all(|it| it.can_elect(node, &said.hears))
             })
         };
         // Its own standing may have changed before its vote in this step, or after it.

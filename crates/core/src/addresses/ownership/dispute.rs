@@ -1,0 +1,83 @@
+//! Lets a standby tell a master that cannot read the cloud that it has lost a VIP (rule: disputed claim).
+
+use std::collections::BTreeSet;
+
+use super::reconcile::STALE_READ_PERIOD;
+use super::{CONFIRMATION_INTERVAL, Ownership};
+use crate::protocol::input::Association;
+use crate::protocol::types::{AddressId, Elected, Holder, NodeId, Timestamp};
+
+/// The current master's report that it owns every VIP. The cloud need not have confirmed that in this term.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) struct PeerClaim {
+    by: Elected,
+    /// Since when the master has reported this without interruption.
+    since: Timestamp,
+}
+
+/// What a standby's reads show about the master's claim of one VIP.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(super) struct Dispute {
+    /// The nodes that reads have named as the owner. An unknown interface may belong to any other node.
+    recognised: BTreeSet<NodeId>,
+    /// When the first and the latest of the consecutive reads began that contradict the claim.
+    reads: Option<(Timestamp, Timestamp)>,
+}
+
+impl Dispute {
+    /// Records the owner that a read has named.
+    pub(super) fn note_owner(&mut self, seen: Option<&Association>) {
+        if let Some(Association { holder: Holder::Node(node), .. }) = seen {
+            self.recognised.insert(*node);
+        }
+    }
+
+    fn contradicts(&self, owner: Option<&Holder>, master: NodeId) -> bool {
+        match owner {
+            None => true,
+            Some(Holder::Node(node)) => *node != master,
+            Some(Holder::Outside(_)) => self.recognised.contains(&master),
+        }
+    }
+
+    /// Whether two reads since `time` contradict the claim.
+    fn is_confirmed_since(&self, time: Timestamp) -> bool {
+        self.reads.is_some_and(|(first, last)| {
+            first >= time && last.since(first) >= CONFIRMATION_INTERVAL
+        })
+    }
+}
+
+impl Ownership {
+    /// Records which master reports that it owns every VIP, on a node that is not master.
+    pub(crate) fn track_peer_claim(&mut self, now: Timestamp, master: Option<Elected>) {
+        let known = self.peer_claim.filter(|claim| Some(claim.by) == master);
+        self.peer_claim = known.or(master.map(|by| PeerClaim { by, since: now }));
+    }
+
+    /// Compares a standby's read, which started at `began`, with the master's claim.
+    pub(super) fn compare_with_claim(&mut self, id: AddressId, began: Timestamp) {
+        let Some(address) = self.addresses.get_mut(&id) else { return };
+        let (owner, dispute) = (address.last_holder.as_ref(), &mut address.dispute);
+        let contradicted = self.peer_claim.filter(|claim| {
+            began >= claim.since + STALE_READ_PERIOD && dispute.contradicts(owner, claim.by.node)
+        });
+        let Some(claim) = contradicted else {
+            dispute.reads = None;
+            return;
+        };
+        let first = dispute.reads.map(|(first, _)| first).filter(|it| *it >= claim.since);
+        let first = first.unwrap_or(began);
+        dispute.reads = Some((first, began));
+        if !dispute.is_confirmed_since(claim.since) {
+            self.read_at = self.read_at.min(first + CONFIRMATION_INTERVAL);
+        }
+    }
+
+    /// Whether this standby has read that a VIP is not on the master that claims it.
+    pub(crate) fn disputes_claim(&self) -> bool {
+        self.peer_claim.is_some_and(|claim| {
+            self.addresses.values().any(|it| it.dispute.is_confirmed_since(claim.since))
+        })
+    }
+}

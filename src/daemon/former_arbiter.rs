@@ -1,0 +1,121 @@
+//! Retires the arbiter's record after `[arbiter]` has been removed from the configuration (rule: arbiter membership).
+//!
+//! The new configuration does not name the store, so a daemon with an arbiter saves its location in the state directory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vipward_aws::arbiter::{Arbiter, Clock};
+use vipward_config::{self as config, Config};
+use vipward_core::Voters;
+use vipward_sys::clock;
+
+use super::admin_handler::AdminHandler;
+use super::translate;
+
+/// The file's name in the state directory.
+const FILE_NAME: &str = "arbiter.json";
+/// How often the daemon checks whether the membership change has completed.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the update of the record is attempted. The operator may have deleted the store or its permissions.
+const ATTEMPTS: u32 = 10;
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The content of the file.
+#[derive(Deserialize, Serialize)]
+struct Location {
+    store: Store,
+    prefix: String,
+    endpoint_url: Option<String>,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Store {
+    Bucket(String),
+    Table(String),
+}
+
+impl Location {
+    fn of(arbiter: config::Arbiter) -> Self {
+        let store = match arbiter.store {
+            config::ArbiterStore::S3 { bucket } => Store::Bucket(bucket),
+            config::ArbiterStore::DynamoDb { table } => Store::Table(table),
+        };
+        Self { store, prefix: arbiter.prefix, endpoint_url: arbiter.endpoint_url }
+    }
+
+    fn into_section(self) -> config::Arbiter {
+        let store = match self.store {
+            Store::Bucket(bucket) => config::ArbiterStore::S3 { bucket },
+            Store::Table(table) => config::ArbiterStore::DynamoDb { table },
+        };
+        let Self { prefix, endpoint_url, .. } = self;
+        config::Arbiter { store, lease: Duration::ZERO, prefix, endpoint_url }
+    }
+
+    async fn load(path: &Path) -> io::Result<Self> {
+        Ok(serde_json::from_slice(&tokio::fs::read(path).await?)?)
+    }
+
+    async fn save(&self, path: &Path) -> io::Result<()> {
+        let temporary = path.with_extension("json.new");
+        tokio::fs::write(&temporary, serde_json::to_vec(self)?).await?;
+        tokio::fs::rename(&temporary, path).await
+    }
+}
+
+/// Saves the location of the configured arbiter, or retires the saved one if none is configured.
+pub(super) async fn run(mut config: Config, node: String, handler: Arc<AdminHandler>) {
+    let path: PathBuf = config.state.directory.join(FILE_NAME);
+    if let Some(arbiter) = config.arbiter {
+        if let Err(error) = Location::of(arbiter).save(&path).await {
+            tracing::warn!(%error, "cannot write {}", path.display());
+        }
+        return;
+    }
+    match Location::load(&path).await {
+        Ok(location) => {
+            config.arbiter = Some(location.into_section());
+            retire(&config, &node, &handler).await;
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return,
+        Err(error) => {
+            tracing::warn!(%error, "cannot read {}; delete the former arbiter's records", path.display());
+        }
+    }
+    if let Err(error) = tokio::fs::remove_file(&path).await {
+        tracing::warn!(%error, "cannot remove {}", path.display());
+    }
+}
+
+async fn retire(former: &Config, node: &str, handler: &AdminHandler) {
+    let Some(settings) = translate::arbiter(former, node) else { return };
+    let voters = settled_voters(handler).await;
+    let arbiter = Arbiter::connect(settings, handler.cloud.provider().ec2(), Arc::new(()));
+    let clock: Clock = Arc::new(clock::now);
+    for attempt in 1..=ATTEMPTS {
+        arbiter.wait_ready(RETRY_INTERVAL).await;
+        match arbiter.retire(&voters, &clock).await {
+            Ok(()) => return tracing::info!("the former arbiter's record is retired"),
+            Err(error) if attempt == ATTEMPTS => tracing::warn!(
+                %error,
+                "cannot update the former arbiter's record; delete its records if they still exist"
+            ),
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Waits until no node counts the arbiter's vote.
+async fn settled_voters(handler: &AdminHandler) -> Voters {
+    loop {
+        if let Some(voters) = handler.status().await.and_then(|status| status.settled_voters) {
+            return voters;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
