@@ -1,13 +1,15 @@
-//! A second run of a seed, in which addresses and groups change under faults (I12).
+//! A second run of a seed, in which addresses, groups and voters change under faults (I12).
 //!
-//! Nodes get their files in any order, by reload or restart, and some get a wrong one. The digests stay equal, so the
-//! consistency check protects nothing. Both groups have an ID for each address, and a file removes the unused ones.
+//! Nodes get their files in any order, by reload or restart, and some get a wrong one. In some seeds the digests stay
+//! equal, so that the consistency check protects nothing. Both groups have an ID for each address, and a file removes
+//! the unused ones.
 
 use std::sync::Arc;
 
-use vipward_core::{AddressId, AddressKind, Config, GroupConfig, Input, Priority};
+use vipward_core::{AddressId, AddressKind, Config, Digest, GroupConfig, Input, Priority, Repair};
 
 use crate::cloud::Cloud;
+use crate::coverage::Period;
 use crate::dice::Dice;
 use crate::host::LINKS;
 use crate::network::Network;
@@ -17,6 +19,8 @@ use crate::world::World;
 
 /// The number of operator actions and faults in a run.
 const ACTIONS: usize = 40;
+/// The share of seeds with a second run. Seeds with an arbiter and changing voters always have one.
+const SAMPLED_PERCENT: u64 = 30;
 
 /// The groups and addresses of a file.
 #[derive(Clone, Copy, Debug)]
@@ -38,14 +42,19 @@ impl Layout {
         self
     }
 
-    fn applied_to(self, config: &Config) -> Arc<Config> {
+    fn digest(self) -> Digest {
+        let groups = self.groups.map(|group| group.map_or(0, |group| group as u8 + 1));
+        Digest([0x40 | u8::from(self.has_second_group) << 4 | groups[0] << 2 | groups[1]; 32])
+    }
+
+    fn applied_to(self, config: &Config) -> Config {
         let mut config = config.clone();
         for (index, group) in config.groups.iter_mut().enumerate() {
             let removed = (0..ADDRESSES).filter(|address| self.groups[*address] != Some(index));
             group.removed = removed.map(|address| AddressId(address as u8)).collect();
             group.gone = index == 1 && !self.has_second_group;
         }
-        Arc::new(config)
+        config
     }
 }
 
@@ -80,56 +89,76 @@ fn name_addresses(config: &mut Config) {
 }
 
 impl World {
-    /// Whether the seed has a second run: its voters and its other files never change.
-    pub(crate) fn has_address_run(&self) -> bool {
-        self.plan.gate.is_none() && !self.plan.crowd
+    /// Whether the seed has a second run.
+    pub(crate) fn has_address_run(&self, dice: &mut Dice) -> bool {
+        dice.percent(SAMPLED_PERCENT) || self.plan.crowd && self.plan.storage.is_some()
     }
 
-    /// Runs a new world with address changes instead of its scenario.
+    /// Runs a new world with changes instead of its scenario.
     pub(crate) fn run_address_changes(&mut self, dice: &mut Dice) {
         self.prepare_address_run();
-        let stored = |world: &Self, node: usize| {
+        self.await_every_node(Layout::FIRST, "has not joined the cluster", |world, node| {
             let host = &world.hosts[node];
-            host.config.nodes[node].witness
-                || host.disk.as_ref().is_some_and(|disk| disk.addresses.is_some())
-        };
-        self.await_every_node("has not joined the cluster", stored);
+            host.disk.as_ref().is_some_and(|disk| disk.membership.is_some())
+        });
+        if let Some(storage) = &mut self.plan.storage {
+            storage.slow_down(dice);
+        }
         let mut target = Layout::FIRST;
         for _ in 0..ACTIONS {
             if self.observer.violation.is_some() {
                 return;
             }
             self.faults = dice.percent(50);
-            let (node, peer) = (dice.index(self.plan.voters()), dice.index(self.plan.voters()));
-            match dice.weighted(&[25, 20, 15, 10, 15, 15]) {
-                0 => {
-                    target = target.changed(dice);
-                    self.give_layout(node, target, dice);
-                }
-                1 => self.roll_out_layout(target, dice),
-                2 => self.give_layout(node, target.changed(dice), dice),
-                3 => self.crash(node, dice.percent(50)),
-                4 => self.network.cut[node][peer] = [1; LINKS],
-                _ => self.network = Network::default(),
-            }
+            self.act(&mut target, dice);
             self.run_for(dice.spread(0, 4 * self.plan.lease));
         }
-        self.faults = false;
         self.network = Network::default();
+        self.make_faults_permanent();
+        self.forked = false;
         self.roll_out_layout(target, dice);
-        let settled = |world: &Self, node: usize| {
-            world.core(node).is_some_and(|(core, now)| core.status(now).pending.is_empty())
-        };
-        self.await_every_node("still waits although all files are equal", settled);
+        self.await_every_node(target, "still waits although all files are equal", |world, node| {
+            world.members_unsettled().is_none()
+                && world.core(node).is_some_and(|(core, now)| core.status(now).pending.is_empty())
+        });
+        self.await_every_node(target, "has a VIP that is not served", |world, _| {
+            world.serves(target)
+        });
+    }
+
+    /// One operator action or fault. `target` is the layout that the operator intends.
+    fn act(&mut self, target: &mut Layout, dice: &mut Dice) {
+        let (node, peer) = (dice.index(self.plan.voters()), dice.index(self.plan.voters()));
+        let voter_changes = if self.plan.crowd { 15 } else { 0 };
+        match dice.weighted(&[25, 20, 15, 10, 5, 15, 15, voter_changes, voter_changes]) {
+            0 => {
+                *target = target.changed(dice);
+                self.give_layout(node, *target, dice);
+            }
+            1 => self.roll_out_layout(*target, dice),
+            2 => self.give_layout(node, target.changed(dice), dice),
+            3 => self.crash(node, dice.percent(50)),
+            4 => self.boot(node),
+            5 => self.network.cut[node][peer] = [1; LINKS],
+            6 => self.network = Network::default(),
+            7 => self.change_voters(),
+            _ => (0..self.plan.voters()).for_each(|node| self.tell_voters(node)),
+        }
     }
 
     fn prepare_address_run(&mut self) {
-        self.observer.check_only_addresses();
+        self.period = Period::Changes;
+        self.observer.expect_address_changes();
         self.plan.lasting.clear();
-        self.plan.mix.lose_disk = 0;
-        for (config, host) in self.plan.configs.iter_mut().zip(&mut self.hosts) {
-            name_addresses(Arc::make_mut(config));
-            host.config = trimmed(&Layout::FIRST.applied_to(config), None);
+        (self.plan.mix.lose_disk, self.plan.mix.trigger) = (0, 0);
+        if let Some(gate) = &mut self.plan.gate {
+            gate.stale_disk = 0;
+        }
+        for node in 0..self.plan.voters() {
+            let config = Arc::make_mut(&mut self.plan.configs[node]);
+            name_addresses(config);
+            (config.scanned, config.repair) = (false, Repair::Off);
+            self.hosts[node].config = trimmed(&self.file_with(node, Layout::FIRST), None);
         }
         self.cloud = Cloud::default();
         for group in 0..self.plan.groups() {
@@ -139,23 +168,42 @@ impl World {
         }
         self.queue = Queue::new();
         self.make_faults_permanent();
+        self.forked = false;
         for node in 0..self.plan.voters() {
             self.boot(node);
         }
     }
 
+    /// A node's file with that layout, and with the voters that it has now.
+    fn file_with(&self, node: usize, layout: Layout) -> Config {
+        let mut file = layout.applied_to(&self.plan.configs[node]);
+        file.nodes.clone_from(&self.hosts[node].config.nodes);
+        // Only the consistency check stops a new machine from using its first addresses.
+        if self.plan.gate.is_some() || self.plan.crowd {
+            file.shared = layout.digest();
+        }
+        file
+    }
+
     fn roll_out_layout(&mut self, layout: Layout, dice: &mut Dice) {
         let (first, nodes) = (dice.index(self.plan.voters()), self.plan.voters());
         for offset in 0..nodes {
-            self.give_layout((first + offset) % nodes, layout, dice);
-            self.run_for(dice.spread(0, self.plan.lease));
+            let node = (first + offset) % nodes;
+            self.give_layout(node, layout, dice);
+            if self.is_there(node) {
+                self.run_for(dice.spread(0, self.plan.lease));
+            }
         }
     }
 
     /// Replaces a node's file, and reloads or restarts it. A refused file is applied by a restart.
     fn give_layout(&mut self, node: usize, layout: Layout, dice: &mut Dice) {
+        // The operator does not update a machine that was removed.
+        if self.is_there(node) && !self.members.is_listed(node) {
+            return;
+        }
         self.trace.line(self.now, node, || format!("GETS {layout:?}"));
-        let file = layout.applied_to(&self.plan.configs[node]);
+        let file = self.file_with(node, layout);
         let config = trimmed(&file, Some(self.hosts[node].config.as_ref()));
         let accepts =
             self.core(node).is_some_and(|(core, _)| core.reload_refusals(&config).is_empty());
@@ -170,16 +218,40 @@ impl World {
         }
     }
 
-    fn await_every_node(&mut self, otherwise: &str, done: impl Fn(&Self, usize) -> bool) {
-        let until = self.now + self.availability_bound();
+    /// Whether clients get an answer on every VIP of the layout.
+    fn serves(&self, layout: Layout) -> bool {
+        let places =
+            layout.groups.into_iter().zip(0..).filter_map(|(group, it)| Some((group?, it)));
+        let mut places = places.filter(|(group, _)| *group == 0 || layout.has_second_group);
+        places.all(|place| self.is_served(place))
+    }
+
+    /// Runs until `done` holds for every voter, while the operator restarts daemons and completes the voter changes.
+    fn await_every_node(
+        &mut self,
+        layout: Layout,
+        otherwise: &str,
+        done: impl Fn(&Self, usize) -> bool,
+    ) {
+        let per_change = 30 * self.plan.longest_lease;
+        let until = self.now + self.availability_bound() + self.members.changes() * per_change;
         while self.observer.violation.is_none() {
-            let Some(node) = (0..self.plan.voters()).find(|node| !done(self, *node)) else {
+            let Some(node) = self.members.listed().find(|node| !done(self, *node)) else {
                 return;
             };
             if self.now > until {
                 self.trace_status();
                 let name = self.plan.name(node);
                 self.observer.violate("liveness", || format!("{name} {otherwise}"));
+            }
+            (0..self.plan.voters()).for_each(|node| self.revive(node));
+            self.members_settle();
+            self.operator_looks();
+            // A removed machine may have returned with an outdated file.
+            for node in self.members.listed() {
+                if self.plan.crowd && self.hosts[node].config.shared != layout.digest() {
+                    self.give_layout(node, layout, &mut Dice::new(self.now));
+                }
             }
             self.run_for(self.plan.lease);
         }

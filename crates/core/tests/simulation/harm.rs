@@ -1,9 +1,11 @@
 //! I13: no action of vipward leaves unserved a VIP that would have been served without it.
 //!
-//! Each order that can interrupt a cloud VIP is judged by the state of the simulated world, not by what the node
+//! Each order that can interrupt a VIP is judged by the state of the simulated world, not by what the node
 //! knows. `docs/protocol.md` lists the exemptions.
 
-use vipward_core::{CloudCall, OnIsolation};
+use vipward_core::{
+    AddressId, Cause, CloudCall, EventKind, GroupId, OnIsolation, Output, RoleName,
+};
 
 use crate::availability::FATAL;
 use crate::clock::SEC;
@@ -11,6 +13,16 @@ use crate::cloud::Owner;
 use crate::kernel::Place;
 use crate::observer::{letter, nanos};
 use crate::world::World;
+
+/// The group that an output gives up because its master cannot serve.
+pub(crate) fn failed_group(output: &Output) -> Option<usize> {
+    let Output::Event(event) = output else { return None };
+    let is_given_up = matches!(event.kind, EventKind::RoleChanged { from: RoleName::Master, .. });
+    event
+        .group
+        .filter(|_| is_given_up && event.cause == Some(Cause::CheckFailed))
+        .map(GroupId::index)
+}
 
 impl World {
     /// The machine that receives a cloud VIP's traffic and answers it.
@@ -30,7 +42,7 @@ impl World {
         let (group, address) = place;
         let config = &self.hosts[node].config;
         let is_override = config.groups.get(group).is_none_or(|it| {
-            it.on_isolation == OnIsolation::Release || it.gone || !it.removed.is_empty()
+            it.on_isolation == OnIsolation::Release || !it.has(AddressId(address as u8))
         });
         if is_override || self.cloud_server(place) != Some(node) {
             return;
@@ -46,6 +58,29 @@ impl World {
                     "{} removes {place:?} from its kernel while it serves that VIP",
                     letter(node)
                 )
+            });
+        }
+    }
+
+    /// A master resigns because it considers itself unable to serve, which ends its announced VIPs.
+    pub(crate) fn judge_resignation(&mut self, node: usize, group: usize) {
+        let host = &self.hosts[node];
+        let has_own_fault =
+            host.sick.contains(&true) || host.refuses_permits || host.kernel_fails.contains(&true);
+        if !self.plan.is_announced(group) || has_own_fault || !self.is_state_known(node) {
+            return;
+        }
+        let carriers = |node: usize| {
+            let no_carrier = &self.hosts[node].no_carrier[..self.plan.addresses(group)];
+            no_carrier.iter().filter(|it| !**it).count()
+        };
+        let may_serve_more = |other: usize| {
+            host.config.groups[group].priorities[other].is_some()
+                && (carriers(other) > carriers(node) || !self.is_state_known(other))
+        };
+        if carriers(node) > 0 && !(0..self.plan.voters()).any(may_serve_more) {
+            self.observer.violate("I13", || {
+                format!("{} stops serving group {group}, and no node can serve more", letter(node))
             });
         }
     }

@@ -53,6 +53,10 @@ pub(crate) struct Host {
     pub(crate) refuses_permits: bool,
     /// By address, in every group: whether the interface of an announced VIP has lost carrier.
     pub(crate) no_carrier: [bool; ADDRESSES],
+    /// When the machine last started, died or resumed, or its checks, interfaces or kernel changed.
+    pub(crate) changed_at: Nanos,
+    /// When a cloud call of this machine last failed.
+    pub(crate) call_failed_at: Nanos,
     /// The deadline told to the queue, and the number of that telling.
     pub(crate) wake_at: Nanos,
     pub(crate) wake: u32,
@@ -125,6 +129,8 @@ impl Host {
             kernel_fails: [false; ADDRESSES],
             refuses_permits: false,
             no_carrier: [false; ADDRESSES],
+            changed_at: 0,
+            call_failed_at: 0,
             wake_at: Nanos::MAX,
             wake: 0,
             connections: [Connections::default(); MACHINES],

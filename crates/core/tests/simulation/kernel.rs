@@ -55,6 +55,7 @@ impl World {
     /// The interfaces of announced VIPs lose or regain carrier.
     pub(crate) fn set_no_carrier(&mut self, node: usize, no_carrier: [bool; ADDRESSES]) {
         self.hosts[node].no_carrier = no_carrier;
+        self.hosts[node].changed_at = self.now;
         for (group, address) in self.in_kernels() {
             if self.plan.is_announced(group) {
                 let problem = no_carrier[address].then(|| "no carrier".into());
@@ -87,6 +88,7 @@ impl World {
         let (group, address) = self.dice.pick(&places);
         let host = &mut self.hosts[node];
         if std::mem::take(&mut host.kernel[group][address]) {
+            host.changed_at = self.now;
             self.trace.line(self.now, node, || format!("KERNEL loses {group}.{address}"));
             self.kernel_later(node, (group, address), self.plan.heartbeat / 10);
         }
@@ -122,6 +124,7 @@ impl World {
             return self.kernel_later(node, place, self.plan.heartbeat);
         }
         *has = wanted == Presence::Present;
+        host.changed_at = self.now;
         self.trace.line(self.now, node, || {
             format!("KERNEL {}.{} is {}", place.0, place.1, wanted.as_str())
         });

@@ -3,7 +3,7 @@
 
 use vipward_core::{Input, Standing};
 
-use crate::clock::Nanos;
+use crate::clock::{Nanos, SEC};
 use crate::world::World;
 
 /// What he has in mind.
@@ -19,6 +19,8 @@ pub(crate) struct Operator {
     unconfirmed: Option<Nanos>,
     /// Since when a removed machine has been sending heartbeats to a node that waits to join.
     contested: Option<Nanos>,
+    /// Since when a failed attempt has kept a node on probation.
+    remembered: Option<Nanos>,
 }
 
 /// Whether something has been so for long; then it is told again as much later.
@@ -58,9 +60,27 @@ impl World {
             self.retire_others();
             self.ask(node, |id| Input::Bootstrap { id });
         }
+        self.reload_after_failed_attempt();
         let shut = self.is_healed() && self.is_shut();
         if lasts(&mut self.operator.shut, shut, now, patience) {
             self.able().into_iter().for_each(|node| self.ask_admit(node, node));
+        }
+    }
+
+    /// A node that would preempt the master remembers a partial claim until the operator reloads it, as `status`
+    /// advises (rule: failed attempt).
+    fn reload_after_failed_attempt(&mut self) {
+        let preempts = self.plan.configs[0].groups.iter().any(|group| group.preempt);
+        let waits = |node: &usize| {
+            self.observer.standing(*node) == Standing::Probation && self.remembers_failure(*node)
+        };
+        let node = self.members.listed().filter(|_| preempts && self.is_healed()).find(waits);
+        let patience = 60 * SEC;
+        if lasts(&mut self.operator.remembered, node.is_some(), self.now, patience)
+            && let Some(node) = node
+        {
+            let host = &self.hosts[node];
+            self.local(node, host.life, Input::Reload(host.config.clone()));
         }
     }
 

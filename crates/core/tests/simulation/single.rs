@@ -346,6 +346,11 @@ impl World {
         let mut exempt = None;
         if !self.plan.is_announced(group) {
             long += self.departure_bound();
+            // A stale read cancels the evidence until the next read, two seconds later.
+            let cloud = &self.plan.mix.cloud;
+            if cloud.stale > 0 {
+                long += cloud.stale_most + 2 * cloud.latency.1 + 2 * SEC * 1_000 / 955;
+            }
             // If the move outlasts the stop, the VIPs stay for the remaining traffic until the daemon restarts.
             let outlasts = self.departure_bound() >= nanos(STOP_TIMEOUT) * 95 / 100;
             let is_stopped = self.hosts[watch.node].process.is_none();

@@ -81,6 +81,11 @@ impl StoragePlan {
         self.latency.1 = self.latency.1.min(lease / 50).max(self.latency.0);
     }
 
+    /// Makes a request take up to a quarter of the record's lease, which is too slow to keep a master's lease.
+    pub(crate) fn slow_down(&mut self, dice: &mut Dice) {
+        self.latency.1 = dice.between(self.latency.1, self.lease / 8);
+    }
+
     /// How much later all is well: a record that names a dead master, and pauses after failures.
     pub(crate) fn healing(&self) -> Nanos {
         4 * self.lease
@@ -120,16 +125,14 @@ impl World {
         self.storage.records[group].as_ref()?.0.voters.as_ref()
     }
 
-    /// Whether a record votes for a list that counts at no node of the newest.
+    /// Whether the first group's record votes for a list that counts at no node of the newest.
     pub(crate) fn is_record_astray(&self) -> bool {
         let lists = |node: usize| self.hosts[node].disk.as_ref()?.membership.as_ref();
-        let mut known =
-            self.storage.records.iter().flatten().filter_map(|(it, _)| it.voters.as_ref());
         let counts = |voters: &Voters| {
             let mut nodes = self.members.listed().filter(|node| self.is_there(*node));
             nodes.any(|node| lists(node).is_some_and(|it| it.lists().any(|list| list == voters)))
         };
-        self.plan.crowd && known.any(|voters| !counts(voters))
+        self.plan.crowd && self.recorded_voters(0).is_some_and(|voters| !counts(voters))
     }
 
     /// One node is told another lease of the records, and perhaps its peer never is.

@@ -1,12 +1,28 @@
 //! I12: no address is used in two groups at once. With I1, that leaves at most one master per address.
 
-use vipward_core::{AddressId, GroupId, Input, Output, Presence};
+use vipward_core::{AddressId, GroupId, Input, NodeId, Output, PersistentState, Presence};
 
 use super::{Observer, letter};
+use crate::clock::Moment;
+use crate::host::Host;
+use crate::plan::MACHINES;
+
+/// The checks of a run in which addresses change. The others assume fixed addresses.
+pub(super) const CHECKED: [&str; 6] = ["I1", "I9", "I12", "I13", "interface", "liveness"];
+
+/// What the observer knows about a run in which addresses change.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Changes {
+    users: Vec<User>,
+    /// By node: whether it has joined the running cluster without stored addresses.
+    is_new: [bool; MACHINES],
+    /// Whether `last_resort` or `bootstrap` may have bypassed the consistency check.
+    is_check_bypassed: bool,
+}
 
 /// A process that has claimed an address or added it to its kernel, and still has it in its configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct User {
+struct User {
     node: usize,
     group: GroupId,
     address: AddressId,
@@ -14,24 +30,43 @@ pub(super) struct User {
 }
 
 impl Observer {
-    /// From now on, only I12 and the core's interface are checked. The other checks assume fixed addresses.
-    pub(crate) fn check_only_addresses(&mut self) {
-        self.users = Some(Vec::new());
+    /// From now on, only the checks in [`CHECKED`] apply.
+    pub(crate) fn expect_address_changes(&mut self) {
+        self.changes = Some(Changes::default());
     }
 
-    pub(super) fn address_input(&mut self, node: usize, input: &Input) {
-        let (Input::Reload(config), Some(users)) = (input, &mut self.users) else { return };
-        users.retain(|it| it.node != node || config.groups[it.group.index()].has(it.address));
-        self.lives[node].config = config.clone();
+    pub(super) fn address_user_born(&mut self, node: usize, disk: Option<&PersistentState>) {
+        let Some(changes) = &mut self.changes else { return };
+        let is_running = self.lives.iter().any(|life| life.has_list);
+        changes.is_new[node] |= is_running && disk.is_none_or(|it| it.addresses.is_none());
+        changes.is_check_bypassed |= self.lives[node].config.last_resort;
     }
 
     pub(super) fn address_user_died(&mut self, node: usize) {
-        if let Some(users) = &mut self.users {
-            users.retain(|it| it.node != node);
+        if let Some(changes) = &mut self.changes {
+            changes.users.retain(|it| it.node != node);
         }
     }
 
-    pub(super) fn address_output(&mut self, node: usize, output: &Output) {
+    pub(super) fn address_input(&mut self, node: usize, input: &Input) {
+        let Some(changes) = &mut self.changes else { return };
+        match input {
+            Input::Reload(config) => {
+                let is_kept = |it: &User| config.groups[it.group.index()].has(it.address);
+                changes.users.retain(|it| it.node != node || is_kept(it));
+            }
+            Input::Bootstrap { .. } => changes.is_check_bypassed = true,
+            _ => {}
+        }
+    }
+
+    pub(super) fn address_output(
+        &mut self,
+        node: usize,
+        at: Moment,
+        hosts: &[Host],
+        output: &Output,
+    ) {
         let used = match output {
             Output::Call(call) => call.operation.mutates().map(|address| (call.group, address)),
             Output::Kernel { group, address, wanted: Presence::Present } => {
@@ -39,19 +74,28 @@ impl Observer {
             }
             _ => None,
         };
-        let (Some((group, address)), Some(users)) = (used, &mut self.users) else { return };
-        let config = &self.lives[node].config.groups[group.index()];
-        let (name, listed) = (config.address_names[address.index()].clone(), config.has(address));
-        let other = users.iter().find(|it| it.name == name && it.group != group).map(|it| it.node);
+        let (Some((group, address)), Some(changes)) = (used, &self.changes) else { return };
+        let config = &self.lives[node].config;
+        let of_group = &config.groups[group.index()];
+        let (name, listed) =
+            (of_group.address_names[address.index()].clone(), of_group.has(address));
+        let is_exempt = |node: usize| changes.is_new[node] && changes.is_check_bypassed;
+        // A removed machine is not asked. It can use an address only while it has a lease.
+        let counts = |it: &User| {
+            config.is_member(NodeId(it.node as u8))
+                || self.leads(it.node, it.group.index(), hosts[it.node].clock.at(at.real))
+        };
+        let others = changes.users.iter().filter(|it| it.name == name && it.group != group);
+        let other = others.filter(|it| counts(it)).map(|it| it.node).find(|it| !is_exempt(*it));
         let what = format!("{} uses {name} in group {}", letter(node), group.0);
-        let user = User { node, group, address, name };
-        if !users.contains(&user) {
-            users.push(user);
-        }
         if !listed {
             self.violate("I12", || format!("{what} after its removal"));
-        } else if let Some(other) = other {
+        } else if let Some(other) = other.filter(|_| !is_exempt(node)) {
             self.violate("I12", || format!("{what}, and {} in another group", letter(other)));
+        }
+        let user = User { node, group, address, name };
+        if let Some(changes) = self.changes.as_mut().filter(|it| !it.users.contains(&user)) {
+            changes.users.push(user);
         }
     }
 }

@@ -140,8 +140,8 @@ pub(crate) struct Observer {
     places: hold::Places,
     /// By node: its clock when it last did something.
     now: [Nanos; MACHINES],
-    /// Who uses which address; `None` unless addresses change in this run.
-    users: Option<Vec<addresses::User>>,
+    /// `None` unless addresses change in this run.
+    changes: Option<addresses::Changes>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -183,14 +183,14 @@ impl Observer {
             gate: gate::Gate::default(),
             places: hold::Places::default(),
             now: [0; MACHINES],
-            users: None,
+            changes: None,
             violation: None,
         }
     }
 
     /// Records the first violation.
     pub(crate) fn violate(&mut self, invariant: &'static str, what: impl FnOnce() -> String) {
-        let checked = self.users.is_none() || matches!(invariant, "I12" | "interface" | "liveness");
+        let checked = self.changes.is_none() || addresses::CHECKED.contains(&invariant);
         if checked && self.violation.is_none() {
             self.violation = Some(Violation { invariant, what: what() });
         }
@@ -214,6 +214,7 @@ impl Observer {
         self.lives[node].lists = Lists::new(config, disk);
         self.lives[node].has_list = disk.is_some_and(|disk| disk.membership.is_some());
         self.gate_born(node, disk);
+        self.address_user_born(node, disk);
     }
 
     /// A process ends, and with it every lease it had.
@@ -225,9 +226,7 @@ impl Observer {
 
     /// Something is about to be told to a core.
     pub(crate) fn before(&mut self, node: usize, at: Moment, hosts: &[Host], input: &Input) {
-        if self.users.is_some() {
-            return self.address_input(node, input);
-        }
+        self.address_input(node, input);
         self.now[node] = at.local;
         self.lives[node].lists_before = self.lives[node].lists;
         self.gate_before(node, at, input);
@@ -284,9 +283,7 @@ impl Observer {
 
     /// A core said something.
     pub(crate) fn output(&mut self, node: usize, at: Moment, hosts: &[Host], output: &Output) {
-        if self.users.is_some() {
-            return self.address_output(node, output);
-        }
+        self.address_output(node, at, hosts, output);
         match output {
             Output::Send { request, .. } => match request {
                 Request::Heartbeat(beat) => {
@@ -337,9 +334,6 @@ impl Observer {
 
     /// Everything that a core said in one step was seen.
     pub(crate) fn after(&mut self, node: usize, real: Nanos, hosts: &[Host]) {
-        if self.users.is_some() {
-            return;
-        }
         self.judge_promises(real, hosts);
         self.judge_grants();
         self.judge_served();

@@ -1,0 +1,95 @@
+//! The bound of I10. Each class of fault that is present adds the time that its recovery needs.
+
+use crate::clock::{Nanos, SEC};
+use crate::cloud::Owner;
+use crate::observer::Election;
+use crate::storage::StoragePlan;
+use crate::world::World;
+
+/// A minute on the slowest clock.
+const MINUTE: Nanos = 63 * SEC;
+
+/// A condition that makes a recovery take longer than an election and a claim.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum FaultClass {
+    /// The voters reserve the master role for a daemon that has stopped.
+    ReservedRole,
+    /// A VIP is not on the master that has claimed it.
+    TakenVip,
+    /// A load balancer cannot take every VIP, which it may learn only as master.
+    FailedAttempt,
+    /// The API's rate limit is so low that a takeover has to wait for it.
+    RateLimit,
+    /// VIPs have moved so often that flap damping, the move budget or the repair budget applies.
+    Flapping,
+}
+
+impl FaultClass {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::ReservedRole, Self::TakenVip, Self::FailedAttempt, Self::RateLimit, Self::Flapping];
+}
+
+impl World {
+    /// The bound for a recovery from faults of these classes.
+    pub(crate) fn recovery_bound(&self, classes: impl IntoIterator<Item = FaultClass>) -> Nanos {
+        let plan = &self.plan;
+        // A move in two steps may follow the former master's step, and an attempt that is refused.
+        let calls = if plan.mix.cloud.profile.step > 0 { 4 } else { 2 };
+        let election_and_claim = 6 * plan.longest_lease
+            + plan.storage.as_ref().map_or(0, StoragePlan::healing)
+            + calls * plan.call_bound()
+            + plan.mix.cloud.profile.lag_most
+            + 3 * SEC;
+        let delay = |class| match class {
+            FaultClass::ReservedRole => plan.grace(),
+            FaultClass::TakenVip => self.detection_bound(),
+            FaultClass::FailedAttempt => 8 * (plan.longest_lease + plan.call_bound()) + 10 * SEC,
+            FaultClass::RateLimit => 10 * SEC,
+            FaultClass::Flapping => MINUTE + 10 * plan.longest_lease,
+        };
+        election_and_claim + classes.into_iter().map(delay).sum::<Nanos>()
+    }
+
+    /// Whether a fault of that class is present now.
+    pub(crate) fn has_fault(&self, class: FaultClass) -> bool {
+        let config = &self.plan.configs[0];
+        let mut nodes = 0..self.plan.voters();
+        let mut places = (0..self.plan.groups())
+            .flat_map(|group| (0..self.plan.addresses(group)).map(move |address| (group, address)))
+            .filter(|(group, _)| !self.plan.is_announced(*group));
+        match class {
+            FaultClass::ReservedRole => {
+                nodes.filter_map(|node| self.core(node)).any(|(core, now)| {
+                    self.plan.holds() && core.status(now).groups.iter().any(|it| it.held.is_some())
+                })
+            }
+            FaultClass::TakenVip => places.any(|(group, address)| {
+                self.leader_of(group).is_some_and(|master| {
+                    self.observer.owns(master, group, address)
+                        && self.cloud.addresses[group][address].owner() != Some(Owner::Node(master))
+                })
+            }),
+            FaultClass::FailedAttempt => nodes.any(|node| {
+                self.remembers_failure(node)
+                    || (0..self.plan.groups()).any(|group| {
+                        config.groups[group].priorities[node].is_some()
+                            && !self.can_take_vips(node, group)
+                    })
+            }),
+            FaultClass::RateLimit => config.throttle.per_minute <= 60,
+            FaultClass::Flapping => {
+                let is_damped = |elections: &Vec<Election>| {
+                    elections.len() > config.moves_per_hour.div_ceil(4) as usize
+                };
+                let minute_ago = self.now.saturating_sub(MINUTE);
+                self.observer.elections.iter().any(is_damped)
+                    || places.any(|(group, address)| {
+                        let address = &self.cloud.addresses[group][address];
+                        let owner = address.owner();
+                        self.leader_of(group).is_some_and(|it| owner != Some(Owner::Node(it)))
+                            && address.losses_since(minute_ago) > config.repairs as usize
+                    })
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! I10, throughout the faults: no node reports `OK` for a machine that has been unable to serve for longer than the
+//! node needs to learn of it.
+
+use vipward_core::Finding;
+
+use crate::availability::FATAL;
+use crate::clock::{Nanos, SEC};
+use crate::cloud::Owner;
+use crate::observer::{letter, nanos};
+use crate::world::World;
+
+impl World {
+    /// Compares every node's health status with what a client gets.
+    pub(crate) fn judge_status(&mut self) {
+        let unserved: Vec<usize> =
+            (0..self.plan.groups()).filter(|group| self.server(*group).is_none()).collect();
+        if unserved.is_empty() {
+            return;
+        }
+        let wrong = (0..self.plan.voters()).find_map(|node| {
+            let (core, now) = self.core(node).filter(|_| self.is_state_known(node))?;
+            core.status(now).verdict.into_iter().find_map(|verdict| {
+                let Finding::Ok { holder, .. } = verdict.finding else { return None };
+                let (group, holder) = (verdict.group.index(), holder.index());
+                let is_wrong =
+                    self.fails_locally(holder, group) || self.has_lost_vip(holder, group);
+                (is_wrong && unserved.contains(&group) && self.is_state_known(holder))
+                    .then_some((node, group, holder))
+            })
+        });
+        if let Some((node, group, holder)) = wrong {
+            self.trace_status();
+            self.observer.violate("I10", || {
+                let (node, holder) = (letter(node), letter(holder));
+                format!("status on {node} is OK, but {holder} does not serve group {group}")
+            });
+        }
+    }
+
+    /// How long a change on a machine may take to reach its own daemon and then its peers.
+    fn news_bound(&self) -> Nanos {
+        let mix = &self.plan.mix;
+        2 * self.plan.longest_lease + 2 * self.plan.heartbeat + mix.slow_most + mix.kernel_delay
+    }
+
+    /// Whether a machine has not changed for so long that every node can know its state.
+    pub(crate) fn is_state_known(&self, node: usize) -> bool {
+        self.now > self.hosts[node].changed_at + self.news_bound()
+    }
+
+    fn fails_locally(&self, node: usize, group: usize) -> bool {
+        let host = &self.hosts[node];
+        let is_blocked =
+            host.refuses_permits || host.no_carrier[..self.plan.addresses(group)].contains(&true);
+        !host.up
+            || host.sick[FATAL]
+            || !self.has_all_in_kernel(node, group)
+            || is_blocked && self.plan.is_announced(group)
+    }
+
+    /// Whether a VIP has been elsewhere for so long that the node's reads must have shown it.
+    fn has_lost_vip(&self, node: usize, group: usize) -> bool {
+        let host = &self.hosts[node];
+        let bound = self.detection_bound() + self.news_bound();
+        let addresses = &self.cloud.addresses[group][..self.plan.addresses(group)];
+        !self.plan.is_announced(group)
+            && addresses.iter().any(|address| {
+                let since = address.changed_at().max(host.changed_at).max(host.call_failed_at);
+                address.owner() != Some(Owner::Node(node)) && self.now > since + bound
+            })
+    }
+
+    /// How long a master may take to detect that a VIP was taken: the period in which it distrusts reads, the next
+    /// read, and one that confirms it.
+    pub(crate) fn detection_bound(&self) -> Nanos {
+        let config = &self.plan.configs[0];
+        let reads = nanos(config.timing.reconcile_interval) + 2 * nanos(config.call_timeout);
+        (17 * SEC + reads) * 1_000 / 955
+    }
+}
