@@ -77,43 +77,45 @@ pub(super) async fn run(mut config: Config, node: String, handler: Arc<AdminHand
         }
         return;
     }
-    match Location::load(&path).await {
+    let outcome = match Location::load(&path).await {
         Ok(location) => {
             config.arbiter = Some(location.into_section());
-            retire(&config, &node, &handler).await;
+            retire(&config, &node, &handler).await
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => return,
-        Err(error) => {
-            tracing::warn!(%error, "cannot read {}; delete the former arbiter's records", path.display());
-        }
+        Err(error) => Err(error.to_string().into()),
+    };
+    if let Err(error) = outcome {
+        // The file stays, so the next start tries again.
+        let path = path.display();
+        return tracing::warn!(%error, "cannot retire the former arbiter's record; delete its records, and {path}");
     }
+    tracing::info!("the former arbiter's record is retired");
     if let Err(error) = tokio::fs::remove_file(&path).await {
         tracing::warn!(%error, "cannot remove {}", path.display());
     }
 }
 
-async fn retire(former: &Config, node: &str, handler: &AdminHandler) {
-    let Some(settings) = translate::arbiter(former, node) else { return };
+async fn retire(former: &Config, node: &str, handler: &AdminHandler) -> Result<(), Arc<str>> {
+    let Some(settings) = translate::arbiter(former, node) else { return Ok(()) };
     let voters = settled_voters(handler).await;
     let arbiter = Arbiter::connect(settings, handler.cloud.provider().ec2(), Arc::new(()));
+    arbiter.wait_ready(RETRY_INTERVAL).await;
     let clock: Clock = Arc::new(clock::now);
-    for attempt in 1..=ATTEMPTS {
-        arbiter.wait_ready(RETRY_INTERVAL).await;
-        match arbiter.retire(&voters, &clock).await {
-            Ok(()) => return tracing::info!("the former arbiter's record is retired"),
-            Err(error) if attempt == ATTEMPTS => tracing::warn!(
-                %error,
-                "cannot update the former arbiter's record; delete its records if they still exist"
-            ),
-            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+    for _ in 1..ATTEMPTS {
+        if arbiter.retire(&voters, &clock).await.is_ok() {
+            return Ok(());
         }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
+    arbiter.retire(&voters, &clock).await
 }
 
-/// Waits until no node counts the arbiter's vote.
+/// Waits until no node counts the arbiter's vote. A quorum shows that this node's stored membership is current.
 async fn settled_voters(handler: &AdminHandler) -> Voters {
     loop {
-        if let Some(voters) = handler.status().await.and_then(|status| status.settled_voters) {
+        let status = handler.status().await.filter(|it| it.groups.iter().any(|group| group.quorum));
+        if let Some(voters) = status.and_then(|status| status.settled_voters) {
             return voters;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

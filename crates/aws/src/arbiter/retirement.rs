@@ -11,7 +11,7 @@ use super::{Arbiter, Clock};
 
 impl Arbiter {
     /// Writes `voters`, the membership that has replaced the arbiter, into the first group's record. A node with an
-    /// obsolete file then cannot join on that record's word. A record that names none of `voters` is left alone.
+    /// obsolete file then cannot join on that record's word. A record that names a different node is left alone.
     ///
     /// # Errors
     ///
@@ -22,10 +22,7 @@ impl Arbiter {
         else {
             return Ok(());
         };
-        let is_predecessor = record.voters.as_ref().is_some_and(|listed| {
-            listed != voters && listed.iter().any(|node| voters.iter().any(|it| it == node))
-        });
-        if !is_predecessor {
+        if !record.voters.as_ref().is_some_and(|listed| listed.loses_only_arbiter_in(voters)) {
             return Ok(());
         }
         // The new list makes the content unique, so the nonce only has to differ from the last one.

@@ -79,10 +79,15 @@ impl Shared {
         confirmed && !self.may_arbiter_object() && self.records_fenced.values().all(|it| *it)
     }
 
-    /// Whether an arbiter record has not been read yet, or the first one names other voters than this node's file.
+    /// Whether an arbiter record has not been read yet, or names other voters than this node's file. A later group's
+    /// record is obsolete, and does not count, if a peer reports that no change is in progress.
     pub(crate) fn may_arbiter_object(&self) -> bool {
         let wanted = &self.members.wanted;
-        let differs = self.first_record_voters().is_some_and(|listed| listed != wanted);
+        let differs = if self.reported_membership().is_some_and(Membership::is_settled) {
+            self.first_record_voters().is_some_and(|listed| listed != wanted)
+        } else {
+            self.records_listed.values().flatten().any(|listed| listed != wanted)
+        };
         wanted.have_arbiter() && (self.arbiter_told().is_none() || differs)
     }
 

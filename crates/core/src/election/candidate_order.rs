@@ -188,7 +188,10 @@ impl Group {
     /// taken it before.
     pub(crate) fn stands_at(&self, s: &Shared) -> Option<Timestamp> {
         let due = self.due_at(s)?;
-        (!self.needs_arbiter(s) || self.arbiter_vote(s).is_some()).then_some(due)
+        if self.needs_arbiter(s) {
+            return self.arbiter_vote(s).map(|_| due);
+        }
+        Some(due.max(self.electable_without_arbiter_at(s)?))
     }
 
     /// When it is this node's turn to stand.

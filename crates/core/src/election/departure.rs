@@ -15,7 +15,7 @@ impl Group {
             Role::None => {}
             Role::Master(_) => self.expects_traffic = self.ownership.cloud_addresses() > 0,
             Role::Backup | Role::Holding(_) => {
-                let owner = self.elected.filter(|_| self.beat_of_owning_master(cx.s).is_some());
+                let owner = self.elected.filter(|_| self.may_dispute(cx.s));
                 self.ownership.track_peer_claim(cx.now, owner);
                 self.ownership.track_departure(cx.s, self.is_claimed_by_master(cx.s));
                 self.expects_traffic &= !self.ownership.have_all_left(cx.s);
@@ -28,6 +28,13 @@ impl Group {
         let (_, beat) = s.peer(self.elected?.node)?.group(self.id)?;
         let is_current = beat.mastered.is_some_and(|lease| lease.term == self.term());
         (beat.holds && is_current).then_some(beat)
+    }
+
+    /// Whether the master reports that it owns every VIP that this node uses. An added VIP is not taken from a master
+    /// that has yet to claim it (rule: first claim).
+    fn may_dispute(&self, s: &Shared) -> bool {
+        let report = self.beat_of_owning_master(s).and_then(|beat| beat.vips.as_ref());
+        report.is_some_and(|it| usize::from(it.total) >= self.ownership.addresses.len())
     }
 
     /// Whether the current master reports that the cloud has confirmed its claim of every VIP.

@@ -56,6 +56,12 @@ impl Voters {
         self.0.len()
     }
 
+    /// Whether `new` keeps every node of this list, but not its arbiter.
+    #[must_use]
+    pub fn loses_only_arbiter_in(&self, new: &Self) -> bool {
+        self.have_arbiter() && self.iter().all(|(name, at)| new.has(name, at) != (name == ARBITER))
+    }
+
     pub(crate) fn have_arbiter(&self) -> bool {
         self.0.contains_key(ARBITER)
     }

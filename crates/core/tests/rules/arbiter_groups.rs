@@ -73,6 +73,20 @@ fn an_obsolete_record_does_not_keep_a_node_from_joining() {
 }
 
 #[test]
+fn no_master_is_elected_while_a_removed_node_may_hold_an_obsolete_record() {
+    let mut net = with_obsolete_record();
+    let vote = ArbiterVote::Held { node: "lb-b".into(), boot: BootId(7) };
+    let (lease, voters) = (H * 30, Some(replaced(A, false).voters()));
+    net.storage
+        .put(API, ArbiterRecord { vote, term: Term(1), lease, reference: None, voters, nonce: 2 });
+    [A, W].into_iter().for_each(|node| net.start(node));
+    net.run(lease);
+    assert!(![A, W].into_iter().any(|node| is_master_of_api(&net, node)));
+    net.run(H * 10);
+    assert!(is_master_of_api(&net, A));
+}
+
+#[test]
 fn a_stopping_standby_waits_until_the_master_has_the_record() {
     let mut net = Net::settled_pair();
     net.give(B, Input::Stop);

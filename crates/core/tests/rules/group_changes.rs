@@ -124,6 +124,16 @@ fn a_pending_addition_is_quarantined_after_a_later_master() {
     assert_eq!(net.standing(A), Standing::Quarantined);
 }
 
+#[test]
+fn an_unclaimed_addition_does_not_depose_a_master_without_api_access() {
+    let mut net = settled([A, B, W].map(|node| one(config(node))));
+    net.failing.insert(A, CallOutcome::Timeout);
+    net.unassigned = Some(SECOND);
+    [A, B, W].into_iter().for_each(|node| reload(&mut net, node, two(config(node))));
+    net.run(SETTLE * 10);
+    assert_eq!(net.role_changes(), []);
+}
+
 /// Adds an address that nobody owns, and lets lb-b confirm it.
 fn with_unowned_address(rig: &mut Rig) -> Vec<Output> {
     rig.held_else.insert(SECOND, None);

@@ -54,6 +54,8 @@ pub(crate) struct Net {
     pub(crate) held: Option<Association>,
     /// A group whose addresses a machine of others holds.
     pub(crate) served_outside: Option<GroupId>,
+    /// An address that reads show without an owner.
+    pub(crate) unassigned: Option<AddressId>,
     associations: u64,
     /// Whether the cloud refuses every call that changes something.
     pub(crate) denies: bool,
@@ -104,6 +106,7 @@ impl Net {
             cut: BTreeSet::new(),
             held: None,
             served_outside: None,
+            unassigned: None,
             associations: 0,
             denies: false,
             write_time: CALL,
@@ -367,7 +370,7 @@ impl Net {
                 let seen = addresses.iter().map(|address| Observation {
                     address: *address,
                     ip: Some([198, 51, 100, 10].into()),
-                    association: held.clone(),
+                    association: held.clone().filter(|_| self.unassigned != Some(*address)),
                 });
                 CallReply::Described(seen.collect())
             }
