@@ -50,8 +50,9 @@ impl World {
         let (state, mix) = (&self.cloud.addresses[group][address], &self.plan.mix.cloud);
         // Every read of the propagation delay may show the owner from before the VIP arrived.
         let stale_for = mix.stale_most + 2 * mix.latency.1 + nanos(config.propagation_delay);
-        let looks_elsewhere =
-            mix.stale > 0 && self.now < state.arrived_at(node) + stale_for + 2 * SEC;
+        // So may the reads of a process that did not make the claim.
+        let looks_elsewhere = (mix.stale > 0 || state.is_claimed_posthumously)
+            && self.now < state.arrived_at(node) + stale_for + 2 * SEC;
         if !looks_elsewhere && !state.arrived_unclaimed(node) {
             self.observer.violate("I13", || {
                 format!(

@@ -55,6 +55,8 @@ pub(crate) struct Host {
     pub(crate) no_carrier: [bool; ADDRESSES],
     /// When the machine last started, died or resumed, or its checks, interfaces or kernel changed.
     pub(crate) changed_at: Nanos,
+    /// When the machine last resumed after a freeze.
+    pub(crate) thawed_at: Nanos,
     /// When a cloud call of this machine last failed.
     pub(crate) call_failed_at: Nanos,
     /// The deadline told to the queue, and the number of that telling.
@@ -130,6 +132,7 @@ impl Host {
             refuses_permits: false,
             no_carrier: [false; ADDRESSES],
             changed_at: 0,
+            thawed_at: 0,
             call_failed_at: 0,
             wake_at: Nanos::MAX,
             wake: 0,
