@@ -60,6 +60,20 @@ impl Shared {
             && self.first_record_voters().is_none_or(|it| self.config.is_in(self.config.me, it))
     }
 
+    /// When a machine that the last membership change removed has read the first record, and its votes have expired. It
+    /// may have held the record of a group that this node does not have. A restart may hide a change.
+    pub(crate) fn removed_votes_expire_at(&self) -> Timestamp {
+        self.members.since_time + self.arbiter_lease() * 2
+    }
+
+    /// Whether a removed machine may still be master of some group with the arbiter's vote.
+    #[fault(RemovedMasterIgnored = false)]
+    pub(crate) fn may_have_removed_master(&self) -> bool {
+        self.config.arbiter.is_some()
+            && (self.members.settled_voters().is_none()
+                || self.now < self.removed_votes_expire_at())
+    }
+
     /// Whether a voter answers nothing for long, however often it speaks: it cannot hear this node.
     pub(crate) fn is_deaf(&self, voter: NodeId) -> bool {
         self.peer(voter).is_some_and(|peer| {

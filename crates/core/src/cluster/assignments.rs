@@ -191,9 +191,10 @@ impl Shared {
     pub(crate) fn may_conflict(&self) -> bool {
         let mut pending = self.assignments.questions.iter().filter(|question| !question.presumed);
         pending.any(|question| {
-            self.other_balancers().any(|node| {
-                question.replies.get(&node).is_none_or(|it| *it == AssignmentReply::Conflict)
-            })
+            self.may_have_removed_master()
+                || self.other_balancers().any(|node| {
+                    question.replies.get(&node).is_none_or(|it| *it == AssignmentReply::Conflict)
+                })
         })
     }
 
@@ -215,7 +216,7 @@ impl Shared {
             });
         }
         // During a membership change, a load balancer that is not asked can still be elected.
-        let asks_all = self.members.settled_voters().is_some();
+        let asks_all = self.members.settled_voters().is_some() && !self.may_have_removed_master();
         let may_activate = asks_all && self.is_reference_current();
         let mut changed = false;
         for mut question in std::mem::take(&mut self.assignments.questions) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use vipward_core::*;
 
+use crate::arbiter_lists::replaced;
 use crate::fixture::*;
 use crate::network::Net;
 use crate::reading::*;
@@ -132,6 +133,29 @@ fn an_unclaimed_addition_does_not_depose_a_master_without_api_access() {
     [A, B, W].into_iter().for_each(|node| reload(&mut net, node, two(config(node))));
     net.run(SETTLE * 10);
     assert_eq!(net.role_changes(), []);
+}
+
+#[test]
+fn an_addition_waits_until_the_arbiter_votes_of_a_replaced_node_have_expired() {
+    let files = [replaced(A, false), replaced(B, false), replaced(W, true)];
+    let mut net = Net::new(files.map(one));
+    net.kill(W);
+    net.run(H * 200);
+    net.kill(B);
+    net.refile(W, two(replaced(W, true)));
+    net.start(W);
+    assert_eq!(net.tell(A, two(replaced(A, true))), [""; 0]);
+    net.forget();
+    let completed = Some(Membership::settled(replaced(A, true).voters()));
+    let is_completed = (0..60).any(|_| {
+        net.run(H);
+        net.membership(A) == completed
+    });
+    assert!(is_completed);
+    net.run(LEASE * 2);
+    assert!(!claims(&net).contains(&(A, WEB, SECOND)));
+    net.run(SETTLE);
+    assert!(claims(&net).contains(&(A, WEB, SECOND)));
 }
 
 /// Adds an address that nobody owns, and lets lb-b confirm it.
