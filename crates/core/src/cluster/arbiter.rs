@@ -63,7 +63,8 @@ impl Shared {
     /// When a machine that the last membership change removed has read the first record, and its votes have expired. It
     /// may have held the record of a group that this node does not have. A restart may hide a change.
     pub(crate) fn removed_votes_expire_at(&self) -> Timestamp {
-        self.members.since_time + self.arbiter_lease() * 2
+        // Two reads and the pause between them take a fifth of the lease each, and a vote counts for 90 % of it.
+        self.members.since_time + self.arbiter_lease() * 3 / 2
     }
 
     /// Whether a removed machine may still be master of some group with the arbiter's vote.

@@ -152,7 +152,7 @@ fn an_addition_waits_until_the_arbiter_votes_of_a_replaced_node_have_expired() {
         net.membership(A) == completed
     });
     assert!(is_completed);
-    net.run(LEASE * 2);
+    net.run(LEASE + H * 2);
     assert!(!claims(&net).contains(&(A, WEB, SECOND)));
     net.run(SETTLE);
     assert!(claims(&net).contains(&(A, WEB, SECOND)));
