@@ -21,8 +21,8 @@ pub(super) async fn refusals(daemon: &Daemon, new: &NodeIdentity) -> Vec<String>
     of_cloud.into_iter().chain(of_kernel).collect()
 }
 
-/// Installs the groups and addresses of `new` in the adapters. This must precede the core's reload, whose outputs may
-/// use new IDs. Returns false if the daemon is stopping.
+/// Installs the groups and addresses of `new` in the adapters that execute the core's outputs. This must precede the
+/// core's reload, whose outputs may use new IDs. Returns false if the daemon is stopping.
 pub(super) async fn install(daemon: &Daemon, subsystems: &Subsystems, new: &NodeIdentity) -> bool {
     let NodeIdentity { config, me, .. } = new;
     let providers = daemon.cloud.provider();
@@ -38,7 +38,6 @@ pub(super) async fn install(daemon: &Daemon, subsystems: &Subsystems, new: &Node
     subsystems.hooks.reload(config);
     // The permits come first: they must see the kernel's report that a removed address is gone.
     let running = subsystems.handler.set_announced(kernel::announced_at_reload(config, *me)).await;
-    subsystems.kernel.reload(config);
     daemon.cloud.set_preflight_interval(config.cloud.preflight_interval);
     if config.groups != daemon.identified.config.groups {
         daemon.cloud.request_preflight();

@@ -183,6 +183,8 @@ impl Subsystems {
 
     /// Follows the core's reload. What must precede it is in `reload_addresses`.
     pub(super) fn reload(&mut self, config: &Config) {
+        // Not before the core's reload: the core ignores reports about unknown addresses, and they are not repeated.
+        self.kernel.reload(config);
         self.checks.reload(config);
         self.check_watch.send_replace(Arc::new(config.clone()));
         update_if_changed(&self.probes, vip_probe::configured(config));
