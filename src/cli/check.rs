@@ -11,7 +11,6 @@ use vipward_aws::arbiter::{self, Arbiter};
 use vipward_cloud::{AddressProvider, command};
 use vipward_config::{self as config, Config, NodeChoice};
 use vipward_core::{BootId, NodeId, WriteBudget};
-use vipward_host::consistency;
 use vipward_transport::{self as transport, LinkReport};
 
 use super::print::err;
@@ -22,6 +21,7 @@ use crate::daemon::{self, Certificates, NodeIdentity, RunError};
 /// How long to wait for a cloud client to become ready.
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
+mod consistency;
 mod machine;
 mod service;
 
@@ -94,7 +94,7 @@ pub(super) async fn check(
     match daemon::identify(path, node).await {
         Ok(identified) => match try_move {
             Some(id) => move_here(&identified, id).await,
-            None => with_cloud(&identified).await,
+            None => with_cloud(&identified, path).await,
         },
         Err(error) => abort(&error),
     }
@@ -115,7 +115,7 @@ async fn move_here(identified: &NodeIdentity, id: &str) -> Exit {
     findings.exit()
 }
 
-async fn with_cloud(identified: &NodeIdentity) -> Exit {
+async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     let NodeIdentity { config, name, me } = identified;
     let mut findings = Findings::default();
     let certificates = check_certificate(config, name, &mut findings);
@@ -153,7 +153,7 @@ async fn with_cloud(identified: &NodeIdentity) -> Exit {
         machine::check_egress_routes(config, node, &mut findings).await;
         machine::try_checks(config, *me, &mut findings).await;
     }
-    check_consistency(identified, &mut findings).await;
+    consistency::check(identified, path, &mut findings).await;
     let member = config.groups.iter().any(|it| it.includes(*me));
     if member {
         try_cloud(identified, &mut findings).await;
@@ -182,11 +182,15 @@ impl Findings {
         }
     }
 
-    fn cloud(&mut self, CheckFinding { severity, message }: &CheckFinding) {
+    fn cloud(&mut self, finding: &CheckFinding) {
+        self.report("cloud", finding);
+    }
+
+    fn report(&mut self, topic: &str, CheckFinding { severity, message }: &CheckFinding) {
         match severity {
-            FindingSeverity::Ok => self.good(format_args!("cloud: {message}")),
-            FindingSeverity::Warning => err(format_args!("warning: cloud: {message}")),
-            FindingSeverity::Error => self.problem(&format!("cloud: {message}")),
+            FindingSeverity::Ok => self.good(format_args!("{topic}: {message}")),
+            FindingSeverity::Warning => err(format_args!("warning: {topic}: {message}")),
+            FindingSeverity::Error => self.problem(&format!("{topic}: {message}")),
         }
     }
 
@@ -256,24 +260,6 @@ fn check_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
     }
 }
 
-/// Reports what the consistency check compares on this node. Unreadable files are only warnings, because this command
-/// may run as a different user from the daemon.
-async fn check_consistency(identified: &NodeIdentity, findings: &mut Findings) {
-    let settings = consistency::Settings::new(&identified.config, identified.me);
-    match consistency::scan_once(&settings).await {
-        Ok(look) => {
-            findings.good(match look.entries {
-                1 => "consistency: only vipward's own file is compared".to_owned(),
-                entries => format!("consistency: {entries} entries are compared"),
-            });
-            for remark in look.remarks {
-                err(format_args!("warning: consistency: {remark}"));
-            }
-        }
-        Err(why) => findings.problem(&format!("consistency: {why}")),
-    }
-}
-
 async fn try_cloud(identified: &NodeIdentity, findings: &mut Findings) {
     let settings = daemon::cloud_settings(&identified.config, identified.me);
     let cloud = match ProviderSet::connect(settings).await {
@@ -333,8 +319,12 @@ fn check_with_daemon(
     }
     let is_warning = |name: &str| name.starts_with("config-") || name == "hook-failed";
     for alarm in status.alarms.iter().filter(|alarm| is_warning(&alarm.name)) {
-        err(format_args!("warning: {}: {}", alarm.name, alarm.message));
+        match alarm.name.as_str() {
+            "config-unreadable" => findings.problem(&format!("{}: {}", alarm.name, alarm.message)),
+            name => err(format_args!("warning: {name}: {}", alarm.message)),
+        }
     }
+    report.repair.iter().for_each(|finding| findings.report("repair", finding));
     report.findings.iter().for_each(|finding| findings.cloud(finding));
     findings.exit()
 }

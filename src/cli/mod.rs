@@ -12,6 +12,7 @@ mod manual;
 mod operator;
 mod print;
 mod reload;
+mod service_unit;
 mod signals;
 mod status;
 mod style;

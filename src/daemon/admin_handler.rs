@@ -65,6 +65,7 @@ pub(crate) struct AdminHandler {
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
     /// Why this host could not reply to the clients of an IPv6 VIP.
     pub(super) ipv6_problem: Mutex<Option<vipward_host::kernel::Ipv6Problem>>,
+    pub(super) unloaded_file: Mutex<Option<super::unloaded_file::UnloadedFile>>,
 }
 
 impl AdminHandler {
@@ -131,6 +132,7 @@ impl AdminHandler {
                 draining: draining::document(&self.draining),
             },
         );
+        document.reboot_warnings.extend(super::unloaded_file::warning(self, &document.node));
         for group in &mut document.groups {
             group.probe = self.probes.borrow().get(&group.name).cloned();
         }
@@ -196,11 +198,18 @@ impl AdminHandler {
     }
 
     async fn check(&self) -> CheckReport {
+        let (findings, repair) = tokio::join!(self.check_cloud(), self.consistency.test_repair());
+        let finding = |result| match result {
+            Ok(message) => CheckFinding { severity: FindingSeverity::Ok, message },
+            Err(message) => CheckFinding { severity: FindingSeverity::Error, message },
+        };
+        CheckReport { findings, repair: repair.into_iter().map(finding).collect() }
+    }
+
+    async fn check_cloud(&self) -> Vec<CheckFinding> {
         if !self.member {
             let message = "a witness makes no cloud API calls".to_owned();
-            return CheckReport {
-                findings: vec![CheckFinding { severity: FindingSeverity::Ok, message }],
-            };
+            return vec![CheckFinding { severity: FindingSeverity::Ok, message }];
         }
         let problems = self.cloud.provider().preflight().await;
         if !problems.is_empty() {
@@ -236,7 +245,7 @@ impl AdminHandler {
             let message = format!("a planned move would break connections: {problem}");
             findings.push(CheckFinding { severity: FindingSeverity::Warning, message });
         }
-        CheckReport { findings }
+        findings
     }
 
     async fn answer(&self, ask: api::AdminRequest) {

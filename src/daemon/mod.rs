@@ -59,6 +59,7 @@ mod lvs_status;
 mod notifications;
 mod observers;
 mod peer_queries;
+mod previous_service;
 pub(crate) mod providers;
 mod queues;
 mod realtime;
@@ -74,6 +75,7 @@ mod subsystems;
 mod timer;
 mod translate;
 mod tuning;
+mod unloaded_file;
 mod vip_probe;
 
 pub(crate) use certificates::Certificates;

@@ -178,7 +178,9 @@ impl Daemon {
         let machine = state::MachineId::find();
         let (groups, group_names) = watch::channel(translate::group_names(config));
         let settings = translate::state(config, name, machine, node_names, group_names);
-        let (store, loaded) = state::open(settings)?;
+        let (store, mut loaded) = state::open(settings)?;
+        let consistency = vipward_host::consistency::Settings::new(config, *me);
+        super::previous_service::complete(&mut loaded, &consistency, &options.config);
         let journal = Journal::open(translate::journal(config, name, boot));
         journal.write(Record::started(crate::VERSION));
         if let Some(lost) = &loaded.lost {

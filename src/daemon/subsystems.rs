@@ -139,7 +139,12 @@ impl Subsystems {
             draining: drain_view,
             preflight_at: Mutex::default(),
             ipv6_problem: Mutex::default(),
+            unloaded_file: Mutex::default(),
         });
+        context.spawn(super::unloaded_file::watch(
+            daemon.options.config.clone(),
+            Arc::clone(&handler),
+        ));
         let drain_context = draining::DaemonDrainContext {
             handler: Arc::clone(&handler),
             fetcher,

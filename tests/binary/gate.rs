@@ -209,3 +209,54 @@ fn what_cannot_be_compared_says_why() {
     }
     vipward(["maintenance", "maybe"]).exits(2);
 }
+
+/// Makes the stopped standby's state look as if an earlier release had written it.
+fn forget_rejoin_evidence(cluster: &Cluster) {
+    let path = cluster.plan.path(NAMES[1]).join("state/state.json");
+    let mut state: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    state.as_object_mut().unwrap().remove("rejoin").unwrap();
+    std::fs::write(path, state.to_string()).unwrap();
+}
+
+#[test]
+fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
+    let mut cluster = compared();
+    let restart = |cluster: &mut Cluster, is_upgrade: bool| {
+        cluster.node(1).signal(Signal::TERM);
+        cluster.node(1).wait_end();
+        if is_upgrade {
+            forget_rejoin_evidence(cluster);
+        }
+        cluster.start_again(1);
+        let status = cluster.wait_status(1, "has rejoined", |it| it["standing"] != "joining");
+        status["standing"] == "quarantined"
+    };
+    site(&cluster.plan, 1, "2");
+    cluster.ask(1, &["diff", "lb-a"]).exits(0);
+    cluster.wait_status(0, "warns of the standby's reboot", |status| {
+        let message = status["reboot_warnings"][1]["message"].as_str().unwrap_or_default();
+        message.starts_with("lb-b would be quarantined") && message.contains("cat site.conf")
+    });
+    assert!(!restart(&mut cluster, false));
+    assert!(!restart(&mut cluster, true));
+
+    cluster.kill(1);
+    site(&cluster.plan, 1, "1");
+    cluster.start_again(1);
+    wait_standing(&cluster, 1, "quarantined");
+    assert!(restart(&mut cluster, false));
+    assert!(restart(&mut cluster, true));
+}
+
+#[test]
+fn status_warns_of_a_file_that_changed_without_a_reload() {
+    let cluster = Cluster::settled();
+    let text = std::fs::read_to_string(cluster.plan.file(1)).unwrap();
+    std::fs::write(cluster.plan.file(1), format!("{text}\n[consistency]\nlast_resort = true\n"))
+        .unwrap();
+    cluster.wait_status(1, "warns of its next restart", |it| {
+        it["reboot_warnings"][0]["node"] == "lb-b"
+    });
+    let shown = cluster.ask(1, &["status"]).exits(0).stdout;
+    assert!(shown.contains("vipward.toml has changed since it was loaded"), "{shown}");
+}

@@ -8,6 +8,7 @@ pub mod cleanup;
 pub mod consistency;
 mod context;
 pub mod hooks;
+mod json_file;
 pub mod kernel;
 pub mod lvs;
 pub mod prevention;

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vipward_manifest::{Proxy, Recommendation};
+
 use crate::arbiter::ImportArbiter;
 use crate::checks::CheckKind;
 use crate::lvs::Lvs;
@@ -64,8 +66,26 @@ pub(crate) fn toml(plan: &Plan, main: &str) -> String {
     if let Some(lvs) = &plan.lvs {
         out.lvs(lvs);
     }
+    out.consistency(plan);
     out.rest(plan);
     out.text
+}
+
+/// The load balancer that the checks name, if they name exactly one.
+fn monitored_proxy(checks: &[Check]) -> Option<Proxy> {
+    let names = |proxy: Proxy, word: &String| {
+        let name = word.rsplit('/').next().unwrap_or_default();
+        name.trim_end_matches(".service") == proxy.name()
+    };
+    let is_monitored = |proxy: &Proxy| {
+        checks.iter().any(|check| match &check.kind.value {
+            CheckKind::Process(name) | CheckKind::Unit(name) => names(*proxy, name),
+            CheckKind::Command(words) => words.iter().any(|word| names(*proxy, word)),
+            CheckKind::Tcp(_) | CheckKind::Http(_) | CheckKind::Interface(_) => false,
+        })
+    };
+    let mut monitored = Proxy::ALL.into_iter().filter(is_monitored);
+    monitored.next().filter(|_| monitored.next().is_none())
 }
 
 struct TomlWriter {
@@ -318,13 +338,36 @@ impl TomlWriter {
             }
             self.text.push_str("]\n");
         }
-        if lvs.differs {
-            self.text.push('\n');
+    }
+
+    fn consistency(&mut self, plan: &Plan) {
+        let proxy = monitored_proxy(&plan.checks);
+        let ignores_router_id = plan.lvs.as_ref().is_some_and(|lvs| lvs.differs);
+        if proxy.is_none() && !ignores_router_id {
+            return;
+        }
+        self.text.push('\n');
+        if let Some(proxy) = proxy {
+            let text = format!(
+                "A check monitors {}, so a node must have the master's files to rejoin. These are the paths of the \
+                 distributions' packages; `vipward check --cloud` tests them. If the load balancer reads every file \
+                 of a directory in the last pattern, remove that directory from it.",
+                proxy.name()
+            );
+            self.comment("", &text);
+        }
+        if ignores_router_id {
             self.comment(
                 "",
                 "The consistency check ignores router_id, which differs between the nodes.",
             );
-            self.text.push_str("[consistency]\nignore = ['^\\s*router_id\\s']\n");
+        }
+        self.text.push_str("[consistency]\n");
+        if let Some(proxy) = proxy {
+            let _ = writeln!(self.text, "{}", Recommendation::new(proxy).to_toml());
+        }
+        if ignores_router_id {
+            self.text.push_str("ignore = ['^\\s*router_id\\s']\n");
         }
     }
 

@@ -64,7 +64,8 @@ impl Accounts {
     }
 
     /// The local ID of a group that a manifest records by name or by ID.
-    pub(crate) fn gid(&self, label: &str) -> Option<u32> {
+    #[must_use]
+    pub fn gid(&self, label: &str) -> Option<u32> {
         self.groups.id(label)
     }
 }

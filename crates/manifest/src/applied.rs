@@ -8,18 +8,9 @@
 //! - HAProxy: the newest worker if there is a master process, otherwise the process itself.
 //! - Other programs: the process itself. A reload that starts no process is not detected.
 //!
-//! Only the first scan after a load depends on the clock: a file counts as unapplied if it changed after the load.
-//! Later scans compare contents with those remembered for that load, so setting the clock, touching a file or
-//! restoring its content is not a change.
-//!
-//! Limits:
-//!
-//! - A clock set back before that first scan marks applied files as unapplied, until the next reload. A clock set
-//!   forward hides changes made since the load.
-//! - In that first scan, a file that was only touched counts as unapplied: its earlier content is unknown, and a
-//!   changed file can have any modification time (`cp -p`).
-//! - A change between the load balancer's read and the end of the 10 ms tick in which its worker starts is missed.
-//! - If Nginx has a single worker and it crashes, its replacement looks like a reload.
+//! Only the first scan after a load depends on the clock: a file counts as unapplied if its inode changed after the
+//! load. Later scans compare contents with those remembered for that load, also across restarts of the daemon, so
+//! setting the clock, touching a file or restoring its content is not a change. `docs/consistency.md` lists the limits.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -27,6 +18,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rustix::process::Pid;
+use serde::{Deserialize, Serialize};
 
 use crate::Hash;
 
@@ -49,14 +41,20 @@ pub(crate) enum BalancerState {
 }
 
 /// A start or reload of the balancer. Told apart by processes, not by clocks.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Load {
-    balancer: Pid,
+    /// The ID of the process in the pid file.
+    balancer: i32,
     /// Ticks from the machine's start to that of the process that loaded the files.
     started: u64,
 }
 
 impl Load {
+    /// Whether both are loads of the same load balancer process.
+    pub(crate) fn is_of_same_process(self, other: Self) -> bool {
+        self.balancer == other.balancer
+    }
+
     /// The first moment of the files' clock that is certainly after it.
     pub(crate) fn over_by(self) -> SystemTime {
         let tick = 1_000_000_000 / rustix::param::clock_ticks_per_second().max(1);
@@ -74,6 +72,12 @@ impl Load {
 pub(crate) fn running(pid_file: &Path) -> BalancerState {
     let shown = pid_file.display();
     let text = match read(pid_file, MAX_PID_FILE_SIZE) {
+        // `nginx -t` creates an empty file if Nginx is not running.
+        Ok(text) if text.is_empty() => {
+            let sentence =
+                format!("pid file {shown} is empty, so the load balancer may not be running");
+            return BalancerState::Nothing(sentence);
+        }
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let sentence =
@@ -99,7 +103,7 @@ pub(crate) fn running(pid_file: &Path) -> BalancerState {
         }
         ProcessLookup::Alive(process) => {
             let started = process.loaded().unwrap_or(process.started);
-            BalancerState::Since(Load { balancer: pid, started })
+            BalancerState::Since(Load { balancer: number.get(), started })
         }
         ProcessLookup::Ended => BalancerState::Nothing(format!(
             "process {number} of pid file {shown} has exited, so the load balancer may not be running"
@@ -129,15 +133,18 @@ pub(crate) fn loaded(
     before: Option<PreviousScan>,
     same_load: bool,
 ) -> Loaded {
-    // As remembered; whoever set the clock or touched the file since.
-    if same_load && let Some(PreviousScan { loaded: Some(loaded), .. }) = before {
-        return Some(loaded);
+    if same_load && let Some(before) = before {
+        return before.loaded;
     }
-    if changed <= load.over_by() && !(same_load && before.is_some()) {
+    #[allow(clippy::disallowed_methods, reason = "a file's time is wall time")]
+    let is_in_future = changed > SystemTime::now();
+    // A time in the future was taken before the clock was set back, so it is no evidence of a change after the load.
+    let precedes_load = changed <= load.over_by() || is_in_future && !same_load;
+    if precedes_load {
         return Some(content);
     }
     // Touched at about the time of the load, but the same before and after it.
-    before.filter(|before| !same_load && before.content == content).and_then(|before| before.loaded)
+    before.filter(|before| before.content == content).and_then(|before| before.loaded)
 }
 
 /// A process, as the kernel tells of it.

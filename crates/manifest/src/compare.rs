@@ -32,7 +32,7 @@ pub enum DifferenceKind {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "aspect")]
 pub enum Aspect {
-    /// The entry is digest-only, so no details are disclosed.
+    /// The contents of a digest-only entry differ.
     Hidden,
     /// The contents differ.
     Content,
@@ -84,6 +84,9 @@ pub enum Aspect {
         here: Option<String>,
         /// The error on the peer.
         there: Option<String>,
+        /// Whether its metadata is equal, if it is unreadable on both nodes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        same_metadata: Option<bool>,
     },
 }
 
@@ -125,20 +128,21 @@ fn aspects(here: &Entry, there: &Entry) -> Option<Vec<Aspect>> {
     if here.digest == there.digest {
         return Some(vec![unapplied]); // No secret, whatever the content is.
     }
-    if here.digest_only || there.digest_only {
-        return Some(vec![Aspect::Hidden]);
+    if here.problem.is_some() || there.problem.is_some() {
+        let same_metadata = here.metadata.zip(there.metadata).map(|(here, there)| here == there);
+        let (here, there) = (here.problem.clone(), there.problem.clone());
+        return Some(vec![Aspect::Unreadable { here, there, same_metadata }]);
     }
     let mut aspects = Vec::new();
-    if here.problem.is_some() || there.problem.is_some() {
-        let (here, there) = (here.problem.clone(), there.problem.clone());
-        return Some(vec![Aspect::Unreadable { here, there }]);
-    }
     if let (Some(here), Some(there)) = (&here.file, &there.file) {
         compare_facts(here, there, &mut aspects);
     }
     if aspects.is_empty() {
         // No file; or the peer's facts are not what its digest is of.
         aspects.push(Aspect::Content);
+    }
+    if here.digest_only || there.digest_only {
+        aspects.iter_mut().filter(|it| **it == Aspect::Content).for_each(|it| *it = Aspect::Hidden);
     }
     if here.unapplied != there.unapplied {
         aspects.push(unapplied);
@@ -190,23 +194,23 @@ impl Difference {
             DifferenceKind::OnlyThere => format!("{name} is only on {there}"),
             DifferenceKind::Differs(aspects) => {
                 let parts: Vec<String> =
-                    aspects.iter().filter_map(|aspect| aspect.describe(here, there)).collect();
-                if parts.is_empty() {
-                    format!("{name} differs")
-                } else {
-                    format!("{name} differs: {}", parts.join("; "))
-                }
+                    aspects.iter().map(|aspect| aspect.describe(here, there)).collect();
+                let verdict = match aspects.as_slice() {
+                    [Aspect::Unreadable { same_metadata: Some(true), .. }] => "is unverified",
+                    _ => "differs",
+                };
+                format!("{name} {verdict}: {}", parts.join("; "))
             }
         }
     }
 }
 
 impl Aspect {
-    /// Describes the aspect in text that is safe to print. `None` for [`Aspect::Hidden`].
+    /// Describes the aspect in text that is safe to print.
     #[must_use]
-    pub fn describe(&self, here: &str, there: &str) -> Option<String> {
-        Some(match self {
-            Self::Hidden => return None,
+    pub fn describe(&self, here: &str, there: &str) -> String {
+        match self {
+            Self::Hidden => "content, which is confidential and not shown".to_owned(),
             Self::Content => "content".to_owned(),
             Self::Removed { here: a, there: b } => {
                 format!(
@@ -229,14 +233,21 @@ impl Aspect {
             Self::Unapplied { here: a, there: b } => {
                 format!("on disk but not loaded by the balancer on {}", which(*a, *b, here, there))
             }
-            Self::Unreadable { here: a, there: b } => {
-                let parts = [(here, a), (there, b)].map(|(node, problem)| {
-                    let problem = problem.as_ref()?;
-                    Some(format!("not compared on {node}: {}", printable(problem)))
+            Self::Unreadable { here: a, there: b, same_metadata } => {
+                let problems = match a == b {
+                    true => [("either node", a), ("", &None)],
+                    false => [(here, a), (there, b)],
+                };
+                let problems = problems.into_iter().filter_map(|(node, problem)| {
+                    Some(format!("not compared on {node}: {}", printable(problem.as_ref()?)))
                 });
-                parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+                let metadata = same_metadata.map(|is_same| match is_same {
+                    true => "its size, mode and owner are equal".to_owned(),
+                    false => "its size, mode, owner or link target is different".to_owned(),
+                });
+                problems.chain(metadata).collect::<Vec<_>>().join("; ")
             }
-        })
+        }
     }
 }
 
@@ -277,6 +288,7 @@ mod tests {
             digest_only: false,
             unapplied: false,
             problem: None,
+            metadata: None,
         }
     }
 
@@ -365,7 +377,9 @@ mod tests {
             (
                 Some(with(entry(1), |entry| entry.digest_only = true)),
                 Some(with(entry(2), |entry| facts(entry).mode = 0)),
-                &["file /etc/x differs"],
+                &[
+                    "file /etc/x differs: content, which is confidential and not shown; mode 0644 on a, 0000 on b",
+                ],
             ),
             (
                 Some(with(entry(1), |entry| (entry.digest_only, entry.unapplied) = (true, true))),

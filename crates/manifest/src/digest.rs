@@ -5,6 +5,7 @@ use std::fmt;
 
 use sha2::{Digest as _, Sha256};
 
+use crate::compare::is_removed;
 use crate::{EntryName, FileFacts, Hash, Manifest};
 
 /// The first thing in each tree digest: the version of this format.
@@ -85,26 +86,17 @@ impl Manifest {
     /// the case for a witness and for a node without `[consistency]`.
     #[must_use]
     pub fn digest(&self) -> Hash {
-        if let (1, Some(shared)) = (self.entries.len(), self.entries.get(&EntryName::Shared))
-            && !shared.unapplied
-        {
-            return shared.digest;
-        }
-        let mut hash = Sha256::new();
-        hash.update(FORMAT);
-        for (name, entry) in &self.entries {
-            let (kind, text) = match name {
-                EntryName::Shared => (0, ""),
-                EntryName::File(path) => (1, path.as_str()),
-                EntryName::Command(command) => (2, command.as_str()),
-                EntryName::Package(package) => (3, package.as_str()),
-            };
-            hash.update([kind]);
-            add(&mut hash, text.as_bytes());
-            hash.update(entry.digest.0);
-            hash.update([u8::from(entry.unapplied)]);
-        }
-        Hash(hash.finalize().into())
+        tree_digest(self.entries.iter().map(|(name, entry)| (name, entry.digest, entry.unapplied)))
+    }
+
+    /// The digest that is independent of this node's name and of its load history: it covers what is on disk, loaded or
+    /// not, and represents an unreadable file by its metadata. Without such entries it equals [`Self::digest`].
+    #[must_use]
+    pub fn contents_digest(&self) -> Hash {
+        let on_disk = self.entries.iter().filter(|(_, entry)| !is_removed(entry));
+        tree_digest(
+            on_disk.map(|(name, entry)| (name, entry.metadata.unwrap_or(entry.digest), false)),
+        )
     }
 
     /// The entries that are on disk but that the load balancer has not loaded.
@@ -116,6 +108,29 @@ impl Manifest {
     pub fn problems(&self) -> impl Iterator<Item = (&EntryName, &str)> {
         self.entries.iter().filter_map(|(name, entry)| Some((name, entry.problem.as_deref()?)))
     }
+}
+
+/// Hashes entries, each given as its name, its digest and its `unapplied` flag.
+fn tree_digest<'a>(entries: impl Iterator<Item = (&'a EntryName, Hash, bool)> + Clone) -> Hash {
+    let mut rest = entries.clone();
+    if let (Some((EntryName::Shared, digest, false)), None) = (rest.next(), rest.next()) {
+        return digest;
+    }
+    let mut hash = Sha256::new();
+    hash.update(FORMAT);
+    for (name, digest, unapplied) in entries {
+        let (kind, text) = match name {
+            EntryName::Shared => (0, ""),
+            EntryName::File(path) => (1, path.as_str()),
+            EntryName::Command(command) => (2, command.as_str()),
+            EntryName::Package(package) => (3, package.as_str()),
+        };
+        hash.update([kind]);
+        add(&mut hash, text.as_bytes());
+        hash.update(digest.0);
+        hash.update([u8::from(unapplied)]);
+    }
+    Hash(hash.finalize().into())
 }
 
 /// Its length first, so that "a" then "bc" is not "ab" then "c".
@@ -133,7 +148,7 @@ mod tests {
 
     fn entry(digest: u8) -> Entry {
         let digest = Hash([digest; 32]);
-        Entry { digest, file: None, size: 0, digest_only: false, unapplied: false, problem: None }
+        Entry::new(digest, 0)
     }
 
     fn manifest<'a>(entries: impl IntoIterator<Item = &'a (EntryName, Entry)>) -> Manifest {

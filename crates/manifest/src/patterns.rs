@@ -72,6 +72,11 @@ impl Patterns {
         self.wanted.is_match(path) && !self.unwanted.is_match(path) && !is_staged(path)
     }
 
+    /// Whether a `!` pattern excludes this path.
+    pub(crate) fn excludes(&self, path: &Path) -> bool {
+        self.unwanted.is_match(path)
+    }
+
     /// The patterns that match none of these paths, as they were written.
     pub(crate) fn idle<'a>(&self, paths: impl Iterator<Item = &'a str>) -> Vec<&str> {
         let mut idle: BTreeSet<usize> = (0..self.texts.len()).collect();

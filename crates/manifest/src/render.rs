@@ -35,6 +35,9 @@ impl DiffDocument {
 
     fn render_entry(&self, entry: &EntryDiff, page: &mut Renderer) {
         page.line(HEADER, &entry.sentence);
+        if let Some(advice) = &entry.advice {
+            page.line(PLAIN, advice);
+        }
         let aspects: &[Aspect] = match &entry.difference.kind {
             DifferenceKind::Differs(aspects) => aspects,
             DifferenceKind::OnlyHere | DifferenceKind::OnlyThere => &[],

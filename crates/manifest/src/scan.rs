@@ -1,10 +1,18 @@
 //! Builds the manifest of the configured files, rereading only those that have changed.
 
+mod history;
+
 use std::collections::HashMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+
+use self::history::Inherited;
+pub use self::history::{LoadHistory, last_change};
 use crate::accounts::Accounts;
 use crate::applied::{self, BalancerState, Load, Loaded, PreviousScan};
 use crate::external::ExternalInputs;
@@ -30,6 +38,8 @@ pub struct Scanner {
     known: HashMap<String, CachedFile>,
     /// The balancer's load at the last scan.
     load: Option<Load>,
+    /// What an earlier scanner knew, until the first scan that finds the load balancer running.
+    inherited: Option<Inherited>,
     scans: u64,
     remarks: Vec<String>,
     bounds: Limits,
@@ -45,9 +55,8 @@ struct Limits {
 /// The cached state of a file.
 #[derive(Debug)]
 struct CachedFile {
-    stamp: Stamp,
-    /// The stamp tells whether it has changed.
-    settled: bool,
+    /// The stamp of the file as it was read, if a later change is certain to alter it.
+    stamp: Option<Stamp>,
     content: Hash,
     length: u64,
     secret: bool,
@@ -64,6 +73,7 @@ impl Scanner {
             settings,
             known: HashMap::new(),
             load: None,
+            inherited: None,
             scans: 0,
             remarks: Vec::new(),
             bounds: LIMITS,
@@ -135,6 +145,7 @@ impl Scanner {
     fn add_files(&mut self, walk: Walk, load: Option<Load>, entries: &mut Vec<(EntryName, Entry)>) {
         #[allow(clippy::disallowed_methods, reason = "a file's time is wall time")]
         let now = SystemTime::now();
+        let certain = load.map(|load| self.adopt_history(load, &walk)).unwrap_or_default();
         let mut contents = self.read_changed(&walk.found);
         let accounts = Accounts::read();
         entries.reserve(walk.found.len());
@@ -144,7 +155,11 @@ impl Scanner {
                 PreviousScan { content: known.content, loaded: known.loaded }
             });
             let entry = match (&found.end, contents.remove(&at)) {
-                (Resolved::Problem(why), _) => self.problem(&found.path, why.clone()),
+                (Resolved::Problem(why), _) => {
+                    let entry = self.problem(&found.path, why.clone(), &accounts);
+                    // A directory's metadata must not stand for files that a bound has left out.
+                    Entry { metadata: entry.metadata.filter(|_| is_denied(&found.path)), ..entry }
+                }
                 (Resolved::Other(kind, meta), _) => {
                     let facts = facts(Hash::of_parts([kind.as_bytes()]), meta, &found, &accounts);
                     let gone = before.is_some_and(|before| before.loaded.is_some());
@@ -154,7 +169,7 @@ impl Scanner {
                 }
                 (Resolved::File(_), Some(Err(ReadError::Gone))) => continue,
                 (Resolved::File(_), Some(Err(ReadError::Problem(why)))) => {
-                    self.problem(&found.path, why)
+                    self.problem(&found.path, why, &accounts)
                 }
                 (Resolved::File(meta), content) => {
                     let mut meta = *meta;
@@ -163,12 +178,23 @@ impl Scanner {
                         self.known
                             .insert(found.path.clone(), CachedFile::new(&content, now, self.scans));
                     }
+                    let known =
+                        self.known.get(&found.path).filter(|_| certain.contains(&found.path));
+                    let unchanged = |known: &CachedFile| PreviousScan {
+                        content: known.content,
+                        loaded: Some(known.content),
+                    };
+                    let before = known.map(unchanged).or(before);
                     let Some(entry) = self.file(&found, &meta, before, load, &accounts) else {
                         continue;
                     };
                     entry
                 }
             };
+            if entry.problem.is_some() && load != self.load {
+                // The load balancer has read a version that this scanner could not.
+                self.known.remove(&found.path);
+            }
             entries.push((EntryName::File(found.path), entry));
         }
         self.forget(load, walk.partial, entries);
@@ -184,10 +210,10 @@ impl Scanner {
         accounts: &Accounts,
     ) -> Option<Entry> {
         let known = self.known.get_mut(&found.path)?;
-        let mut changed = meta.stamp.latest();
+        let mut changed = meta.stamp.changed;
         let mut is_key = is_named_as_key(Path::new(&found.path));
         if let Some((target, link)) = found.link.as_deref() {
-            changed = changed.max(link.stamp.latest());
+            changed = changed.max(link.stamp.changed);
             is_key |= is_named_as_key(Path::new(target));
         }
         if let Some(load) = load {
@@ -220,8 +246,9 @@ impl Scanner {
         });
     }
 
-    fn problem(&self, path: &str, why: String) -> Entry {
-        Entry::problem(&self.settings.node, &EntryName::File(path.to_owned()), why)
+    fn problem(&self, path: &str, why: String, accounts: &Accounts) -> Entry {
+        let entry = Entry::problem(&self.settings.node, &EntryName::File(path.to_owned()), why);
+        Entry { metadata: metadata_hash(Path::new(path), accounts), ..entry }
     }
 
     /// Reads the files that may have changed; by their place among the found.
@@ -232,7 +259,7 @@ impl Scanner {
         for (at, found) in found.iter().enumerate() {
             let Resolved::File(meta) = &found.end else { continue };
             total += meta.stamp.size;
-            let is_known = |known: &CachedFile| known.settled && known.stamp == meta.stamp;
+            let is_known = |known: &CachedFile| known.stamp == Some(meta.stamp);
             if total > self.bounds.bytes {
                 let why = format!(
                     "it brings the total size of all files above {} bytes",
@@ -279,7 +306,14 @@ impl CachedFile {
         let settled =
             ordinary && now.duration_since(stamp.changed).is_ok_and(|age| age > SETTLE_PERIOD);
         let (length, secret) = (content.length, content.secret);
-        Self { stamp, settled, content: content.hash, length, secret, loaded: None, seen }
+        Self {
+            stamp: settled.then_some(stamp),
+            content: content.hash,
+            length,
+            secret,
+            loaded: None,
+            seen,
+        }
     }
 }
 
@@ -293,9 +327,37 @@ fn facts(content: Hash, meta: &Meta, found: &WalkEntry, accounts: &Accounts) -> 
     }
 }
 
+fn is_denied(path: &str) -> bool {
+    accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(Errno::ACCESS)
+}
+
+/// Hashes what is known of a path that cannot be read. A link is described by its target's metadata if possible.
+fn metadata_hash(path: &Path, accounts: &Accounts) -> Option<Hash> {
+    let metadata = path.metadata().or_else(|_| path.symlink_metadata()).ok()?;
+    let link = path.read_link().unwrap_or_default();
+    // The size of a directory depends on its history.
+    let size = if metadata.is_file() { metadata.len() } else { 0 };
+    Some(Hash::of_parts([
+        &b"unreadable"[..],
+        &metadata.mode().to_le_bytes(),
+        &size.to_le_bytes(),
+        accounts.user_label(metadata.uid()).as_bytes(),
+        accounts.group_label(metadata.gid()).as_bytes(),
+        link.as_os_str().as_encoded_bytes(),
+    ]))
+}
+
 impl Entry {
     pub(crate) fn new(digest: Hash, size: u64) -> Self {
-        Self { digest, file: None, size, digest_only: false, unapplied: false, problem: None }
+        Self {
+            digest,
+            file: None,
+            size,
+            digest_only: false,
+            unapplied: false,
+            problem: None,
+            metadata: None,
+        }
     }
 
     fn file(facts: FileFacts, size: u64) -> Self {

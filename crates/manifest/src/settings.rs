@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::Hash;
 use crate::normalise::{Rules, Variables};
 use crate::patterns::Patterns;
 
@@ -27,6 +28,8 @@ pub struct Settings {
     pub files: Patterns,
     /// The rules that select the lines to ignore.
     pub rules: Rules,
+    /// Identifies `rules`. File hashes are comparable only under the same rules.
+    pub rules_id: Hash,
     /// The files whose content is never transmitted.
     pub digest_only: Patterns,
     /// The load balancer's pid file.
@@ -69,7 +72,18 @@ impl Settings {
             return Err(mistakes);
         }
         let pid_file = wanted.pid_file.clone();
-        Ok(Self { files, rules, digest_only, pid_file, node: wanted.variables.node.clone() })
+        let Variables { node, links } = &wanted.variables;
+        let links: Vec<String> = links.iter().map(ToString::to_string).collect();
+        let inputs = wanted.ignore.iter().chain([node]).chain(&links);
+        let rules_id = Hash::of_parts(inputs.map(String::as_bytes));
+        Ok(Self {
+            files,
+            rules,
+            rules_id,
+            digest_only,
+            pid_file,
+            node: wanted.variables.node.clone(),
+        })
     }
 }
 

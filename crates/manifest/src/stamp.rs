@@ -4,6 +4,8 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::Hash;
+
 /// What changes whenever a file's content may have changed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Stamp {
@@ -25,9 +27,11 @@ pub(crate) struct Meta {
 }
 
 impl Stamp {
-    /// The latest moment at which the file changed in any way.
-    pub(crate) fn latest(&self) -> SystemTime {
-        self.modified.max(self.changed)
+    /// A hash that can be stored, and compared with that of a later stamp.
+    pub(crate) fn fingerprint(&self) -> Hash {
+        let changed = self.changed.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        let (inode, size) = (self.inode.to_le_bytes(), self.size.to_le_bytes());
+        Hash::of_parts([&inode[..], &size, &changed.to_le_bytes()])
     }
 
     /// Whether both are of the same file, whatever its content.

@@ -3,14 +3,16 @@
 //!
 //! Ignored lines are counted but not shown. Line numbers refer to the original files.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use similar::{Algorithm, DiffOp, capture_diff_slices_deadline, group_diff_ops};
 
+use crate::exclusions::{exclusion, leftover_exclusion, quoted};
 use crate::lines::{lines, split_break};
 use crate::printable::printable_bytes;
-use crate::{Aspect, Difference, DifferenceKind, Rules};
+use crate::{Aspect, Difference, DifferenceKind, EntryName, Rules};
 
 /// Unchanged lines shown around a change.
 const CONTEXT: usize = 3;
@@ -44,6 +46,9 @@ pub struct EntryDiff {
     pub difference: Difference,
     /// A one-sentence summary of `difference`.
     pub sentence: String,
+    /// How to remove the difference, if the entry is a leftover or cannot be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
     /// The diff of the entry's content.
     pub content: ContentDiff,
 }
@@ -169,15 +174,35 @@ impl DiffDocument {
         };
         let sentence = difference.sentence(nodes.here, nodes.there);
         self.equal = false;
-        self.entries.push(EntryDiff { difference, sentence, content });
+        let advice = difference.advice();
+        self.entries.push(EntryDiff { difference, sentence, advice, content });
     }
 }
 
 impl Difference {
-    /// Whether the entry is digest-only, so that no details are shown.
+    /// Whether the content is not shown, because it is secret or cannot be read.
     #[must_use]
     pub fn is_hidden(&self) -> bool {
-        matches!(&self.kind, DifferenceKind::Differs(aspects) if aspects.contains(&Aspect::Hidden))
+        self.has(|aspect| matches!(aspect, Aspect::Hidden | Aspect::Unreadable { .. }))
+    }
+
+    fn has(&self, is_wanted: impl Fn(&Aspect) -> bool) -> bool {
+        matches!(&self.kind, DifferenceKind::Differs(aspects) if aspects.iter().any(is_wanted))
+    }
+
+    fn advice(&self) -> Option<String> {
+        let EntryName::File(path) = &self.name else { return None };
+        let (fix, pattern) = match leftover_exclusion(Path::new(path)) {
+            Some(pattern) => (
+                "This looks like a leftover. Remove it or, unless the load balancer reads it,",
+                pattern,
+            ),
+            None if self.has(|aspect| matches!(aspect, Aspect::Unreadable { .. })) => {
+                ("Make it readable for the daemon's user, or", exclusion(Path::new(path)))
+            }
+            None => return None,
+        };
+        Some(format!("{fix} add {} to `consistency.files` on every node.", quoted(&pattern)))
     }
 
     /// Whether showing the difference requires the content from the nodes that have the entry.

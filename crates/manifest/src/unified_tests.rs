@@ -79,7 +79,10 @@ fn digest_only_says_differs_and_no_more() {
     let hidden = DifferenceKind::Differs(vec![Aspect::Hidden]);
     let found = document(hidden, Some(b"secret"), Some(b"other"));
     assert_eq!(found.render(true).matches("secret").count(), 0);
-    assert_eq!(found.render(false), "file /etc/nginx/nginx.conf differs\n");
+    assert_eq!(
+        found.render(false),
+        "file /etc/nginx/nginx.conf differs: content, which is confidential and not shown\n"
+    );
     assert!(!serde_json::to_string(&found).unwrap().contains("secret"));
 }
 

@@ -167,6 +167,11 @@ impl Walk {
         let absent = [Errno::NOENT, Errno::NOTDIR, Errno::LOOP].map(Errno::raw_os_error);
         let leads_back = error.loop_ancestor().is_some();
         if !leads_back && !code.is_some_and(|code| absent.contains(&code)) {
+            // Links are followed before the patterns apply, such as one to a certificate in a root-only directory.
+            let is_selected = patterns.matches(path) || patterns.may_hold(path);
+            if path.is_symlink() && (patterns.excludes(path) || !is_selected) {
+                return;
+            }
             let what = error.io_error().map_or_else(|| error.to_string(), ToString::to_string);
             return self.problem(path, format!("it could not be read: {what}"));
         }

@@ -5,6 +5,7 @@ pub mod duration;
 pub mod executable;
 pub mod http;
 pub mod keyed_lock;
+pub mod machine_boot;
 pub mod netlink;
 pub mod process;
 pub mod repeats;

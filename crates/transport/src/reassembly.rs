@@ -142,6 +142,7 @@ mod tests {
             digest_only: false,
             unapplied: false,
             problem: None,
+            metadata: None,
         };
         (EntryName::File(name.into()), entry)
     }

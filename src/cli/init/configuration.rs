@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
+use vipward_manifest::{Proxy, Recommendation};
+
 use super::plan::{GROUP, Node, Plan};
-use super::values::{Arbiter, Balancer, Vip};
+use super::values::{Arbiter, Vip};
 
 /// Returns the file's text, which the caller must validate.
 pub(super) fn render(plan: &Plan) -> String {
@@ -34,11 +36,7 @@ pub(super) fn render(plan: &Plan) -> String {
     if let Some(url) = &plan.health_url {
         tables.push(check("health", &format!("http = {}", quoted(url))));
     }
-    match plan.balancer {
-        Balancer::Nginx => tables.extend(proxy(plan, "nginx")),
-        Balancer::Haproxy => tables.extend(proxy(plan, "haproxy")),
-        Balancer::Lvs => tables.extend(lvs(plan)),
-    }
+    tables.extend(plan.balancer.proxy().map_or_else(|| lvs(plan), |it| proxy(plan, it)));
     format!("{}\n", tables.join("\n\n"))
 }
 
@@ -95,7 +93,8 @@ fn check(name: &str, keys: &str) -> String {
 }
 
 /// The checks and consistency settings of nginx or HAProxy, with the paths of the distributions' packages.
-fn proxy(plan: &Plan, program: &str) -> Vec<String> {
+fn proxy(plan: &Plan, proxy: Proxy) -> Vec<String> {
+    let program = proxy.name();
     let mut tables = Vec::new();
     // A request for an arbitrary path would test the backends, which a failover cannot repair.
     if plan.health_url.is_none() {
@@ -104,12 +103,8 @@ fn proxy(plan: &Plan, program: &str) -> Vec<String> {
     }
     let keys = format!("process = \"{program}\"\ngrace = \"500ms\"");
     tables.push(check(&format!("{program}-process"), &keys));
-    tables.push(format!(
-        r#"[consistency]
-# Exclude all files that the vipward user cannot read, such as private keys.
-files = ["/etc/{program}/**/*", "!/etc/{program}/{{ssl,certs}}/**", "!/etc/{program}/**/*.{{key,pem}}"]
-applied = {{ pid_file = "/run/{program}.pid" }}"#
-    ));
+    let files = plan.files.clone().unwrap_or_else(|| Recommendation::new(proxy));
+    tables.push(format!("[consistency]\n{}", files.to_toml()));
     tables
 }
 

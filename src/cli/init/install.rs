@@ -8,7 +8,8 @@ use vipward_transport::Keys;
 
 use super::files::{self, NewFile};
 use super::token::Token;
-use super::{Failure, system};
+use super::{Failure, consistency, system};
+use crate::cli::service_unit::SERVICE_USER;
 use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
 
@@ -16,7 +17,6 @@ pub(super) const CONFIG_FILE: &str = "vipward.toml";
 pub(super) const KEY_FILE: &str = "cluster.key";
 pub(super) const POLICY_FILE: &str = "iam-policy.json";
 pub(super) const SYSTEM_DIRECTORY: &str = "/etc/vipward";
-const SERVICE_USER: &str = "vipward";
 
 /// Where the files are written.
 pub(super) enum Target {
@@ -66,6 +66,7 @@ impl Target {
             Self::Node { service_user } => (Some(self.identify(&config)?), Some(*service_user)),
             Self::Directory(_) => (None, None),
         };
+        node.iter().try_for_each(consistency::require_readable)?;
         let key =
             NewFile { path: self.path(KEY_FILE), contents: token.key.clone(), mode: 0o600, owner };
         let mut new = vec![key];
@@ -86,7 +87,7 @@ impl Target {
     }
 
     /// Determines which node this machine is, as the daemon will.
-    fn identify(&self, config: &Config) -> Result<NodeIdentity, Failure> {
+    pub(super) fn identify(&self, config: &Config) -> Result<NodeIdentity, Failure> {
         let path = self.path(CONFIG_FILE);
         let identity = block_on(daemon::identify_in(config.clone(), &path, None))
             .map_err(|error| Failure::Failed(error.to_string()))?;

@@ -6,6 +6,7 @@
 //! ```
 
 mod configuration;
+mod consistency;
 mod files;
 mod install;
 mod next_steps;
@@ -174,10 +175,11 @@ fn create(InitArgs { mut cluster, start, dir, .. }: InitArgs) -> Result<Exit, Fa
     questions::complete(&mut cluster, &mut io::stdin().lock(), &mut io::stderr())
         .map_err(Failure::Usage)?;
     let interfaces = look_up(&cluster)?;
-    let plan = Plan::new(cluster, &interfaces).map_err(Failure::Usage)?;
+    let mut plan = Plan::new(cluster, &interfaces).map_err(Failure::Usage)?;
     let key = Keys::generate()
         .map_err(|error| Failure::Failed(format!("cannot generate random numbers: {error}")))?;
-    let token = Token { configuration: configuration::render(&plan), key: format!("{key}\n") };
+    let mut token = Token { configuration: configuration::render(&plan), key: format!("{key}\n") };
+    consistency::adapt(&mut plan, &mut token, &target)?;
     let policy = policy::document(&plan).map(|document| format!("{document:#}\n"));
     let policy_path = policy.is_some().then(|| target.path(POLICY_FILE));
     let me = target.install(&token, policy)?;

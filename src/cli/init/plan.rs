@@ -19,6 +19,8 @@ pub(super) struct Plan {
     pub(super) arbiter: Option<Arbiter>,
     pub(super) vip: Vip,
     pub(super) balancer: Balancer,
+    /// The files of Nginx or HAProxy that are compared, if they differ from the usual ones.
+    pub(super) files: Option<vipward_manifest::Recommendation>,
     pub(super) port: u16,
     pub(super) health_url: Option<String>,
     pub(super) real_servers: Vec<String>,
@@ -86,6 +88,7 @@ impl Plan {
             arbiter: args.arbiter,
             vip,
             balancer,
+            files: None,
             port: args.port,
             health_url: args.health_url,
             real_servers: args.real_servers,

@@ -145,6 +145,17 @@ pub(super) enum Balancer {
     Lvs,
 }
 
+impl Balancer {
+    /// `None` for LVS, whose configuration is part of `vipward.toml`.
+    pub(super) fn proxy(self) -> Option<vipward_manifest::Proxy> {
+        match self {
+            Self::Nginx => Some(vipward_manifest::Proxy::Nginx),
+            Self::Haproxy => Some(vipward_manifest::Proxy::Haproxy),
+            Self::Lvs => None,
+        }
+    }
+}
+
 /// Parses a real server of LVS, `IP` or `IP:PORT`.
 pub(super) fn real_server(text: &str) -> Result<String, String> {
     if text.parse::<IpAddr>().is_ok() || text.parse::<SocketAddr>().is_ok() {

@@ -79,6 +79,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
         write_draining(page, draining)?;
     }
     write_pending(page, status)?;
+    write_reboot_warnings(page, status)?;
     write_probes(page, groups)?;
     write_reasons(page, &status.checks)?;
     write_alarms(page, &status.alarms, groups.len() > 1)?;
@@ -124,6 +125,14 @@ fn roles(groups: &[GroupDocument]) -> String {
 fn write_draining(page: &mut String, draining: &DrainingDocument) -> fmt::Result {
     let DrainingDocument { node, connections, left_s } = draining;
     writeln!(page, "\n{node}: {connections} connections left, {left_s} s")
+}
+
+/// The nodes that their next reboot would quarantine.
+pub(super) fn write_reboot_warnings(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    for warning in &status.reboot_warnings {
+        writeln!(page, "\n{BAD}warning{BAD:#}: {}", warning.message)?;
+    }
+    Ok(())
 }
 
 /// New groups and addresses, and the nodes that they wait for.

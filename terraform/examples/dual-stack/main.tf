@@ -92,7 +92,13 @@ module "vipward" {
     fatal   = true
 
     [consistency]                      # a returning node must have the same files before it can become master
-    files   = ["/etc/nginx/**/*"]
+    files   = [
+      "/etc/nginx/**/*",
+      # Editor, backup and package leftovers, except in directories that are included whole.
+      "!/etc/nginx/**/.{*.sw?,#*}",
+      "!/etc/nginx/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",
+      "!/etc/nginx/{conf.d,default.d,sites-available,snippets}/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",
+    ]
     applied = { pid_file = "/run/nginx.pid" }
   TOML
 }

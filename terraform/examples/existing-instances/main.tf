@@ -64,7 +64,13 @@ module "vipward" {
     fatal    = true
 
     [consistency]
-    files    = ["/etc/haproxy/**/*"]
+    files    = [
+      "/etc/haproxy/**/*",
+      # Editor, backup and package leftovers, except in directories that are included whole.
+      "!/etc/haproxy/**/.{*.sw?,#*}",
+      "!/etc/haproxy/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",
+      "!/etc/haproxy/{conf.d,errors,maps}/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",
+    ]
     packages = ["haproxy"]
   TOML
 }

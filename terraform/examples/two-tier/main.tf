@@ -179,7 +179,13 @@ module "vipward" {
     fatal   = true
 
     [consistency]
-    files    = ["/etc/nginx/**/*", "/etc/lvs.nft", "/usr/local/sbin/lvs"]
+    files    = [
+      "/etc/nginx/**/*", "/etc/lvs.nft", "/usr/local/sbin/lvs",
+      # Editor, backup and package leftovers, except in directories that are included whole.
+      "!/etc/nginx/**/.{*.sw?,#*}",
+      "!/etc/nginx/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",
+      "!/etc/nginx/{conf.d,default.d,sites-available,snippets}/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",
+    ]
     packages = ["nginx", "ipvsadm"]
   TOML
 }

@@ -53,6 +53,9 @@ pub struct StatusDocument {
     /// The reference configuration, which a node must match to become master.
     #[serde(default)]
     pub reference: Option<ReferenceDocument>,
+    /// The load balancers in service that their next reboot would quarantine.
+    #[serde(default)]
+    pub reboot_warnings: Vec<RebootWarningDocument>,
     /// The groups, in configuration order. Those that a reload added come last.
     pub groups: Vec<GroupDocument>,
     /// New groups and addresses that this node does not serve yet.
@@ -152,6 +155,16 @@ pub struct SuccessorDocument {
     /// How to make the node able to take over.
     #[serde(rename = "do")]
     pub remedy: Option<String>,
+}
+
+/// A load balancer that its next reboot would quarantine.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RebootWarningDocument {
+    /// The node's name.
+    pub node: String,
+    /// The reason, and the command that shows the differences.
+    pub message: String,
 }
 
 /// The reference configuration, which a node must match to become master.
@@ -465,6 +478,12 @@ impl StatusDocument {
                 version: format!("{}.{}", it.version.term.0, it.version.count),
                 consistent: status.consistent,
             }),
+            reboot_warnings: (status.reboot_warnings.iter())
+                .map(|(node, message)| RebootWarningDocument {
+                    node: names.node(*node).to_owned(),
+                    message: message.to_string(),
+                })
+                .collect(),
             groups: status
                 .groups
                 .iter()

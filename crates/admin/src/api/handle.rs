@@ -167,6 +167,9 @@ pub struct SwitchoverCommand {
 pub struct CheckReport {
     /// The individual results.
     pub findings: Vec<CheckFinding>,
+    /// The results of testing `repair = "pull"`, if it is set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub repair: Vec<CheckFinding>,
 }
 
 /// One result of a preflight.

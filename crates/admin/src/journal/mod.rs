@@ -29,7 +29,10 @@ pub use failovers::{FailoverStages, FailoverSummary, summarize_failovers};
 pub use follow::{JournalQuery, StreamedLine};
 pub use merge::{merge_by_time, tail_lines};
 pub use outages::MeasuredOutage;
-pub use read::{Entry, ReadError, Since, SinceError, ends_in_maintenance, parse_since, read};
+pub use read::{
+    Entry, ReadError, Since, SinceError, ends_in_maintenance, last_period_in_service, parse_since,
+    read,
+};
 pub use record::Record;
 use record::Stamp;
 use tokio::sync::broadcast;

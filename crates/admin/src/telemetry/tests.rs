@@ -37,6 +37,7 @@ fn status() -> Status {
         timing: Timing::new(Duration::from_millis(100), 3, Duration::from_secs(30), true).unwrap(),
         slowest_standby: None,
         standing_reason: None,
+        reboot_warnings: Vec::new(),
         muted: Duration::ZERO,
         digest: Digest([1; 32]),
         reference: Some(Reference {

@@ -33,9 +33,9 @@ pub(crate) struct RawConsistency {
     pub last_resort: bool,
     /// How a node repairs configuration drift.
     pub repair: RawRepair,
-    /// Validates pulled files in place, such as `nginx -t`. If it fails, the previous files are restored.
+    /// Validates pulled files in place, such as `systemd-run --quiet --wait --pipe --collect nginx -t`. If it fails, the previous files are restored.
     pub pull_test: Option<Command>,
-    /// Loads pulled files, such as `systemctl reload nginx`.
+    /// Loads pulled files, such as `systemctl reload-or-restart nginx`.
     pub pull_reload: Option<Command>,
 }
 

@@ -14,7 +14,7 @@ use crate::cluster::shared::Shared;
 use crate::protocol::command::Refusal;
 use crate::protocol::input::{ConfigScan, Differences, PersistentState};
 use crate::protocol::message::Heartbeat;
-use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
+use crate::protocol::reference::{Admission, InService, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, NodeId, Timestamp};
 
 /// How a node came to have to prove itself.
@@ -33,8 +33,10 @@ pub(crate) struct Gate {
     pub(crate) inventory: Option<ConfigScan>,
     /// The highest reference known.
     pub(crate) reference: Option<Reference>,
-    /// This node's configuration as master, while only *safe reference* keeps it from being the reference.
-    pub(crate) proposed: Option<Reference>,
+    /// The last known contents of the first group's master, with the version of its reference.
+    pub(crate) master_contents: Option<Reference>,
+    /// The configuration with which this node is in service, or was until it began to rejoin.
+    pub(crate) in_service: Option<InService>,
     /// By node the newest, none that is void.
     pub(crate) admissions: Vec<Admission>,
     /// Since when the standing is as it is.
@@ -53,6 +55,8 @@ pub(crate) struct Gate {
     pub(crate) skippable: bool,
     /// The configuration with which it was last equal to the reference, since it is on probation.
     pub(crate) equal_as: Option<Digest>,
+    /// The configuration with which this node last rejoined although it differed from the reference.
+    pub(crate) tolerated: Option<Digest>,
     /// In service since all balancers had the same configuration, under that reference.
     pub(crate) cold_under: Option<ReferenceVersion>,
     /// In service by an operator's word, with that configuration.
@@ -131,8 +135,8 @@ impl Gate {
         Self {
             inventory: None,
             reference,
-            // Without stored addresses, the node would use those of its proposal unconfirmed.
-            proposed: disk.proposed.filter(|_| disk.addresses.is_some()),
+            master_contents: disk.master_contents,
+            in_service: disk.in_service,
             admissions: disk.admissions.clone(),
             since: now,
             joined_at: now,
@@ -142,6 +146,7 @@ impl Gate {
             healthy_since: now,
             skippable: true,
             equal_as: None,
+            tolerated: None,
             cold_under: None,
             admitted: None,
             drift_since: None,
@@ -190,6 +195,22 @@ impl Shared {
             return self.config.shared;
         }
         self.gate.inventory.as_ref().map_or(Digest::UNKNOWN, |inventory| inventory.digest)
+    }
+
+    /// The digest of this node's [contents on disk](ConfigScan::contents).
+    pub(crate) fn contents(&self) -> Digest {
+        match &self.gate.inventory {
+            Some(scan) if self.config.scanned && !self.is_witness() => scan.contents,
+            Some(_) | None => self.digest(),
+        }
+    }
+
+    /// The digest of a load balancer's contents on disk, if it is known now.
+    pub(crate) fn contents_of(&self, node: NodeId) -> Option<Digest> {
+        if node == self.config.me {
+            return self.contents().known();
+        }
+        self.live_beat(node)?.contents.known()
     }
 
     /// Whether the balancer runs what is on disk.

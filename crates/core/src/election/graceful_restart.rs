@@ -220,7 +220,10 @@ impl Group {
             Standing::Quarantined | Standing::Maintenance => true,
             Standing::Joining => false, // It is not known yet.
             Standing::Probation | Standing::Ready => {
-                !cx.s.is_healthy(self.id) || cx.s.effective_priority(self.id).is_none()
+                // With drift, the voters refuse this node while a standby in sync is reachable.
+                self.may_stand(cx.s).is_none_or(|(from, _)| from > cx.now)
+                    || !cx.s.is_healthy(self.id)
+                    || cx.s.effective_priority(self.id).is_none()
             }
         };
         let leads = matches!(self.role, Role::Master(_));

@@ -130,9 +130,12 @@ impl Node {
         let lasts = since.is_some_and(|at| now.since(at) >= settling);
         let unapplied = lasts.then(|| inventory.unapplied.join(", "));
         let mut problems = inventory.problems.join("; ");
-        if lasts && stopped && problems.is_empty() {
+        if !problems.is_empty() {
+            problems += "; this node cannot be verified as in sync until the daemon can read every entry, or \
+                         `[consistency]` excludes it (in `files`, with a `!` pattern)";
+        } else if lasts && stopped {
             let effect = match self.s.gate.reference {
-                Some(_) => "a standby that restarts with it is quarantined",
+                Some(_) => "a node with the previous one still counts as in sync",
                 None => "without a reference no node is ever quarantined",
             };
             problems = format!(

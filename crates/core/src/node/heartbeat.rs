@@ -126,6 +126,7 @@ impl Node {
             up_for: now.since(self.s.started),
             standing: self.s.standing,
             digest: self.s.digest(),
+            contents: self.s.contents(),
             shared: self.s.config.shared,
             reference: self.s.gate.reference,
             admissions: self.s.gate.admissions.clone(),

@@ -111,7 +111,7 @@ impl Node {
             | ComparisonResult::Equal
             | ComparisonResult::Admitted
             | ComparisonResult::ColdStart
-            | ComparisonResult::NewestChange
+            | ComparisonResult::Drift(_)
             | ComparisonResult::Different => alone,
         }
     }
@@ -309,7 +309,7 @@ pub(super) fn entries(differences: &Differences) -> String {
     let Differences { named, total } = differences;
     let shown = u32::try_from(named.len()).unwrap_or(u32::MAX);
     let more = total.saturating_sub(shown);
-    let list = named.join(", ");
+    let list = named.join("; ");
     let count = if *total == 1 { "1 entry".into() } else { format!("{total} entries") };
     match (named.is_empty(), more) {
         (true, _) => count,

@@ -20,6 +20,7 @@ mod snapshot;
 mod standing;
 mod successors;
 mod tasks;
+mod tolerated_drift;
 mod verdict;
 
 use std::sync::Arc;

@@ -41,18 +41,14 @@ impl Node {
         let new = own.filter(|own| known.is_none_or(|known| known.digest != *own));
         // Without a reference, every file would pass the consistency check.
         let waits = known.is_some() && self.s.may_conflict();
-        let proposed = self.s.gate.proposed.filter(|_| waits).map(|it| it.digest);
-        let own = new.filter(|it| proposed == Some(*it) || self.is_in_service(*it, checking, out));
-        let version = ReferenceVersion { term, count: 0 };
-        self.s.gate.proposed = own.filter(|_| waits).map(|digest| Reference { version, digest });
-        let own = own.filter(|_| !waits);
+        let own = new.filter(|it| !waits && self.is_in_service(*it, checking, out));
         let Some(digest) = own.or(known.map(|known| known.digest)) else { return };
         let stays = known.is_some_and(|it| it.version.term == term && it.digest == digest);
         let version = match known {
             _ if stays => return,
             Some(known) if known.version.term > term => return,
             Some(known) if known.version.term == term => self.s.gate.next_version(),
-            Some(_) | None => version,
+            Some(_) | None => ReferenceVersion { term, count: 0 },
         };
         let by = Some(self.s.config.me);
         self.s.gate.reference = Some(Reference { version, digest });
@@ -60,18 +56,6 @@ impl Node {
         let kind = EventKind::ReferenceSet { version, digest, by };
         Cx { now, s: &mut self.s, out }.event(Event::node(kind));
         self.forget_void_admissions();
-    }
-
-    /// Whether this node had that configuration in service as master, and no master has been elected since
-    /// (rule: safe reference).
-    #[fault(OwnChangeQuarantined = false)]
-    pub(super) fn is_newest_change(&self, digest: Digest) -> bool {
-        let elected = self.groups.first().map(|group| group.term());
-        let newest = elected.max(self.s.gate.reference.map(|it| it.version.term));
-        self.s
-            .gate
-            .proposed
-            .is_some_and(|it| it.digest == digest && Some(it.version.term) >= newest)
     }
 
     /// Whether the load balancer is running and has passed its fatal checks with this configuration. Requests a run
@@ -179,7 +163,8 @@ impl Node {
         out: &mut Vec<Output>,
     ) {
         let before = self.s.gate.inventory.as_ref();
-        if before.is_none_or(|before| before.digest != inventory.digest) {
+        let digests = |scan: &ConfigScan| (scan.digest, scan.contents);
+        if before.map(digests) != Some(digests(&inventory)) {
             self.s.beat_now = true;
         }
         if before.is_some_and(|before| before.problems != inventory.problems) {

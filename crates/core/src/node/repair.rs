@@ -36,8 +36,10 @@ impl Node {
         if mended && self.s.gate.pull.failed.take().is_some() {
             Cx { now, s: &mut self.s, out }.clear(AlarmName::PullFailed);
         }
-        if self.s.standing == Standing::Quarantined {
-            self.compare(now, out);
+        match self.node_to_compare_with() {
+            Some(with) => self.compare(now, with, out),
+            None if self.s.standing.may_lead() => self.s.gate.comparison = None,
+            None => {}
         }
         self.pull(now, out);
     }
@@ -51,9 +53,21 @@ impl Node {
         s.standing == Standing::Quarantined || s.standing.may_lead() && spoilt
     }
 
-    fn compare(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let other = || self.s.other_balancers().find(|node| self.s.digest_of(*node).is_some());
-        let Some(with) = self.reference_holder().or_else(other) else { return };
+    /// The node whose differences from this one explain a quarantine or lasting drift.
+    fn node_to_compare_with(&self) -> Option<NodeId> {
+        let s = &self.s;
+        let has_drift = |node: NodeId| s.alarms.contains_key(&AlarmName::ConfigDrift(node));
+        if s.is_witness() {
+            None
+        } else if s.standing == Standing::Quarantined || has_drift(s.config.me) {
+            let other = || s.other_balancers().find(|node| s.digest_of(*node).is_some());
+            self.reference_holder().or_else(other)
+        } else {
+            s.other_balancers().find(|node| has_drift(*node))
+        }
+    }
+
+    fn compare(&mut self, now: Timestamp, with: NodeId, out: &mut Vec<Output>) {
         let Some(theirs) = self.s.digest_of(with) else { return };
         let digests = (self.s.digest(), theirs);
         let wanted = self.s.gate.comparison.as_ref().is_none_or(|known| {

@@ -32,6 +32,7 @@ impl Node {
             reference: s.gate.reference,
             consistent: s.is_consistent(s.config.me),
             drift_since: s.gate.drift_since,
+            reboot_warnings: self.reboot_warnings(),
             groups: self.groups.iter().map(|group| group_status(group, s, now)).collect(),
             peers: s
                 .config

@@ -33,8 +33,8 @@ pub(super) enum ComparisonResult {
     Admitted,
     /// It differs, and so do all others, who equal one another, and there is no master.
     ColdStart,
-    /// The difference is the newest change, which this node made as master.
-    NewestChange,
+    /// It differs, but has missed no change, for this reason.
+    Drift(&'static str),
     Different,
 }
 
@@ -109,6 +109,7 @@ impl Node {
         self.s.gate.healthy_since = now;
         self.s.gate.equal_as = Some(self.s.digest()).filter(|_| self.s.is_as_reference());
         self.s.gate.cold_under = None;
+        self.s.gate.tolerated = None;
         self.s.beat_now = true;
         if from == to {
             return;
@@ -199,7 +200,12 @@ impl Node {
                 self.change_standing(now, Standing::Ready, reason, out);
             }
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
-            ComparisonResult::NewestChange => self.enter_with_drift(now, out),
+            ComparisonResult::Drift(reason) => {
+                let is_ready = self.skips_probation().is_some();
+                let to = if is_ready { Standing::Ready } else { Standing::Probation };
+                self.change_standing(now, to, reason, out);
+                self.s.gate.tolerated = Some(self.s.digest());
+            }
             ComparisonResult::Different => {
                 let reason = "its configuration differs from the reference";
                 self.change_standing(now, Standing::Quarantined, reason, out);
@@ -222,11 +228,11 @@ impl Node {
     #[fault(ProbationSkipped = Some("on purpose"))]
     fn skips_probation(&self) -> Option<&'static str> {
         if self.groups.iter().any(is_holding) {
-            Some("its configuration matches the reference, and it is still serving")
+            Some("it has missed no change, and is still serving")
         } else if self.s.was_away_briefly() {
-            Some("its configuration matches the reference, and it was down only briefly")
+            Some("it has missed no change, and was down only briefly")
         } else if self.s.all_restarted() {
-            Some("its configuration matches the reference, and all load balancers started together")
+            Some("it has missed no change, and all load balancers started together")
         } else {
             None
         }
@@ -246,9 +252,9 @@ impl Node {
         self.s.gate.cold_under = self.s.gate.reference.map(|reference| reference.version);
     }
 
-    fn enter_with_drift(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        let reason = "it made the newest change as master, and has been the last master";
+    fn leave_quarantine(&mut self, now: Timestamp, reason: &str, out: &mut Vec<Output>) {
         self.change_standing(now, Standing::Probation, reason, out);
+        self.s.gate.skippable = false;
     }
 
     /// A quarantined node, when anything may have changed.
@@ -257,11 +263,9 @@ impl Node {
             ComparisonResult::Wait(_) | ComparisonResult::Different => {}
             ComparisonResult::Admitted => self.enter_by_admission(now, out),
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
-            ComparisonResult::NewestChange => self.enter_with_drift(now, out),
+            ComparisonResult::Drift(reason) => self.leave_quarantine(now, reason, out),
             ComparisonResult::New | ComparisonResult::Equal => {
-                let reason = "its configuration now matches the reference";
-                self.change_standing(now, Standing::Probation, reason, out);
-                self.s.gate.skippable = false;
+                self.leave_quarantine(now, "its configuration now matches the reference", out);
             }
         }
     }
@@ -271,7 +275,7 @@ impl Node {
             return;
         }
         if self.s.gate.skippable
-            && self.s.is_as_reference()
+            && (self.s.is_as_reference() || self.s.gate.tolerated == Some(self.s.digest()))
             && let Some(reason) = self.skips_probation()
         {
             self.change_standing(now, Standing::Ready, reason, out);
@@ -312,18 +316,20 @@ impl Node {
         let under = self.s.gate.reference.map(|reference| reference.version);
         let overtaken = self.s.gate.cold_under.is_some_and(|it| Some(it) != under);
         (self.s.gate.equal_as == Some(digest) || overtaken)
-            && !self.s.is_admitted(self.s.config.me, digest, self.s.gate.reference)
+            && !self.is_fit()
             && !self.groups.iter().any(|group| matches!(group.role, Role::Master(_)))
             && (just_back || self.s.config.repair == Repair::Pull)
     }
 
-    /// Whether this node, on probation, has the reference's configuration, or one that an operator
-    /// admitted. One that comes to differ stays in service, ranks last, and its time begins anew
+    /// Whether this node, on probation, has the reference's configuration, the master's contents, or
+    /// an admitted configuration. One that comes to differ stays in service, ranks last, and its time begins anew
     /// when it is equal again.
     #[fault(ProbationIgnoresDrift = true)]
     pub(super) fn is_fit(&self) -> bool {
         let s = &self.s;
-        s.is_as_reference() || s.is_admitted(s.config.me, s.digest(), s.gate.reference)
+        s.is_as_reference()
+            || self.has_master_contents()
+            || s.is_admitted(s.config.me, s.digest(), s.gate.reference)
     }
 
     /// Whether no fatal check fails and a majority is heard.
@@ -381,18 +387,30 @@ impl Node {
         if s.is_admitted(s.config.me, digest, Some(reference)) {
             return ComparisonResult::Admitted;
         }
+        if self.is_unchanged_since_restart(digest, reference.digest) {
+            return ComparisonResult::Drift(
+                "only its daemon restarted, and no configuration has changed meanwhile",
+            );
+        }
         // The reference follows the master of the first group: another group's does not count.
         let first = self.groups.first();
         if first.is_none_or(|group| group.is_cold_start(s, s.config.me, digest)) {
             return ComparisonResult::ColdStart;
         }
-        if self.is_newest_change(digest) {
-            return ComparisonResult::NewestChange;
-        }
         let patience = s.interval() * PROPAGATION_HEARTBEATS;
-        let undecided = joining
+        let awaits_master = joining
             && now.since(s.gate.joined_at) < patience
-            && first.is_none_or(|group| group.leader(s, now).is_none())
+            && first.is_none_or(|group| group.leader(s, now).is_none());
+        if self.has_master_contents() {
+            // A running master's heartbeat may show that the stored contents are outdated.
+            return match awaits_master {
+                true => ComparisonResult::Wait(MissingInput::Balancers),
+                false => {
+                    ComparisonResult::Drift("it has the files that the last master has on disk")
+                }
+            };
+        }
+        let undecided = awaits_master
             && s.other_balancers().all(|node| s.digest_of(node).is_none_or(|it| it == digest));
         // Who is added to a cluster comes with the new file, which the master's scan has yet to show.
         let new = joining && s.members.agreed_at.is_some_and(|at| now.since(at) < patience);

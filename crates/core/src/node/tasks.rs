@@ -59,6 +59,7 @@ const TASKS_AFTER_INPUT: &[StepTask] = &[
     }),
     StepTask::after_each_step(|node, now, out| node.each_group(now, out, Group::revoke_calls)),
     StepTask::after_each_step(Node::update_reference),
+    StepTask::after_each_step(|node, _, _| node.remember_configurations()),
     StepTask::at(Node::forwards_end_at, Node::end_forwards),
     StepTask::at(Node::admissions_end_at, Node::end_admissions),
     StepTask::at(Node::drill_ends_at, Node::end_drill),

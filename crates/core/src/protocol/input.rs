@@ -11,7 +11,7 @@ use crate::protocol::config::Config;
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Presence;
-use crate::protocol::reference::{Admission, Reference};
+use crate::protocol::reference::{Admission, InService, Reference};
 use crate::protocol::types::{
     AddressId, AssociationId, BootId, CallId, CheckId, Digest, GroupId, Holder, LinkId, NodeId,
     OperatorId, RequestId, Term, Timestamp,
@@ -369,6 +369,9 @@ pub struct ConfigScan {
     /// The digest of the whole configuration, including `Config::shared`. An entry that is on disk but not loaded
     /// by the load balancer yields a different digest than the same entry once loaded.
     pub digest: Digest,
+    /// The digest of what is on disk, loaded or not, in which an unreadable file is represented by its metadata. Equal
+    /// to `digest` if every entry is loaded and readable.
+    pub contents: Digest,
     /// The names of a few entries on disk that the load balancer has not loaded; empty if all are loaded.
     pub unapplied: Vec<Arc<str>>,
     /// Whether `applied` is configured and no running load balancer was found, so that nothing is loaded.
@@ -388,7 +391,7 @@ impl ConfigScan {
 /// The differences between two configurations. Used only in messages, never for decisions.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Differences {
-    /// The names of at most five differing entries.
+    /// At most five differing entries, each with the reason.
     pub named: Vec<Arc<str>>,
     /// The total number of differing entries.
     pub total: u32,
@@ -437,8 +440,10 @@ pub struct PersistentState {
     pub longest_promise: Duration,
     /// The last known reference configuration of the cluster.
     pub reference: Option<Reference>,
-    /// The configuration that this node had in service as master, but could not make the reference yet.
-    pub proposed: Option<Reference>,
+    /// The last known [contents](ConfigScan::contents) of the first group's master, with the version of its reference.
+    pub master_contents: Option<Reference>,
+    /// The configuration with which this node is in service. The adapter discards it when the machine has rebooted.
+    pub in_service: Option<InService>,
     /// The last known operator overrides of the consistency check.
     pub admissions: Vec<Admission>,
     /// Whether this node is in maintenance mode.

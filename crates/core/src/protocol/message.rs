@@ -70,6 +70,8 @@ pub struct Heartbeat {
     pub standing: Standing,
     /// The digest of the sender's configuration; [`Digest::UNKNOWN`] until it was scanned.
     pub digest: Digest,
+    /// The digest of the sender's [contents on disk](crate::ConfigScan::contents). An earlier release reports `digest`.
+    pub contents: Digest,
     /// The digest of the part of vipward's own configuration that witnesses have too.
     pub shared: Digest,
     /// The highest reference that the sender knows.

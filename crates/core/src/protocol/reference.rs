@@ -20,6 +20,15 @@ pub struct Reference {
     pub digest: Digest,
 }
 
+/// The configuration with which a node was in service, and the reference at that time (rule: daemon restart).
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct InService {
+    /// The node's digest. [`Digest::UNKNOWN`] means that the configuration is known not to have changed since.
+    pub digest: Digest,
+    /// The digest of the reference.
+    pub reference: Digest,
+}
+
 /// An operator's override of the consistency check: a node may become master with a specific configuration.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Admission {

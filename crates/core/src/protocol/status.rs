@@ -41,6 +41,8 @@ pub struct Status {
     pub consistent: Option<bool>,
     /// When the node's configuration began to differ from the reference.
     pub drift_since: Option<Timestamp>,
+    /// The load balancers in service that their next reboot would quarantine, each with the reason.
+    pub reboot_warnings: Vec<(NodeId, Arc<str>)>,
     /// The groups.
     pub groups: Vec<GroupStatus>,
     /// Every other node.

@@ -128,6 +128,7 @@ fn what_cannot_be_read_is_alarmed() {
         let problems = vec![text.into()];
         Input::Manifest(ConfigScan {
             digest: OURS,
+            contents: OURS,
             stopped: false,
             unapplied: Vec::new(),
             problems,

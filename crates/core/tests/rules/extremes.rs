@@ -140,6 +140,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                 up_for: dice.d(),
                 standing: dice.standing(),
                 digest: dice.digest(),
+                contents: dice.digest(),
                 shared: dice.digest(),
                 reference: dice.reference(),
                 admissions: dice.admissions(),

@@ -392,6 +392,7 @@ impl Rig {
             up_for: beat.up_for,
             standing: beat.standing,
             digest: beat.digest,
+            contents: beat.contents.unwrap_or(beat.digest),
             shared: beat.shared,
             reference: self.reference,
             admissions: beat.admissions,

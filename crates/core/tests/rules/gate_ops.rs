@@ -213,7 +213,7 @@ impl Judge {
         }
         assert!(status.reference >= self.passed.reference);
         self.passed.reference = status.reference;
-        let repairs = |it: &Output| matches!(it, Output::Compare { .. } | Output::Pull { .. });
+        let repairs = |it: &Output| matches!(it, Output::Pull { .. });
         assert!(!out.iter().any(repairs) || status.standing == Standing::Quarantined);
         for (_, request) in crate::reading::requests(out) {
             assert_eq!((request.rank.standing, request.digest), (status.standing, status.digest));

@@ -120,7 +120,7 @@ fn a_pending_addition_is_quarantined_after_a_later_master() {
     net.start(B);
     net.run(SETTLE);
     net.kill(B);
-    net.start(A);
+    net.reboot(A);
     net.run(SETTLE);
     assert_eq!(net.standing(A), Standing::Quarantined);
 }
@@ -359,7 +359,12 @@ fn a_node_without_stored_addresses_is_quarantined_for_an_unconfirmed_move() {
     }
     // This is the state after a rollback and another upgrade. lb-b cannot report its conflict.
     net.kill(A);
-    let disk = PersistentState { addresses: None, ..net.disk(A).unwrap() };
+    let disk = PersistentState {
+        addresses: None,
+        master_contents: None,
+        in_service: None,
+        ..net.disk(A).unwrap()
+    };
     net.give_disk(A, disk);
     net.start(A);
     net.run(SETTLE);

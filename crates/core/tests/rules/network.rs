@@ -181,6 +181,15 @@ impl Net {
         self.hosts[id.index()].disk = Some(disk);
     }
 
+    /// The machine restarts, not only the daemon.
+    pub(crate) fn reboot(&mut self, id: NodeId) {
+        self.kill(id);
+        if let Some(disk) = self.disk(id) {
+            self.give_disk(id, PersistentState { in_service: None, ..disk });
+        }
+        self.start(id);
+    }
+
     pub(crate) fn disk(&self, id: NodeId) -> Option<PersistentState> {
         self.hosts[id.index()].disk.clone()
     }

@@ -71,6 +71,7 @@ pub(crate) fn scanned(me: NodeId) -> Config {
 pub(crate) fn found(digest: Digest) -> Input {
     Input::Manifest(ConfigScan {
         digest,
+        contents: digest,
         stopped: false,
         unapplied: Vec::new(),
         problems: Vec::new(),
@@ -79,7 +80,13 @@ pub(crate) fn found(digest: Digest) -> Input {
 
 pub(crate) fn unapplied(digest: Digest) -> Input {
     let unapplied = vec!["/etc/nginx/nginx.conf".into()];
-    Input::Manifest(ConfigScan { digest, stopped: false, unapplied, problems: Vec::new() })
+    Input::Manifest(ConfigScan {
+        digest,
+        contents: digest,
+        stopped: false,
+        unapplied,
+        problems: Vec::new(),
+    })
 }
 
 /// The files of a node whose own configuration alone is compared change.

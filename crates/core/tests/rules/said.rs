@@ -14,6 +14,8 @@ pub(crate) struct Beat {
     pub(crate) standing: Standing,
     pub(crate) up_for: Duration,
     pub(crate) digest: Digest,
+    /// The contents on disk, if they differ from `digest`.
+    pub(crate) contents: Option<Digest>,
     pub(crate) shared: Digest,
     pub(crate) admissions: Vec<Admission>,
     pub(crate) preflight_ok: bool,
@@ -36,6 +38,7 @@ impl Beat {
             standing: Standing::Ready,
             up_for: Duration::from_secs(3_600),
             digest: Digest([7; 32]),
+            contents: None,
             shared: Digest([7; 32]),
             admissions: Vec::new(),
             preflight_ok: true,

@@ -272,7 +272,13 @@ fn without_the_witness_an_announced_vip_depends_on_the_standby() {
 #[test]
 fn only_a_configuration_that_is_running_and_passes_its_checks_becomes_the_reference() {
     let scan = |digest, stopped| {
-        Input::Manifest(ConfigScan { digest, stopped, unapplied: vec![], problems: vec![] })
+        Input::Manifest(ConfigScan {
+            digest,
+            contents: digest,
+            stopped,
+            unapplied: vec![],
+            problems: vec![],
+        })
     };
     let old = Digest([1; 32]);
     for (stopped, passes, expected) in [(true, true, old), (false, false, old), (false, true, NEW)]

@@ -210,10 +210,16 @@ impl World {
         }
         let unapplied =
             if files.is_applied() { Vec::new() } else { vec!["/etc/nginx/nginx.conf".into()] };
-        let digest = files.digest();
+        let (digest, contents) = (files.digest(), Files::applied(files.disk).digest());
         self.step(
             node,
-            Input::Manifest(ConfigScan { digest, unapplied, stopped: false, problems: Vec::new() }),
+            Input::Manifest(ConfigScan {
+                digest,
+                contents,
+                unapplied,
+                stopped: false,
+                problems: Vec::new(),
+            }),
         );
     }
 

@@ -37,7 +37,9 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             }
             tries += 1;
         };
-        let words = |difference: &Difference| difference.name.describe().into();
+        let settings = self.settings();
+        let (here, there) = (settings.name(settings.me), settings.name(with));
+        let words = |difference: &Difference| difference.sentence(here, there).into();
         Some(Differences {
             named: compared.iter().take(MAX_NAMED_ENTRIES).map(words).collect(),
             total: u32::try_from(compared.len()).unwrap_or(u32::MAX),

@@ -8,8 +8,8 @@ use vipward_config::{self as config, Config};
 use vipward_core::NodeId;
 use vipward_manifest::{Hash, InotifyHandle, RawScanSettings, SharedConfigEntry, Variables};
 
-use super::{ConsistencyChecker, ConsistencyCommand, ManifestPeers, Settings};
-use crate::Context;
+use super::{ConsistencyChecker, ConsistencyCommand, ManifestPeers, Settings, restart};
+use crate::{Context, json_file};
 
 /// The running consistency check.
 pub struct Handle<P> {
@@ -29,6 +29,9 @@ pub fn spawn<P: ManifestPeers>(
 ) -> Handle<P> {
     let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
     let (checker, tasks) = ConsistencyChecker::new(current, peers, notifier);
+    tasks.history.send_replace(checker.settings().stored_history());
+    let path = config.state.directory.join(restart::HISTORY_FILE);
+    context.spawn(json_file::store(path, tasks.history.subscribe()));
     context.spawn(checker.clone().run(tasks, context.inputs.clone()));
     context.spawn(checker.clone().execute(orders, context.inputs.clone()));
     Handle { settings, checker }
@@ -79,6 +82,7 @@ impl Settings {
             nodes,
             me,
             witnesses,
+            pulls: matches!(section.repair, config::Repair::Pull { .. }),
             pull_test,
             pull_reload,
             state: config.state.directory.clone(),

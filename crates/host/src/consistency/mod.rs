@@ -17,6 +17,8 @@ mod command_output;
 mod compare;
 mod handle;
 mod pull;
+mod repair_test;
+mod restart;
 mod scan;
 mod serve;
 
@@ -26,13 +28,14 @@ use std::time::Duration;
 
 pub use certificates::certificate_warnings;
 pub use handle::{Handle, spawn};
+pub use repair_test::PULL_DROP_IN_ADVICE;
 pub use scan::{ScanSummary, scan_once};
 pub use serve::ContentCache;
 use tokio::sync::{Mutex, mpsc, watch};
 use vipward_core::{Digest, Input, NodeId, PullOutcome};
 use vipward_manifest::{
-    EntryName, ExternalInputs, Hash, InotifyHandle, Manifest, RawScanSettings, SharedConfigEntry,
-    Variables,
+    EntryName, ExternalInputs, Hash, InotifyHandle, LoadHistory, Manifest, RawScanSettings,
+    SharedConfigEntry, Variables,
 };
 
 /// Timeouts for operator-defined commands.
@@ -73,6 +76,8 @@ pub struct Settings {
     pub me: NodeId,
     /// The witnesses. Only vipward's own configuration is compared on them.
     pub witnesses: Vec<NodeId>,
+    /// Whether `repair = "pull"` is set.
+    pub pulls: bool,
     /// The command that validates fetched files before they are kept.
     pub pull_test: Option<Vec<String>>,
     /// The command that loads fetched files after the test.
@@ -179,6 +184,8 @@ pub struct ConsistencyChecker<P> {
 struct ScanTaskState {
     requests: mpsc::Receiver<scan::Request>,
     notifier: InotifyHandle,
+    /// The hashes of the loaded files, which each new scanner inherits.
+    history: watch::Sender<Option<LoadHistory>>,
 }
 
 impl<P: ManifestPeers> ConsistencyChecker<P> {
@@ -191,7 +198,7 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let (rescan, requests) = mpsc::channel(scan::REQUEST_CAPACITY);
         let known = watch::Sender::new(None);
         let (repairing, timeouts) = (Arc::default(), CommandTimeouts::default());
-        let tasks = ScanTaskState { requests, notifier };
+        let tasks = ScanTaskState { requests, notifier, history: watch::Sender::new(None) };
         (Self { settings, known, rescan, peers, repairing, timeouts }, tasks)
     }
 
@@ -199,6 +206,12 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     #[must_use]
     pub fn snapshot(&self) -> Option<Arc<ConfigSnapshot>> {
         self.known.borrow().clone()
+    }
+
+    /// The digest of the running `vipward.toml`.
+    #[must_use]
+    pub fn shared_digest(&self) -> Hash {
+        self.settings.borrow().shared.digest
     }
 
     /// Scans again and again, and tells the core of each change. First of all it brings a repair

@@ -40,7 +40,14 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         let _guard = self.repairing.lock().await;
         let settings = self.settings();
         let state = settings.state.clone();
-        self.finish_earlier(&settings).await?;
+        // The previous files may be the reason why the load balancer cannot load anything.
+        let is_reload_owed = match self.finish_earlier(&settings).await? {
+            Ok(()) => false,
+            Err(why) => {
+                tracing::warn!("{why}; continuing with a new repair");
+                true
+            }
+        };
         let mut peer = self.peers.session(from);
         let theirs = peer.manifest().await.map_err(|error| error.to_string())?;
         if theirs.digest() != digest {
@@ -62,7 +69,13 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         };
         let plan = Plan::new(&own.manifest, &theirs, &own.scanned).map_err(|it| it.to_string())?;
         let files = plan.len();
-        let mut staging = blocking(move || Staging::begin(plan, setup)).await?;
+        let mut staging = blocking(move || {
+            if is_reload_owed {
+                confirm_reload(&setup.state)?;
+            }
+            Staging::begin(plan, setup)
+        })
+        .await?;
         for wanted in staging.wanted() {
             let content = peer
                 .content(&wanted.name, wanted.digest)
@@ -148,25 +161,26 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
     /// At the start: what an earlier life of this process left half done.
     pub(super) async fn recover(&self) {
         let settings = self.settings();
-        if let Err(why) = self.finish_earlier(&settings).await {
+        if let Err(why) | Ok(Err(why)) = self.finish_earlier(&settings).await {
             tracing::error!("cannot recover from an interrupted repair: {why}");
         }
     }
 
-    async fn finish_earlier(&self, settings: &Settings) -> Result<(), String> {
+    /// Completes or undoes an earlier repair. The inner error means that only the reload of the restored files failed.
+    async fn finish_earlier(&self, settings: &Settings) -> Result<Result<(), String>, String> {
         let state = settings.state.clone();
         match blocking(move || recover(&state)).await? {
-            Recovered::Nothing => Ok(()),
+            Recovered::Nothing => Ok(Ok(())),
             Recovered::Cleaned | Recovered::Committed => {
                 tracing::info!("recovered from an interrupted repair");
-                Ok(())
+                Ok(Ok(()))
             }
             Recovered::RolledBack(back) => {
                 let displaced = displaced(&back);
                 tracing::warn!(
                     "a repair was interrupted; the previous files were restored{displaced}"
                 );
-                self.reload_old(settings, &back).await
+                Ok(self.reload_old(settings, &back).await)
             }
         }
     }

@@ -10,12 +10,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 use vipward_core::{ConfigScan, Digest, Input};
 use vipward_manifest::{EntryName, ExternalInputs, Manifest, Scanner};
+use vipward_sys::machine_boot;
 
 use super::changes::FileChanges;
 use super::{
     ConfigSnapshot, ConsistencyChecker, ConsistencyError, ManifestPeers, ScanTaskState, Settings,
     command_output,
 };
+use crate::update_if_changed;
 
 /// How many scan requests may be queued.
 pub(super) const REQUEST_CAPACITY: usize = 16;
@@ -48,13 +50,14 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
 
 pub(super) async fn run<P: ManifestPeers>(
     consistency: ConsistencyChecker<P>,
-    ScanTaskState { mut requests, notifier }: ScanTaskState,
+    ScanTaskState { mut requests, notifier, history }: ScanTaskState,
     inputs: mpsc::Sender<Input>,
 ) {
     let mut seen = FileChanges::by(notifier);
     let mut changes = consistency.settings.clone();
     let mut reported: Option<ConfigScan> = None;
     let mut remarked: Vec<String> = Vec::new();
+    let machine_boot = machine_boot::id().unwrap_or_default();
     loop {
         let settings = Arc::clone(&changes.borrow_and_update());
         let rules = match settings.rules(settings.me) {
@@ -69,7 +72,11 @@ pub(super) async fn run<P: ManifestPeers>(
             }
         };
         seen.follow(rules.files.clone()).await;
-        let mut scanner = Some(Scanner::new((*rules).clone()));
+        let mut scanner = Scanner::new((*rules).clone());
+        if let Some(history) = history.borrow().clone() {
+            scanner.inherit(history, machine_boot);
+        }
+        let mut scanner = Some(scanner);
         let mut waiting: Vec<Request> = Vec::new();
         loop {
             while let Ok(request) = requests.try_recv() {
@@ -80,6 +87,9 @@ pub(super) async fn run<P: ManifestPeers>(
             let Some((back, outside, manifest)) = scan(scanner.take(), outside).await else {
                 return;
             };
+            if let Some(latest) = back.history(machine_boot) {
+                update_if_changed(&history, Some(latest));
+            }
             let remarks = back.remarks().to_vec();
             for remark in remarks.iter().filter(|remark| !remarked.contains(remark)) {
                 tracing::warn!("[consistency]: {remark}");
@@ -199,7 +209,9 @@ pub struct ScanSummary {
     pub entries: usize,
     /// The files among them.
     pub files: Vec<PathBuf>,
-    /// Messages about unreadable entries, and warnings.
+    /// The entries that could not be read, each with the reason.
+    pub problems: Vec<(EntryName, String)>,
+    /// Warnings that are not differences.
     pub remarks: Vec<String>,
 }
 
@@ -214,7 +226,7 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
         command_output::outside(settings, super::CommandTimeouts::default().command).await;
     let scanned = scan(Some(scanner), outside).await;
     let (scanner, _, manifest) = scanned.ok_or(ConsistencyError::Interrupted)?;
-    let remarks = manifest.problems().map(problem).chain(scanner.remarks().iter().cloned());
+    let problems = manifest.problems().map(|it| (it.0.clone(), problem(it)));
     let files = manifest.entries.keys().filter_map(|name| match name {
         EntryName::File(path) => Some(path.into()),
         EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
@@ -222,8 +234,26 @@ pub async fn scan_once(settings: &Settings) -> Result<ScanSummary, ConsistencyEr
     Ok(ScanSummary {
         entries: manifest.entries.len(),
         files: files.collect(),
-        remarks: remarks.collect(),
+        problems: problems.collect(),
+        remarks: scanner.remarks().to_vec(),
     })
+}
+
+impl Settings {
+    /// The compared files and directories that the calling thread cannot read, each with a message. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsistencyError`] if the rules are invalid.
+    pub fn unreadable_files(&self) -> Result<Vec<(PathBuf, String)>, ConsistencyError> {
+        let rules = vipward_manifest::Settings { pid_file: None, ..self.rules(self.me)? };
+        let manifest = Scanner::new(rules).scan(&ExternalInputs::default());
+        let files = manifest.problems().filter_map(|(name, why)| match name {
+            EntryName::File(path) => Some((path.into(), problem((name, why)))),
+            EntryName::Shared | EntryName::Command(_) | EntryName::Package(_) => None,
+        });
+        Ok(files.collect())
+    }
 }
 
 fn problem((name, why): (&EntryName, &str)) -> String {
@@ -235,6 +265,7 @@ fn inventory(manifest: &Manifest, known: &ConfigSnapshot, stopped: bool) -> Conf
     let unapplied = manifest.unapplied().take(MAX_NAMED_ENTRIES).map(|name| name.describe().into());
     ConfigScan {
         digest: Digest(known.digest.0),
+        contents: Digest(manifest.contents_digest().0),
         unapplied: unapplied.collect(),
         stopped,
         problems: manifest

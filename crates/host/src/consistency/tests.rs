@@ -103,6 +103,7 @@ impl Node {
             nodes: vec![variables("a"), variables("b"), variables("witness")],
             me: A,
             witnesses: vec![WITNESS],
+            pulls: true,
             pull_test: None,
             pull_reload: None,
             state: directory.path().join("state"),
@@ -422,7 +423,8 @@ async fn a_look_without_a_daemon_tells_what_would_not_be_compared() {
         settings.wanted.pid_file = Some(node.path("no.pid"));
     });
     let settings = Arc::clone(&node.settings.borrow());
-    let ScanSummary { entries, remarks, .. } = scan_once(&settings).await.unwrap();
+    let ScanSummary { entries, problems, remarks, .. } = scan_once(&settings).await.unwrap();
+    let remarks: Vec<String> = problems.into_iter().map(|(_, why)| why).chain(remarks).collect();
     assert_eq!((entries, remarks.len()), (3, 3), "{remarks:?}");
     for (remark, says) in remarks.iter().zip(["unreadable", &absent, "no.pid"]) {
         assert!(remark.contains(says), "{remark}");
@@ -505,6 +507,23 @@ async fn files_that_are_not_loaded_are_not_kept_and_the_old_ones_are_loaded_agai
     );
     assert!(is_old(&node));
     assert_eq!(node.marks("reload"), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_files_that_cannot_be_loaded_do_not_block_the_next_repair() {
+    let node = Node::new();
+    let digest = differing(&node);
+    let (new, broken) = (node.path("conf/missing"), node.path("broken"));
+    let script = format!("test -e {} && test ! -e {}", new.display(), broken.display());
+    node.write("broken", "");
+    node.change(|settings| settings.pull_reload = node.script("reload", &script));
+    let mut running = node.start();
+    running.inventory().await;
+    let why = running.pull_fails(digest).await;
+    assert!(why.contains("the restored files could not be loaded"), "{why}");
+    std::fs::remove_file(broken).unwrap();
+    assert_eq!(running.pull(digest).await.0, PullOutcome::Applied { files: 3 });
+    assert!(is_new(&node));
 }
 
 #[tokio::test(flavor = "multi_thread")]

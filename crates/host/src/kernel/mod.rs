@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 use vipward_config::Config;
 use vipward_core::{AddressId, GroupId, Input, NodeId, Presence};
 
-use crate::{Context, update_if_changed};
+use crate::{Context, json_file, update_if_changed};
 
 /// Whether the core wants each address present or absent. Addresses that are not listed are left unchanged.
 pub type DesiredAddresses = BTreeMap<(GroupId, AddressId), Presence>;
@@ -118,7 +118,7 @@ pub fn spawn(
 ) -> Handle {
     let path = config.state.directory.join(inventory::FILE_NAME);
     let (inventory, changes) = watch::channel(inventory::load(&path));
-    context.spawn(inventory::store(path, changes));
+    context.spawn(json_file::store(path, changes));
     let (addresses, current) = watch::channel(local_addresses(config, context.me));
     let settings = Settings { addresses: current, mac, inventory };
     let (inputs, permits) = (context.inputs.clone(), context.permits.clone());

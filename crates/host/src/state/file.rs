@@ -10,9 +10,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
-    Admission, Assignment, Digest, Membership, NodeId, PersistentState, Reference,
+    Admission, Assignment, Digest, InService, Membership, NodeId, PersistentState, Reference,
     ReferenceVersion, Term, Voters,
 };
+use vipward_sys::machine_boot;
 
 use super::{MachineId, StateOwner};
 
@@ -45,9 +46,8 @@ pub(super) struct StateFile {
     /// What a node's configuration must be before it may lead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reference: Option<ReferenceState>,
-    /// The configuration that this node had as master, but could not make the reference yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    proposed: Option<ReferenceState>,
+    rejoin: Option<RejoinState>,
     /// What operators admitted instead, by node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     admissions: BTreeMap<String, AdmissionState>,
@@ -97,6 +97,41 @@ impl ReferenceState {
     }
 }
 
+/// The evidence with which a restarted node may rejoin although it differs from the reference.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct RejoinState {
+    /// The file's `ceiling` when this was written; see [`AddressesState::ceiling`].
+    ceiling: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    master_contents: Option<ReferenceState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    in_service: Option<InServiceState>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct InServiceState {
+    machine_boot: String,
+    digest: String,
+    reference: String,
+}
+
+impl InServiceState {
+    fn encode(InService { digest, reference }: InService) -> Option<Self> {
+        let machine_boot = machine_boot::id()?.to_owned();
+        Some(Self {
+            machine_boot,
+            digest: digest.known()?.to_string(),
+            reference: reference.to_string(),
+        })
+    }
+
+    /// `None` after a reboot.
+    fn decode(&self) -> Option<InService> {
+        let (digest, reference) = (self.digest.parse().ok()?, self.reference.parse().ok()?);
+        (machine_boot::id()? == self.machine_boot).then_some(InService { digest, reference })
+    }
+}
+
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 struct AdmissionState {
     term: u64,
@@ -134,7 +169,7 @@ impl Default for StateFile {
             longest_promise_ns: 0,
             groups: BTreeMap::new(),
             reference: None,
-            proposed: None,
+            rejoin: None,
             admissions: BTreeMap::new(),
             maintenance: false,
             voters: None,
@@ -217,8 +252,18 @@ impl StateFile {
             further_voters: Vec::new(),
             elsewhere: BTreeMap::new(),
             addresses: None,
+            rejoin: None,
             ..self
         }
+    }
+
+    /// `None` if the last writer was an earlier release, which does not store this evidence.
+    fn rejoin(&self) -> Option<&RejoinState> {
+        self.rejoin.as_ref().filter(|it| it.ceiling == self.ceiling)
+    }
+
+    pub(super) fn is_from_earlier_release(&self) -> bool {
+        self.rejoin().is_none()
     }
 
     /// What the file says, in the core's words: `groups` and `nodes` are the names of its ids.
@@ -237,7 +282,8 @@ impl StateFile {
             elected: groups.iter().map(elected).collect(),
             longest_promise: Duration::from_nanos(self.longest_promise_ns),
             reference: self.reference.as_ref().and_then(ReferenceState::decode),
-            proposed: self.proposed.as_ref().and_then(ReferenceState::decode),
+            master_contents: self.rejoin().and_then(|it| it.master_contents.as_ref()?.decode()),
+            in_service: self.rejoin().and_then(|it| it.in_service.as_ref()?.decode()),
             admissions: (0..).map(NodeId).zip(nodes).filter_map(admission).collect(),
             maintenance: self.maintenance,
             membership: self.voters.clone().map(|voters| Membership {
@@ -285,7 +331,11 @@ impl StateFile {
             longest_promise_ns: longest,
             groups: all,
             reference: durable.reference.map(ReferenceState::encode),
-            proposed: durable.proposed.map(ReferenceState::encode),
+            rejoin: Some(RejoinState {
+                ceiling: durable.ceiling.0,
+                master_contents: durable.master_contents.map(ReferenceState::encode),
+                in_service: durable.in_service.and_then(InServiceState::encode),
+            }),
             admissions: durable.admissions.iter().filter_map(admission).collect(),
             maintenance: durable.maintenance,
             voters: durable.membership.as_ref().map(|it| it.voters.to_map()),

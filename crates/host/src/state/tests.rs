@@ -33,7 +33,8 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         elected: elected.iter().copied().map(Term).collect(),
         longest_promise: Duration::from_millis(600),
         reference: None,
-        proposed: None,
+        master_contents: None,
+        in_service: None,
         admissions: Vec::new(),
         maintenance: false,
         membership: None,
@@ -339,12 +340,30 @@ fn a_file_with_absurd_numbers_is_no_state() {
 }
 
 #[tokio::test]
-async fn a_proposed_reference_survives_a_restart() {
+async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_release() {
     let dir = tempfile::tempdir().unwrap();
     let reopen = || open_as(dir.path(), owner("web-test", "lb-a"));
-    let proposed = whole().reference.map(|it| Reference { digest: Digest([3; 32]), ..it });
-    let _ = write(reopen().0, PersistentState { proposed, ..whole() }).await;
-    assert_eq!(reopen().1.durable.unwrap().proposed, proposed);
+    let master_contents = whole().reference.map(|it| Reference { digest: Digest([3; 32]), ..it });
+    let in_service =
+        Some(vipward_core::InService { digest: Digest([4; 32]), reference: Digest([5; 32]) });
+    let _ = write(reopen().0, PersistentState { master_contents, in_service, ..whole() }).await;
+    let evidence = || {
+        let loaded = reopen().1;
+        let state = loaded.durable.unwrap();
+        (state.master_contents, state.in_service, loaded.is_from_earlier_release)
+    };
+    let edit = |pointer: &str, value: serde_json::Value| {
+        let path = dir.path().join("state.json");
+        let mut file: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        *file.pointer_mut(pointer).unwrap() = value;
+        std::fs::write(&path, file.to_string()).unwrap();
+    };
+    assert_eq!(evidence(), (master_contents, in_service, false));
+    edit("/rejoin/in_service/machine_boot", "an earlier boot".into());
+    assert_eq!(evidence(), (master_contents, None, false));
+    edit("/ceiling", 1_100.into());
+    assert_eq!(evidence(), (None, None, true));
 }
 
 #[tokio::test]

@@ -9,13 +9,16 @@ use crate::{EntryName, ExternalInputs, Manifest, RawScanSettings, Scanner, Setti
 #[test]
 fn what_was_loaded_of_a_file() {
     let (old, new) = (Hash([1; 32]), Hash([2; 32]));
-    let load = Load { balancer: Pid::from_raw(1).unwrap(), started: 100 };
+    let load = Load { balancer: 1, started: 100 };
     let early = load.over_by() - Duration::from_secs(1);
     let late = load.over_by() + Duration::from_secs(1);
+    let future = clock_now() + Duration::from_secs(3_600);
     let before = |content, loaded| Some(PreviousScan { content, loaded });
     let rows = [
         ("first look, older than the load", new, early, None, false, Some(new)),
         ("first look, newer", new, late, None, false, None),
+        ("first look, with a clock that is behind", new, future, None, false, Some(new)),
+        ("a new file with a time in the future", new, future, None, true, None),
         ("unchanged", new, late, before(new, Some(new)), true, Some(new)),
         ("changed", new, late, before(old, Some(old)), true, Some(old)),
         ("changed by a clock set back", new, early, before(old, Some(old)), true, Some(old)),
@@ -51,12 +54,11 @@ fn pid_files_of_every_kind() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("pid");
     assert!(matches!(running(&path), BalancerState::Nothing(_)), "none");
-    for (text, expected) in [
-        ("", "no process id"),
-        ("x\n", "no process id"),
-        ("-1\n", "no process id"),
-        ("0", "no process id"),
-    ] {
+    fs::write(&path, "").unwrap();
+    assert!(matches!(running(&path), BalancerState::Nothing(_)), "left by `nginx -t`");
+    for (text, expected) in
+        [("x\n", "no process id"), ("-1\n", "no process id"), ("0", "no process id")]
+    {
         fs::write(&path, text).unwrap();
         assert!(
             matches!(running(&path), BalancerState::Unknown(why) if why.contains(expected)),
@@ -102,7 +104,7 @@ fn a_load_is_over_just_after_its_process_started() {
     let before = clock_now();
     let mut child = Command::new("sleep").arg("60").spawn().unwrap();
     let ProcessLookup::Alive(process) = look(Pid::from_child(&child)) else { panic!("it sleeps") };
-    let load = Load { balancer: process.pid, started: process.started };
+    let load = Load { balancer: 1, started: process.started };
     child.kill().unwrap();
     child.wait().unwrap();
     let slack = Duration::from_millis(1);
@@ -360,4 +362,63 @@ fn an_old_worker_of_nginx_that_lingers_does_not_count() {
 
 fn look_alive(pid: i32) -> bool {
     matches!(look(Pid::from_raw(pid).unwrap()), ProcessLookup::Alive(_))
+}
+
+impl Nginx {
+    /// Replaces the scanner as a restart of the daemon does, during which `meanwhile` runs.
+    fn restart_scanner(&mut self, machine_boot: &str, meanwhile: impl FnOnce(&mut Self)) {
+        let stored = serde_json::to_vec(&self.scanner.history("first boot").unwrap()).unwrap();
+        meanwhile(self);
+        self.scanner = Scanner::new(self.scanner.settings().clone());
+        self.scanner.inherit(serde_json::from_slice(&stored).unwrap(), machine_boot);
+    }
+}
+
+#[test]
+fn a_new_scanner_knows_what_nginx_has_loaded() {
+    let Some(mut nginx) = Nginx::start(2) else {
+        return vipward_test_support::skip("there is no Nginx");
+    };
+    let none: [&str; 0] = [];
+    assert_eq!(nginx.unapplied(), none);
+
+    nginx.restart_scanner("first boot", |nginx| nginx.write("conf/a.site", "one"));
+    assert_eq!(nginx.unapplied_at_first_sight(), ["a.site"]);
+    assert_eq!(nginx.unapplied(), none, "rewritten with the same content");
+
+    nginx.restart_scanner("first boot", |nginx| nginx.write("conf/a.site", "two"));
+    assert_eq!(nginx.unapplied(), ["a.site"], "changed");
+    nginx
+        .restart_scanner("first boot", |nginx| fs::remove_file(nginx.path("conf/a.site")).unwrap());
+    assert_eq!(nginx.unapplied(), ["a.site"], "removed");
+    nginx.restart_scanner("first boot", |nginx| nginx.write("conf/a.site", "one"));
+    assert_eq!(nginx.unapplied(), none, "restored");
+
+    nginx.restart_scanner("second boot", |nginx| nginx.write("conf/a.site", "one"));
+    assert_eq!(nginx.unapplied(), none, "the same before and after a reboot, whatever its time");
+
+    nginx.restart_scanner("first boot", |nginx| {
+        nginx.write("conf/a.site", "two");
+        nginx.reload("two");
+        nginx.write("conf/a.site", "one");
+    });
+    assert_eq!(nginx.unapplied(), ["a.site"], "a different version was loaded meanwhile");
+}
+
+#[test]
+fn new_ignore_rules_leave_a_loaded_file_applied() {
+    let Some(mut nginx) = Nginx::start(2) else {
+        return vipward_test_support::skip("there is no Nginx");
+    };
+    nginx.unapplied();
+    let wanted = RawScanSettings {
+        files: vec![nginx.path("conf/*").display().to_string()],
+        ignore: vec!["^server".to_owned()],
+        digest_only: Vec::new(),
+        pid_file: Some(nginx.path("pid")),
+        variables: Variables { node: "lb-a".to_owned(), links: Vec::new() },
+    };
+    let mut scanner = Scanner::new(Settings::parse(&wanted).unwrap());
+    scanner.inherit(nginx.scanner.history("boot").unwrap(), "boot");
+    assert_eq!(names(&scanner.scan(&ExternalInputs::default())), [""; 0]);
 }

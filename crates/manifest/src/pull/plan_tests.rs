@@ -30,6 +30,7 @@ fn entry(change: impl FnOnce(&mut Entry)) -> Option<Entry> {
         digest_only: false,
         unapplied: false,
         problem: None,
+        metadata: None,
     };
     change(&mut entry);
     entry.digest = entry.file.as_ref().map_or(Hash::default(), FileFacts::digest);

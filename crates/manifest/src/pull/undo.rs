@@ -74,7 +74,7 @@ pub fn recover(state: &Path) -> Result<Recovered, PullError> {
     }
 }
 
-/// Records that the load balancer was reloaded, as [`RolledBack::reload`] requested.
+/// Records that the reload which [`RolledBack::reload`] requested is done, or is superseded by a new pull.
 ///
 /// # Errors
 ///

@@ -448,3 +448,60 @@ fn patterns_that_find_nothing_are_told() {
     scanner.scan(&ExternalInputs::default());
     assert_eq!(scanner.remarks().len(), 1);
 }
+
+/// Scans as the node `node`, on a thread that is not root.
+fn scan_unprivileged(tree: &Tree, node: &str) -> Manifest {
+    let mut wanted = tree.wanted.clone();
+    wanted.variables.node = node.to_owned();
+    fs::set_permissions(tree.path(""), fs::Permissions::from_mode(0o755)).unwrap();
+    let scan = || {
+        if rustix::process::geteuid().is_root() {
+            rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(65_534)).unwrap();
+        }
+        Scanner::new(Settings::parse(&wanted).unwrap()).scan(&ExternalInputs::default())
+    };
+    std::thread::scope(|scope| scope.spawn(scan).join().unwrap())
+}
+
+#[test]
+fn an_unreadable_file_is_never_in_sync_and_is_represented_by_its_metadata() {
+    let tree = Tree::new(&[("nginx.conf", "a\n")]);
+    let readable = scan_unprivileged(&tree, "lb-a");
+    assert_eq!(readable.contents_digest(), readable.digest());
+    let write_secret = |text: &str| {
+        let _ = fs::remove_file(tree.path("secret"));
+        tree.write("secret", text);
+        fs::set_permissions(tree.path("secret"), fs::Permissions::from_mode(0o000)).unwrap();
+    };
+    write_secret("alice\n");
+    let (master, standby) = (scan_unprivileged(&tree, "lb-a"), scan_unprivileged(&tree, "lb-b"));
+    assert_ne!(master.digest(), standby.digest());
+    assert_eq!(master.contents_digest(), standby.contents_digest());
+    let sentence = crate::compare(&master, &standby)[0].sentence("lb-a", "lb-b");
+    assert!(
+        sentence.contains("is unverified") && sentence.contains("Permission denied"),
+        "{sentence}"
+    );
+
+    write_secret("alice\nbob\n");
+    assert_ne!(master.contents_digest(), scan_unprivileged(&tree, "lb-b").contents_digest());
+}
+
+#[test]
+fn an_excluded_link_into_a_closed_directory_is_no_entry() {
+    let (mut tree, closed) = (Tree::new(&[("nginx.conf", "a\n")]), Tree::new(&[("key", "a\n")]));
+    symlink(closed.path("key"), tree.path("privkey.pem")).unwrap();
+    fs::set_permissions(closed.path(""), fs::Permissions::from_mode(0o000)).unwrap();
+    assert_eq!(scan_unprivileged(&tree, "lb-a").problems().count(), 1);
+    tree.wanted.files.push("!**/*.pem".to_owned());
+    assert_eq!(tree.names(&scan_unprivileged(&tree, "lb-a")), ["nginx.conf"]);
+    fs::set_permissions(closed.path(""), fs::Permissions::from_mode(0o700)).unwrap();
+}
+
+#[test]
+fn files_beyond_a_bound_are_a_difference() {
+    let tree = Tree::new(&[("a", ""), ("b", ""), ("c", "")]);
+    let mut scanner = Scanner { bounds: Limits { files: 2, ..LIMITS }, ..tree.scanner() };
+    let manifest = scanner.scan(&ExternalInputs::default());
+    assert_eq!((manifest.problems().count(), manifest.contents_digest()), (1, manifest.digest()));
+}

@@ -156,6 +156,7 @@ fn heartbeat(send: u64) -> Request {
         up_for: Duration::ZERO,
         standing: Standing::Ready,
         digest: Digest([7; 32]),
+        contents: Digest([7; 32]),
         shared: Digest([7; 32]),
         reference: None,
         admissions: Vec::new(),

@@ -182,6 +182,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     up_for,
                     standing,
                     digest,
+                    contents: if preflight_ok { digest } else { shared },
                     shared,
                     reference,
                     admissions,

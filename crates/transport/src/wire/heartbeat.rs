@@ -37,6 +37,9 @@ pub(super) struct WireHeartbeat<'a> {
     standing: WireStanding,
     #[serde(borrow)]
     digest: Json<'a>,
+    /// The digest of the contents on disk; absent if it equals `digest`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    contents: Option<String>,
     /// Of the part that witnesses have too; absent where it is the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -223,6 +226,7 @@ impl<'a> WireHeartbeat<'a> {
             up_for_us: micros(beat.up_for),
             standing: beat.standing.into(),
             digest: names.repeated.digest.write(&beat.digest, ToString::to_string)?,
+            contents: (beat.contents != beat.digest).then(|| beat.contents.to_string()),
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: WireReference::write(beat.reference, names)?,
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -259,6 +263,7 @@ impl<'a> WireHeartbeat<'a> {
             up_for: Duration::from_micros(self.up_for_us),
             standing: self.standing.into(),
             digest: whole,
+            contents: self.contents.as_deref().map_or(Ok(whole), digest)?,
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: WireReference::read(self.reference, names)?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,

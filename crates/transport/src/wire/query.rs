@@ -356,6 +356,7 @@ mod tests {
             digest_only: false,
             unapplied: false,
             problem: None,
+            metadata: None,
         };
         let name = |index| EntryName::File(format!("/etc/nginx/{index:05}"));
         Manifest { entries: (0..entries).map(|it| (name(it), entry(it as u64))).collect() }

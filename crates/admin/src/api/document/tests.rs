@@ -27,6 +27,7 @@ pub(in crate::api) fn status() -> Status {
         timing: Timing::new(Duration::from_millis(100), 3, Duration::from_secs(30), true).unwrap(),
         slowest_standby: None,
         standing_reason: None,
+        reboot_warnings: vec![(NodeId(1), "lb-b would be quarantined".into())],
         muted: Duration::ZERO,
         digest: Digest([0xab; 32]),
         reference: Some(Reference {
@@ -216,6 +217,7 @@ fn the_document_is_the_contracts() {
             "verdict":verdict,"probe":null,
             "addresses":[{"kind":"elastic-ip","id":"eipalloc-0abc","address":"198.51.100.10",
                 "ownership":"owned","holder":"lb-a","verified_ms_ago":812,"kernel":null}]}],
+        "reboot_warnings":[{"node":"lb-b","message":"lb-b would be quarantined"}],
         "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
         "peers":[
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,

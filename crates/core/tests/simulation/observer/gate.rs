@@ -46,6 +46,21 @@ pub(crate) struct Gate {
     accepted: [Nanos; MACHINES],
     /// By group: the last handover.
     handed: [Option<Handed>; GROUPS],
+    /// By node: each digest with which it was in service since its machine booted, and the reference's at that time.
+    in_service: [Vec<(Digest, Digest)>; MACHINES],
+    /// The same, only of earlier processes.
+    before_restart: [Vec<(Digest, Digest)>; MACHINES],
+    /// Every configuration that a master of the first group has had.
+    of_masters: Vec<MasterFiles>,
+}
+
+/// The configuration of a master of the first group.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct MasterFiles {
+    /// The reference that the master knew.
+    reference: Reference,
+    digest: Digest,
+    contents: Digest,
 }
 
 /// What one life knows, and what the world told it.
@@ -56,6 +71,8 @@ pub(crate) struct Passage {
     /// What it was told of its configuration, whether that is loaded, and when.
     told: Option<(Digest, bool)>,
     told_at: Nanos,
+    /// The digest of its files on disk, if it scans any.
+    contents: Option<Digest>,
     /// The configuration with which its fatal check passed, if the last run did.
     in_service: Option<Digest>,
     /// What it last said of itself.
@@ -165,6 +182,7 @@ impl Passage {
             standing,
             told: None,
             told_at: 0,
+            contents: None,
             in_service: None,
             said: None,
             said_before: None,
@@ -279,6 +297,7 @@ impl Observer {
     /// A process starts, and has to prove itself.
     pub(super) fn gate_born(&mut self, node: usize, disk: Option<&PersistentState>) {
         self.gate.boots[node].push(self.lives[node].boot);
+        self.gate.before_restart[node].clone_from(&self.gate.in_service[node]);
         let config = &self.lives[node].config;
         let maintained = disk.is_some_and(|disk| disk.maintenance) && self.is_balancer(node);
         let told = (!config.scanned).then_some((config.shared, true));
@@ -323,11 +342,55 @@ impl Observer {
     /// Whether it could have been compared with a reference and found equal, at any time since it
     /// had to.
     fn may_pass(&mut self, node: usize) {
-        let passage = &mut self.lives[node].passage;
+        let passage = &self.lives[node].passage;
         let Some((digest, _)) = passage.told else { return };
-        let equal =
-            |reference: &Reference| Some(*reference) >= passage.floor && reference.digest == digest;
-        passage.passed |= passage.floor.is_none() || self.gate.references.iter().any(equal);
+        let restarted_under = |reference: &Reference| {
+            passage.absence == Absence::Birth
+                && self.gate.before_restart[node].contains(&(digest, reference.digest))
+        };
+        let accepts = |reference: &Reference| {
+            Some(*reference) >= passage.floor
+                && (reference.digest == digest || restarted_under(reference))
+        };
+        let passes = passage.floor.is_none()
+            || self.gate.references.iter().any(accepts)
+            || self.has_master_contents(node, passage.floor);
+        self.lives[node].passage.passed |= passes;
+    }
+
+    /// Whether a node has the files that a master had on disk under the reference `oldest` or a later one, and has
+    /// loaded them or lacks the same loads.
+    fn has_master_contents(&self, node: usize, oldest: Option<Reference>) -> bool {
+        let passage = &self.lives[node].passage;
+        let Some((digest, is_applied)) = passage.told else { return false };
+        self.gate.of_masters.iter().any(|master| {
+            Some(master.reference) >= oldest
+                && master.contents == passage.contents.unwrap_or(digest)
+                && (is_applied || master.digest == digest)
+        })
+    }
+
+    /// Records the configuration with which a node serves, when it sends or stores `reference`.
+    fn note_service(&mut self, node: usize, reference: Option<Reference>) {
+        let life = &self.lives[node];
+        let (Some((digest, _)), Some(reference)) = (life.passage.told, reference) else { return };
+        let leads = life.masteries.iter().any(Option::is_some);
+        let served = (digest, reference.digest);
+        let is_in_service = life.passage.standing.may_lead() && (life.passage.passed || leads);
+        if is_in_service && !self.gate.in_service[node].contains(&served) {
+            self.gate.in_service[node].push(served);
+        }
+        let contents = life.passage.contents.unwrap_or(digest);
+        let files = MasterFiles { reference, digest, contents };
+        if life.masteries[0].is_some() && !self.gate.of_masters.contains(&files) {
+            self.gate.of_masters.push(files);
+            (0..self.voters).for_each(|node| self.may_pass(node));
+        }
+    }
+
+    /// A machine starts after it was down.
+    pub(crate) fn rebooted(&mut self, node: usize) {
+        self.gate.in_service[node].clear();
     }
 
     /// Something is about to be told to a core: whether it was away for too long is judged before.
@@ -340,6 +403,7 @@ impl Observer {
                 passage.in_service = passage.told.map(|told| told.0).filter(|_| *passed);
             }
             Input::Manifest(inventory) => {
+                self.lives[node].passage.contents = Some(inventory.contents);
                 self.told(node, at, (inventory.digest, inventory.is_applied()));
             }
             Input::Reload(config) if !config.scanned => {

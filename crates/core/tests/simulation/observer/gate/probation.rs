@@ -1,6 +1,6 @@
 //! The way back into service: absences, probations and handovers, as the world saw them.
 
-use vipward_core::{Cause, Event, EventKind, NodeId, Standing};
+use vipward_core::{Cause, Event, EventKind, NodeId, Reference, Standing};
 
 use crate::clock::{Moment, Nanos};
 use crate::observer::arbiter::record_lease;
@@ -92,8 +92,8 @@ impl Observer {
         }
     }
 
-    /// Whoever has served its probation has what the reference is, as far as it was told, or what an
-    /// operator admitted.
+    /// Whoever has served its probation has what the reference is, as far as it was told, the master's
+    /// contents, the configuration with which it served until its daemon restarted, or what an operator admitted.
     pub(in crate::observer) fn judge_served(&mut self) {
         let Some(node) = self.gate.served.take() else { return };
         let passage = &self.lives[node].passage;
@@ -101,6 +101,11 @@ impl Observer {
         // What a life that is over said of a newer one counts for nothing.
         let known = [passage.spoken, passage.reached];
         let equal = known.iter().any(|it| it.is_none_or(|reference| reference.digest == digest));
+        let equal = equal || self.has_master_contents(node, passage.spoken.min(passage.reached));
+        let restarted =
+            |it: &Reference| self.gate.before_restart[node].contains(&(digest, it.digest));
+        let equal =
+            equal || passage.absence == Absence::Birth && known.iter().flatten().any(restarted);
         if !equal && !self.is_admitted(node, digest, passage.spoken) {
             let who = letter(node);
             self.violate("I5", || format!("{who} is Ready with {:x}, not {known:?}", digest.0[0]));

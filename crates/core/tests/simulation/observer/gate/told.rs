@@ -142,6 +142,7 @@ impl Observer {
         self.lives[node].passage.said = Some(Said::of(beat));
         self.speaks(node, at, beat.reference, true);
         self.speaks_of(node, &beat.admissions);
+        self.note_service(node, beat.reference);
     }
 
     pub(in crate::observer) fn gate_persists(
@@ -152,5 +153,6 @@ impl Observer {
     ) {
         self.speaks(node, at, durable.reference, false);
         self.speaks_of(node, &durable.admissions);
+        self.note_service(node, durable.reference);
     }
 }

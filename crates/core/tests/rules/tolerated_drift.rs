@@ -1,0 +1,162 @@
+//! A rejoining node that differs from the reference, but has missed no change.
+
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::network::Net;
+use crate::rejoin::*;
+
+/// The digests of `OTHER` on disk while the load balancer has not loaded it, with two different sets of files.
+const UNLOADED: Digest = Digest([9; 32]);
+const OTHERWISE_UNLOADED: Digest = Digest([10; 32]);
+
+fn scan(digest: Digest, contents: Digest, is_loaded: bool) -> Input {
+    let unapplied = if is_loaded { Vec::new() } else { vec!["/etc/haproxy/blocked.acl".into()] };
+    Input::Manifest(ConfigScan {
+        digest,
+        contents,
+        stopped: false,
+        unapplied,
+        problems: Vec::new(),
+    })
+}
+
+/// `lb-b` starts with `disk`, scans its files, and then receives heartbeats from the witness and from `master`.
+fn restarted(disk: PersistentState, scan: Input, master: Option<Beat>, known: Reference) -> Rig {
+    let disk = PersistentState { addresses: Some([].into()), ..disk };
+    let mut rig = Rig::start(scanned(B), 2, Some(disk), at(100_000));
+    (rig.reference, rig.away) = (Some(known), Some(H));
+    rig.held = held_by("assoc-a", A);
+    rig.give(scan);
+    for _ in 0..8 {
+        rig.beat(W, Beat::idle());
+        if let Some(master) = &master {
+            rig.beat(A, master.clone());
+        }
+        rig.run_to(rig.now + H);
+    }
+    rig
+}
+
+fn in_force() -> Reference {
+    reference(SET_IN, 0, OURS)
+}
+
+#[test]
+fn a_daemon_restart_keeps_a_drifted_node_in_service_only_if_nothing_changed() {
+    let cases = [
+        ("nothing changed", Some((OTHER, OURS)), Standing::Ready),
+        ("an upgrade that changed nothing", Some((Digest::UNKNOWN, OURS)), Standing::Ready),
+        ("its files changed", Some((UNLOADED, OURS)), Standing::Quarantined),
+        ("the reference changed", Some((OTHER, UNLOADED)), Standing::Quarantined),
+        ("it rebooted or was quarantined", None, Standing::Quarantined),
+    ];
+    for (case, before, expected) in cases {
+        let in_service = before.map(|(digest, reference)| InService { digest, reference });
+        let disk = PersistentState { in_service, ..PersistentState::default() };
+        let rig = restarted(disk, found(OTHER), Some(leading(OURS)), in_force());
+        assert_eq!(standing(&rig), expected, "{case}");
+    }
+}
+
+#[test]
+fn a_quarantine_survives_a_daemon_restart() {
+    let mut net = Net::settled();
+    net.reload(B, OTHER);
+    for expected in [Standing::Ready, Standing::Quarantined, Standing::Quarantined] {
+        net.run(H);
+        net.kill(B);
+        net.start(B);
+        net.run(H * 10);
+        assert_eq!(net.standing(B), expected);
+        if expected == Standing::Ready {
+            net.reboot(B);
+            net.run(H * 10);
+        }
+    }
+}
+
+#[test]
+fn a_node_with_the_masters_contents_rejoins_unless_it_serves_older_ones() {
+    let master = Beat { contents: Some(OTHER), ..leading(UNLOADED) };
+    let cases = [
+        ("it has loaded them", scan(OTHER, OTHER, true), None, true),
+        ("the same files are unapplied on both", scan(UNLOADED, OTHER, false), Some(OURS), true),
+        ("it has also missed a load", scan(UNLOADED, OTHER, false), Some(Digest([6; 32])), false),
+        (
+            "different files are unapplied",
+            scan(OTHERWISE_UNLOADED, OTHER, false),
+            Some(OURS),
+            false,
+        ),
+        ("it has different contents", found(Digest([11; 32])), Some(OURS), false),
+    ];
+    for (case, scan, served_with, rejoins) in cases {
+        let in_service = served_with.map(|digest| InService { digest, reference: digest });
+        let disk = PersistentState { in_service, ..PersistentState::default() };
+        let rig = restarted(disk, scan, Some(master.clone()), in_force());
+        assert_eq!(standing(&rig).may_lead(), rejoins, "{case}");
+    }
+}
+
+#[test]
+fn a_running_masters_contents_replace_the_stored_ones() {
+    let master_contents = Some(reference(SET_IN, 0, OTHER));
+    let disk =
+        PersistentState { master_contents, reference: Some(in_force()), ..Default::default() };
+    let rig = restarted(disk, found(OTHER), Some(leading(OURS)), in_force());
+    assert_eq!(standing(&rig), Standing::Quarantined);
+}
+
+#[test]
+fn a_dead_masters_contents_count_until_the_reference_changes() {
+    let master_contents = Some(reference(SET_IN, 0, OTHER));
+    for (known, rejoins) in [(in_force(), true), (reference(SET_IN, 1, UNLOADED), false)] {
+        let disk = PersistentState {
+            master_contents,
+            reference: Some(in_force()),
+            ..PersistentState::default()
+        };
+        let rig = restarted(disk, found(OTHER), None, known);
+        assert_eq!(standing(&rig).may_lead(), rejoins, "{known:?}");
+    }
+}
+
+#[test]
+fn a_master_that_returns_with_drift_releases_its_reserved_role() {
+    let holding = |node| with(scanned(node), |config| config.on_stop = OnStop::Hold);
+    let mut net = Net::new([A, B, W].map(holding));
+    net.give(A, found(OURS));
+    net.give(B, found(OURS));
+    net.run(H * 20);
+    assert_eq!(net.masters(), [A]);
+    net.give(A, scan(UNLOADED, OTHER, false));
+    net.give(A, Input::Stop);
+    net.run(H * 2);
+    net.kill(A);
+    net.start(A);
+    net.give(A, scan(UNLOADED, OTHER, false));
+    net.run(H * 7);
+    assert_eq!((net.standing(A), net.masters()), (Standing::Ready, vec![B]));
+}
+
+#[test]
+fn every_node_warns_of_a_reboot_that_would_quarantine() {
+    let mut net = Net::settled();
+    assert_eq!(net.whole(A).reboot_warnings, []);
+    net.reload(B, OTHER);
+    net.run(H * 2);
+    for node in [A, B, W] {
+        let warnings = net.whole(node).reboot_warnings;
+        let messages: Vec<&str> = warnings.iter().map(|(_, message)| &**message).collect();
+        assert_eq!(
+            messages,
+            [
+                "lb-a would be quarantined at its next reboot: its configuration differs from that of lb-b, which \
+                 would take over; run `sudo vipward diff lb-b` on lb-a",
+                "lb-b would be quarantined at its next reboot: its configuration differs from that of lb-a, the \
+                 master; run `sudo vipward diff lb-a` on lb-b",
+            ]
+        );
+    }
+}

@@ -1,0 +1,35 @@
+//! What the consistency check knows about the time before this process started.
+
+use std::time::SystemTime;
+
+use vipward_manifest::{LoadHistory, last_change};
+
+use super::Settings;
+use crate::json_file;
+
+/// The name of the file in the state directory that holds the hashes of the loaded files.
+pub(super) const HISTORY_FILE: &str = "loaded.json";
+
+impl Settings {
+    /// Reads the stored history. Blocks.
+    pub(super) fn stored_history(&self) -> Option<LoadHistory> {
+        let consequence =
+            "files that changed since the load balancer's last reload count as not loaded";
+        json_file::load(&self.state.join(HISTORY_FILE), consequence)
+    }
+
+    /// Whether the load balancer has restarted since the previous daemon last saw it, as when a container restarts.
+    /// Blocks.
+    #[must_use]
+    pub fn has_balancer_restarted(&self) -> bool {
+        let Some(pid_file) = &self.wanted.pid_file else { return false };
+        self.stored_history().is_some_and(|history| history.is_of_replaced_process(pid_file))
+    }
+
+    /// Whether the timestamps show that no compared file has been changed, added or removed since `time`. Blocks.
+    #[must_use]
+    pub fn are_files_unchanged_since(&self, time: SystemTime) -> bool {
+        let rules = self.rules(self.me);
+        rules.is_ok_and(|rules| last_change(&rules.files).is_none_or(|change| change <= time))
+    }
+}

@@ -1,0 +1,151 @@
+//! The access to files that the systemd service has, so that a command can test it before the daemon runs.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use vipward_host::consistency::Settings;
+use vipward_manifest::{Accounts, exclusion};
+
+/// The user in the shipped unit.
+pub(super) const SERVICE_USER: &str = "vipward";
+const DROP_IN_DIRECTORY: &str = "/etc/systemd/system/vipward.service.d";
+
+/// The shipped unit, with this machine's drop-ins.
+pub(super) struct ServiceUnit {
+    /// The drop-ins' assignments, in the order in which systemd applies them.
+    assignments: Vec<(String, String)>,
+}
+
+impl ServiceUnit {
+    /// Reads the drop-ins from disk, because systemd may not have loaded them yet.
+    pub(super) fn read() -> Self {
+        let entries = std::fs::read_dir(DROP_IN_DIRECTORY).into_iter().flatten().flatten();
+        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|it| it == "conf") && path.is_file());
+        paths.sort();
+        let texts: Vec<String> = paths.iter().flat_map(std::fs::read_to_string).collect();
+        Self::parse(&texts.join("\n"))
+    }
+
+    fn parse(text: &str) -> Self {
+        let text = text.replace("\\\n", " ");
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        let assignments = pairs.map(|(key, value)| (key.trim().to_owned(), value.to_owned()));
+        Self { assignments: assignments.collect() }
+    }
+
+    /// The words of a list setting. An empty assignment resets the list.
+    fn words(&self, key: &str) -> Vec<&str> {
+        let mut words = Vec::new();
+        for (_, value) in self.assignments.iter().filter(|(name, _)| name == key) {
+            if value.trim().is_empty() {
+                words.clear();
+            }
+            words.extend(value.split_whitespace().map(|word| word.trim_matches('"')));
+        }
+        words
+    }
+
+    pub(super) fn user(&self) -> &str {
+        self.words("User").last().copied().unwrap_or(SERVICE_USER)
+    }
+
+    /// Whether a capability lets the service read every file.
+    pub(super) fn reads_all_files(&self) -> bool {
+        let is_root = matches!(self.user(), "root" | "0");
+        let granted =
+            self.words(if is_root { "CapabilityBoundingSet" } else { "AmbientCapabilities" });
+        granted.iter().any(|it| matches!(*it, "CAP_DAC_READ_SEARCH" | "CAP_DAC_OVERRIDE"))
+    }
+
+    /// Whether the sandbox lets the service write to `directory`.
+    pub(super) fn may_write(&self, directory: &Path) -> bool {
+        let paths = self.words("ReadWritePaths");
+        paths.iter().any(|path| directory.starts_with(path.trim_start_matches(['-', '+'])))
+            || self
+                .words("ProtectSystem")
+                .last()
+                .is_some_and(|it| !matches!(*it, "strict" | "full"))
+    }
+
+    /// The compared files that the service cannot read, each with a message. Requires root.
+    pub(super) fn unreadable_files(
+        &self,
+        settings: &Settings,
+    ) -> Result<Vec<(PathBuf, String)>, String> {
+        let credentials = if self.reads_all_files() { None } else { Some(self.credentials()?) };
+        // On Linux, credentials belong to a thread.
+        let scan = || {
+            if let Some((user, groups)) = &credentials {
+                assume(*user, groups)
+                    .map_err(|error| format!("cannot act as the user {}: {error}", self.user()))?;
+            }
+            settings.unreadable_files().map_err(|error| error.to_string())
+        };
+        let scanned = std::thread::scope(|scope| scope.spawn(scan).join());
+        scanned.unwrap_or_else(|_| Err("the scan was interrupted".to_owned()))
+    }
+
+    /// The service's user, and its groups, the primary one first.
+    fn credentials(&self) -> Result<(Uid, Vec<Gid>), String> {
+        let ids = |option: &str| -> Vec<u32> {
+            let output = Command::new("id").args([option, "--", self.user()]).output();
+            let text = output.map(|it| String::from_utf8_lossy(&it.stdout).into_owned());
+            text.unwrap_or_default().split_whitespace().flat_map(str::parse).collect()
+        };
+        let user = ids("-u").first().copied();
+        let user = user.ok_or_else(|| format!("the user {} does not exist", self.user()))?;
+        let accounts = Accounts::read();
+        let named = [self.words("Group"), self.words("SupplementaryGroups")].concat();
+        let groups =
+            ids("-G").into_iter().chain(named.into_iter().filter_map(|it| accounts.gid(it)));
+        Ok((Uid::from_raw(user), groups.map(Gid::from_raw).collect()))
+    }
+}
+
+/// Changes the credentials of the calling thread permanently.
+fn assume(user: Uid, groups: &[Gid]) -> rustix::io::Result<()> {
+    set_thread_groups(groups)?;
+    if let Some(primary) = groups.first() {
+        set_thread_res_gid(*primary, *primary, *primary)?;
+    }
+    set_thread_res_uid(user, user, user)
+}
+
+/// How to make the service able to compare `paths`.
+pub(super) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> String {
+    let patterns: Vec<String> =
+        paths.map(|path| serde_json::Value::from(exclusion(path)).to_string()).collect();
+    format!(
+        "add {} to `consistency.files` on every node, or let the service read all files: `sudo install -D -m 644 \
+         /usr/share/doc/vipward/examples/read-files.conf {DROP_IN_DIRECTORY}/read-files.conf && sudo systemctl \
+         daemon-reload`",
+        patterns.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shipped_drop_ins_grant_what_their_features_need() {
+        let nginx = Path::new("/etc/nginx/conf.d");
+        let access = |text: &str| {
+            let unit = ServiceUnit::parse(text);
+            (unit.user().to_owned(), unit.reads_all_files(), unit.may_write(nginx))
+        };
+        let read_files = include_str!("../../config/read-files.conf");
+        assert_eq!(
+            access(include_str!("../../config/kernel-addresses.conf")),
+            ("vipward".into(), false, false)
+        );
+        assert_eq!(access(read_files), ("vipward".into(), true, false));
+        assert_eq!(access(include_str!("../../config/pull.conf")), ("root".into(), true, true));
+        assert_eq!(
+            access(&format!("{read_files}\nAmbientCapabilities=\n")),
+            ("vipward".into(), false, false)
+        );
+    }
+}
