@@ -44,16 +44,16 @@ def load_containers() -> Any:
 containers = load_containers()
 
 
-def connect() -> None:
+def connect(prefix: str = SPACE) -> None:
     """Creates a LAN for the machines and the client, in network namespaces."""
     run = containers.run
-    lan = ("ip", "-n", SPACE)
-    run("ip", "netns", "add", SPACE)
+    lan = ("ip", "-n", prefix)
+    run("ip", "netns", "add", prefix)
     run(*lan, "link", "add", "lan", "type", "bridge")
     run(*lan, "address", "add", "10.0.0.1/16", "dev", "lan")
     run(*lan, "link", "set", "lan", "up")
     for name, ip in NODES.items():
-        space = f"{SPACE}-{name}"
+        space = f"{prefix}-{name}"
         run("ip", "netns", "add", space)
         run(*lan, "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", space)
         run(*lan, "link", "set", name, "master", "lan", "up")
@@ -62,8 +62,8 @@ def connect() -> None:
         run("ip", "-n", space, "link", "set", "lo", "up")
 
 
-def disconnect() -> None:
-    for space in [SPACE, *(f"{SPACE}-{name}" for name in NODES)]:
+def disconnect(prefix: str = SPACE) -> None:
+    for space in [prefix, *(f"{prefix}-{name}" for name in NODES)]:
         containers.run("ip", "netns", "delete", space, check=False)
 
 

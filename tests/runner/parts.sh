@@ -233,6 +233,11 @@ part_package() {
     count package/new_user.py
 }
 
+part_habits() {
+    prepared package/test || return 0
+    count package/consistency.py
+}
+
 part_acceptance() {
     need_acceptance_tools || { skip "the acceptance run" "required tools are missing (see above)"; return; }
     prepared tests/acceptance/run || return 0
