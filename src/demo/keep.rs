@@ -174,10 +174,12 @@ Try these commands in another terminal, one step at a time:
   sed -i 's/{CURRENT}/{OUTDATED}/' {second}.toml
   ./vipward reload --socket {second}/admin.sock
   ./vipward diff {first} --socket {second}/admin.sock
-  # Restart it with that file: it is quarantined
-  ./vipward demo kill {second} && ./vipward demo start {second}
-  # Undo the edit: it rejoins after a probation
-  sed -i 's/{OUTDATED}/{CURRENT}/' {second}.toml
+  # Change the file while the node is down: it is quarantined when it returns
+  ./vipward demo kill {second}
+  sed -i 's/{OUTDATED}/{OUTDATED}0/' {second}.toml
+  ./vipward demo start {second}
+  # Undo the edits: it rejoins after a probation
+  sed -i 's/{OUTDATED}0/{CURRENT}/' {second}.toml
   ./vipward reload --socket {second}/admin.sock
 
 Press Ctrl-C to stop the cluster and remove its files. Changes appear below (UTC).

@@ -277,7 +277,7 @@ def configure():
     else:
         # Also if nothing has changed: the daemon may have refused the same files in an earlier run.
         if subprocess.run(["systemctl", "reload", "vipward"], check=False).returncode != 0:
-            sys.exit("vipward-configure: the reload failed: `journalctl -u vipward` shows the reason. If the change requires a restart, stop vipward on all nodes, and run this on each")
+            sys.exit("vipward-configure: the reload failed: `journalctl -u vipward` shows the reason. If the change requires a restart, see 'Change a setting' in the module's README")
         say("vipward was reloaded: `sudo vipward status` shows the cluster" if changed else "nothing had changed")
 
 

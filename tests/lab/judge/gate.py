@@ -102,6 +102,22 @@ class Gate:
         since = max(life.begun, at - tolerances.NOTICES_CHANGE)
         return not references or bool(self.had(node, since, at) & references)
 
+    def has_master_files(self, node, at, life):
+        """Whether the node may have loaded the files that the last master had on disk (rule: same contents)."""
+        last = [m for m in self.led if m.begin < at][-1]
+        end = min(last.end, at)
+        on_disk = self.had_on_disk(last.node, max(last.begin, end - tolerances.NOTICES_CHANGE), end)
+        return bool(self.had(node, max(life.begun, at - tolerances.NOTICES_CHANGE), at) & on_disk)
+
+    def only_restarted(self, life, at):
+        """Whether the node was in service until this process replaced the last, and nothing has changed (rule: daemon restart)."""
+        earlier = [it for it in self.recording.journals[life.node].lives if it.begun < life.begun]
+        if not earlier or standing_at(earlier[-1], life.begun)[0] not in SERVING:
+            return False
+        ended = earlier[-1].ended
+        states = {(row["files"], row["loaded"]) for row in self.state_rows(life.node, ended, at)}
+        return len(states) == 1 and bool(self.references(ended) & self.references(at))
+
     def clearly_in_service(self, node, at):
         """Another than that node that had the reference, was in service and could be heard for the last lease."""
         lease, recording = self.recording.scenario.lease, self.recording
@@ -209,14 +225,15 @@ def why_not(gate, exception, mastership):
 
 
 def standings_fit(gate, life, verdict):
-    """Into service comes who has the reference; out of it, to quarantine, who has not."""
+    """Into service comes who has the reference or has missed no change; out of it, to quarantine, who has not."""
     for entry in life.entries:
         if entry.event != "standing-changed":
             continue
         node, at = life.node, entry.at
         equal = gate.equals_reference(node, at + 0.001, life)  # A mastership of the same millisecond may be its reason.
         if entry["to"] in SERVING and entry["from"] not in SERVING and not equal:
-            if not gate.overridden(node, at) and not gate.cold_start(at):
+            missed_nothing = gate.has_master_files(node, at + 0.001, life) or (entry["from"] == "joining" and gate.only_restarted(life, at))
+            if not missed_nothing and not gate.overridden(node, at) and not gate.cold_start(at):
                 sentence = f"{node} came into service ({entry['to']}) with a configuration that was not the reference"
                 verdict.find("I5", at, sentence, entry, *gate.state_rows(node, at, at))
         if entry["to"] == "quarantined" and was_surely_equal(gate, life, at):

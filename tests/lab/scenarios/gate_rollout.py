@@ -19,7 +19,7 @@ def quarantined(lab, since):
     return [node.name for node in lab.balancers if "quarantined" in stations(node, since)]
 
 
-@scenario(37, "a file changed and not loaded: named, quarantined after a restart, well after a reload", **GATE)
+@scenario(37, "a file changed and not loaded: named, quarantined only after a missed change, well after a reload", **GATE)
 def not_applied(lab):
     # Given a change that was made on both nodes, and loaded on the master only,
     master, standby = lab.start()
@@ -31,10 +31,20 @@ def not_applied(lab):
     told = alarm(standby, "config-unapplied", SITE, "reload")
     alarm(master, "config-drift", standby.name)
     demand(standby.status()["standing"] == "ready" and not quarantined(lab, since), f"{standby} is {standby.status()['standing']}")
-    # When the standby's daemon comes back like that, then it is quarantined, and leaves the master where it is;
+    # When only the standby's daemon restarts, then it stays in service.
+    standby.tell("kill")
+    standby.daemon.kill()
+    restarted = now()
+    standby.daemon.start()
+    wait_until("the standby has rejoined", lambda: stations(standby, restarted))
+    demand(not quarantined(lab, since), "a restart of the daemon quarantined the standby")
+    # When it misses the next load while its daemon is down, then it is quarantined, and leaves the master where it is;
     standby.tell("kill")
     died = now()
     standby.daemon.kill()
+    for node in (standby, master):
+        node.files.edit(NEW, "keepalive_timeout 120s;")
+    leads_with_its_files(master)
     wait_away(died)
     standby.daemon.start()
     becomes(standby, "quarantined")

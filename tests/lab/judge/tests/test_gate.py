@@ -81,6 +81,19 @@ class Right(unittest.TestCase):
         history.has("lb-a", 15.0, "v2")
         self.well(takes_over(alone(history), 15.05))
 
+    def test_a_daemon_restart_keeps_drift(self):
+        history = away()
+        history.has("lb-a", 10.0, "v2")
+        history.kill("lb-a", 12.0)
+        history.start("lb-a", 13.0, standing="probation")
+        self.well(history)
+
+    def test_back_with_what_the_master_has_on_disk(self):
+        history = away("v2", "probation")
+        history.has("lb-b", 3.0, "v2")
+        history.configurations[-1]["loaded"] = "v1"
+        self.well(history)
+
     def test_without_consistency_files_are_not_judged(self):
         history = good()
         self.assertFalse(history.verdict())
@@ -100,6 +113,12 @@ class Wrong(Spoiled):
 
     def test_back_with_another_and_let_in(self):
         self.finds(away("v2", "probation"), "I5", "came into service (probation) with a configuration that was not the reference")
+
+    def test_a_daemon_restart_ends_a_quarantine(self):
+        history = away("v2", "quarantined")
+        history.kill("lb-a", 12.0)
+        history.start("lb-a", 13.0, standing="probation")
+        self.finds(history, "I5", "came into service")
 
     def test_let_in_with_what_is_not_loaded(self):
         history = away("v1", "ready")
