@@ -62,8 +62,16 @@ class Cluster:
         self.shell("lb-a", f"vipward init --nodes {nodes} --witness {NODES['witness']} --vip announced={VIP} --balancer {self.balancer}")
         self.shell("lb-a", f"sed -i '{TIMING}' {CONFIG}; grep -q older-secret {CONFIG}")
         token = self.shell("lb-a", "vipward init --print-token")
+        self.shell("lb-b", "install -m 600 notes unreadable")
+        output = self.shell("lb-b", f"echo '{token}' | vipward init --join", succeeds=False)
+        require(f'"!/etc/{self.balancer}/unreadable"' in output, f"init --join does not name the exclusion:\n{output}")
+        self.shell("lb-b", "mv unreadable /srv")
         for name in ("lb-b", "witness"):
             self.shell(name, f"echo '{token}' | vipward init --join")
+        self.shell("lb-b", "mv /srv/unreadable .")
+        output = self.shell("lb-b", "vipward check --cloud", succeeds=False)
+        require(f'"!/etc/{self.balancer}/unreadable"' in output, f"check --cloud does not name the exclusion:\n{output}")
+        self.shell("lb-b", "rm unreadable; vipward check --cloud")
         for name in NODES:
             self.shell(name, "systemctl enable --now vipward")
 
