@@ -5,7 +5,7 @@ use std::process::Command;
 
 use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use vipward_host::consistency::Settings;
-use vipward_manifest::{Accounts, exclusion};
+use vipward_manifest::{Accounts, exclusion, toml_string};
 
 /// The user in the shipped unit.
 pub(super) const SERVICE_USER: &str = "vipward";
@@ -115,8 +115,7 @@ fn assume(user: Uid, groups: &[Gid]) -> rustix::io::Result<()> {
 
 /// How to make the service able to compare `paths`.
 pub(super) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> String {
-    let patterns: Vec<String> =
-        paths.map(|path| serde_json::Value::from(exclusion(path)).to_string()).collect();
+    let patterns: Vec<String> = paths.map(|path| toml_string(&exclusion(path))).collect();
     format!(
         "add {} to `consistency.files` on every node, or let the service read all files: `sudo install -D -m 644 \
          /usr/share/doc/vipward/examples/read-files.conf {DROP_IN_DIRECTORY}/read-files.conf && sudo systemctl \

@@ -124,7 +124,7 @@ impl Recommendation {
         for (comment, patterns) in sections.into_iter().filter(|(_, it)| !it.is_empty()) {
             let _ = writeln!(text, "  # {comment}");
             for pattern in patterns {
-                let _ = writeln!(text, "  {},", quoted(pattern));
+                let _ = writeln!(text, "  {},", toml_string(pattern));
             }
         }
         text + &format!("]\napplied = {{ pid_file = \"/run/{name}.pid\" }}")
@@ -157,7 +157,8 @@ fn included_directories(proxy: Proxy, file: &Path) -> Vec<String> {
 }
 
 /// Quotes text as a TOML string, whose escapes include those that JSON output uses.
-pub(crate) fn quoted(text: &str) -> String {
+#[must_use]
+pub fn toml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use similar::{Algorithm, DiffOp, capture_diff_slices_deadline, group_diff_ops};
 
-use crate::exclusions::{exclusion, leftover_exclusion, quoted};
+use crate::exclusions::{exclusion, leftover_exclusion, toml_string};
 use crate::lines::{lines, split_break};
 use crate::printable::printable_bytes;
 use crate::{Aspect, Difference, DifferenceKind, EntryName, Rules};
@@ -202,7 +202,7 @@ impl Difference {
             }
             None => return None,
         };
-        Some(format!("{fix} add {} to `consistency.files` on every node.", quoted(&pattern)))
+        Some(format!("{fix} add {} to `consistency.files` on every node.", toml_string(&pattern)))
     }
 
     /// Whether showing the difference requires the content from the nodes that have the entry.

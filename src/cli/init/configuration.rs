@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use vipward_manifest::{Proxy, Recommendation};
+use vipward_manifest::{Proxy, Recommendation, toml_string as quoted};
 
 use super::plan::{GROUP, Node, Plan};
 use super::values::{Arbiter, Vip};
@@ -38,11 +38,6 @@ pub(super) fn render(plan: &Plan) -> String {
     }
     tables.extend(plan.balancer.proxy().map_or_else(|| lvs(plan), |it| proxy(plan, it)));
     format!("{}\n", tables.join("\n\n"))
-}
-
-/// Quotes text as a TOML string, whose escapes include those that JSON output uses.
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
 
 fn optional(key: &str, value: Option<&str>) -> String {

@@ -322,8 +322,8 @@ impl Node {
     }
 
     /// Whether this node, on probation, has the reference's configuration, the master's contents, or
-    /// an admitted configuration. One that comes to differ stays in service, ranks last, and its time begins anew
-    /// when it is equal again.
+    /// an admitted configuration. Otherwise the node stays in service and ranks last, and its probation
+    /// restarts once this holds again.
     #[fault(ProbationIgnoresDrift = true)]
     pub(super) fn is_fit(&self) -> bool {
         let s = &self.s;
