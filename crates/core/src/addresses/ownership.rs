@@ -27,6 +27,7 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::event::{Event, EventKind, OwnershipName};
 use crate::protocol::input::{Association, CallOutcome};
+use crate::protocol::message::VipSet;
 use crate::protocol::output::Operation;
 use crate::protocol::status::Failover;
 use crate::protocol::types::{
@@ -89,6 +90,8 @@ pub(crate) struct Address {
     calling: Option<PendingCall>,
     /// What the master still has to do.
     plan: Plan,
+    /// Identifies the address in reports between nodes.
+    identity: VipSet,
     /// Whether this mastership has claimed it.
     claimed: bool,
     /// Whether an earlier life of this node held it, and no read has told yet that it still does.
@@ -264,11 +267,17 @@ impl Ownership {
         })
     }
 
-    /// How many cloud VIPs the cloud has confirmed on this node in the current mastership.
-    pub(crate) fn confirmed_claims(&self) -> usize {
-        let is_confirmed =
-            |it: &&Address| it.claimed && matches!(it.known, OwnershipState::Owned(_));
-        self.addresses.values().filter(is_confirmed).count()
+    /// The cloud VIPs that the cloud has confirmed on this node in the current mastership.
+    pub(crate) fn confirmed_claims(&self) -> impl Iterator<Item = VipSet> {
+        let is_confirmed = |it: &&Address| {
+            it.claimed && !it.is_announced() && matches!(it.known, OwnershipState::Owned(_))
+        };
+        self.addresses.values().filter(is_confirmed).map(|it| it.identity)
+    }
+
+    /// All VIPs that move through a cloud API.
+    pub(crate) fn cloud_vips(&self) -> VipSet {
+        self.addresses.values().filter(|it| !it.is_announced()).map(|it| it.identity).sum()
     }
 
     /// The VIPs that may have clients: all except those that wait for their first claim (rule: first claim).
@@ -531,7 +540,7 @@ impl CallOutcome {
 }
 
 impl Address {
-    fn new(kind: AddressKind, now: Timestamp) -> Self {
+    fn new(kind: AddressKind, identity: VipSet, now: Timestamp) -> Self {
         Self {
             kind,
             rank: 0,
@@ -542,6 +551,7 @@ impl Address {
             looked_at: None,
             calling: None,
             plan: Plan::Settled,
+            identity,
             claimed: false,
             inherited: false,
             uncertain: false,

@@ -127,7 +127,7 @@ impl Group {
             problems.extend(self.ownership.retried_claims().map(|id| (id, Problem::Claim)));
         }
         let retry_at = s.now + (s.config.longest_step(self.id) + s.lease()) * RETRY_FACTOR;
-        let took_vips = self.ownership.confirmed_claims() > 0;
+        let took_vips = self.ownership.confirmed_claims().next().is_some();
         self.ability.failed_attempt =
             (!problems.is_empty()).then_some(FailedAttempt { problems, took_vips, retry_at });
     }
@@ -233,7 +233,7 @@ impl Group {
         VipReport {
             able: count(self.ownership.in_service().filter(is_able).count()),
             total: count(self.ownership.in_service().count()),
-            claimed: count(self.ownership.confirmed_claims()),
+            claimed: self.ownership.confirmed_claims().sum(),
             configured: self.has_vips_configured(),
             disputes: self.ownership.disputes_claim(),
             route_target: self.ownership.route_target.clone(),

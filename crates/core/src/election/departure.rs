@@ -37,12 +37,11 @@ impl Group {
         report.is_some_and(|it| usize::from(it.total) >= self.ownership.addresses.len())
     }
 
-    /// Whether the current master reports that the cloud has confirmed its claim of every VIP.
+    /// Whether the current master reports that the cloud has confirmed its claim of the VIPs that this node uses.
     #[fault(ElectionEmptiesKernel = self.elected.is_some_and(|it| it.node != s.config.me))]
     fn is_claimed_by_master(&self, s: &Shared) -> bool {
-        let needed = self.ownership.cloud_addresses();
         self.beat_of_owning_master(s).is_some_and(|beat| {
-            beat.vips.as_ref().is_none_or(|vips| usize::from(vips.claimed) >= needed)
+            beat.vips.as_ref().is_none_or(|vips| vips.claimed == self.ownership.cloud_vips())
         })
     }
 

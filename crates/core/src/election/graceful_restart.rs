@@ -207,7 +207,8 @@ impl Group {
             parting.kept_by.get(peer.index()) == Some(&true) || !s.is_live(s.now, peer)
         };
         let all = s.config.peers().all(answered);
-        parting.told && (all || s.now.since(parting.since) >= s.interval())
+        // A reload may have changed the voters since the reservation was confirmed.
+        parting.told && self.is_kept(s) && (all || s.now.since(parting.since) >= s.interval())
     }
 
     /// A place is kept for one that can lead again. If this node is back, and cannot, it gives its place

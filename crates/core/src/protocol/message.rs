@@ -165,6 +165,25 @@ impl GroupBeat {
     }
 }
 
+/// A digest that identifies a set of VIPs. During a rollout, two nodes may have equally many VIPs, but different ones.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub struct VipSet(pub u32);
+
+impl VipSet {
+    /// The set of one VIP: the FNV-1a hash of its name.
+    #[must_use]
+    pub fn of(name: &str) -> Self {
+        let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        Self(name.bytes().fold(0x811c_9dc5, mix))
+    }
+}
+
+impl std::iter::Sum for VipSet {
+    fn sum<I: Iterator<Item = Self>>(sets: I) -> Self {
+        Self(sets.fold(0, |sum, set| sum.wrapping_add(set.0)))
+    }
+}
+
 /// The state of a group's VIPs on one load balancer.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct VipReport {
@@ -172,8 +191,8 @@ pub struct VipReport {
     pub able: u16,
     /// How many VIPs the node has in use.
     pub total: u16,
-    /// From a master: how many VIPs the cloud has confirmed on it in this term.
-    pub claimed: u16,
+    /// From a master: the VIPs that the cloud has confirmed on it in this term.
+    pub claimed: VipSet,
     /// Whether every VIP that belongs in the kernel is on a working interface.
     pub configured: bool,
     /// From a standby: whether it has read that a VIP is not on the master (rule: disputed claim).

@@ -114,19 +114,27 @@ fn a_read_that_contradicts_the_claim_keeps_the_address() {
 }
 
 #[test]
-fn a_master_that_has_not_claimed_every_vip_is_no_evidence() {
-    let mut rig = master_of(secondary(A));
-    rig.reads = false;
-    let vips = VipReport {
-        able: 0,
-        total: 0,
-        claimed: 0,
-        configured: true,
-        disputes: false,
-        route_target: None,
-    };
-    let beat = Beat { vips: Some(vips), ..Beat::owner(900) };
-    assert_eq!(kernel_orders(&hear(&mut rig, &beat, H * 30)), []);
+fn only_a_claim_of_the_same_vips_is_evidence() {
+    let cases = [
+        (VipSet::default(), vec![]),
+        (VipSet::of("10.0.1.51"), vec![]),
+        (VipSet::of("10.0.1.50"), vec![(SIP, Presence::Absent)]),
+    ];
+    for (claimed, expected) in cases {
+        let named = with(secondary(A), |it| it.groups[0].address_names = vec!["10.0.1.50".into()]);
+        let mut rig = master_of(named);
+        rig.reads = false;
+        let vips = VipReport {
+            able: 1,
+            total: 1,
+            claimed,
+            configured: true,
+            disputes: false,
+            route_target: None,
+        };
+        let beat = Beat { vips: Some(vips), ..Beat::owner(900) };
+        assert_eq!(kernel_orders(&hear(&mut rig, &beat, H * 30)), expected);
+    }
 }
 
 #[test]
@@ -137,7 +145,7 @@ fn a_route_to_a_peer_is_recognised_by_the_target_that_the_peer_reports() {
     let vips = VipReport {
         able: 2,
         total: 2,
-        claimed: 2,
+        claimed: [VipSet::of(""); 2].into_iter().sum(),
         configured: true,
         disputes: false,
         route_target: Some(target),

@@ -123,7 +123,7 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                     vips: dice.b().then(|| VipReport {
                         able: dice.big() as u16,
                         total: dice.big() as u16,
-                        claimed: dice.big() as u16,
+                        claimed: VipSet(dice.big() as u32),
                         configured: dice.b(),
                         disputes: dice.b(),
                         route_target: None,

@@ -127,7 +127,7 @@ fn with_preempt_a_failing_weighted_check_starts_a_handover_immediately() {
     let vips = VipReport {
         able: 1,
         total: 1,
-        claimed: 0,
+        claimed: VipSet::default(),
         configured: true,
         disputes: false,
         route_target: None,

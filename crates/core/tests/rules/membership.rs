@@ -68,6 +68,20 @@ fn all_report(rig: &mut Rig) {
 }
 
 #[test]
+fn a_restarting_master_needs_a_reservation_by_a_quorum_of_the_new_voters() {
+    let mut rig = master_of(with(config(A), |config| config.on_stop = OnStop::Hold));
+    rig.answering.clear();
+    let beat = last_beat(&rig.give(Input::Stop)).unwrap();
+    rig.hold = beat.groups[0].hold;
+    let input = rig.renewing(W, &beat);
+    assert!(!stopped(&rig.give(input)), "lb-b has one interval to respond");
+    let config = added((*rig.config).clone());
+    let mut out = reload(&mut rig, config);
+    out.extend(rig.pass(H));
+    assert!(!stopped(&out), "two of four voters are not a quorum");
+}
+
+#[test]
 fn one_voter_is_added_removed_or_replaced_at_a_time() {
     let rig = master();
     let one = [added(config(A)), replaced(config(A)), removed(config(A), B)];

@@ -131,9 +131,10 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
 }
 
 fn vips() -> impl Strategy<Value = vipward_core::VipReport> {
-    (any::<[u16; 3]>(), any::<[bool; 2]>(), option::of(words())).prop_map(
-        |([able, total, claimed], [configured, disputes], target)| {
+    (any::<[u16; 2]>(), any::<u32>(), any::<[bool; 2]>(), option::of(words())).prop_map(
+        |([able, total], claimed, [configured, disputes], target)| {
             let route_target = target.map(vipward_core::AssociationId);
+            let claimed = vipward_core::VipSet(claimed);
             vipward_core::VipReport { able, total, claimed, configured, disputes, route_target }
         },
     )

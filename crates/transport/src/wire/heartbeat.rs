@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use vipward_core::{
     AlarmSummary, AssociationId, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat,
     HeartbeatAnswer, MasterLease, Membership, Promised, Renewal, RestartReservation, SendNumber,
-    Severity, Timestamp, VipReport, Voters,
+    Severity, Timestamp, VipReport, VipSet, Voters,
 };
 
 use super::assignment::WireAssignment;
@@ -139,7 +139,7 @@ struct WireGroup<'a> {
 struct WireVips {
     able: u16,
     total: u16,
-    claimed: u16,
+    claimed: u32,
     configured: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     disputes: bool,
@@ -151,13 +151,13 @@ impl WireVips {
     fn encode(report: &VipReport) -> Self {
         let VipReport { able, total, claimed, configured, disputes, ref route_target } = *report;
         let route_target = route_target.as_ref().map(|it| it.0.to_string());
-        Self { able, total, claimed, configured, disputes, route_target }
+        Self { able, total, claimed: claimed.0, configured, disputes, route_target }
     }
 
     fn decode(self) -> VipReport {
         let Self { able, total, claimed, configured, disputes, route_target } = self;
         let route_target = route_target.as_deref().map(sanitize_text).map(AssociationId);
-        VipReport { able, total, claimed, configured, disputes, route_target }
+        VipReport { able, total, claimed: VipSet(claimed), configured, disputes, route_target }
     }
 }
 

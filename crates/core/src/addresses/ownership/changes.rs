@@ -4,6 +4,7 @@ use super::reader::{Demand, Reader};
 use super::{Address, CallAuthorization, Ownership, Plan};
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::event::AlarmName;
+use crate::protocol::message::VipSet;
 use crate::protocol::output::Output;
 use crate::protocol::types::{AddressId, GroupId};
 
@@ -21,10 +22,12 @@ impl Ownership {
     /// Adds the group's active addresses that are missing, and returns their IDs.
     pub(super) fn add_active(&mut self, s: &Shared, group: GroupId) -> Vec<AddressId> {
         let kinds = s.config.group(group).map_or(&[][..], |it| it.addresses.as_slice());
+        let names = s.config.group(group).map_or(&[][..], |it| it.address_names.as_slice());
         let mut added = Vec::new();
         for (id, kind) in (0..=u8::MAX).map(AddressId).zip(kinds) {
             if s.is_active((group, id)) && !self.addresses.contains_key(&id) {
-                self.addresses.insert(id, Address::new(*kind, s.now));
+                let identity = VipSet::of(names.get(id.index()).map_or("", String::as_str));
+                self.addresses.insert(id, Address::new(*kind, identity, s.now));
                 added.push(id);
             }
         }
