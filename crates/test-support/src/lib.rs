@@ -20,3 +20,21 @@ pub fn skip(reason: &str) {
         format!("\nskipped: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
+
+/// Reserves a loopback port until the process exits. Connections to it are refused, unless the test listens on it.
+///
+/// A port that is merely free can be assigned to a different test at any time. The kernel assigns no port to which a
+/// socket is bound, and `SO_REUSEADDR` still lets a listener bind to it explicitly.
+///
+/// # Panics
+///
+/// If no port is free.
+#[must_use]
+pub fn reserve_port() -> std::net::SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((std::net::Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    std::mem::forget(socket);
+    address
+}

@@ -69,8 +69,8 @@ async fn http_silence_is_a_timeout_and_refusal_a_failure() {
     let silent = server("").await;
     let verdict_of_silence = verdict(CheckKind::Http { url: silent }, limit).await;
     assert!(matches!(verdict_of_silence, Err(CheckError::Timeout(_))), "{verdict_of_silence:?}");
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
+    let address = vipward_test_support::reserve_port();
+    let listener = TcpListener::bind(address).await.unwrap();
     assert!(verdict(CheckKind::Tcp { addr: address }, TEST_TIMEOUT).await.is_ok());
     drop(listener);
     assert!(verdict(CheckKind::Tcp { addr: address }, TEST_TIMEOUT).await.is_err());

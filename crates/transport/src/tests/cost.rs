@@ -40,7 +40,7 @@ pub(super) fn cpu_time() -> Duration {
 #[tokio::test]
 async fn ten_heartbeats_a_second_with_two_peers_cost_little() {
     let mut settings = pair(1);
-    settings.nodes.push(NodeLinks { name: "c".into(), links: vec![free_address()] });
+    settings.nodes.push(NodeLinks { name: "c".into(), links: vec![reserve_port()] });
     let c = NodeId(2);
     let mut a = Node::start(settings.clone()).await;
     let end_b = super::links::process(seen_from(&settings, B, 0xb));

@@ -124,7 +124,7 @@ async fn wrong_keys_keep_two_nodes_apart() {
 #[tokio::test]
 async fn a_recording_is_refused_and_worthless_after_a_restart() {
     let settings = pair(1);
-    let front = free_address();
+    let front = reserve_port();
     let mut seen_by_a = settings.clone();
     seen_by_a.nodes[1].links[0] = front;
     let back = settings.nodes[1].links[0];

@@ -349,7 +349,7 @@ async fn check_tries_every_link_and_leaves_no_trace() {
     }
     drop(b);
     let mut gone = settings;
-    gone.nodes[1].links = vec![free_address()];
+    gone.nodes[1].links = vec![reserve_port()];
     for report in check_links(&gone).await {
         let error = report.result.unwrap_err();
         assert!(error.is_unreachable() && error.to_string().contains("refused"), "{error}");
@@ -413,7 +413,7 @@ async fn the_end_lets_answers_through_and_closes_the_listener_last() {
 #[tokio::test]
 async fn a_hole_in_the_path_is_left_soon_after_it_heals() {
     let settings = pair(1);
-    let front = free_address();
+    let front = reserve_port();
     let mut seen_by_a = settings.clone();
     seen_by_a.nodes[1].links[0] = front;
     // The hole: connections are accepted, and nothing ever comes back.

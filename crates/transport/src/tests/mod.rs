@@ -20,6 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use vipward_core::*;
+use vipward_test_support::reserve_port;
 
 use super::*;
 
@@ -38,17 +39,11 @@ const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const A: NodeId = NodeId(0);
 const B: NodeId = NodeId(1);
 
-/// An address of loopback on which nothing listens.
-fn free_address() -> SocketAddr {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap()
-}
-
 /// Two nodes, `a` and `b`, with so many links each. Seen from `a`.
 fn pair(links: usize) -> Settings {
     let node = |name: &str| NodeLinks {
         name: name.into(),
-        links: (0..links).map(|_| free_address()).collect(),
+        links: (0..links).map(|_| reserve_port()).collect(),
     };
     let nodes = vec![node("a"), node("b")];
     Settings {

@@ -95,7 +95,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 async fn heartbeats_and_manifests_go_encrypted_and_only_so() {
     let authority = Authority::new();
     let [(mut of_a, _a), (of_b, _b)] = encrypted(1, &authority);
-    let (front, back) = (free_address(), of_b.listen[0]);
+    let (front, back) = (reserve_port(), of_b.listen[0]);
     of_a.nodes[1].links[0] = front;
     let mut records = recorder(front, back).await;
     let mut a = Node::start(of_a).await;
@@ -156,7 +156,7 @@ async fn who_does_not_prove_its_name_is_refused_counted_and_told_about() {
     let (ours, other) = (Authority::new(), Authority::new());
     for (index, (stranger, said)) in cases.into_iter().enumerate() {
         let mut settings = pair(1);
-        settings.nodes.push(NodeLinks { name: "c".into(), links: vec![free_address()] });
+        settings.nodes.push(NodeLinks { name: "c".into(), links: vec![reserve_port()] });
         let of_b = seen_from(&settings, B, 0xb);
         let (of_a, _keep) = with(settings, Tls::Required(ours.identity("a")));
         let (of_b, _keep) = with(of_b, stranger(&ours, &other));

@@ -336,9 +336,7 @@ async fn no_answer_is_a_timeout_and_is_not_repeated() {
 
 #[tokio::test]
 async fn a_refused_connection_is_an_error() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    drop(listener);
+    let url = format!("http://{}", vipward_test_support::reserve_port());
     let cloud = connect(settings(&url)).await;
     assert!(cloud.provider().wait_ready(10 * SECOND).await);
     let ended = cloud.execute(associate(true), &clock()).await;

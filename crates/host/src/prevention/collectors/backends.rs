@@ -39,9 +39,7 @@ mod tests {
     #[tokio::test]
     async fn those_that_refuse_are_counted() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let backends = [listener.local_addr().unwrap(), closed.local_addr().unwrap()];
-        drop(closed);
+        let backends = [listener.local_addr().unwrap(), vipward_test_support::reserve_port()];
         assert_eq!(missing(&backends).await, Some(0.5));
     }
 }
