@@ -33,6 +33,9 @@ impl Node {
         s.members.in_force = membership.clone();
         s.members.since = s.last_send;
         s.members.since_time = now;
+        let promises = self.groups.iter().filter_map(|group| group.voter.running(now));
+        let to_removed = promises.filter(|it| !s.electorate.has(it.node)).map(|it| it.until);
+        s.members.promised_until = to_removed.fold(s.members.promised_until, Timestamp::max);
         s.beat_now = true;
         let decreed = s.members.decreed.take_if(|(decreed, _)| *decreed == membership);
         let event = Event::node(EventKind::VotersChanged { membership });

@@ -15,7 +15,7 @@ use crate::protocol::config::Repair;
 use crate::protocol::event::{AlarmName, Event, EventKind};
 use crate::protocol::message::Heartbeat;
 use crate::protocol::output::Output;
-use crate::protocol::types::{Standing, Timestamp};
+use crate::protocol::types::{Digest, Standing, Timestamp};
 
 /// How many heartbeat intervals a change may take to reach all nodes. A node that starts without a master waits
 /// this long for the other load balancers, which may have the same new configuration.
@@ -204,7 +204,7 @@ impl Node {
                 let is_ready = self.skips_probation().is_some();
                 let to = if is_ready { Standing::Ready } else { Standing::Probation };
                 self.change_standing(now, to, reason, out);
-                self.s.gate.tolerated = Some(self.s.digest());
+                self.s.gate.tolerated = Some(self.digests());
             }
             ComparisonResult::Different => {
                 let reason = "its configuration differs from the reference";
@@ -212,6 +212,11 @@ impl Node {
                 self.raise_quarantined(now, out);
             }
         }
+    }
+
+    /// The digests of this node's configuration and of the reference.
+    fn digests(&self) -> (Digest, Option<Digest>) {
+        (self.s.digest(), self.s.gate.reference.map(|it| it.digest))
     }
 
     /// With the reference's configuration, from Joining: on probation, or Ready at once.
@@ -275,7 +280,7 @@ impl Node {
             return;
         }
         if self.s.gate.skippable
-            && (self.s.is_as_reference() || self.s.gate.tolerated == Some(self.s.digest()))
+            && (self.s.is_as_reference() || self.s.gate.tolerated == Some(self.digests()))
             && let Some(reason) = self.skips_probation()
         {
             self.change_standing(now, Standing::Ready, reason, out);

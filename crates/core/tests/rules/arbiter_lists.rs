@@ -8,7 +8,8 @@ use vipward_core::*;
 use crate::arbiter::arbiter;
 use crate::fixture::*;
 use crate::network::Net;
-use crate::storage::pair;
+use crate::scenes::TERM;
+use crate::storage::{Storage, pair};
 
 /// `lb-b` as it was, or the machine that replaced it: at other links, after all others.
 pub(crate) fn replaced(me: NodeId, is_done: bool) -> Config {
@@ -141,4 +142,46 @@ fn a_list_that_the_arbiter_left_behind_is_not_taken_over() {
     // then it does not lead with the old one beside the pair that serves.
     assert_eq!(net.masters(), [new]);
     assert_eq!(net.membership(A), None);
+}
+
+/// Lets one heartbeat interval pass, and returns the voter lists that the node wrote to the record.
+fn written_lists(rig: &mut Rig, storage: &mut Storage) -> Vec<Voters> {
+    let (mut out, mut lists) = (rig.pass(H), Vec::new());
+    while let Some(output) = out.pop() {
+        let Output::Arbiter(call) = output else { continue };
+        if let ArbiterOperation::Put { record, .. } = &call.operation {
+            lists.extend(record.voters.clone());
+        }
+        let outcome = storage.apply(A, &call);
+        out.extend(rig.give(Input::ArbiterFinished { call: call.id, outcome, took: H / 10 }));
+    }
+    lists
+}
+
+#[test]
+fn the_record_gets_the_new_list_only_after_the_promise_to_the_removed_master() {
+    // Given a standby that has just renewed the lease of `lb-b`,
+    let slow = |is_done| with(replaced(A, is_done), |config| config.timing = timing(H, 10));
+    let (mut rig, mut storage) = (Rig::new(slow(false)), Storage::default());
+    let (vote, voters) = (ArbiterVote::Free, Some(slow(false).voters()));
+    let (term, lease) = (Term(0), H);
+    storage.put(GroupId(0), ArbiterRecord { vote, term, lease, reference: None, voters, nonce: 1 });
+    let heartbeat = || {
+        let mut beat = Beat::master(TERM);
+        beat.mastered.as_mut().unwrap().lease = H * 10;
+        beat
+    };
+    for _ in 0..40 {
+        written_lists(&mut rig, &mut storage);
+        rig.beat(B, heartbeat());
+    }
+    // when `lb-b` is replaced by a machine that already has the new list,
+    let (promised_at, new_list) = (rig.now, slow(true).voters());
+    rig.config = slow(true).into();
+    rig.lists.insert(W, Membership::settled(new_list.clone()));
+    rig.answering = vec![W];
+    rig.give(Input::Reload(rig.config.clone()));
+    // then that machine cannot get the arbiter's vote until the lease has expired.
+    (0..100).find(|_| written_lists(&mut rig, &mut storage).contains(&new_list)).unwrap();
+    assert!(rig.now.since(promised_at) >= H * 10, "{:?}", rig.now.since(promised_at));
 }

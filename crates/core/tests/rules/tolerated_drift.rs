@@ -160,3 +160,23 @@ fn every_node_warns_of_a_reboot_that_would_quarantine() {
         );
     }
 }
+
+#[test]
+fn a_drifted_node_does_not_skip_probation_after_the_reference_has_changed() {
+    for (later, expected) in
+        [(in_force(), Standing::Ready), (reference(SET_IN, 1, UNLOADED), Standing::Probation)]
+    {
+        let in_service = Some(InService { digest: OTHER, reference: OURS });
+        let disk = PersistentState { addresses: Some([].into()), in_service, ..Default::default() };
+        let mut rig = Rig::start(scanned(B), 2, Some(disk), at(100_000));
+        rig.give(scan(OTHER, OTHER, true));
+        for (known, away) in [(in_force(), H * 100_000), (later, H * 100_000), (later, H)] {
+            (rig.reference, rig.away) = (Some(known), Some(away));
+            for _ in 0..8 {
+                rig.beat(W, Beat::idle());
+                rig.run_to(rig.now + H);
+            }
+        }
+        assert_eq!(rig.node.status(rig.now).standing, expected);
+    }
+}

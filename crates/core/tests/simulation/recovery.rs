@@ -16,6 +16,8 @@ pub(crate) enum FaultClass {
     ReservedRole,
     /// A VIP is not on the master that has claimed it.
     TakenVip,
+    /// An outside machine has an IPv6 VIP, perhaps again after a release, which looks like a stale read.
+    RetakenIpv6,
     /// A load balancer cannot take every VIP, which it may learn only as master.
     FailedAttempt,
     /// The API's rate limit is so low that a takeover has to wait for it.
@@ -25,8 +27,14 @@ pub(crate) enum FaultClass {
 }
 
 impl FaultClass {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::ReservedRole, Self::TakenVip, Self::FailedAttempt, Self::RateLimit, Self::Flapping];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::ReservedRole,
+        Self::TakenVip,
+        Self::RetakenIpv6,
+        Self::FailedAttempt,
+        Self::RateLimit,
+        Self::Flapping,
+    ];
 }
 
 impl World {
@@ -44,6 +52,7 @@ impl World {
             FaultClass::ReservedRole => plan.grace(),
             FaultClass::TakenVip => self.detection_bound(),
             FaultClass::FailedAttempt => 8 * (plan.longest_lease + plan.call_bound()) + 10 * SEC,
+            FaultClass::RetakenIpv6 => 6 * SEC,
             FaultClass::RateLimit => 10 * SEC,
             FaultClass::Flapping => MINUTE + 10 * plan.longest_lease,
         };
@@ -68,6 +77,10 @@ impl World {
                     self.observer.owns(master, group, address)
                         && self.cloud.addresses[group][address].owner() != Some(Owner::Node(master))
                 })
+            }),
+            FaultClass::RetakenIpv6 => places.any(|(group, address)| {
+                self.plan.kind(group, address) == vipward_core::AddressKind::SecondaryIpv6
+                    && self.cloud.addresses[group][address].owner() == Some(Owner::Outside)
             }),
             FaultClass::FailedAttempt => nodes.any(|node| {
                 self.remembers_failure(node)
