@@ -64,7 +64,7 @@ variable "existing_nodes" {
 }
 
 variable "groups" {
-  description = "Groups of VIPs that fail over together, by name. `priority` maps each load balancer to 1 (lowest) to 254 (highest), as in VRRP. With `preempt = true`, a higher-priority node takes the group back after being healthy for `preempt_delay`, such as \"5m\". `seamless = true` drains connections to `ports` (default [80, 443]) for up to `drain` (default \"5m\") after a planned move; it requires one Elastic IP and two load balancers. `probe` is a URL, or an object with the options of `probe.http`, that the other nodes request to test the VIP; your security groups must allow that. `configuration` is TOML text with any other keys of the group, such as `probe.interval`. `addresses` maps names to VIPs of these kinds: `elastic-ip`, allocated by the module unless it is in `allocation_ids`; `secondary-ip`, with an IPv4 or IPv6 `ip` in the load balancers' shared subnet, and `reserve` (default: `ipv6`) to create a subnet CIDR reservation for it; or `route`, with a `destination` (an IPv4 or IPv6 prefix outside the VPC, or a managed prefix list) and `route_tables` (a map with names of your choice). A group without addresses still elects a master."
+  description = "Groups of VIPs that fail over together, by name. `priority` maps each load balancer to 1 (lowest) to 254 (highest), as in VRRP. With `preempt = true`, a higher-priority node takes the group back after being healthy for `preempt_delay`, such as \"5m\". `seamless = true` lets a standby accept the connections to `ports` (default [80, 443]) that the master would refuse, and drains established ones for up to `drain` (default \"5m\") after a switchover; it requires at least two load balancers. `probe` is a URL, or an object with the options of `probe.http`, that the other nodes request to test the VIP; your security groups must allow that. `configuration` is TOML text with any other keys of the group, such as `probe.interval`. `addresses` maps names to VIPs of these kinds: `elastic-ip`, allocated by the module unless it is in `allocation_ids`; `secondary-ip`, with an IPv4 or IPv6 `ip` in the load balancers' shared subnet, and `reserve` (default: `ipv6`) to create a subnet CIDR reservation for it; or `route`, with a `destination` (an IPv4 or IPv6 prefix outside the VPC, or a managed prefix list) and `route_tables` (a map with names of your choice). A group without addresses still elects a master."
   # An object type would drop a misspelt key without a word. main.tf puts in what is left out.
   type = any
 
@@ -125,9 +125,9 @@ variable "groups" {
     condition = alltrue([
       for group in var.groups :
       try(group.seamless, null) == null || try(tobool(group.seamless) == false, false) ||
-      try(tobool(group.seamless) && length(group.priority) == 2 && [for address in values(group.addresses) : address.kind] == ["elastic-ip"], false)
+      try(tobool(group.seamless) && length(group.priority) >= 2 && length(group.addresses) > 0, false)
     ])
-    error_message = "seamless must be true or false. seamless = true requires a group with exactly two load balancers and one address, an Elastic IP."
+    error_message = "seamless must be true or false. seamless = true requires a group with at least two load balancers and one address."
   }
   validation {
     condition = alltrue([

@@ -53,7 +53,7 @@ class Rival:
             leader = lab.start()[0]
             time.sleep(self.rest_seconds)
             if self.seamless:
-                wait_until("both balancers keep connections", lambda: all("connections live on" in (host.directory / "log").read_text() for host in lab.balancers))
+                wait_until("the bridge is armed", lambda: leader.status()["bridges"][0]["to"])
             return leader
         return keepalived.start(lab, self.interval_ms / 1000)
 

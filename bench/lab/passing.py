@@ -19,7 +19,7 @@ ROUND_TRIPS = 5000
 
 def packets(host):
     """That went through its end of the tunnel."""
-    link = json.loads(run("ip", "-n", host.name, "-s", "-j", "link", "show", "dev", "vipward-hand"))[0]["stats64"]
+    link = json.loads(run("ip", "-n", host.name, "-s", "-j", "link", "show", "dev", "vipward-bridge"))[0]["stats64"]
     return link["rx"]["packets"] + link["tx"]["packets"]
 
 
@@ -49,7 +49,7 @@ def measure(lab, address, start, runs):
             switch_over(old)
             wait_until("its connection is passed on", lambda: new.status()["draining"])
             ask()
-            time.sleep(3)  # Until the new master has seen client packets, every reply is sent twice.
+            time.sleep(6)  # Until `propagation_delay` is over, every reply is sent twice.
             before = packets(new)
             passed.append(ask())
             counted.append((packets(new) - before) / ROUND_TRIPS)

@@ -31,7 +31,7 @@ const INVOKING_USER_VARIABLE: &str = "VIPWARD_DRILL_BY";
 /// The subcommands of `vipward drill`.
 #[derive(Debug, Subcommand)]
 pub(super) enum DrillCommand {
-    /// Perform a planned switchover. Open connections break unless connection draining is enabled.
+    /// Perform a planned switchover. Open connections break unless `seamless` is enabled.
     Switchover(FaultArgs),
     /// Kill the daemon, which systemd then restarts. A standby must take over. Open connections break.
     Crash(FaultArgs),

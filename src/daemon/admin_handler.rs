@@ -18,12 +18,12 @@ use vipward_host::checks::{FailureReasons, expiry_time};
 use vipward_host::consistency::ConsistencyChecker;
 use vipward_host::kernel::AnnouncedAddresses;
 use vipward_host::lvs;
-use vipward_host::seamless::DrainStatus;
+use vipward_host::seamless::BridgeStatus;
 use vipward_manifest::DiffDocument;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Stats};
 
-use super::draining;
+use super::bridge;
 use super::event_loop::CoreRequest;
 use super::gauges::Gauges;
 use super::host_metrics::HostMetrics;
@@ -59,8 +59,7 @@ pub(crate) struct AdminHandler {
     pub(super) drills: Archive,
     pub(super) member: bool,
     pub(super) probes: watch::Receiver<super::vip_probe::ProbeResults>,
-    /// The state of connection draining.
-    pub(super) draining: watch::Receiver<DrainStatus>,
+    pub(super) bridge: watch::Receiver<BridgeStatus>,
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
     /// Why this host could not reply to the clients of an IPv6 VIP.
@@ -129,7 +128,8 @@ impl AdminHandler {
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
                 lvs: self.lvs.borrow().as_deref().map(lvs_status::document),
-                draining: draining::document(&self.draining),
+                bridges: bridge::documents(&self.bridge.borrow(), status.at),
+                drains: bridge::drains(&self.bridge.borrow()),
             },
         );
         document.reboot_warnings.extend(super::unloaded_file::warning(self, &document.node));
@@ -241,10 +241,7 @@ impl AdminHandler {
             );
             findings.extend(self.interval_finding(&status));
         }
-        if let Some(problem) = &self.draining.borrow().problem {
-            let message = format!("a planned move would break connections: {problem}");
-            findings.push(CheckFinding { severity: FindingSeverity::Warning, message });
-        }
+        findings.extend(bridge::findings(&self.bridge.borrow()));
         findings
     }
 

@@ -267,13 +267,18 @@ impl EventLoop {
                 }
             }
             Output::Event(event) => {
-                use EventKind::{CheckChanged, MasterElected, OwnershipChanged, RoleChanged};
+                use EventKind::{
+                    CheckChanged, MasterElected, OwnershipChanged, PeerDown, RoleChanged,
+                    StandingChanged,
+                };
                 if matches!(
                     event.kind,
                     RoleChanged { .. }
                         | MasterElected { .. }
                         | CheckChanged { .. }
                         | OwnershipChanged { .. }
+                        | StandingChanged { .. }
+                        | PeerDown { .. }
                 ) {
                     self.outputs.queues.state_changed.notify_one();
                 }

@@ -26,7 +26,7 @@
 //! | Adapters | `providers` | Routes cloud calls to EC2 or to external programs |
 //! | | `certificates`, `listen_watch` | Watch the TLS files and local addresses of the links |
 //! | | `peer_queries` | Answers queries from peers and fetches their manifests |
-//! | | `draining`, `drills`, `host_metrics` | Connect connection draining, drills and host monitoring |
+//! | | `bridge`, `drills`, `host_metrics` | Connect the bridge, drills and host monitoring |
 //! | | `lvs_directors` | Shares drained real servers between the LVS directors |
 //! | Admin API | `admin_handler`, `commands` | Handle queries and operator commands |
 //! | | `journals`, `tuning` | Collect the journals and heartbeat statistics of all nodes |
@@ -39,11 +39,11 @@
 
 mod admin_handler;
 mod admin_overload;
+mod bridge;
 mod certificates;
 mod check_watch;
 mod commands;
 mod departure;
-mod draining;
 mod drills;
 mod event_loop;
 mod event_sink;

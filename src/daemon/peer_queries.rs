@@ -1,4 +1,4 @@
-//! Answers queries from peers (manifests, file contents, journals, host metrics, heartbeat statistics and draining),
+//! Answers queries from peers (manifests, file contents, journals, host metrics, heartbeat statistics and the bridge),
 //! and fetches the manifests of peers for the consistency check.
 
 use std::sync::Arc;
@@ -59,8 +59,7 @@ pub(super) struct QuerySources {
     /// This node's heartbeat statistics.
     pub(super) stats: Arc<Stats>,
     pub(super) names: watch::Receiver<Arc<Names>>,
-    /// The queue of the connection draining task.
-    pub(super) seamless: mpsc::Sender<IncomingQuery>,
+    pub(super) seamless: vipward_host::seamless::Handle,
     pub(super) directors: Directors,
 }
 
@@ -90,10 +89,8 @@ pub(crate) async fn serve<P: ManifestPeers>(
             request.chunk(u64::try_from(values.len()).unwrap_or(u64::MAX), &values);
             continue;
         }
-        if matches!(request.query, PeerQuery::Drain { .. }) {
-            if let Err(error) = seamless.try_send(request) {
-                error.into_inner().refuse(QueryRefusal::Busy);
-            }
+        if let PeerQuery::Bridge { counts, .. } = request.query {
+            drop(tokio::spawn(super::bridge::answer(seamless.clone(), request, counts)));
             continue;
         }
         if matches!(request.query, PeerQuery::Lvs { .. }) {

@@ -156,7 +156,6 @@ impl Reloader<'_> {
         self.stop_requested.get_or_insert_with(clock::now);
         tracing::info!("shutdown requested");
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
-        self.subsystems.seamless.announce_stop().await;
         // The event loop may have stopped already, so send errors are ignored.
         if self.daemon.identified.config.on_stop == OnStop::Hold
             && vipward_sys::systemd::is_shutting_down().await

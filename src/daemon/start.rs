@@ -232,7 +232,7 @@ impl Daemon {
         let requested =
             reload::handle_signals(&mut daemon, &mut subsystems, hangup, core.end).await;
         let left = (requested + SUBSYSTEMS_STOP_TIMEOUT).left(clock::now());
-        let stopped = subsystems.shutdown(&daemon.context, SHUTDOWN_TIMEOUT);
+        let stopped = subsystems.shutdown(&daemon.context, requested, SHUTDOWN_TIMEOUT);
         if tokio::time::timeout(left, stopped).await.is_err() {
             tracing::warn!("the shutdown timed out; hooks that are still running are abandoned");
         }

@@ -8,7 +8,7 @@ use vipward_admin::api;
 use vipward_aws::arbiter;
 use vipward_cloud::{self as cloud, AddressProvider};
 use vipward_config::Config;
-use vipward_core::{ArbiterCall, EventKind};
+use vipward_core::{ArbiterCall, EventKind, Timestamp};
 use vipward_host::{
     Context, checks, consistency, hooks, kernel, lvs, prevention, seamless, state,
     update_if_changed,
@@ -28,7 +28,7 @@ use super::queues::OutputReceivers;
 use super::start::{Daemon, RunError};
 use super::vip_probe::{self, GroupProbe, ProbeResults, VipProbes};
 use super::{
-    check_watch, draining, drills, event_sink, former_arbiter, host_metrics, listen_watch,
+    bridge, check_watch, drills, event_sink, former_arbiter, host_metrics, listen_watch,
     peer_queries,
 };
 use crate::drill::{self, Archive};
@@ -54,7 +54,7 @@ pub(super) struct Subsystems {
     notifications: Notifications,
     prevention: prevention::Handle,
     probes: watch::Sender<Vec<GroupProbe>>,
-    pub(super) seamless: seamless::Handle,
+    seamless: seamless::Handle,
 }
 
 impl Subsystems {
@@ -114,7 +114,7 @@ impl Subsystems {
             },
         ));
 
-        let (drain_updates, drain_view) = watch::channel(seamless::DrainStatus::default());
+        let (bridge_updates, bridge_view) = watch::channel(seamless::BridgeStatus::default());
         let (probe_updates, probe_view) = watch::channel(ProbeResults::new());
         let (reloads, reload_requests) = mpsc::channel(RELOAD_CAPACITY);
         let handler = Arc::new(AdminHandler {
@@ -136,7 +136,7 @@ impl Subsystems {
             drills: Archive::of(&config.state.directory),
             member: config.nodes.get(context.me.index()).is_some_and(|node| !node.witness),
             probes: probe_view,
-            draining: drain_view,
+            bridge: bridge_view,
             preflight_at: Mutex::default(),
             ipv6_problem: Mutex::default(),
             unloaded_file: Mutex::default(),
@@ -145,16 +145,17 @@ impl Subsystems {
             daemon.options.config.clone(),
             Arc::clone(&handler),
         ));
-        let drain_context = draining::DaemonDrainContext {
+        let bridge_context = bridge::DaemonBridgeContext {
             handler: Arc::clone(&handler),
             fetcher,
+            journal: journal.clone(),
+            metrics: metrics.clone(),
             state_changed: outputs.state_changed,
         };
-        let seamless = seamless::spawn(context, config, drain_context, drain_updates);
-        let (drain_queries, drain_queries_rx) = mpsc::channel(draining::QUERY_CAPACITY);
-        context.spawn(draining::run(seamless.clone(), outputs.seamless, drain_queries_rx));
+        let seamless =
+            seamless::spawn(context, config, bridge_context, outputs.seamless, bridge_updates);
         let sources = peer_queries::QuerySources {
-            seamless: drain_queries,
+            seamless: seamless.clone(),
             directors,
             journals: Arc::clone(&handler.journals),
             signals: prevention.view.clone(),
@@ -203,8 +204,13 @@ impl Subsystems {
     }
 
     /// Stops everything after the core has stopped. Hooks come last, because no peer waits for them.
-    pub(super) async fn shutdown(self, context: &Context, timeout: Duration) {
-        self.seamless.shutdown().await;
+    pub(super) async fn shutdown(
+        self,
+        context: &Context,
+        requested_at: Timestamp,
+        timeout: Duration,
+    ) {
+        self.seamless.shutdown(requested_at).await;
         context.shutdown(timeout).await;
         tokio::join!(self.hooks.finish(), self.notifications.finish());
     }

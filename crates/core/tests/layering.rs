@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 /// Each module may use those to its left.
-const MODULES: [&str; 6] = ["protocol", "drain", "cluster", "addresses", "election", "node"];
+const MODULES: [&str; 6] = ["protocol", "bridge", "cluster", "addresses", "election", "node"];
 
 /// Where each `crate::` path in that source leads to; comments may point anywhere.
 fn used(source: &str) -> impl Iterator<Item = &str> {

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use vipward_config::{Address, Config};
 use vipward_sys::netlink::{Netlink, is_permission_denied};
 
-use crate::kernel::{Family, LeftoverTables, recorded_addresses};
+use crate::kernel::{LeftoverTables, recorded_addresses};
+use crate::nftables::Family;
 use crate::{lvs, seamless};
 
 /// The nftables table of a drill's network fault, in the family `inet`.
@@ -65,7 +66,8 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
     };
     let mut report = Report::default();
     remove_addresses(&netlink, &tables, config, &mut report).await?;
-    let mut names = vec![(Family::Inet, DRILL_TABLE), (Family::Ip, seamless::TABLE_NAME)];
+    let mut names = vec![(Family::Inet, DRILL_TABLE)];
+    names.extend(seamless::TABLES);
     // Without the drop rules, the kernel would answer for a VIP that could not be removed.
     if report.failed.is_empty() {
         names.extend(LeftoverTables::FENCE);
@@ -74,8 +76,8 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
         let object = format!("the nftables table {} {name}", family.as_str());
         report.record(object, tables.delete(family, name));
     }
-    let draining = seamless::remove_routing(&netlink).await;
-    report.record("the tunnel and routes for connection draining".to_owned(), draining);
+    let bridge = seamless::remove_routing(&netlink).await;
+    report.record("the tunnel and routes of the bridge".to_owned(), bridge);
     let sync = lvs::remove_sync(&netlink).await;
     report.record("the tunnel and daemons for LVS synchronization".to_owned(), sync);
     Ok(report)

@@ -11,6 +11,7 @@ pub mod hooks;
 mod json_file;
 pub mod kernel;
 pub mod lvs;
+mod nftables;
 pub mod prevention;
 pub mod probe;
 pub mod seamless;

@@ -26,8 +26,24 @@ pub struct TcpSocket {
 ///
 /// If the IPv4 table cannot be opened. The IPv6 table does not exist if IPv6 is disabled.
 pub fn sockets() -> io::Result<impl Iterator<Item = io::Result<TcpSocket>>> {
+    Ok(tables()?.flat_map(parse))
+}
+
+/// The addresses of the listening sockets. The kernel lists them first, so the connections are not read.
+///
+/// # Errors
+///
+/// If a table cannot be read.
+pub fn listeners() -> io::Result<Vec<SocketAddr>> {
+    let is_connection =
+        |it: &io::Result<TcpSocket>| it.as_ref().is_ok_and(|it| it.state != TcpState::Listen);
+    let listeners = tables()?.flat_map(|table| parse(table).take_while(|it| !is_connection(it)));
+    listeners.map(|socket| Ok(socket?.local)).collect()
+}
+
+fn tables() -> io::Result<impl Iterator<Item = BufReader<File>>> {
     let tables = [Some(File::open("/proc/self/net/tcp")?), File::open("/proc/self/net/tcp6").ok()];
-    Ok(tables.into_iter().flatten().map(BufReader::new).flat_map(parse))
+    Ok(tables.into_iter().flatten().map(BufReader::new))
 }
 
 /// The sockets in a table of the format of `/proc/net/tcp`. Lines that cannot be parsed are skipped.

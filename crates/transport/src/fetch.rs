@@ -16,7 +16,6 @@ use hyper::client::conn::http1::SendRequest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use vipward_core::DrainRequest;
 use vipward_core::NodeId;
 use vipward_manifest::{EntryName, Hash};
 
@@ -113,14 +112,6 @@ pub enum FetchErrorKind {
     /// This node is shutting down.
     #[error("this node is stopping")]
     Stopping,
-}
-
-impl FetchErrorKind {
-    /// Whether the connection was refused, which means that the peer's host is up but its daemon is not running.
-    #[must_use]
-    pub fn is_connection_refused(&self) -> bool {
-        matches!(self, Self::Unreachable(why) if *why == DialError::Refused.to_string())
-    }
 }
 
 /// A client for queries to peers. Cheap to clone; all clones share one concurrency limit.
@@ -302,20 +293,15 @@ impl FetchSession {
         response.map_err(|problem| self.error("the LVS state".into(), problem))
     }
 
-    /// Sends a connection draining command and returns the peer's response. Bypasses the concurrency limit and the
-    /// total timeout, because a switchover waits for it. See [`PeerQuery::Drain`] for the arguments.
+    /// Returns the state of the peer's bridge; see [`PeerQuery::Bridge`]. Bypasses the concurrency limit, so that a
+    /// file transfer does not delay it. The caller applies a timeout.
     ///
     /// # Errors
     ///
-    /// [`FetchError`] if the peer is unreachable or refuses the command.
-    pub async fn drain(
-        &mut self,
-        order: DrainRequest,
-        tunnel: Ipv4Addr,
-        service: Ipv4Addr,
-    ) -> Result<Vec<u8>, FetchError> {
-        let response = self.read_parts(|_| PeerQuery::Drain { order, tunnel, service }).await;
-        response.map_err(|problem| self.error("the connection draining status".into(), problem))
+    /// [`FetchError`] if the peer is unreachable or does not serve the query.
+    pub async fn bridge(&mut self, tunnel: Ipv4Addr, counts: bool) -> Result<Vec<u8>, FetchError> {
+        let response = self.read_parts(|_| PeerQuery::Bridge { tunnel, counts }).await;
+        response.map_err(|problem| self.error("the state of the bridge".into(), problem))
     }
 
     fn error(&self, what: String, problem: FetchErrorKind) -> FetchError {

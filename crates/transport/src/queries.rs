@@ -80,7 +80,7 @@ impl IncomingQuery {
             PeerQuery::Chunk { offset, .. }
             | PeerQuery::Journal { offset, .. }
             | PeerQuery::Lvs { offset, .. } => offset,
-            PeerQuery::HostMetrics | PeerQuery::HeartbeatStats | PeerQuery::Drain { .. } => 0,
+            PeerQuery::HostMetrics | PeerQuery::HeartbeatStats | PeerQuery::Bridge { .. } => 0,
             PeerQuery::Page { .. } => return self.refuse(QueryRefusal::Gone),
         };
         let part = from_offset.get(..MAX_CHUNK_BYTES).unwrap_or(from_offset);

@@ -1,5 +1,6 @@
 //! `vipward status`: fetches the daemon's status document and prints it as JSON, as a summary or in full.
 
+mod bridge;
 #[cfg(test)]
 pub(super) mod fixture;
 mod long;

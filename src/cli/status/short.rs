@@ -7,8 +7,8 @@ use std::path::Path;
 
 use anstyle::Style;
 use vipward_admin::api::{
-    AlarmDocument, CheckDocument, Client, DrainingDocument, FailoverDocument, GroupDocument,
-    PeerDocument, StatusDocument, VerdictDocument,
+    AlarmDocument, CheckDocument, Client, FailoverDocument, GroupDocument, PeerDocument,
+    StatusDocument, VerdictDocument,
 };
 use vipward_core::Level;
 
@@ -75,9 +75,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     )?;
     write_verdicts(page, groups)?;
     write_nodes(page, status, groups)?;
-    if let Some(draining) = &status.draining {
-        write_draining(page, draining)?;
-    }
+    super::bridge::write(page, status)?;
     write_pending(page, status)?;
     write_reboot_warnings(page, status)?;
     write_probes(page, groups)?;
@@ -119,12 +117,6 @@ fn roles(groups: &[GroupDocument]) -> String {
             format!(" (master of {led} of {} groups)", many.len())
         }
     }
-}
-
-/// Connections of before a planned move, while they end.
-fn write_draining(page: &mut String, draining: &DrainingDocument) -> fmt::Result {
-    let DrainingDocument { node, connections, left_s } = draining;
-    writeln!(page, "\n{node}: {connections} connections left, {left_s} s")
 }
 
 /// The nodes that their next reboot would quarantine.

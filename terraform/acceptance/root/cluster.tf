@@ -2,12 +2,13 @@
 
 locals {
   layouts = {
-    # Three zones, with connection draining.
+    # Three zones, with the bridge.
     zones = { subnets = [0, 1, 2], seamless = true, addresses = {} }
     # A secondary address cannot leave its subnet, so the load balancers share one.
     subnet = {
-      subnets = [0, 0, 1]
-      alarms  = {}
+      subnets  = [0, 0, 1]
+      alarms   = {}
+      seamless = true
       addresses = {
         secondary = { kind = "secondary-ip", ip = "10.0.1.50" }
         overlay   = { kind = "route", destination = "192.168.255.1/32", route_tables = { all = aws_route_table.this.id } }

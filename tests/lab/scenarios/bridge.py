@@ -1,15 +1,23 @@
-"""With `seamless`, a master whose Nginx dies forwards new connections to its successor until the cloud has moved the VIP."""
+"""With `seamless`, a standby accepts the new connections that the master would refuse."""
+import dataclasses
 import json
+import sys
+from pathlib import Path
 
 from cloud_profile import REALISTIC
-from configuration import CLOUD_DEFAULTS, FATAL_NGINX
+from configuration import CLOUD_DEFAULTS, FATAL_NGINX, Group
 from host import Host
-from lab import Lab, demand, wait_until
+from lab import Lab, demand, hold_for, wait_until
 from records import now
 from scenarios import scenario, seamless
-from topology import CLIENT, run
-from world import PUBLIC
+from scenarios.addresses import PREVIOUS, replace_program
+from scenarios.secondary import VIP
+from scenarios.the_lab_ipv6 import VIP_IPV6
+from topology import CLIENT, OVERLAY, OVERLAY_IPV6, link_address, run, set_sysctls
+from world import OWN_SECONDARY, PUBLIC
 
+TUNNEL_PACKET = Path(__file__).resolve().parents[1] / "tunnel_packet.py"
+KEYS = {"seamless": True, "drain": "20s"}
 SETTINGS = {**seamless.SETTINGS, **CLOUD_DEFAULTS, "checks": (FATAL_NGINX,), "timing": {"probation": "500ms"}, "client_ms": 10}
 # Prints the client's address as Nginx sees it.
 ASK_ADDRESS = f"import urllib.request as u; print(u.build_opener(u.ProxyHandler({{}})).open('http://{PUBLIC[0]}/address', timeout=10).read().decode())"
@@ -24,30 +32,156 @@ def start(lab: Lab) -> tuple[Host, Host]:
 
 
 def tunnel_packets(lab: Lab) -> int:
-    links = [json.loads(run("ip", "-n", node.name, "-s", "-j", "link", "show", "dev", "vipward-hand"))[0] for node in lab.balancers]
+    links = [json.loads(run("ip", "-n", node.name, "-s", "-j", "link", "show", "dev", "vipward-bridge"))[0] for node in lab.balancers]
     return sum(link["stats64"]["tx"]["packets"] for link in links)
 
 
-@scenario("bridge", "Nginx dies: the successor serves clients before the VIP moves, and their connections survive the move", **SETTINGS)
-def dead_nginx(lab: Lab) -> str:
+def is_bridged(lab: Lab, master: Host, standby: Host, addresses: tuple[str, ...]) -> None:
+    """Kills the master's Nginx, and starts it again when the standby has served a client at each address. None may be refused."""
+    master.stop_nginx()
+    since = now()  # Nginx resets the connections that it has when it dies.
+    for address in addresses:
+        lab.users.served_by(standby, target=address)
+    master.start_nginx()
+    for address in addresses:
+        lab.users.served_by(master, target=address)
+    none_refused(lab, since)
+
+
+def none_refused(lab: Lab, since: float) -> None:
+    refused = [request for request in lab.users.lost(since) if request["error"] == "refused"]
+    demand(not refused, f"{len(refused)} connections were refused: {refused[:5]}")
+
+
+def is_refused(lab: Lab, standby: Host) -> None:
+    """Waits until clients are refused, and requires that the standby serves none of them from then on."""
+    start = now()
+    first = wait_until("a client is refused", lambda: [request for request in lab.users.lost(start) if request["error"] == "refused"])[0]
+    hold_for(0.5, f"{standby} serves no client", lambda: all(request["server"] != standby.name for request in lab.users.requests(first["at"])))
+
+
+def counter(node: Host, name: str) -> int:
+    return int(node.shell(f"nstat -asz {name}").split()[-2])
+
+
+EVERY_KIND = (
+    Group("web", addresses=(PUBLIC[0], VIP, f"{OVERLAY}@{CLIENT}"), keys=KEYS),
+    Group("other", {"lb-a": 100, "lb-b": 200}, (PUBLIC[1], VIP_IPV6, OVERLAY_IPV6), private_ip=OWN_SECONDARY, keys=KEYS),
+)
+
+
+@scenario("bridge", "every kind of VIP in two groups: restarts of Nginx refuse no client, and a crash loop raises an alarm", groups=EVERY_KIND, dual_stack=True, client_ms=50)
+def restarts(lab: Lab) -> str:
+    # Given two groups with different masters, and no health check,
+    for node in lab.balancers:
+        lab.cloud.assign(node, OWN_SECONDARY[node.name])
+    master, standby = seamless.start(lab)
+    if master.group("other")["role"] == "master":
+        seamless.switch_over(lab, master, standby, group="other")
+    wait_until("the bridge is armed", lambda: seamless.is_ready(standby))
+    since = now()
+    # when either Nginx restarts, then the other node serves its clients,
+    is_bridged(lab, standby, master, EVERY_KIND[1].addresses)
+
+    # and repeated restarts are reported.
+    def restart() -> bool:
+        is_bridged(lab, master, standby, EVERY_KIND[0].addresses)
+        return "crash-loop" in master.alarms()
+
+    wait_until("the crash loop raises an alarm", restart, within=90)
+    lab.harmless_from_now()
+    bridge = master.status()["bridges"][0]
+    demand(bridge["connections"] > 0 and "connections bridged" in master.command("status").stdout, f"the status shows {bridge}")
+    demand(master.metric_sum("vipward_bridged_connections_total") >= bridge["connections"], "the metric does not count the connections")
+    demand(master.journal("connections-bridged", group="web"), "the event log does not have the connections")
+    demand(not lab.cloud.changes(since=since), "a VIP has moved")
+    lab.expect(moves={"web": [0, 0], "other": [0, 1]})
+    return f"{bridge['connections']} connections bridged"
+
+
+@scenario("bridge", "Nginx and the daemon die: the standby serves clients before the VIPs move, and their connections survive the move", **SETTINGS | {"groups": (Group(addresses=(PUBLIC[0], VIP), keys=KEYS),)})
+def dead_master(lab: Lab) -> str:
     # Given a cloud that takes seconds,
     master, standby = start(lab)
-    # when the master's Nginx dies,
+    addresses = lab.settings.groups[0].addresses
+    # when the master's Nginx and daemon die,
     since = now()
-    master.stop_nginx()
-    lab.users.served_by(standby)
-    callers = seamless.Callers(lab, 20)
-    lab.moved(to=standby, since=since, cause="check-failed")
-    arrival = lab.cloud.moves(since=since)[0]["at"] + REALISTIC.traffic_lag
-    # then the successor serves clients while the cloud still delivers to the old master,
-    served = min(request["at"] + request["took"] for request in lab.users.requests(since) if request["server"] == standby.name)
-    demand(served < arrival, f"the successor served its first client {served - arrival:.1f} s after the traffic had moved")
+    master.die()
+    died = now()
+    callers = [seamless.Callers(lab, 10, address=address) for address in addresses]
+    lab.moved(to=standby, since=since, cause="master-crashed")
+    # then the standby serves clients while the cloud still delivers to the old master,
+    for address in addresses:
+        arrival = lab.cloud.moves(address, since=since)[0]["at"] + REALISTIC.traffic_lag
+        served = min(request["at"] + request["took"] for request in lab.users.requests(since, address) if request["server"] == standby.name)
+        demand(served < arrival, f"{standby} served its first client at {address} {served - arrival:.1f} s after the traffic had moved")
+        wait_until("the traffic has moved", lambda at=arrival: now() > at + 1)
     # and their connections outlive the bridge.
-    wait_until("the bridge ends", lambda: standby.status()["draining"] is None)
-    refused = [request for request in lab.users.lost(served) if request["error"] != "timeout"]
-    demand(not refused, f"requests failed after the bridge had started: {refused[:5]}")
-    delay = served - standby.elections_won(since)[0]["boottime"]
-    return f"outage {lab.users.outage_ms(since - 0.5):.0f} ms, {delay * 1000:.0f} ms of it after the election; {callers.end_unharmed()}"
+    none_refused(lab, died)
+    return f"outage {lab.users.outage_ms(since - 0.5):.0f} ms; {'; '.join(each.end_unharmed() for each in callers)}"
+
+
+@scenario("bridge", "only a peer can use the tunnel, a flushed table returns, and neither SYN cookies nor large packets cause harm", groups=(Group(addresses=(VIP,), keys=KEYS),))
+def guarded(lab: Lab) -> None:
+    # Given listeners that are bound to the VIP, and a kernel that answers every SYN with a cookie,
+    for node in lab.balancers:
+        node.files.edit("listen 80", f"listen 127.0.0.1:80;\n    listen {VIP}:80")
+        set_sysctls(node.name, net__ipv4__tcp_syncookies=2, net__ipv4__ip_nonlocal_bind=1)
+    try:
+        master, standby = seamless.start(lab)
+        # when packets are sent to the tunnel's port, then only one from a privileged port of the peer to a service arrives.
+        standby.filter.add("count", into=('iifname "vipward-bridge" tcp sport 5000 counter drop',))
+        macs = [node.shell("cat /sys/class/net/vipward-bridge/address") for node in (standby, master)]
+        for sender, source_port, port in ((lab.witness, 600, 80), (master, 40000, 80), (standby, 600, 80), (master, 600, 22), (master, 600, 80)):
+            sender.shell(f"{sys.executable} {TUNNEL_PACKET} {link_address(standby.name, 0)} {source_port} {' '.join(macs)} {VIP} {port}")
+        arrived = wait_until("the peer's packet arrives", lambda: int(standby.shell("nft list table inet lab").split("packets ")[1].split()[0]))
+        demand(arrived == 1, f"{arrived} packets passed the guard")
+        # When the rules are flushed, then they return,
+        for node in lab.balancers:
+            node.shell("nft flush ruleset")
+            wait_until("the bridge is armed again", lambda n=node: VIP in n.shell("nft list set ip vipward_bridge willing || true"), within=5)
+        # and bridged transfers and those of the master continue together, through a move, without fragments.
+        wait_until("the bridge is armed", lambda: seamless.is_ready(master))
+        fragments = [counter(node, "IpFragCreates") for node in lab.balancers]
+        master.stop_nginx()
+        callers = seamless.Callers(lab, 10, life=2, address=VIP)
+        master.start_nginx()
+        lab.users.served_by(master)
+        lab.harmless_from_now()
+        seamless.switch_over(lab, master, standby)
+        callers.end_unharmed()
+        demand([counter(node, "IpFragCreates") for node in lab.balancers] == fragments, "packets were fragmented")
+        lab.expect(moves={"web": [1, 1]}, master={"web": standby.name})
+    finally:
+        for node in lab.balancers:
+            set_sysctls(node.name, net__ipv4__tcp_syncookies=1, net__ipv4__ip_nonlocal_bind=0)
+
+
+@scenario("bridge", "a reload turns the bridge on and off, and a standby in maintenance gets no new connection", timing={"probation": "500ms"})
+def reloaded(lab: Lab) -> None:
+    # Given a cluster without the bridge, when a reload enables it, then it works.
+    master, standby = lab.start()
+    plain = lab.settings.groups
+    lab.layouts.roll_out(lab, (dataclasses.replace(plain[0], keys=KEYS),))
+    wait_until("the bridge is armed", lambda: master.status()["bridges"] and seamless.is_ready(master))
+    is_bridged(lab, master, standby, plain[0].addresses)
+    # When the standby is in maintenance, then it refuses connections even if the master's rules still send them.
+    demand(standby.command("maintenance", "on").returncode == 0, "maintenance was refused")
+    wait_until("the master disarms the bridge", lambda: not master.status()["bridges"][0]["to"])
+    for name in master.shell("nft list sets ip | grep -o 'next_[0-9a-f]*'").split():
+        master.shell(f"nft add element ip vipward_bridge {name} {{ {link_address(master.name, 0)} . 80 timeout 1s }}")
+    master.stop_nginx()
+    is_refused(lab, standby)
+    master.start_nginx()
+    lab.users.served_by(master)
+    lab.harmless_from_now()
+    demand(standby.command("maintenance", "off").returncode == 0, "maintenance did not end")
+    lab.healthy()
+    # When a reload disables the bridge, then nothing of it remains.
+    lab.layouts.roll_out(lab, plain)
+    for node in lab.balancers:
+        wait_until(f"{node} removes the bridge", lambda n=node: "vipward" not in n.shell("ip link && ip rule && nft list tables"))
+    lab.users.served_by(master)
 
 
 @scenario("bridge", "the cloud's API fails: clients keep their address, packets do not loop, and a failback works", **SETTINGS)
@@ -79,3 +213,39 @@ def failing_api(lab: Lab) -> str:
     demand(not [move for move in lab.cloud.moves(since=since) if move["holder"] != master.name], "the VIP has moved")
     lab.expect(moves={"web": [0, 1]}, master={"web": master.name})  # The history checker allows no election with [0, 0].
     return f"{packets} packets in the tunnel for {requests} refused requests"
+
+
+def upgrade(lab: Lab) -> str:
+    # Given long connections to a cluster of the previous release,
+    previous, current = Path(str(PREVIOUS)).resolve(), lab.world.binary
+    for node in lab:
+        node.daemon.command[0] = previous
+    master, standby = seamless.start(lab, is_armed=lambda node: "draining is ready" in (node.directory / "log").read_text(encoding="utf-8"))
+    callers = seamless.Callers(lab, 50)
+    # when the nodes are upgraded in the documented order, then no connection breaks,
+    for node in (lab.witness, standby):
+        replace_program(lab, node, current)
+    wait_until("the standby names the old node", lambda: "earlier release" in "".join(standby.status()["bridges"][0]["problems"]))
+    replace_program(lab, master, current)
+    # also in the first move afterwards.
+    wait_until("the bridge is armed", lambda: seamless.is_ready(master))
+    seamless.switch_over(lab, master, standby)
+    account = callers.end_unharmed()
+    # When one node is rolled back, then moves in both directions and a dead Nginx are handled as without `seamless`.
+    replace_program(lab, master, previous)
+    for old, new in ((standby, master), (master, standby)):
+        since = now()
+        seamless.switch_over(lab, old, new)
+        none_refused(lab, since)
+        lab.gap_below(1000, "a switchover between the releases", since)
+        new.stop_nginx()
+        is_refused(lab, old)
+        new.start_nginx()
+        lab.users.served_by(new)
+    lab.harmless_from_now()
+    lab.expect(moves={"web": [3, 3]}, master={"web": standby.name})
+    return account
+
+
+if PREVIOUS:
+    scenario("upgrade", "from the previous release with `seamless`: connections survive", **seamless.SETTINGS, timing={"on_stop": "hold", "probation": "1s"})(upgrade)

@@ -62,7 +62,7 @@ def secondary_address(lab: Lab) -> None:
     cleans_up_after_a_crash(lab, Lab.start)
 
 
-@scenario("cleanup", "cleanup removes the tunnel, routes and rules of connection draining", **seamless.SETTINGS)
+@scenario("cleanup", "cleanup removes the tunnel, routes and rules of the bridge", **seamless.SETTINGS)
 def draining(lab: Lab) -> None:
     cleans_up_after_a_crash(lab, seamless.start)
 

@@ -73,7 +73,7 @@ def planned_moves(lab: Lab, moves: Sequence[tuple[str, Action, str]]) -> str:
         wait_until(f"{master} leads", lambda: lab.masters_if_healthy()["web"] == master.name)
     earlier = len(lab.cloud.moves()) - 1
     lab.cloud.realistic()
-    callers = seamless.Callers(lab, 20, life=2) if keeps_connections else None
+    callers = [seamless.Callers(lab, 10, life=2, address=address) for address in group.addresses if keeps_connections]
     gaps = []
     for name, action, cause in moves:
         since = now()
@@ -88,7 +88,7 @@ def planned_moves(lab: Lab, moves: Sequence[tuple[str, Action, str]]) -> str:
         if action is not maintenance:  # The next move ends it.
             lab.healthy()
     lab.expect(moves={"web": [earlier + len(moves)] * 2})
-    return f"longest gaps: {', '.join(gaps)}" + (f"; {callers.end_unharmed()}" if callers else "")
+    return f"longest gaps: {', '.join(gaps)}" + "".join(f"; {each.end_unharmed()}" for each in callers)
 
 
 def by_the_master(lab: Lab) -> str:
@@ -105,8 +105,9 @@ def away_and_back(lab: Lab) -> str:
     return planned_moves(lab, [("maintenance", maintenance, "switchover"), ("preemption", end_maintenance, "preempt")])
 
 
-# `seamless` supports only one Elastic IP. Without it, a secondary address moves too, which the old master's kernel must keep until traffic follows.
-for suffix, addresses, keys in (("", (PUBLIC[0], VIP), {}), (", seamless", PUBLIC[:1], SEAMLESS)):
+# A secondary address moves too, which the old master's kernel must keep until traffic follows.
+for suffix, keys in (("", {}), (", seamless", SEAMLESS)):
+    addresses = (PUBLIC[0], VIP)
     scenario("realistic", f"switchover, upgrade, shutdown and preventive move{suffix}", groups=(Group(addresses=addresses, keys=keys),), metadata=True, **SETTINGS)(by_the_master)
     scenario("realistic", f"maintenance and preemption{suffix}", groups=(Group(addresses=addresses, keys=keys | PREEMPT),), **SETTINGS)(away_and_back)
 

@@ -1,4 +1,4 @@
-"""Planned moves of an elastic IP that break no connection."""
+"""Planned moves that break no connection."""
 import hashlib
 import json
 import os
@@ -17,7 +17,7 @@ CALLERS = Path(__file__).resolve().parents[1] / "callers.py"
 SLOW_READER = CALLERS.with_name("slow_reader.py")
 # VIPWARD_MOVES=20 tests/lab/run "there and back"
 MOVES = int(os.environ.get("VIPWARD_MOVES", "4"))
-# VIPWARD_CAPTURE=1 keeps beside the records what each machine sent and got, for `tcpdump -r`: who reset a connection?
+# VIPWARD_CAPTURE=VIP keeps beside the records what each machine sent and got, for `tcpdump -r`: who reset a connection?
 CAPTURE = os.environ.get("VIPWARD_CAPTURE")
 SETTINGS = {"groups": (Group(keys={"seamless": True, "drain": "20s"}),), "limits": {"moves_per_hour": 100}}
 BIG = "location = /big { limit_rate 2m; alias /etc/nginx/run/big; }"
@@ -28,10 +28,10 @@ TLS = "listen 443 ssl;\n    ssl_certificate /etc/nginx/ssl/tls.pem;\n    ssl_cer
 class Callers:
     """Clients that hold on to their connections."""
 
-    def __init__(self, lab, count, life=0, beside=True):
-        self.lab, self.told = lab, lab.directory / "callers.json"
-        self.captures = [capture(lab, name) for name in ("client", "lb-a", "lb-b")] if CAPTURE else []
-        command = ["ip", "netns", "exec", "client", sys.executable, CALLERS, "198.51.100.10", str(count), str(life), self.told]
+    def __init__(self, lab, count, life=0, beside=True, address="198.51.100.10"):
+        self.lab, self.told = lab, lab.directory / f"callers-{address}.json"
+        self.captures = [capture(lab, name) for name in ("client", "lb-a", "lb-b")] if CAPTURE and address == CAPTURE else []
+        command = ["ip", "netns", "exec", "client", sys.executable, CALLERS, address, str(count), str(life), self.told]
         command += [] if beside else ["--none-beside"]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE)
         wait_until("all callers are connected", self.told.exists)
@@ -64,7 +64,15 @@ def after(moves, at):
     return f"{at - before[-1]:.3f} s after move {len(before)}" if before else "before all moves"
 
 
-def start(lab):
+def is_ready(master):
+    """The master has armed the bridge of each of its groups, so the tunnel works in both directions."""
+    status = master.status()
+    led = {group["name"] for group in status["groups"] if group["role"] == "master"}
+    demand(all(bridge["to"] for bridge in status["bridges"] if bridge["group"] in led), f"{master} has not armed the bridge: {status['bridges']}")
+    return True
+
+
+def start(lab, is_armed=is_ready):
     """A cluster that keeps connections, each balancer with a large file whose bytes are known."""
     pattern = bytes(range(251)) * 4096
     for node in lab.balancers:
@@ -74,21 +82,15 @@ def start(lab):
         kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=service"]
         subprocess.run(["openssl", "req", "-x509", *kind, *files], check=True, capture_output=True)
     master, standby = lab.start()
-    wait_until("both balancers keep connections", lambda: all(is_ready(node) for node in lab.balancers), within=60)
+    wait_until("the bridge is armed", lambda: all(is_armed(node) for node in lab.balancers), within=60)
     return master, standby
 
 
-def is_ready(node):
-    """It has tried the tunnel."""
-    log = (node.directory / "log").read_text(encoding="utf-8")
-    demand("connection draining is ready" in log, f"{node} does not keep connections")
-    return True
-
-
-def switch_over(lab, master, standby):
-    moved = master.command("switchover", "web")
+def switch_over(lab, master, standby, group="web"):
+    moved = master.command("switchover", group)
     demand(moved.returncode == 0, f"the switchover failed: {moved.stderr}")
-    lab.users.served_by(standby)
+    if lab.users.running:
+        lab.users.served_by(standby)
 
 
 @scenario("seamless", "planned moves there and back: connections live on", **SETTINGS)
@@ -105,8 +107,8 @@ def there_and_back(lab):
         # then the status of the new master tells where they are, and no other's does,
         demand(not standby.status()["draining"], f"{standby}, which no longer leads, tells of {standby.status()['draining']}")
         if standby is called:
-            draining = master.status()["draining"]
-            demand(draining and draining["node"] == called.name and draining["connections"] >= 200, f"the status tells of {draining}")
+            draining = wait_until("the new master counts the connections", lambda new=master: new.status()["draining"], within=5)
+            demand(draining["node"] == called.name and draining["connections"] >= 200, f"the status tells of {draining}")
     # and nobody noticed.
     lab.expect(moves={"web": [MOVES, MOVES]}, master={"web": master.name})
     return f"{MOVES} moves, {callers.end_unharmed()}, new ones {lab.users.outage_ms(since):.0f} ms"
@@ -170,6 +172,7 @@ def old_holder_dies(lab):
     lab.expect(moves={"web": [1, 1]}, master={"web": standby.name})
     wait_until("it passes them on", lambda: standby.status()["draining"])
     # when that dies,
+    master.cut()
     master.die()
     # then nothing is passed on any more: its callers are told at once that it is over, and new ones are served.
     wait_until("it has given that up", lambda: standby.status()["draining"] is None, within=10)

@@ -3,6 +3,7 @@
 //! The command line also parses the documents of older and newer daemons. A new field therefore needs
 //! `#[serde(default)]`, and enumerated values are strings so that unknown ones parse.
 
+mod bridge;
 mod lvs;
 mod pending;
 #[cfg(test)]
@@ -11,6 +12,7 @@ pub(super) mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use bridge::{BridgeDocument, DrainingDocument};
 pub use lvs::*;
 pub use pending::PendingDocument;
 use serde::{Deserialize, Serialize};
@@ -84,23 +86,17 @@ pub struct StatusDocument {
     /// The active drill.
     #[serde(default)]
     pub drill: Option<ActiveDrillDocument>,
-    /// Connections still draining on the previous master after a switchover.
+    /// The bridge of each of this node's `seamless` groups.
+    #[serde(default)]
+    pub bridges: Vec<BridgeDocument>,
+    /// On the master: the nodes that have connections from before a failover or switchover, or bridged ones.
+    #[serde(default)]
+    pub drains: Vec<DrainingDocument>,
+    /// The entry of `drains` with the most connections.
     #[serde(default)]
     pub draining: Option<DrainingDocument>,
     /// The last failover or switchover that this node observed since it started.
     pub last_failover: Option<FailoverDocument>,
-}
-
-/// Connections that are draining after a switchover.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct DrainingDocument {
-    /// The previous master.
-    pub node: String,
-    /// Draining connections.
-    pub connections: u32,
-    /// The remaining drain time.
-    pub left_s: u64,
 }
 
 /// A drill in progress.
@@ -450,8 +446,10 @@ pub struct StatusContext<'a> {
     pub remarks: &'a [String],
     /// The state of LVS, if vipward monitors it on this node.
     pub lvs: Option<LvsDocument>,
-    /// Connections that are draining after a switchover.
-    pub draining: Option<DrainingDocument>,
+    /// The bridge of each `seamless` group.
+    pub bridges: Vec<BridgeDocument>,
+    /// The nodes with draining connections, the one with the most first.
+    pub drains: Vec<DrainingDocument>,
 }
 
 impl StatusDocument {
@@ -540,7 +538,9 @@ impl StatusDocument {
                 fault: drill.kind.as_str().to_owned(),
                 node: names.node(drill.node).to_owned(),
             }),
-            draining: around.draining.clone(),
+            bridges: around.bridges.clone(),
+            drains: around.drains.clone(),
+            draining: around.drains.first().cloned(),
             last_failover: status
                 .last_failover
                 .as_ref()

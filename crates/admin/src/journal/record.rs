@@ -405,6 +405,7 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
         | AlarmName::LvsTable
         | AlarmName::LvsDisagreement
         | AlarmName::Seamless
+        | AlarmName::CrashLoop
         | AlarmName::InstanceEvent(_)
         | AlarmName::Declining(_)
         | AlarmName::Capacity

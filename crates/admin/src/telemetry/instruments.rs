@@ -88,6 +88,7 @@ pub(super) struct Counters {
     pub(super) messages_rejected: Counter<u64>,
     pub(super) messages_refused: Counter<u64>,
     pub(super) admin_crowded: Counter<u64>,
+    pub(super) bridged_connections: Counter<u64>,
     pub(super) probe_requests: Counter<u64>,
     pub(super) preventive: Counter<u64>,
 }
@@ -266,6 +267,10 @@ impl Counters {
                 "Messages from this node that a peer rejected, by reason.",
             ),
             admin_crowded,
+            bridged_connections: counter(
+                "vipward_bridged_connections_total",
+                "New connections that a different node accepted in this node's place.",
+            ),
             probe_requests: counter(
                 "vipward_probe_requests_total",
                 "Requests of the VIP probe, by outcome: `passed` or `failed`.",

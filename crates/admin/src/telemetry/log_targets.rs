@@ -28,7 +28,7 @@ const MOVED: &[(&str, &str)] = &[
     ("vipward::runtime::manifests", "vipward::daemon::peer_queries"),
     ("vipward::runtime::thread", "vipward::daemon::heartbeat_thread"),
     ("vipward::seamless", "vipward_host::seamless"),
-    ("vipward::seamless::hand", "vipward_host::seamless::coordinator"),
+    ("vipward::seamless::hand", "vipward_host::seamless::adapter"),
     ("vipward::simulated_cloud", "vipward_sim_cloud"),
     ("vipward::socket", "vipward_sys::socket"),
     ("vipward::state", "vipward_host::state"),

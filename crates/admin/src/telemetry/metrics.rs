@@ -284,6 +284,11 @@ impl Metrics {
         self.instruments.counters.admin_crowded.add(1, &[]);
     }
 
+    /// Counts new connections of a group that a peer accepted in this node's place.
+    pub fn bridged_connections(&self, group: &str, count: u64) {
+        self.instruments.counters.bridged_connections.add(count, &[label("group", group)]);
+    }
+
     /// Counts a message from this node that a peer rejected.
     pub fn refused_by_peer(&self, names: &Names, peer: NodeId, reason: &'static str) {
         let labels = [label("peer", names.node(peer)), label("reason", reason)];

@@ -60,7 +60,7 @@ fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
-            bypassed: false,
+            bridge: vipward_core::BridgeView::default(),
             arbiter: None,
             addresses: vec![AddressStatus {
                 address: AddressId(0),
@@ -252,6 +252,7 @@ fn whole() -> String {
     metrics.certificate_expiry(Duration::from_secs(3600));
     metrics.check_certificate_expiry("nginx", Duration::from_secs(3600));
     metrics.probe_state("web", Some(true));
+    metrics.bridged_connections("web", 3);
     metrics.signal("memory", 0.5, false);
     metrics.drill_running(false);
     let (kind, verdict) = (vipward_core::DrillKind::Switchover, vipward_core::DrillVerdict::Passed);
@@ -273,6 +274,7 @@ fn counters_of_rare_events_start_at_zero() {
     let (metrics, mut status) = (observed(), status());
     status.groups[0].priority = vipward_core::Priority::try_from(100_u8).ok();
     metrics.observe_status(&status, &names());
+    metrics.bridged_connections("web", 3);
     metrics.signal("memory", 0.5, false);
     let text = metrics.render();
     for line in [

@@ -168,10 +168,10 @@ pub(crate) struct RawGroup {
     /// What the master does when it loses quorum.
     #[schemars(extend("x-change" = "reload"))]
     pub on_isolation: RawOnIsolation,
-    /// Enables connection draining and failover bridging. Requires one Elastic IP and two load balancers.
+    /// Enables the bridge: a standby accepts the connections that the master would refuse, and established connections survive a switchover.
     #[schemars(extend("x-change" = "reload"))]
     pub seamless: bool,
-    /// How long established connections are drained after a move with `seamless`.
+    /// With `seamless`, how long established connections are forwarded after a failover or switchover, or after the last bridged connection began.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub drain: HumanDuration,

@@ -248,7 +248,7 @@ pub(super) struct RawCheck {
     #[schemars(length(min = 1))]
     pub unit: Option<String>,
     /// Fails the check when its `process` or `unit` has been down for this long, regardless of `interval` and `fall`.
-    /// Recommended: 500ms.
+    /// Recommended: 500ms, or 5s with `seamless`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub grace: Option<HumanDuration>,
     /// Passes while this network interface is up and has a carrier.

@@ -427,13 +427,19 @@ fn what_is_in_one_place_only_is_not_given_up() {
 }
 
 #[test]
-fn connections_are_kept_for_one_elastic_ip_and_two_balancers() {
+fn the_bridge_needs_a_peer_and_a_cloud_vip() {
     let seamless = |rest: &str| format!("seamless = true\n{rest}[cloud]");
     check(&[(
         "{ kind = \"elastic-ip\", allocation_id = \"eipalloc-0abc\" }]",
-        "{ kind = \"secondary-ip\", ip = \"10.0.1.50\" }]\nseamless = true",
-        "24: groups[0].seamless: requires a group with exactly one Elastic IP",
-        "a separate group",
+        "{ kind = \"announced\", ip = \"10.0.1.50\" }]\nseamless = true",
+        "24: groups[0].seamless: has no effect",
+        "remove the key",
+    )]);
+    check(&[(
+        ", lb-b = 100 }",
+        " }\nseamless = true",
+        "23: groups[0].seamless",
+        "two load balancers",
     )]);
     check(&[("[cloud]", &seamless("ports = []\n"), "25: groups[0].ports", "")]);
     check(&[("[cloud]", &seamless("drain = \"0s\"\n"), "25: groups[0].drain", "")]);

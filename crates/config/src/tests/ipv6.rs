@@ -78,8 +78,6 @@ fn unusable_addresses_are_rejected_with_an_alternative() {
 
     let bound = ELASTIC_IP.replace(" }", ", private_ip = { lb-a = \"2001:db8::20\" } }");
     refused(&with(&[bound]), "private_ip.lb-a:", "secondary-ip");
-    let draining = format!("{}]\nseamless = true", secondary("2001:db8::50"));
-    refused(&config_with(&format!("{ELASTIC_IP}]"), &draining), ".seamless:", "separate group");
 
     let mut over_ipv6 = with(&[secondary("2001:db8:0::1:11")]);
     for subnet in ["1", "2", "9"] {

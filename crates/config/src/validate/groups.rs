@@ -115,31 +115,31 @@ fn group(raw: &RawGroup, nodes: &[Node], addresses: Vec<Address>) -> Option<Grou
     })
 }
 
-/// Connections can only be passed on between two, and the kernel has one set of rules for it.
-fn seamless(raw_groups: &[RawGroup], diagnostics: &mut Diagnostics) {
-    let mut known: Option<&str> = None;
-    for (index, group) in raw_groups.iter().enumerate().filter(|(_, group)| group.seamless) {
+/// The bridge needs a peer, and a VIP whose traffic the cloud delivers to one known address.
+fn seamless(groups: &[RawGroup], diagnostics: &mut Diagnostics) {
+    for (index, group) in groups.iter().enumerate().filter(|(_, group)| group.seamless) {
         let path = format!("groups[{index}].seamless");
-        let members = group.priority.as_ref().map_or(2, BTreeMap::len);
-        let elastic = matches!(group.addresses.as_slice(), [RawAddress::ElasticIp { .. }]);
-        if let Some(other) = known {
+        if group.priority.as_ref().is_some_and(|members| members.len() < 2) {
+            diagnostics.error(&path, "requires at least two load balancers in the group");
+        }
+        let is_bridged = |address: &RawAddress| match address {
+            RawAddress::ElasticIp { .. } | RawAddress::SecondaryIp { .. } => true,
+            RawAddress::Route { destination, .. } => {
+                let parsed = destination.as_ref().and_then(|it| it.parse::<Destination>().ok());
+                parsed.is_none_or(|it| it.host().is_some())
+            }
+            RawAddress::Announced { .. } | RawAddress::Command { .. } => false,
+        };
+        let kinds = "Elastic IPs, secondary IPs and routes to single addresses";
+        if !group.addresses.iter().any(is_bridged) {
             diagnostics
-                .error(&path, format!("is already enabled for {other}; only one group can use it"));
-        }
-        if !elastic {
-            diagnostics.error(
+                .error(&path, format!("has no effect: only {kinds} are bridged; remove the key"));
+        } else if let Some(other) = group.addresses.iter().position(|it| !is_bridged(it)) {
+            diagnostics.warn(
                 &path,
-                "requires a group with exactly one Elastic IP; move other addresses to a \
-                 separate group",
+                format!("does not apply to addresses[{other}]: only {kinds} are bridged"),
             );
         }
-        if members != 2 {
-            diagnostics.error(
-                &path,
-                format!("requires exactly two load balancers, but the group has {members}"),
-            );
-        }
-        known = known.or(group.name.as_deref());
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod ability;
 pub(crate) mod arbiter;
+mod bridge_view;
 pub(crate) mod candidate;
 pub(crate) mod candidate_order;
 pub(crate) mod damping;

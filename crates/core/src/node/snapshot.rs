@@ -110,8 +110,7 @@ fn group_status(group: &Group, s: &Shared, now: Timestamp) -> GroupStatus {
             false => Duration::ZERO,
         },
         seamless: config.is_some_and(|config| config.seamless),
-        bypassed: s.fatal_reasons(group.id).is_some()
-            && group.elected.is_some_and(|it| it.node != me && s.is_live(now, it.node)),
+        bridge: group.bridge_view(s),
         addresses: addresses(group, s, now),
     }
 }

@@ -253,7 +253,7 @@ pub struct GroupConfig {
     pub preempt_delay: Duration,
     /// What a master without quorum does with the addresses.
     pub on_isolation: OnIsolation,
-    /// Whether a switchover waits until connection draining is set up on both nodes.
+    /// Whether a switchover waits until the bridge no longer assumes that the traffic arrives at this node.
     pub seamless: bool,
     /// The kind of each address, including removed ones, indexed by [`AddressId`].
     pub addresses: Vec<AddressKind>,

@@ -424,8 +424,10 @@ pub enum AlarmName {
     LvsTable,
     /// The directors have long disagreed about which real servers are usable.
     LvsDisagreement,
-    /// Connection draining is configured but unusable, so a planned move would break connections.
+    /// The bridge is configured but unusable, so a planned move would break connections.
     Seamless,
+    /// The load balancer keeps failing, and the bridge hides that from clients and checks.
+    CrashLoop,
     /// This node's end-to-end probe of the group's VIP keeps failing.
     VipUnreachable(GroupId),
     /// This node cannot send its probe, or has never had a response from the group's VIP.
@@ -477,7 +479,8 @@ impl ProblemSource {
             Self::LvsTooFew => AlarmName::LvsTooFew,
             Self::LvsTable => AlarmName::LvsTable,
             Self::LvsDisagreement => AlarmName::LvsDisagreement,
-            Self::Draining => AlarmName::Seamless,
+            Self::Bridge => AlarmName::Seamless,
+            Self::CrashLoop => AlarmName::CrashLoop,
             Self::Probe(group) => AlarmName::VipUnreachable(group),
             Self::ProbePath(group) => AlarmName::ProbeUnanswered(group),
             Self::ServiceCertificates => AlarmName::ServiceCertificate,
@@ -489,7 +492,7 @@ impl ProblemSource {
 
 impl AlarmName {
     /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
-    pub const ALL: [Self; 46] = {
+    pub const ALL: [Self; 47] = {
         let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
         [
             Self::NotServing(group),
@@ -529,6 +532,7 @@ impl AlarmName {
             Self::LvsTable,
             Self::LvsDisagreement,
             Self::Seamless,
+            Self::CrashLoop,
             Self::InstanceEvent(Severity::Ticket),
             Self::Declining(Severity::Ticket),
             Self::Capacity,
@@ -581,6 +585,7 @@ impl AlarmName {
             | Self::LvsTable
             | Self::LvsDisagreement
             | Self::Seamless
+            | Self::CrashLoop
             | Self::Capacity => Severity::Ticket,
             Self::NoStandby(_, severity)
             | Self::InstanceEvent(severity)
@@ -638,6 +643,7 @@ impl AlarmName {
             | Self::LvsTable
             | Self::LvsDisagreement
             | Self::Seamless
+            | Self::CrashLoop
             | Self::LvsServers
             | Self::LvsTooFew
             | Self::InstanceEvent(_)
@@ -690,6 +696,7 @@ impl AlarmName {
             Self::AdminCrowded => "admin-crowded",
             Self::Lvs => "lvs",
             Self::Seamless => "seamless",
+            Self::CrashLoop => "crash-loop",
             Self::InstanceEvent(_) => "instance-event",
             Self::Declining(_) => "declining",
             Self::Capacity => "capacity",

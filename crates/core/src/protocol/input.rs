@@ -299,8 +299,10 @@ pub enum ProblemSource {
     LvsDisagreement,
     /// Other hosts' announcements of the layer 2 VIPs that this node serves.
     Announcements,
-    /// The tunnel and the rules of connection draining.
-    Draining,
+    /// The tunnel and the rules of the bridge.
+    Bridge,
+    /// How often the bridge replaces the load balancer.
+    CrashLoop,
     /// The end-to-end probe of a group's VIP.
     Probe(GroupId),
     /// This node's network path to a group's VIP, which the probe needs.

@@ -6,7 +6,6 @@ pub(crate) mod arbiter;
 pub(crate) mod assignment;
 pub(crate) mod command;
 pub(crate) mod config;
-pub(crate) mod drain;
 pub(crate) mod drill;
 pub(crate) mod event;
 pub(crate) mod input;

@@ -42,7 +42,7 @@ pub enum Output {
     },
     /// Run every health check now, ahead of its interval.
     RunChecks,
-    /// Set up connection draining for an imminent switchover, and report with `Input::Prepared`. The switchover
+    /// Tell the bridge of an imminent switchover, and report with `Input::Prepared`. The switchover
     /// waits only briefly for that.
     Prepare {
         /// The group being switched over.

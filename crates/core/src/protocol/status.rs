@@ -125,10 +125,25 @@ pub struct GroupStatus {
     pub propagation_delay: Duration,
     /// Whether established connections stay on the old master after a planned move.
     pub seamless: bool,
-    /// Whether a fatal check fails on this node, and a reachable peer has won the latest election.
-    pub bypassed: bool,
+    /// The state that the bridge follows.
+    pub bridge: BridgeView,
     /// The addresses.
     pub addresses: Vec<AddressStatus>,
+}
+
+/// The state of a group from which [`crate::bridge::Bridge`] derives its plan.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct BridgeView {
+    /// Whether this node is master, owns every VIP, and is not about to resign in a switchover.
+    pub is_owner: bool,
+    /// Whether the cloud may deliver the group's traffic to this node.
+    pub may_receive: bool,
+    /// Whether this node is eligible, and no fatal check fails.
+    pub is_willing: bool,
+    /// Whether a configured fatal check fails.
+    pub is_failing: bool,
+    /// The reachable peers that are eligible and healthy: the last one elected, then the best candidates.
+    pub successors: Vec<NodeId>,
 }
 
 /// The status of one address.

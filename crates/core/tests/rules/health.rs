@@ -152,18 +152,6 @@ fn a_fatal_check_makes_a_master_resign_if_a_better_node_is_ready() {
 }
 
 #[test]
-fn a_failed_master_is_bypassed_from_the_election_of_its_successor_until_it_recovers() {
-    let mut rig = master_of(checked(A, CheckEffect::Fatal, 1, 1));
-    let Term(term) = rig.group().term;
-    rig.give(result(false));
-    assert!(!rig.group().bypassed);
-    rig.beat(B, Beat::master(term + 1));
-    assert!(rig.group().bypassed);
-    rig.give(result(true));
-    assert!(!rig.group().bypassed);
-}
-
-#[test]
 fn a_fatal_check_does_not_make_it_resign_to_a_peer_that_is_no_better() {
     type Change = fn(&mut Rig);
     let cases: [(&str, Change); 4] = [

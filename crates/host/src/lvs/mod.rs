@@ -257,7 +257,7 @@ async fn reconcile(
             SyncStep::Rest => return Ok(()),
             SyncStep::Stop(role) => answered(ipvs.stop(role).await)?,
             SyncStep::Make(way) => {
-                kernel.create_tunnel(TUNNEL, VNI, way, None).await.map(drop).map_err(|error| {
+                kernel.create_tunnel(TUNNEL, VNI, way).await.map(drop).map_err(|error| {
                     let taken =
                         is_errno(&error, Errno::EXIST) || is_errno(&error, Errno::ADDRINUSE);
                     if taken { LvsError::PortTaken(error) } else { LvsError::NoTunnel(error) }

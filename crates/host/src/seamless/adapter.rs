@@ -1,247 +1,341 @@
-//! Runs the draining state machine: turns events into its inputs, and carries out its outputs in order.
+//! Runs the bridge: passes the core's status, the counters and the peers' reports to [`Bridge`], and applies its plans.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use vipward_core::drain::{self, Drainer, Endpoint, Failure, Input, Output, Response};
-use vipward_core::{DrainRequest, NodeId, ProblemSource};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use vipward_core::bridge::{
+    self, Action, Bridge, ELEMENT_TIMEOUT, Plan, RENEW_INTERVAL, SETTLED_TIMEOUT,
+};
+use vipward_core::{GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
 use vipward_sys::clock;
 
-use super::datapath::Datapath;
-use super::{DrainContext, DrainProgress, DrainStatus, Settings, wire};
+use super::elements::{self, Changes};
+use super::kernel::{Endpoint, Installed, Kernel, KernelError};
+use super::layout::{Group, Layout, Settings};
+use super::publisher::Publisher;
+use super::wire::Report;
+use super::{BridgeContext, BridgeStatus, routing, rules};
 
-/// The longest sleep. Tokio's clock does not count suspended time, so deadlines are re-evaluated.
-const MAX_SLEEP_PERIOD: Duration = Duration::from_secs(5);
+/// How often the rules, routes and listeners are checked without a reason.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+/// The least time between two repairs, so that a program that keeps deleting the rules causes no busy loop.
+const MIN_REPAIR_INTERVAL: Duration = Duration::from_millis(50);
+/// How often the successor's health is checked while clients are diverted from a listener that may still work.
+const DIVERT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a peer may take to report. Requests to one peer then never overlap.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// An event for the adapter. The sender in `Stop` is dropped when the state machine has finished with the event.
-pub(super) enum Event {
-    Role(drain::Role),
-    Prepare,
-    Request {
-        by: NodeId,
-        request: DrainRequest,
-        from: Endpoint,
-        reply: oneshot::Sender<Vec<u8>>,
-    },
-    /// [`Input::StopRequested`] or [`Input::Exiting`].
-    Stop(Input, oneshot::Sender<()>),
+/// The state that the peers' requests and the shutdown use.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Published {
+    /// The last layout that was set up completely. A later error may be transient, and only the peers' probes show its effect.
+    pub(super) installed: Option<(Arc<Layout>, Endpoint)>,
+    /// Why the bridge cannot be set up on this node.
+    pub(super) problem: Option<String>,
+    /// For each group, [`Bridge::stop_timeout`] of a daemon stop and of a system shutdown.
+    pub(super) stop_timeouts: BTreeMap<GroupId, [Duration; 2]>,
 }
+
+/// The result of a request: the peer, when it was asked, and its report.
+type Response = (NodeId, Timestamp, Option<Report>);
 
 pub(super) struct Adapter<A> {
     daemon: Arc<A>,
-    core: mpsc::Sender<vipward_core::Input>,
-    view: watch::Sender<DrainStatus>,
-    machine: Drainer,
-    datapath: Datapath,
-    settings: Option<Arc<Settings>>,
-    /// Requests to the peer that are in flight.
-    requests: JoinSet<Input>,
-    /// The peer's requests that have no response yet.
-    replies: HashMap<u64, oneshot::Sender<Vec<u8>>>,
-    last_request_id: u64,
-    stop_waiter: Option<oneshot::Sender<()>>,
-    published: drain::Status,
+    core: mpsc::Sender<Input>,
+    publisher: Publisher,
+    published: watch::Sender<Published>,
+    settings: Settings,
+    bridge: Bridge,
+    kernel: Kernel,
+    kernel_error: Option<KernelError>,
+    /// When the kernel is checked next.
+    repair_at: Timestamp,
+    /// The status of the groups, as the core last reported it.
+    groups: Vec<GroupStatus>,
+    reports: BTreeMap<NodeId, Report>,
+    requests: JoinSet<Response>,
+    /// The last value of each counter.
+    counters: BTreeMap<String, u64>,
+    /// The changes that were written since the last renewal was due.
+    written: Option<Changes>,
 }
 
-impl<A: DrainContext> Adapter<A> {
+impl<A: BridgeContext> Adapter<A> {
     pub(super) fn new(
         daemon: Arc<A>,
-        core: mpsc::Sender<vipward_core::Input>,
-        view: watch::Sender<DrainStatus>,
+        core: mpsc::Sender<Input>,
+        view: watch::Sender<BridgeStatus>,
+        published: watch::Sender<Published>,
     ) -> Self {
         Self {
             daemon,
+            publisher: Publisher::new(core.clone(), view),
             core,
-            view,
-            machine: Drainer::default(),
-            datapath: Datapath::default(),
-            settings: None,
+            published,
+            settings: Settings::default(),
+            bridge: Bridge::new(clock::now()),
+            kernel: Kernel::default(),
+            kernel_error: None,
+            repair_at: Timestamp::default(),
+            groups: Vec::new(),
+            reports: BTreeMap::new(),
             requests: JoinSet::new(),
-            replies: HashMap::new(),
-            last_request_id: 0,
-            stop_waiter: None,
-            published: drain::Status::default(),
+            counters: BTreeMap::new(),
+            written: None,
         }
     }
 
     /// Runs until the daemon exits.
     pub(super) async fn run(
         mut self,
-        mut settings: watch::Receiver<Option<Arc<Settings>>>,
-        mut events: mpsc::Receiver<Event>,
+        mut settings: watch::Receiver<Settings>,
+        mut switchovers: mpsc::Receiver<GroupId>,
     ) {
-        let initial = settings.borrow_and_update().clone();
-        let configure = self.configure(initial);
-        self.step(configure).await;
-        if self.datapath.is_enabled().await {
-            self.step(Input::Resume).await;
-        }
+        let mut renewals = interval(RENEW_INTERVAL);
+        renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        settings.mark_changed();
         loop {
-            let wait = self.machine.next_deadline().left(clock::now()).min(MAX_SLEEP_PERIOD);
-            let input = tokio::select! {
-                Some(event) = events.recv() => self.translate(event),
-                Some(Ok(response)) = self.requests.join_next() => response,
+            let is_enabled = !self.settings.groups.is_empty();
+            let pause = self.time_to_next_update();
+            let (mut prepared, mut is_renewal) = (None, false);
+            tokio::select! {
+                biased;
                 Ok(()) = settings.changed() => {
                     let new = settings.borrow_and_update().clone();
-                    self.configure(new)
+                    self.configure(new).await;
                 }
-                () = sleep(wait) => Input::Tick,
-            };
-            self.step(input).await;
-        }
-    }
-
-    fn configure(&mut self, settings: Option<Arc<Settings>>) -> Input {
-        self.settings = settings;
-        Input::Configure(self.settings.as_ref().map(|settings| drain::Settings {
-            drain_time: settings.section.drain,
-            propagation_delay: settings.propagation_delay,
-        }))
-    }
-
-    fn translate(&mut self, event: Event) -> Input {
-        match event {
-            Event::Role(role) => Input::Role(role),
-            Event::Prepare => Input::Prepare,
-            Event::Request { by, request, from, reply } => {
-                if self.settings.as_ref().is_none_or(|settings| settings.peer != by) {
-                    let problem = "the configuration has no seamless group with that node";
-                    let _ = reply.send(wire::encode(Err(problem.into()))); // The peer may have given up.
-                    return Input::Tick;
+                Some(group) = switchovers.recv() => {
+                    (prepared, self.repair_at) = (Some(group), Timestamp::default());
                 }
-                self.last_request_id = self.last_request_id.wrapping_add(1);
-                self.replies.insert(self.last_request_id, reply);
-                Input::Request { id: self.last_request_id, request, from }
+                _ = renewals.tick(), if is_enabled => (is_renewal, self.written) = (true, None),
+                Some(Ok(response)) = self.requests.join_next() => self.on_response(response),
+                () = self.daemon.changed(), if is_enabled => {}
+                () = damaged(self.kernel.installed.as_ref()) => {
+                    tracing::warn!("the rules of the bridge were deleted, and are being restored");
+                    (self.kernel.installed, self.repair_at) = (None, Timestamp::default());
+                    self.update().await;
+                    sleep(MIN_REPAIR_INTERVAL).await;
+                }
+                () = sleep(pause), if is_enabled => {}
             }
-            Event::Stop(input, done) => {
-                self.stop_waiter = Some(done);
-                input
+            self.update().await;
+            if is_renewal {
+                self.test_peers();
+            }
+            if let Some(group) = prepared {
+                let _ = self.core.send(Input::Prepared { group }).await; // The core may have stopped.
             }
         }
     }
 
-    /// Handles `input` and the results of the local actions that it causes.
-    async fn step(&mut self, input: Input) {
-        let mut outputs = VecDeque::from(self.machine.step(clock::now(), input));
-        while let Some(output) = outputs.pop_front() {
-            if let Some(result) = self.execute(output).await {
-                outputs.extend(self.machine.step(clock::now(), result));
+    fn time_to_next_update(&self) -> Duration {
+        let diverts = |it: &GroupStatus| {
+            it.seamless
+                && it.bridge.is_failing
+                && it.bridge.may_receive
+                && !it.bridge.successors.is_empty()
+        };
+        let longest =
+            if self.groups.iter().any(diverts) { DIVERT_INTERVAL } else { REPAIR_INTERVAL };
+        self.repair_at.left(clock::now()).min(longest)
+    }
+
+    async fn configure(&mut self, settings: Settings) {
+        (self.settings, self.repair_at) = (settings, Timestamp::default());
+        self.reports.retain(|peer, _| self.settings.peer(*peer).is_some());
+        if self.settings.groups.is_empty() {
+            (self.bridge, self.kernel_error) = (Bridge::new(clock::now()), None);
+            self.counters.clear();
+            if let Err(error) = self.kernel.remove().await {
+                tracing::warn!(%error, "the bridge cannot be removed; run `vipward cleanup`");
+            }
+        }
+    }
+
+    /// Brings the kernel and the published state up to date.
+    async fn update(&mut self) {
+        let is_enabled = !self.settings.groups.is_empty();
+        if is_enabled && self.repair_at <= clock::now() {
+            self.repair().await;
+        }
+        if is_enabled {
+            self.read_counters().await;
+            // After the core has stopped, the elements are left to expire.
+            if let Some(status) = self.daemon.status().await {
+                self.groups = status.groups;
+                self.apply_plans().await;
             }
         }
         self.publish().await;
     }
 
-    async fn execute(&mut self, output: Output) -> Option<Input> {
-        let Some(settings) = self.settings.clone() else {
-            return self.execute_inactive(output).await;
-        };
-        match output {
-            Output::Change { change, waiter } => {
-                let result = self.datapath.apply(change, &settings).await;
-                return Some(Input::Changed { change, waiter, result });
-            }
-            Output::Send { id, request, timeout } => {
-                // A probe that cannot be sent is counted as lost.
-                let _ = self.datapath.send_probe();
-                let daemon = Arc::clone(&self.daemon);
-                self.requests.spawn(async move {
-                    Input::Response {
-                        id,
-                        result: send(&*daemon, &settings, request, timeout).await,
-                    }
-                });
-            }
-            Output::Respond { id, stopping, bridging, result } => {
-                let response = async {
-                    result?;
-                    let (endpoint, connections) =
-                        self.datapath.count_connections(&settings).await?;
-                    let tunnel_packets = Datapath::received_packets().await;
-                    Ok(Response { endpoint, connections, tunnel_packets, stopping, bridging })
-                };
-                let body = wire::encode(response.await);
-                let _ = self.replies.remove(&id)?.send(body); // The peer may have given up.
-            }
-            Output::CheckTraffic => {
-                return self.datapath.has_traffic().await.then_some(Input::TrafficArrived);
-            }
-            Output::CountConnections => {
-                let (_, count) = self.datapath.count_connections(&settings).await.ok()?;
-                return Some(Input::Connections(count));
-            }
-            Output::Prepared(result) => {
-                if let Err(reason) = result {
-                    tracing::warn!("this move may break connections: {reason}");
-                }
-                // The core may have stopped.
-                let _ =
-                    self.core.send(vipward_core::Input::Prepared { group: settings.group }).await;
-            }
-            Output::Aborted(reason) => tracing::warn!("connection draining ended early: {reason}"),
-            Output::StopAnnounced | Output::Finished => self.stop_waiter = None,
-        }
-        None
-    }
-
-    /// Without a seamless group there is only cleanup to do.
-    async fn execute_inactive(&mut self, output: Output) -> Option<Input> {
-        if matches!(output, Output::Change { .. }) {
-            self.datapath.remove().await;
-        } else if matches!(output, Output::StopAnnounced | Output::Finished) {
-            self.stop_waiter = None;
-        }
-        None
-    }
-
-    /// Reports changes of the state to the log, the alarms and the status.
-    async fn publish(&mut self) {
-        let status = self.machine.status(clock::now());
-        let before = std::mem::replace(&mut self.published, status.clone());
-        let describe =
-            |problem: &String| format!("a planned move would break connections: {problem}");
-        if let Some(problem) = status.problem.as_ref().filter(|_| status.problem != before.problem)
-        {
-            tracing::warn!("{}", describe(problem));
-        } else if status.ready && !before.ready {
-            tracing::info!(
-                "connection draining is ready: connections live on after a planned move"
-            );
-        }
-        match (before.bridging, status.bridging) {
-            (false, true) => tracing::info!("bridge started: new connections go to the new master"),
-            (true, false) => tracing::info!("bridge ended"),
-            (false, false) | (true, true) => {}
-        }
-        if status.alarm != before.alarm {
-            let problems = status.alarm.iter().map(|it| describe(it).into()).collect();
-            let input = vipward_core::Input::Problems { with: ProblemSource::Draining, problems };
-            let _ = self.core.send(input).await; // The core may have stopped.
-        }
-        let draining = status.progress.zip(self.settings.as_ref());
-        let draining = draining.map(|((connections, remaining), settings)| DrainProgress {
-            node: settings.peer_name.clone(),
-            connections,
-            remaining,
+    async fn repair(&mut self) {
+        self.repair_at = clock::now() + REPAIR_INTERVAL;
+        let endpoints = self.reports.iter().filter_map(|(peer, report)| {
+            report.endpoint.map(|(address, mtu)| (*peer, Endpoint { address, mtu }))
         });
-        self.view.send_replace(DrainStatus { problem: status.problem, draining });
+        self.kernel_error = self.kernel.ensure(&self.settings, &endpoints.collect()).await.err();
+        self.written = None;
+    }
+
+    /// Sends each peer a probe and a request for its report.
+    fn test_peers(&mut self) {
+        let Some(Installed { layout, .. }) = &self.kernel.installed else { return };
+        for peer in &layout.settings.peers {
+            // A probe that cannot be sent counts as lost.
+            let _ = routing::send_probe(layout, peer.slot);
+            self.bridge.on_probe_sent(peer.id);
+            let is_drained = |status: &GroupStatus| {
+                status.role == RoleName::Master
+                    && self.bridge.drains(status.group).any(|(node, _)| node == peer.id)
+            };
+            let counts = self.groups.iter().any(is_drained);
+            let (daemon, peer, address) = (Arc::clone(&self.daemon), peer.id, layout.address);
+            self.requests.spawn(async move {
+                let asked_at = clock::now();
+                let body = timeout(REQUEST_TIMEOUT, daemon.request(peer, address, counts)).await;
+                (peer, asked_at, body.ok().flatten().map(|body| Report::decode(&body)))
+            });
+        }
+    }
+
+    fn on_response(&mut self, (peer, asked_at, report): Response) {
+        let summarize = |report: &Report| {
+            let groups = self.settings.groups.iter();
+            let counts =
+                groups.filter_map(|it| Some((it.id, report.groups.get(&it.name)?.connections)));
+            bridge::Report { groups: counts.collect(), problem: report.problem.clone() }
+        };
+        self.bridge.on_report(peer, asked_at, report.as_ref().map(summarize));
+        let Some(report) = report else { return };
+        if self.reports.get(&peer).and_then(|it| it.endpoint) != report.endpoint {
+            self.repair_at = Timestamp::default();
+        }
+        self.reports.insert(peer, report);
+    }
+
+    /// Passes on the returned probes and the bridged connections.
+    async fn read_counters(&mut self) {
+        let Some(installed) = &self.kernel.installed else { return };
+        let probes = self.settings.peers.iter().map(|peer| format!("probes_{}", peer.key));
+        let bridged = self.settings.groups.iter().map(|group| format!("bridged_{}", group.key));
+        let names: Vec<String> = probes.chain(bridged).collect();
+        let read = installed.run(|socket, _| {
+            Ok(names.into_iter().map(|name| (elements::counter(socket, &name), name)).collect())
+        });
+        let values: Vec<(u64, String)> = read.await.unwrap_or_default();
+        // The first value was counted for an earlier daemon. A lower value belongs to a new table.
+        let mut increases = values.into_iter().map(|(value, name)| {
+            let before = self.counters.insert(name, value).unwrap_or(value);
+            value.checked_sub(before).unwrap_or(value)
+        });
+        for (peer, increase) in self.settings.peers.iter().zip(&mut increases) {
+            if increase > 0 {
+                self.bridge.on_probe_returned(peer.id);
+            }
+        }
+        for (group, increase) in self.settings.groups.iter().zip(increases) {
+            self.daemon.count_bridged(group.id, increase);
+            if let Some(connections) = self.bridge.take_episode(clock::now(), group.id) {
+                self.daemon.record_episode(group.id, connections);
+            }
+            if increase > 0 {
+                self.bridge.on_bridged(clock::now(), group.id, increase);
+                self.publisher.count_bridged(group.id, increase);
+            }
+        }
+    }
+
+    async fn apply_plans(&mut self) {
+        let Some(installed) = &self.kernel.installed else { return };
+        let mut changes = Changes::default();
+        for group in &installed.layout.settings.groups {
+            let Some(status) = self.groups.iter().find(|it| it.group == group.id) else { continue };
+            let plan = self.bridge.plan(clock::now(), status, &group.peers, group.drain);
+            let next = add_plan(&mut changes, &plan, group, &installed.layout, &self.reports);
+            self.publisher.set_next(group.id, next);
+        }
+        if self.written.as_ref() == Some(&changes) {
+            return;
+        }
+        self.written = Some(changes.clone());
+        if let Err(error) = installed.run(move |socket, _| changes.write(socket)).await {
+            // The table may have been deleted just after it was installed.
+            (self.kernel.installed, self.kernel_error) = (None, Some(error.into()));
+            self.repair_at = self.repair_at.min(clock::now() + MIN_REPAIR_INTERVAL);
+        }
+    }
+
+    async fn publish(&mut self) {
+        let installed = self.kernel.installed.as_ref();
+        let problem = self.kernel_error.as_ref().map(ToString::to_string);
+        self.publisher
+            .publish(&self.settings, &self.bridge, &self.groups, installed, problem.as_deref())
+            .await;
+        let timeouts =
+            |status| [false, true].map(|shutdown| self.bridge.stop_timeout(status, shutdown));
+        self.published.send_modify(|published| {
+            if problem.is_none() {
+                published.installed = installed.map(|it| (Arc::clone(&it.layout), it.endpoint));
+            }
+            published.problem = problem;
+            published.stop_timeouts =
+                self.groups.iter().map(|it| (it.group, timeouts(it))).collect();
+        });
     }
 }
 
-async fn send(
-    daemon: &impl DrainContext,
-    settings: &Settings,
-    request: DrainRequest,
-    limit: Duration,
-) -> Result<Response, Failure> {
-    let name = &settings.peer_name;
-    let exchange = async {
-        let uplink = Datapath::uplink(settings.bound_to).await.map_err(Failure::Rejected)?;
-        wire::decode(&daemon.request(settings.peer, request, uplink.at).await?, name)
+async fn damaged(installed: Option<&Installed>) {
+    match installed {
+        Some(installed) => installed.monitor.damaged().await,
+        None => pending().await,
+    }
+}
+
+/// Expands a group's plan to its addresses and ports, and returns the peer that gets new connections.
+fn add_plan(
+    changes: &mut Changes,
+    plan: &Plan,
+    group: &Group,
+    layout: &Layout,
+    reports: &BTreeMap<NodeId, Report>,
+) -> Option<NodeId> {
+    let addresses: BTreeSet<_> = group.vips.iter().map(|vip| vip.local(layout.address)).collect();
+    let mut add = |set: &str, action: Action, timeout: Duration| {
+        addresses.iter().for_each(|address| changes.add(set, *address, action, timeout));
     };
-    let timed_out = || Err(Failure::Unreachable(format!("{name} did not respond in time")));
-    timeout(limit, exchange).await.unwrap_or_else(|_| timed_out())
+    add("settled", plan.settled, SETTLED_TIMEOUT);
+    add("moving", plan.moving, ELEMENT_TIMEOUT);
+    add("willing", plan.willing, ELEMENT_TIMEOUT);
+    add("divert", plan.divert, ELEMENT_TIMEOUT);
+    let peers =
+        || plan.peers.iter().filter_map(|(id, plan)| Some((layout.settings.peer(*id)?, plan)));
+    for (peer, plan) in peers() {
+        add(&format!("holds_{}", peer.key), plan.holds, ELEMENT_TIMEOUT);
+        add(&format!("mirror_{}", peer.key), plan.mirror, rules::mirror_timeout(layout));
+    }
+    let mut next = None;
+    for (peer, plan) in peers() {
+        let report = reports.get(&peer.id).and_then(|it| it.groups.get(&group.name));
+        for (vip, service) in group.services(layout.address) {
+            let shared = SocketAddr::new(vip.shared, service.port());
+            let action = match report.map(|it| it.services.contains(&shared)) {
+                // The peer would drop the connection.
+                Some(false) => Action::Remove,
+                None if plan.next == Action::Renew => Action::Leave,
+                Some(true) | None => plan.next,
+            };
+            changes.add(&format!("next_{}", peer.key), service, action, ELEMENT_TIMEOUT);
+            if action == Action::Renew && layout.services.contains(&service) {
+                next = Some(peer.id);
+            }
+        }
+    }
+    next
 }

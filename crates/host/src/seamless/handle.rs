@@ -1,140 +1,126 @@
-//! Starts, reloads and stops connection draining.
+//! Starts, reloads and stops the bridge, and answers the peers' requests.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::timeout;
-use vipward_config::{self as config, Config};
-use vipward_core::drain::{Endpoint, Input};
-use vipward_core::{DrainRequest, GroupId, NodeId};
+use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
+use tokio::time::sleep;
+use vipward_config::Config;
+use vipward_core::{GroupId, NodeId, Timestamp};
+use vipward_sys::clock;
 
-use super::adapter::{Adapter, Event};
-use super::{DrainContext, DrainStatus, Settings};
+use super::adapter::{Adapter, Published};
+use super::layout::{Layout, Settings};
+use super::wire::{GroupReport, Report};
+use super::{BridgeContext, BridgeStatus, coverage};
 use crate::{Context, update_if_changed};
 
-/// The maximum number of events queued for the state machine.
-const EVENT_CAPACITY: usize = 16;
-/// How often the role is read when no change is signalled.
-const ROLE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a stop may be delayed before the handover, even if a kernel command hangs.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for the exit. The state machine's own deadline is earlier.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(22);
+/// How often a stopping daemon counts its remaining connections.
+const COUNT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The running connection-draining subsystem.
+/// How long a new daemon tries to set up the bridge before it reports a failure. Its peers would end their drains, although
+/// the rules of an earlier daemon may still work.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The running bridge.
 #[derive(Clone)]
 pub struct Handle {
     me: NodeId,
-    settings: watch::Sender<Option<Arc<Settings>>>,
-    events: mpsc::Sender<Event>,
+    settings: watch::Sender<Settings>,
+    published: watch::Receiver<Published>,
+    started_at: Timestamp,
+    /// Allows one count of the connections at a time, because it reads every socket of the host.
+    counting: Arc<Mutex<()>>,
 }
 
-/// Starts connection draining for the seamless group, if this node belongs to one. Progress is published on `view`.
+/// Starts maintaining the bridge for this node's seamless groups, and publishes its state on `view`. Each group from
+/// `switchovers` is answered with `Input::Prepared`.
 #[must_use]
 pub fn spawn(
     context: &Context,
     config: &Config,
-    daemon: impl DrainContext,
-    view: watch::Sender<DrainStatus>,
+    daemon: impl BridgeContext,
+    switchovers: mpsc::Receiver<GroupId>,
+    view: watch::Sender<BridgeStatus>,
 ) -> Handle {
-    let (settings, current) = watch::channel(Settings::new(config, context.me).map(Arc::new));
-    let (events, events_rx) = mpsc::channel(EVENT_CAPACITY);
-    let daemon = Arc::new(daemon);
-    context.spawn(follow_role(Arc::clone(&daemon), current.clone(), events.clone()));
-    context.spawn(Adapter::new(daemon, context.inputs.clone(), view).run(current, events_rx));
-    Handle { me: context.me, settings, events }
-}
-
-/// Reports this node's role in the seamless group, whenever there is one.
-async fn follow_role(
-    daemon: Arc<impl DrainContext>,
-    mut settings: watch::Receiver<Option<Arc<Settings>>>,
-    events: mpsc::Sender<Event>,
-) {
-    loop {
-        let current = settings.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
-        let Some(current) = current else { return };
-        if let Some(role) = daemon.role(current.group).await
-            && events.send(Event::Role(role)).await.is_err()
-        {
-            return;
-        }
-        let _ = timeout(ROLE_INTERVAL, daemon.changed()).await;
+    let (settings, current) = watch::channel(Settings::new(config, context.me));
+    let (publisher, published) = watch::channel(Published::default());
+    let adapter = Adapter::new(Arc::new(daemon), context.inputs.clone(), view, publisher);
+    context.spawn(adapter.run(current, switchovers));
+    Handle {
+        me: context.me,
+        settings,
+        published,
+        started_at: clock::now(),
+        counting: Arc::default(),
     }
 }
 
 impl Handle {
-    /// Applies the seamless group of `config`.
+    /// Applies the seamless groups of `config`.
     pub fn reload(&self, config: &Config) {
-        update_if_changed(&self.settings, Settings::new(config, self.me).map(Arc::new));
+        update_if_changed(&self.settings, Settings::new(config, self.me));
     }
 
-    /// Prepares both nodes for a switchover. The core receives `Input::Prepared`, or proceeds after its own timeout.
-    pub fn prepare(&self) {
-        let _ = self.events.try_send(Event::Prepare);
-    }
-
-    /// Handles a request from the node `by`, and returns the encoded response; `None` if the queue is full.
-    pub async fn handle_request(
-        &self,
-        by: NodeId,
-        request: DrainRequest,
-        from: Endpoint,
-    ) -> Option<Vec<u8>> {
-        let (reply, response) = oneshot::channel();
-        self.events.try_send(Event::Request { by, request, from, reply }).ok()?;
-        response.await.ok()
-    }
-
-    /// Called when the daemon is asked to stop, before the core is. Returns when the peer need not be informed further.
-    pub async fn announce_stop(&self) {
-        self.stop(Input::StopRequested, ANNOUNCE_TIMEOUT).await;
-    }
-
-    /// Called after the core has stopped. Gives the connections that the peer forwards to this node time to close.
-    pub async fn shutdown(&self) {
-        let configured = self.settings.borrow().is_some();
-        let system_shutdown = configured && vipward_sys::systemd::is_shutting_down().await;
-        self.stop(Input::Exiting { system_shutdown }, EXIT_TIMEOUT).await;
-    }
-
-    async fn stop(&self, input: Input, limit: Duration) {
-        let (done, finished) = oneshot::channel();
-        let stop = async {
-            self.events.send(Event::Stop(input, done)).await.ok()?;
-            finished.await.ok()
+    /// This node's encoded report for a peer, with its connections if `counts`. `None` while the bridge is being set up.
+    pub async fn report(&self, counts: bool) -> Option<Vec<u8>> {
+        let Published { installed, problem, .. } = self.published.borrow().clone();
+        let Some((layout, endpoint)) = installed else {
+            let has_failed =
+                problem.is_some() && clock::now().since(self.started_at) >= SETUP_TIMEOUT;
+            let is_known = has_failed || self.settings.borrow().groups.is_empty();
+            return is_known.then(|| Report { problem, ..Report::default() }.encode());
         };
-        let _ = timeout(limit, stop).await;
+        let connections = match Arc::clone(&self.counting).try_lock_owned() {
+            Ok(turn) if counts => count_connections(&layout, turn).await,
+            Ok(_) | Err(_) => BTreeMap::new(),
+        };
+        let mut groups = BTreeMap::new();
+        for group in &layout.settings.groups {
+            let bridged =
+                group.services(layout.address).filter(|(_, it)| layout.services.contains(it));
+            let services =
+                bridged.map(|(vip, it)| SocketAddr::new(vip.shared, it.port())).collect();
+            let connections = connections.get(&group.id).copied();
+            groups.insert(group.name.clone(), GroupReport { services, connections });
+        }
+        let endpoint = Some((endpoint.address, endpoint.mtu));
+        Some(Report { endpoint, groups, problem }.encode())
+    }
+
+    /// Called after the core has stopped. Gives the connections that a peer forwards to this node time to close. The
+    /// rules stay in the kernel.
+    pub async fn shutdown(&self, requested_at: Timestamp) {
+        let Some((layout, _)) = self.published.borrow().installed.clone() else { return };
+        let is_system_shutdown = vipward_sys::systemd::is_shutting_down().await;
+        loop {
+            let turn = Arc::clone(&self.counting).lock_owned().await;
+            let connections = count_connections(&layout, turn).await;
+            let waited = clock::now().since(requested_at);
+            let is_awaited = |(group, count): (&GroupId, &u32)| {
+                let timeouts = self.published.borrow().stop_timeouts.get(group).copied();
+                *count > 0
+                    && timeouts.is_some_and(|it| waited < it[usize::from(is_system_shutdown)])
+            };
+            if !connections.iter().any(is_awaited) {
+                return;
+            }
+            sleep(COUNT_INTERVAL).await;
+        }
     }
 }
 
-impl Settings {
-    /// `None` unless this node belongs to a seamless group.
-    fn new(config: &Config, me: NodeId) -> Option<Self> {
-        let groups = (0..).map(GroupId).zip(&config.groups);
-        let mut groups =
-            groups.filter_map(|(id, group)| Some((id, group, group.seamless.as_ref()?)));
-        let (id, group, wanted) = groups.next()?;
-        group.priorities.get(me.index()).copied().flatten()?;
-        let members = (0..).map(NodeId).zip(&config.nodes).zip(&group.priorities);
-        let mut others = members.filter(|((node, _), priority)| priority.is_some() && *node != me);
-        let ((peer, other), _) = others.next()?;
-        let own = config.nodes.get(me.index())?;
-        let bound_to = group.current_addresses().find_map(|(_, address)| match address {
-            config::Address::ElasticIp { private_ip, .. } => private_ip.get(&own.name).copied(),
-            config::Address::SecondaryIp { .. }
-            | config::Address::Route { .. }
-            | config::Address::Announced { .. }
-            | config::Address::Command { .. } => None,
-        });
-        Some(Self {
-            group: id,
-            peer,
-            peer_name: other.name.clone(),
-            section: wanted.clone(),
-            propagation_delay: config.cloud.propagation_delay,
-            bound_to,
-        })
-    }
+/// Has no entries if the count fails.
+async fn count_connections(
+    layout: &Arc<Layout>,
+    turn: OwnedMutexGuard<()>,
+) -> BTreeMap<GroupId, u32> {
+    let layout = Arc::clone(layout);
+    let counted = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        coverage::count_connections(&layout)
+    });
+    counted.await.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -1,84 +1,51 @@
-//! Connection draining: keeps established connections alive during a switchover of an Elastic IP. After a load
-//! balancer has failed, the same tunnel carries new connections to the successor until the cloud has moved the address.
+//! The bridge of `seamless` groups: kernel rules that pass a VIP's TCP connections between load balancers.
 //!
 //! ```text
-//! client ──> Elastic IP ──> new master ── packets without a local socket ──┐
-//!                                                                       tunnel
-//! client <── new master <── replies <── old master <───────────────────────┘
+//! client ──> VIP ──> receiving node ── no listener, or an unknown connection ──┐
+//!                                                                           tunnel
+//! client <── receiving node <── replies <── serving node <─────────────────────┘
 //! ```
 //!
-//! `rules.rs` generates the nftables rules, which are the same on both nodes, and `datapath.rs` installs them. The
-//! rules are enabled by a switch: a set element that expires, so forwarding stops automatically if a daemon dies.
-//! The decisions are made by [`vipward_core::drain`], which `adapter.rs` runs.
-//!
-//! The nodes coordinate over the cluster links. An election or a claim never waits for draining, and a switchover
-//! waits for at most one second.
+//! The rules (`rules.nft`, `peer.nft`) are always installed, and need no daemon to act. They are controlled by expiring
+//! set elements, which [`vipward_core::bridge`] derives and `adapter.rs` renews.
 
 mod adapter;
-mod connections;
-mod datapath;
+mod coverage;
+mod elements;
 mod handle;
+mod kernel;
+mod layout;
+mod publisher;
+mod routing;
 mod rules;
+mod status;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 use std::net::Ipv4Addr;
-use std::time::Duration;
 
-pub(crate) use datapath::remove_routing;
 pub use handle::{Handle, spawn};
-pub(crate) use rules::TABLE_NAME;
-use vipward_core::drain::{Endpoint, Failure, Role};
-use vipward_core::{DrainRequest, GroupId, NodeId};
+pub(crate) use routing::remove as remove_routing;
+pub(crate) use rules::TABLES;
+pub use status::{BridgeStatus, DrainProgress, GroupBridge};
+use vipward_core::{GroupId, NodeId, Status};
 
-/// The services that the daemon provides to connection draining.
-pub trait DrainContext: Send + Sync + 'static {
-    /// Returns this node's role in `group`; `None` if the core does not respond.
-    fn role(&self, group: GroupId) -> impl Future<Output = Option<Role>> + Send;
-    /// Sends a request to the peer, and returns the encoded response.
+/// The services that the daemon provides to the bridge.
+pub trait BridgeContext: Send + Sync + 'static {
+    /// Returns the core's status; `None` if the core does not respond.
+    fn status(&self) -> impl Future<Output = Option<Status>> + Send;
+    /// Completes when the status may have changed since this last completed.
+    fn changed(&self) -> impl Future<Output = ()> + Send;
+    /// Requests a peer's encoded report, with its connections if `counts`. `tunnel` is this node's tunnel address.
     fn request(
         &self,
         peer: NodeId,
-        request: DrainRequest,
-        from: Endpoint,
-    ) -> impl Future<Output = Result<Vec<u8>, Failure>> + Send;
-    /// Completes when the result of [`Self::role`] may have changed since it last completed.
-    fn changed(&self) -> impl Future<Output = ()> + Send;
-}
-
-/// The draining configuration of one group.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Settings {
-    /// The group whose connections are drained.
-    pub group: GroupId,
-    /// The group's other load balancer.
-    pub peer: NodeId,
-    /// The name of `peer`.
-    pub peer_name: String,
-    /// The group's ports and drain time.
-    pub section: vipward_config::ConnectionDraining,
-    /// How long traffic may take to follow a move that the cloud's API has confirmed.
-    pub propagation_delay: Duration,
-    /// The secondary private address that the Elastic IP is associated with on this node; `None` for the primary
-    /// address.
-    pub bound_to: Option<Ipv4Addr>,
-}
-
-/// The state of connection draining, for status output.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct DrainStatus {
-    /// Why a switchover would currently break connections, if it would.
-    pub problem: Option<String>,
-    /// The progress of the current drain, if there is one.
-    pub draining: Option<DrainProgress>,
-}
-
-/// The connections that remain on the old master.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct DrainProgress {
-    /// The old master's name.
-    pub node: String,
-    /// The number of open connections.
-    pub connections: u32,
-    /// The time left until the drain ends.
-    pub remaining: Duration,
+        tunnel: Ipv4Addr,
+        counts: bool,
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send;
+    /// Counts new connections that a peer has accepted in this node's place.
+    fn count_bridged(&self, group: GroupId, connections: u64);
+    /// Records a completed period of bridging in the event log.
+    fn record_episode(&self, group: GroupId, connections: u64);
 }

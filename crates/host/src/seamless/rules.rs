@@ -1,21 +1,27 @@
-//! Generates the nftables rules for draining, as input for `nft`.
+//! Fills in the rule templates, `rules.nft` and `peer.nft`, as input for `nft`.
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
 
-use vipward_core::drain::{Endpoint, NewConnections, ReplyPath, SWITCH_TIMEOUT};
+use vipward_core::bridge::ELEMENT_TIMEOUT;
+use vipward_sys::netlink::BRIDGE_TUNNEL;
 
-use super::datapath::Uplink;
+use super::layout::{Group, Layout, Peer, Vip};
+use super::routing::{
+    self, RETURNED_PROBE_PORT, SOURCE_PORTS, TUNNEL_ID, TUNNEL_OVERHEAD, TUNNEL_PORT,
+};
+use crate::nftables::Family;
 
-/// The tunnel's VXLAN network identifier, its UDP port, and the ID of the routing table that leads into it.
-pub(super) const TUNNEL_ID: u16 = 7601;
-/// The name of the tunnel interface.
-pub(super) const TUNNEL_NAME: &str = "vipward-hand";
-/// The mark of packets that are routed into the tunnel.
-pub(super) const TUNNEL_MARK: u32 = 0x7601;
-/// The table of nftables.
-pub(super) const TABLE: &str = "ip vipward_seamless";
-/// [`TABLE`] without its family.
-pub(crate) const TABLE_NAME: &str = TABLE.split_at("ip ".len()).1;
+/// The name of the table in both address families.
+pub(super) const TABLE: &str = "vipward_bridge";
+/// The bridge's tables, and that of earlier releases.
+pub(crate) const TABLES: [(Family, &str); 3] =
+    [(Family::Ip, TABLE), (Family::Ip6, TABLE), (Family::Ip, "vipward_seamless")];
+/// The mark of a peer's reply on its way to the client.
+const RELAY_MARK: u32 = 0x7602;
+/// The mark of the packets that test whether DNAT redirects a port.
+pub(super) const TEST_MARK: u32 = 0x7603;
 /// Private and link-local networks, from which no client arrives through an Elastic IP.
 pub(super) const PRIVATE_NETWORKS: [(Ipv4Addr, u8); 5] = [
     (Ipv4Addr::new(10, 0, 0, 0), 8),
@@ -25,101 +31,186 @@ pub(super) const PRIVATE_NETWORKS: [(Ipv4Addr, u8); 5] = [
     (Ipv4Addr::new(169, 254, 0, 0), 16),
 ];
 
-/// All rules. May be sent any number of times: what the sets contain stays.
-pub(super) fn all(uplink: &Uplink, peer: Endpoint, ports: &[u16]) -> String {
-    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-    let local: Vec<String> =
-        PRIVATE_NETWORKS.iter().map(|(net, length)| format!("{net}/{length}")).collect();
-    let fields = [
-        ("@TABLE@", TABLE.to_owned()),
-        ("@LINK@", TUNNEL_NAME.to_owned()),
-        ("@PORT@", TUNNEL_ID.to_string()),
-        ("@INTO@", format!("{TUNNEL_MARK:#x}")),
-        ("@DEVICE@", uplink.device.clone()),
-        ("@GATEWAY@", uplink.gateway.to_string()),
-        ("@HERE@", uplink.at.service.to_string()),
-        ("@PEER@", peer.tunnel.to_string()),
-        ("@THERE@", peer.service.to_string()),
-        ("@PORTS@", ports.join(", ")),
-        ("@LOCAL@", local.join(", ")),
-    ];
-    fields
-        .iter()
-        .fold(include_str!("rules.nft").to_owned(), |text, (name, value)| text.replace(name, value))
+/// Fragments of the templates. Each may use those after it, and the values of the family.
+const FRAGMENTS: [(&str, &str); 10] = [
+    ("expiring", "flags dynamic, timeout; size 65536;"),
+    (
+        "connections",
+        "type $address . inet_service . $address . inet_service; flags dynamic, timeout;",
+    ),
+    // The key of a connection, in a client's packet and in a reply.
+    ("request", "$ip saddr . tcp sport . $ip daddr . tcp dport"),
+    ("reply", "$ip daddr . tcp dport . $ip saddr . tcp sport"),
+    // The response of a host that does not know the connection. An abort has the ACK flag too.
+    ("stray_reset", "tcp flags & (rst | ack) == rst"),
+    ("invert_source", "$ip saddr set $ip saddr ^ $all_ones"),
+    // Any connection may have to cross the tunnel later, and must then fit without fragments.
+    ("clamp", "tcp option maxseg size > $mss tcp option maxseg size set $mss"),
+    // How long a packet shows the path for replies, and how long a connection's record lasts.
+    ("evidence", "150ms"),
+    ("handshake", "10s"),
+    ("idle", "80s"),
+];
+
+type Values = Vec<(&'static str, String)>;
+
+/// The commands that install or replace all rules in one transaction.
+pub(super) fn all(layout: &Layout) -> String {
+    let families = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let used = families.into_iter().filter(|family| layout.settings.uses_family(*family));
+    used.map(|family| Rules { layout, family }.text()).collect()
 }
 
-/// The two sets that turn the rules on while either has an element.
-pub(super) const SWITCHES: [&str; 2] = ["live", "alive"];
-/// The set that has an element while client packets arrive directly.
-pub(super) const DIRECT_TRAFFIC: &str = "direct";
-/// The set that has an element while new connections go to the peer.
-const BRIDGING: &str = "bridging";
-
-fn flush(set: &str) -> String {
-    format!("flush set {TABLE} {set}\n")
+/// How long the traffic of a VIP may arrive at a peer while this node has connections.
+pub(super) fn mirror_timeout(layout: &Layout) -> Duration {
+    layout.settings.groups.iter().map(|group| group.drain).fold(ELEMENT_TIMEOUT, Duration::max)
 }
 
-/// Turns the rules on, or renews them. Kernels before 6.17 may briefly miss an element that is being replaced, which
-/// would break connections, so each call renews only the switch whose `turn` it is.
-pub(super) fn enable(path: ReplyPath, new: NewConnections, here: Ipv4Addr, turn: bool) -> String {
-    let add = |set: &str| format!("add element {TABLE} {set} {{ {here} }}\n");
-    let sets = match path {
-        ReplyPath::Direct => flush("gone") + &flush("moving"),
-        ReplyPath::Tunnel => add("gone") + &flush("moving"),
-        // The rules of the previous release also need `gone` for this, after a downgrade.
-        ReplyPath::Both => add("gone") + &add("moving"),
-    };
-    let bridge = match new {
-        NewConnections::Accept => end_bridge(),
-        NewConnections::Forward => add(BRIDGING),
-    };
-    let [first, second] = SWITCHES;
-    let (switch, seconds) = (if turn { first } else { second }, SWITCH_TIMEOUT.as_secs());
-    let renew = format!("add element {TABLE} {switch} {{ tcp timeout {seconds}s }}\n");
-    sets + &bridge + &flush(switch) + &renew
+/// The rules of one address family.
+struct Rules<'a> {
+    layout: &'a Layout,
+    /// Any address of the family.
+    family: IpAddr,
 }
 
-/// Makes this node accept new connections.
-pub(super) fn end_bridge() -> String {
-    flush(BRIDGING)
-}
-
-/// Turns the rules off.
-pub(super) fn disable() -> String {
-    SWITCHES.map(flush).concat()
-}
-
-/// Discards what the rules recorded while the address was last on this node.
-pub(super) fn forget_traffic() -> String {
-    flush("begun") + &flush(DIRECT_TRAFFIC)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_field_of_the_rules_is_filled_in() {
-        let at = |last| Endpoint {
-            tunnel: Ipv4Addr::new(10, 0, 1, last),
-            service: Ipv4Addr::new(10, 0, 1, last),
-        };
-        let gateway = Ipv4Addr::new(10, 0, 1, 1);
-        let uplink = Uplink { device: "eth0".into(), mtu: 9001, gateway, at: at(10) };
-        let text = all(&uplink, at(11), &[80, 443]);
-        let field = |part: &str| part.starts_with(|first: char| first.is_ascii_uppercase());
-        assert!(!text.split('@').skip(1).any(field), "{text}");
-        assert!(text.contains("tcp dport { 80, 443 }"), "{text}");
-    }
-
-    #[test]
-    fn one_switch_stays_on_while_the_other_is_renewed() {
-        let flushed = |text: String| SWITCHES.map(|switch| text.contains(&flush(switch)));
-        for path in [ReplyPath::Direct, ReplyPath::Tunnel, ReplyPath::Both] {
-            let here = Ipv4Addr::new(10, 0, 1, 10);
-            let turns = [true, false].map(|turn| enable(path, NewConnections::Accept, here, turn));
-            assert_eq!(turns.map(flushed), [[true, false], [false, true]]);
+impl Rules<'_> {
+    fn text(&self) -> String {
+        let settings = &self.layout.settings;
+        let peers: Vec<Values> = settings.peers.iter().map(|it| self.peer_values(it)).collect();
+        let groups: Vec<Values> =
+            settings.groups.iter().filter_map(|it| self.group_values(it)).collect();
+        let mut text = "table $ip $table\nflush table $ip $table\ntable $ip $table {\n".to_owned();
+        for line in self.lines(include_str!("rules.nft")) {
+            match (line.contains("$peer"), line.contains("$group")) {
+                (true, _) => text.extend(peers.iter().map(|values| fill(&line, values))),
+                (_, true) => text.extend(groups.iter().map(|values| fill(&line, values))),
+                (false, false) => text += &line,
+            }
         }
-        assert_eq!(flushed(disable()), [true, true]);
+        let chains: String = self.lines(include_str!("peer.nft")).collect();
+        text.extend(peers.iter().map(|values| fill(&chains, values)));
+        text += "}\n";
+        text += &self.fixed_elements();
+        let text = FRAGMENTS.iter().fold(text, |text, fragment| fill(&text, &[*fragment]));
+        fill(&text, &self.values())
     }
+
+    /// The lines of a template that apply to the family, without comments.
+    fn lines(&self, template: &'static str) -> impl Iterator<Item = String> {
+        let lines = template.lines().filter(|line| self.family.is_ipv4() || !line.starts_with('4'));
+        let code = lines.filter_map(|line| line.trim_start_matches('4').split('#').next());
+        code.map(str::trim).filter(|line| !line.is_empty()).map(|line| format!("{line}\n"))
+    }
+
+    fn has(&self, ip: IpAddr) -> bool {
+        ip.is_ipv4() == self.family.is_ipv4()
+    }
+
+    fn values(&self) -> Values {
+        let (ip, address, all_ones, too_big, headers) = match self.family {
+            IpAddr::V4(_) => (
+                "ip",
+                "ipv4_addr",
+                "255.255.255.255",
+                "icmp type destination-unreachable icmp code frag-needed",
+                40,
+            ),
+            IpAddr::V6(_) => ("ip6", "ipv6_addr", "ffff::", "icmpv6 type packet-too-big", 60),
+        };
+        let Layout { settings, address: primary, mtu, .. } = self.layout;
+        let locals = settings.vips().map(|vip| vip.local(*primary)).filter(IpAddr::is_ipv4);
+        vec![
+            ("ip", ip.into()),
+            ("address", address.into()),
+            ("all_ones", all_ones.into()),
+            ("too_big", too_big.into()),
+            ("mss", mtu.saturating_sub(TUNNEL_OVERHEAD + headers).to_string()),
+            ("table", TABLE.into()),
+            ("tunnel", BRIDGE_TUNNEL.into()),
+            ("port", TUNNEL_PORT.to_string()),
+            ("returned_port", RETURNED_PROBE_PORT.to_string()),
+            ("source_ports", format!("{}-{}", SOURCE_PORTS.0, SOURCE_PORTS.1)),
+            ("vni", TUNNEL_ID.to_string()),
+            ("relay_mark", RELAY_MARK.to_string()),
+            ("test_mark", TEST_MARK.to_string()),
+            ("renewal", format!("{}s", ELEMENT_TIMEOUT.as_secs())),
+            ("drain", format!("{}s", mirror_timeout(self.layout).as_secs())),
+            ("private", set(PRIVATE_NETWORKS.map(|(network, bits)| format!("{network}/{bits}")))),
+            ("own_addresses", set(locals.chain([IpAddr::V4(*primary)]))),
+        ]
+    }
+
+    fn peer_values(&self, peer: &Peer) -> Values {
+        let others = self.layout.settings.peers.iter().filter(|other| other.id != peer.id);
+        vec![
+            ("peer", peer.key.to_string()),
+            ("peer_mac", peer.key.mac().map(|byte| format!("{byte:02x}")).join(":")),
+            ("peer_hop", routing::next_hop(peer.slot, self.family).to_string()),
+            ("peer_mark", routing::mark(peer.slot).to_string()),
+            (
+                "no_other_holder",
+                others.map(|it| format!("$ip saddr != @holds_{} ", it.key)).collect(),
+            ),
+        ]
+    }
+
+    /// `None` if the group has no VIP of the family.
+    fn group_values(&self, group: &Group) -> Option<Values> {
+        let locals = group.vips.iter().map(|vip| vip.local(self.layout.address));
+        let vips: Vec<IpAddr> = locals.filter(|ip| self.has(*ip)).collect();
+        (!vips.is_empty())
+            .then(|| vec![("group", group.key.to_string()), ("group_vips", set(vips))])
+    }
+
+    /// Replaces the contents of the sets that follow from the layout.
+    fn fixed_elements(&self) -> String {
+        let Layout { settings, address, services, .. } = self.layout;
+        let (elastic, others): (Vec<&Vip>, Vec<&Vip>) =
+            settings.vips().filter(|vip| self.has(vip.shared)).partition(|vip| vip.is_elastic());
+        let services = services.iter().filter(|service| self.has(service.ip()));
+        let aliases = || elastic.iter().map(|vip| (vip.local(*address), vip.shared));
+        let contents: [(&str, Vec<String>); 5] = [
+            ("set services", services.map(|it| format!("{} . {}", it.ip(), it.port())).collect()),
+            ("set vips", others.iter().map(|vip| vip.shared.to_string()).collect()),
+            ("set elastic", aliases().map(|(local, _)| local.to_string()).collect()),
+            (
+                "map to_alias",
+                aliases().map(|(local, alias)| format!("{local} : {alias}")).collect(),
+            ),
+            (
+                "map from_alias",
+                aliases().map(|(local, alias)| format!("{alias} : {local}")).collect(),
+            ),
+        ];
+        let mut text = String::new();
+        for (object, elements) in contents {
+            let (kind, name) = object.split_once(' ').unwrap_or_default();
+            text += &format!("flush {kind} $ip $table {name}\n");
+            for element in elements {
+                text += &format!("add element $ip $table {name} {{ {element} }}\n");
+            }
+        }
+        text
+    }
+}
+
+/// An anonymous set.
+fn set(elements: impl IntoIterator<Item = impl ToString>) -> String {
+    let unique: BTreeSet<String> = elements.into_iter().map(|it| it.to_string()).collect();
+    format!("{{ {} }}", Vec::from_iter(unique).join(", "))
+}
+
+/// Replaces each `$name` that has a value.
+fn fill(template: &str, values: &[(&str, impl AsRef<str>)]) -> String {
+    let mut parts = template.split('$');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(|it: char| it.is_ascii_lowercase() || it == '_');
+        let name = part.strip_suffix(rest).unwrap_or_default();
+        match values.iter().find(|(known, _)| *known == name) {
+            Some((_, value)) => text.extend([value.as_ref(), rest]),
+            None => text.extend(["$", part]),
+        }
+    }
+    text
 }

@@ -1,56 +1,63 @@
-//! The body of a response to a draining request. Its field names are shared with earlier releases.
+//! The body of a node's report about its bridge.
 
-use std::net::Ipv4Addr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
-use vipward_core::drain::{Endpoint, Failure, Response};
+use serde_json::json;
 
-#[derive(Deserialize, Serialize)]
-struct Addresses {
-    tunnel: Ipv4Addr,
-    service: Ipv4Addr,
+/// The smallest MTU that a peer may report.
+const MIN_MTU: u32 = 1280;
+
+/// A node's bridge.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct Report {
+    /// The address of the node's end of the tunnel, and the MTU of its uplink.
+    pub(super) endpoint: Option<(Ipv4Addr, u32)>,
+    /// The groups that the node has rules for, by name.
+    pub(super) groups: BTreeMap<String, GroupReport>,
+    /// Why the node cannot set up or update its bridge.
+    pub(super) problem: Option<String>,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct GroupReport {
+    /// The services that the node accepts from the tunnel, at their addresses in the tunnel.
+    pub(super) services: BTreeSet<SocketAddr>,
+    /// The number of client connections that end on the node, if that was requested.
+    pub(super) connections: Option<u32>,
+}
+
+#[derive(Deserialize)]
 struct Body {
-    at: Addresses,
-    connections: u32,
-    heard: u64,
-    stops: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    bridging: bool,
-    /// If this is set, the other fields have no meaning.
-    problem: Option<String>,
+    bridge: Option<Report>,
 }
 
-pub(super) fn encode(result: Result<Response, String>) -> Vec<u8> {
-    let endpoint = Endpoint { tunnel: Ipv4Addr::UNSPECIFIED, service: Ipv4Addr::UNSPECIFIED };
-    let empty =
-        Response { endpoint, connections: 0, tunnel_packets: 0, stopping: false, bridging: false };
-    let response = *result.as_ref().unwrap_or(&empty);
-    let body = Body {
-        at: Addresses { tunnel: response.endpoint.tunnel, service: response.endpoint.service },
-        connections: response.connections,
-        heard: response.tunnel_packets,
-        stops: response.stopping,
-        bridging: response.bridging,
-        problem: result.err(),
-    };
-    serde_json::to_vec(&body).unwrap_or_default()
-}
+impl Report {
+    /// An earlier release uses the same route for its own draining. It reads the other fields as a rejection, and then
+    /// forwards nothing.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let body = json!({
+            "bridge": self,
+            "at": { "tunnel": Ipv4Addr::UNSPECIFIED, "service": Ipv4Addr::UNSPECIFIED },
+            "connections": 0,
+            "heard": 0,
+            "stops": false,
+            "problem": "the daemon is a newer release; upgrade this node too",
+        });
+        body.to_string().into_bytes()
+    }
 
-pub(super) fn decode(bytes: &[u8], peer: &str) -> Result<Response, Failure> {
-    let body: Body = serde_json::from_slice(bytes)
-        .map_err(|error| Failure::Rejected(format!("{peer} sent an invalid response: {error}")))?;
-    match body.problem {
-        Some(problem) => Err(Failure::Rejected(format!("on {peer}: {problem}"))),
-        None => Ok(Response {
-            endpoint: Endpoint { tunnel: body.at.tunnel, service: body.at.service },
-            connections: body.connections,
-            tunnel_packets: body.heard,
-            stopping: body.stops,
-            bridging: body.bridging,
-        }),
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let problem = match serde_json::from_slice(bytes) {
+            Ok(Body { bridge: Some(report) }) => match report.endpoint {
+                Some((_, mtu)) if mtu < MIN_MTU => format!("the MTU of {mtu} is below {MIN_MTU}"),
+                Some(_) | None => return report,
+            },
+            Ok(Body { bridge: None }) => "the daemon is an earlier release; upgrade it".to_owned(),
+            Err(error) => format!("the daemon sent an invalid report: {error}"),
+        };
+        Self { problem: Some(problem), ..Self::default() }
     }
 }
 
@@ -59,17 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn responses_keep_the_format_of_the_previous_release() {
-        let old = br#"{"at":{"tunnel":"10.0.1.10","service":"10.0.1.20"},"connections":3,"heard":7,"stops":true,"problem":null}"#;
-        let response = decode(old, "lb-a").unwrap();
-        assert_eq!(
-            (response.connections, response.tunnel_packets, response.stopping),
-            (3, 7, true)
-        );
-        assert_eq!(encode(Ok(response)), old);
-        let bridging = Response { bridging: true, ..response };
-        assert_eq!(decode(&encode(Ok(bridging)), "lb-a"), Ok(bridging));
-        let rejected = decode(&encode(Err("no nft".into())), "lb-a");
-        assert_eq!(rejected, Err(Failure::Rejected("on lb-a: no nft".into())));
+    fn the_previous_release_and_this_one_reject_each_other() {
+        let previous = br#"{"at":{"tunnel":"10.0.1.10","service":"10.0.1.20"},"connections":3,"heard":7,"stops":true,"problem":null}"#;
+        assert!(Report::decode(previous).problem.unwrap().contains("earlier release"));
+
+        let report = Report { endpoint: Some(([10, 0, 1, 10].into(), 9001)), ..Report::default() };
+        assert_eq!(Report::decode(&report.encode()), report);
+        let body: serde_json::Value = serde_json::from_slice(&report.encode()).unwrap();
+        let required: serde_json::Value = serde_json::from_slice(previous).unwrap();
+        assert!(required.as_object().unwrap().keys().all(|key| !body[key].is_null()), "{body}");
     }
 }

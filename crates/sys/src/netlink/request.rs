@@ -20,7 +20,7 @@ use rustix::io::Errno;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{InterfaceAddress, Link, NetworkSnapshot, REQUEST_TIMEOUT};
+use super::{BRIDGE_TUNNEL, InterfaceAddress, Link, NetworkSnapshot, REQUEST_TIMEOUT};
 
 /// How often a list is read if it keeps changing while it is read.
 const MAX_DUMP_ATTEMPTS: usize = 5;
@@ -47,7 +47,7 @@ impl Netlink {
         Ok(Self { handle, broken, _connection: AbortOnDropHandle::new(task) })
     }
 
-    /// All links and addresses.
+    /// All links and addresses, except the addresses on [`BRIDGE_TUNNEL`], at which this host cannot be reached.
     pub async fn snapshot(&self) -> io::Result<NetworkSnapshot> {
         let mut links = LinkMessage::default();
         links.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
@@ -62,6 +62,8 @@ impl Netlink {
                 snapshot.addresses.extend(InterfaceAddress::read(address));
             }
         }
+        let bridge = snapshot.links.iter().find(|link| link.name == BRIDGE_TUNNEL);
+        snapshot.addresses.retain(|address| bridge.is_none_or(|link| link.index != address.link));
         Ok(snapshot)
     }
 

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::IpAddr;
 
-use netlink_packet_core::DefaultNla;
 use netlink_packet_route::link::{
     AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoVxlan, LinkAttribute, LinkFlags,
     LinkInfo, LinkMessage,
@@ -13,15 +12,6 @@ use rustix::io::Errno;
 
 use super::Netlink;
 use super::request::ignoring;
-
-/// The settings of a tunnel whose neighbours are configured statically. It does not learn MAC addresses.
-#[derive(Clone, Copy, Debug)]
-pub struct TunnelOptions {
-    /// The link's own MAC address.
-    pub mac: [u8; 6],
-    /// The link's MTU.
-    pub mtu: u32,
-}
 
 /// The outer addresses and port of a tunnel.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -60,54 +50,48 @@ impl Netlink {
         name: &str,
         vni: u32,
         endpoints: TunnelEndpoints,
-        options: Option<TunnelOptions>,
     ) -> io::Result<u32> {
         let link = LinkVxlan::new(name, vni).port(endpoints.port);
         let link = match endpoints.from {
             IpAddr::V4(ip) => link.local(ip),
             IpAddr::V6(ip) => link.local6(ip),
         };
-        let mut link = match endpoints.to {
+        let link = match endpoints.to {
             IpAddr::V4(ip) => link.remote(ip),
             IpAddr::V6(ip) => link.remote6(ip),
         };
-        if let Some(TunnelOptions { mac, mtu }) = options {
-            link = link.address(mac.into()).mtu(mtu).learning(false);
-        }
-        self.execute(self.handle.link().add(link.build()).execute()).await?;
-        let index = self.link_message(name).await?.ok_or(Errno::NODEV)?.header.index;
-        let no_address = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
-        let link = || LinkUnspec::new_with_index(index);
-        // This fails if IPv6 is disabled, and then the link gets no address either.
-        let _ = self
-            .set(link().append_extra_attribute(LinkAttribute::AfSpecUnspec(vec![no_address])))
-            .await;
-        self.set(link().up()).await?;
+        let index = self.add_link(name, link.build()).await?;
+        self.set(LinkUnspec::new_with_index(index).up()).await?;
         Ok(index)
     }
 
-    async fn set(&self, change: LinkMessageBuilder<LinkUnspec>) -> io::Result<()> {
-        self.execute(self.handle.link().set(change.build()).execute()).await
+    /// Creates a link that gets no address, and returns its index.
+    pub(super) async fn add_link(&self, name: &str, link: LinkMessage) -> io::Result<u32> {
+        self.execute(self.handle.link().add(link).execute()).await?;
+        let index = self.link_message(name).await?.ok_or(Errno::NODEV)?.header.index;
+        let no_address = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
+        let link = LinkUnspec::new_with_index(index);
+        // This fails if IPv6 is disabled, and then the link gets no address either.
+        let _ = self
+            .set(link.append_extra_attribute(LinkAttribute::AfSpecUnspec(vec![no_address])))
+            .await;
+        Ok(index)
     }
 
-    /// Makes reverse path filtering on a link take firewall marks into account. Equivalent to the link's
-    /// `src_valid_mark` sysctl, which a service with a read-only `/proc/sys` cannot write.
-    pub async fn enable_src_valid_mark(&self, link: u32) -> io::Result<()> {
-        const NESTED: u16 = 1 << 15;
-        let nested = |kind: u16, inside: &[u8]| {
-            let length = u16::try_from(inside.len() + 4).unwrap_or(u16::MAX);
-            [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), inside].concat()
-        };
-        // Of IFLA_AF_SPEC: AF_INET, IFLA_INET_CONF, IPV4_DEVCONF_SRC_VMARK.
-        let setting = nested(24, &1_u32.to_ne_bytes());
-        let inet = nested(2 | NESTED, &nested(1 | NESTED, &setting));
-        let attribute = LinkAttribute::Other(DefaultNla::new(26 | NESTED, inet));
-        self.set(LinkUnspec::new_with_index(link).append_extra_attribute(attribute)).await
+    pub(super) async fn set(&self, change: LinkMessageBuilder<LinkUnspec>) -> io::Result<()> {
+        self.execute(self.handle.link().set(change.build()).execute()).await
     }
 
     /// Sets a link's alias, which lasts as long as the link.
     pub async fn set_label(&self, link: u32, label: &str) -> io::Result<()> {
         self.set(LinkUnspec::new_with_index(link).alias(label)).await
+    }
+
+    /// Removes the link of that name if it has the VXLAN network identifier `vni`, and returns whether it did.
+    pub async fn remove_named_tunnel(&self, name: &str, vni: u32) -> io::Result<bool> {
+        let has_vni = |link: &LinkMessage| settings(link).contains(&InfoVxlan::Id(vni));
+        let Some(link) = self.link_message(name).await?.filter(has_vni) else { return Ok(false) };
+        self.remove_tunnel(link.header.index).await.map(|()| true)
     }
 
     /// Removes a tunnel. A missing link is not an error.
@@ -117,23 +101,29 @@ impl Netlink {
 }
 
 impl Tunnel {
-    fn read(LinkMessage { header, attributes, .. }: &LinkMessage, vni: u32) -> Self {
+    fn read(link: &LinkMessage, vni: u32) -> Self {
+        let LinkMessage { header, attributes, .. } = link;
         let label = attributes.iter().find_map(|it| {
             if let LinkAttribute::IfAlias(label) = it { Some(label.clone()) } else { None }
-        });
-        let info = attributes.iter().find_map(|it| {
-            let LinkAttribute::LinkInfo(info) = it else { return None };
-            info.iter().find_map(|it| {
-                if let LinkInfo::Data(InfoData::Vxlan(data)) = it { Some(data) } else { None }
-            })
         });
         Self {
             index: header.index,
             label: label.unwrap_or_default(),
-            endpoints: info.and_then(|data| endpoints(data, vni)),
+            endpoints: endpoints(settings(link), vni),
             up: header.flags.contains(LinkFlags::Up),
         }
     }
+}
+
+/// The VXLAN settings of a link; empty if it is of a different kind.
+pub(super) fn settings(link: &LinkMessage) -> &[InfoVxlan] {
+    let found = link.attributes.iter().find_map(|it| {
+        let LinkAttribute::LinkInfo(info) = it else { return None };
+        info.iter().find_map(|it| {
+            if let LinkInfo::Data(InfoData::Vxlan(data)) = it { Some(data) } else { None }
+        })
+    });
+    found.map_or(&[], Vec::as_slice)
 }
 
 fn endpoints(data: &[InfoVxlan], vni: u32) -> Option<TunnelEndpoints> {

@@ -53,7 +53,7 @@ impl Store {
             | PeerQuery::HostMetrics
             | PeerQuery::HeartbeatStats
             | PeerQuery::Lvs { .. }
-            | PeerQuery::Drain { .. } => request.refuse(QueryRefusal::Unserved),
+            | PeerQuery::Bridge { .. } => request.refuse(QueryRefusal::Unserved),
         }
     }
 }

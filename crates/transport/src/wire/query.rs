@@ -11,7 +11,6 @@ use std::net::Ipv4Addr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use vipward_core::DrainRequest;
 use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
 use super::WireError;
@@ -25,7 +24,7 @@ const JOURNAL_PATH: &str = "/v1/journal";
 /// Path for host metrics.
 const HOST_METRICS_PATH: &str = "/v1/signals";
 const HEARTBEAT_STATS_PATH: &str = "/v1/heard";
-const DRAIN_PATH: &str = "/v1/seam";
+const BRIDGE_PATH: &str = "/v1/seam";
 const LVS_PATH: &str = "/v1/lvs";
 
 /// Length limit of path and query, which must fit in a connection's buffer with the other headers. The longest file
@@ -77,14 +76,12 @@ pub enum PeerQuery {
         /// The position of the first requested byte.
         offset: u64,
     },
-    /// A connection draining command, which keeps connections alive during a switchover.
-    Drain {
-        /// The step to perform.
-        order: DrainRequest,
+    /// Requests the state of the node's bridge. A draining command of an earlier release is read as this too.
+    Bridge {
         /// The address of the sender's tunnel endpoint.
         tunnel: Ipv4Addr,
-        /// The sender's private address for the Elastic IP.
-        service: Ipv4Addr,
+        /// Whether the node counts its connections.
+        counts: bool,
     },
 }
 
@@ -97,7 +94,7 @@ impl PeerQuery {
             JOURNAL_PATH,
             HOST_METRICS_PATH,
             HEARTBEAT_STATS_PATH,
-            DRAIN_PATH,
+            BRIDGE_PATH,
             LVS_PATH,
         ]
         .contains(&path)
@@ -142,11 +139,13 @@ impl PeerQuery {
                 query.append_pair("offset", &offset.to_string());
                 LVS_PATH
             }
-            Self::Drain { order, tunnel, service } => {
-                query.append_pair("order", order.as_str());
+            Self::Bridge { tunnel, counts } => {
+                // An earlier release requires the first three, and responds to `off` without turning anything on.
+                query.append_pair("order", "off");
                 query.append_pair("tunnel", &tunnel.to_string());
-                query.append_pair("service", &service.to_string());
-                DRAIN_PATH
+                query.append_pair("service", &tunnel.to_string());
+                query.append_pair("counts", &counts.to_string());
+                BRIDGE_PATH
             }
         };
         let query = query.finish();
@@ -196,12 +195,9 @@ impl PeerQuery {
                 marks: get("marks")?.to_owned(),
                 offset: get("offset")?.parse().ok()?,
             }),
-            DRAIN_PATH => Some(Self::Drain {
-                order: DrainRequest::ALL
-                    .into_iter()
-                    .find(|it| Some(it.as_str()) == get("order"))?,
+            BRIDGE_PATH => Some(Self::Bridge {
                 tunnel: get("tunnel")?.parse().ok()?,
-                service: get("service")?.parse().ok()?,
+                counts: get("counts") == Some("true"),
             }),
             _ => None,
         }
@@ -373,6 +369,7 @@ mod tests {
             PeerQuery::Chunk { name: EntryName::Shared, digest: hash, offset: 0 },
             PeerQuery::Journal { since_ms: 1_700_000_000_000, offset: 48_000, moves_only: false },
             PeerQuery::Journal { since_ms: 0, offset: 0, moves_only: true },
+            PeerQuery::Bridge { tunnel: Ipv4Addr::new(10, 0, 1, 10), counts: true },
             PeerQuery::Lvs { marks: String::new(), offset: 48_000 },
             PeerQuery::Lvs { marks: r#"{"[::1]:80":{}}"#.to_owned(), offset: 0 },
         ];

@@ -1,29 +1,70 @@
-"""Connection draining: a download continues across a switchover."""
+"""The bridge: new connections are served while nginx is down, and a download continues across a switchover."""
 
 import time
 
-from ..cluster import BALANCERS
+from ..cluster import BALANCERS, Cluster
 from ..context import Context
-from ..outcome import require
+from ..outcome import require, wait_for
 from ..traffic import measure
 
 # The client reads 1 MiB per second.
 MEBIBYTES = 25
 MAX_GAP_MS = 1000
+# Long enough for the client to send several requests, and shorter than the health check takes to fail.
+RESTART_SECONDS = 0.3
+
+
+def wait_armed(cluster: Cluster) -> tuple[str, str]:
+    """The tunnel's probe has the full MTU, so this also shows that EC2 carries such packets between the nodes."""
+    master, standby = cluster.wait_healthy()
+    wait_for("the bridge", lambda: require(cluster.status(master)["bridges"][0]["to"] == standby, f"{master} has not armed the bridge"), cluster.timeout)
+    return master, standby
+
+
+def bridge(context: Context, vip: str) -> None:
+    """Both directions of a bridged connection pass the master's interface, so security groups and the source check must accept it."""
+    cluster = context.cluster
+    master, standby = wait_armed(cluster)
+    with measure(context.ssh.probe, vip) as traffic:
+        cluster[master].run(f"systemctl stop nginx; sleep {RESTART_SECONDS}; systemctl start nginx")
+    context.observed[f"restart, {vip}"] = traffic.summary()
+    require(traffic.answered_by(standby), f"{standby} answered no request to {vip} while nginx was down on {master}")
+    require(traffic.longest_gap_ms() < MAX_GAP_MS, f"new connections to {vip} paused for {traffic.longest_gap_ms()} ms")
+
+
+def bridge_elastic_ip(context: Context) -> None:
+    bridge(context, context.cluster.vip)
+
+
+def private_vips(context: Context) -> None:
+    """The security group tracks these connections, and the source check applies to the secondary address."""
+    for vip in context.cluster.private_vips:
+        bridge(context, vip)
+    download_across_switchover(context, context.cluster.private_vips[0])
 
 
 def open_group(context: Context) -> None:
+    download_across_switchover(context, context.cluster.vip)
+
+
+def download_across_switchover(context: Context, vip: str) -> None:
+    """The pause shows how atomic the move is. The fragments would count towards EC2's limit for them."""
     cluster = context.cluster
-    old, new = cluster.wait_healthy()
+    old, new = wait_armed(cluster)
     checksum = cluster[old].run(f"head -c {MEBIBYTES}M /dev/urandom > /var/www/html/big && chmod 644 /var/www/html/big && sha256sum /var/www/html/big").split()[0]
-    with measure(context.ssh.probe, cluster.vip) as traffic, context.ssh.probe.python("client.py", "download", cluster.vip) as output:
+    before = fragments(cluster)
+    with measure(context.ssh.probe, vip) as traffic, context.ssh.probe.python("client.py", "download", vip) as output:
         cluster.switch_over(new)
     download = output.result()
     gap = round(1000 * download["gap"])
-    context.observed |= {"longest pause of the download (ms)": gap, **traffic.summary()}
+    context.observed |= {"longest pause of the download (ms)": gap, "fragments sent": fragments(cluster) - before, **traffic.summary()}
     require(download["sha256"] == checksum, f"the download is incomplete or damaged: {download['error'] or 'wrong checksum'}")
     require(download["ended"] > min(traffic.answered_by(new), default=float("inf")), "the download ended before the VIP had moved")
     require(max(gap, traffic.longest_gap_ms()) < MAX_GAP_MS, f"the download paused for {gap} ms, and new connections for {traffic.longest_gap_ms()} ms")
+
+
+def fragments(cluster: Cluster) -> int:
+    return sum(int(cluster[name].run("nstat -asz IpFragCreates").split()[-2]) for name in BALANCERS)
 
 
 def narrow_group(context: Context) -> None:

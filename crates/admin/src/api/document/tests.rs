@@ -54,7 +54,7 @@ pub(in crate::api) fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
-            bypassed: false,
+            bridge: vipward_core::BridgeView::default(),
             arbiter: Some(ArbiterStatus {
                 vote: Some(ArbiterVote::Held { node: "lb-b".into(), boot: BootId(9) }),
                 counts: Duration::from_millis(3_200),
@@ -162,7 +162,8 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
         preflight_warnings: &[],
         is_simulated: false,
         remarks: &["no file matches `/etc/ngnix/*`".to_owned()],
-        draining: None,
+        bridges: Vec::new(),
+        drains: Vec::new(),
         lvs: Some(LvsDocument {
             connections: 180,
             synced: Some(true),
@@ -235,7 +236,7 @@ fn the_document_is_the_contracts() {
             "severity":"ticket","explained":false,"group":null}],
         "cloud":"aws","remarks":["no file matches `/etc/ngnix/*`"],
         "lvs":lvs,
-        "draining":null,
+        "bridges":[],"drains":[],"draining":null,
         "drill":null,
         "last_failover":{"group":"web","term":42,"from":"lb-b","to":"lb-a","cause":"master-silent",
             "detect_ms":640.2,"elect_ms":1.4,"claim_ms":212.0,"verify_ms":null,

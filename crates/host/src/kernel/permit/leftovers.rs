@@ -7,8 +7,8 @@ use rustix::io::Errno;
 use vipward_sys::netlink::{Netlink, is_errno};
 
 use super::Socket;
-use super::batch::Family;
 use super::tables::{self, DROP_TABLE, PERMIT_TABLE};
+use crate::nftables::Family;
 
 /// Access to nftables while no daemon fences VIPs in this network namespace.
 pub(crate) struct LeftoverTables {
@@ -51,7 +51,7 @@ impl LeftoverTables {
     /// Sends a request, and returns whether its object exists.
     fn finds(&self, request: &[u8]) -> io::Result<bool> {
         let Some(socket) = &self.socket else { return Ok(false) };
-        match socket.send(request) {
+        match socket.netlink.send(request) {
             Ok(()) => Ok(true),
             Err(error) if is_errno(&error, Errno::NOENT) => Ok(false),
             Err(error) => Err(error),

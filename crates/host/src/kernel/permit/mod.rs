@@ -3,7 +3,6 @@
 //!
 //! Calls are synchronous and run on the event loop's thread, so a permit is closed before any later action runs.
 
-mod batch;
 mod leftovers;
 mod reload;
 mod tables;
@@ -15,22 +14,18 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use batch::Batch;
-pub(crate) use batch::Family;
 pub(crate) use leftovers::LeftoverTables;
 pub use leftovers::remove_unused_fence;
 pub use reload::AnnouncedAddresses;
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
-use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
-};
 use tables::DropTableMode;
 pub(super) use times::Periods;
 pub use times::PermitTimes;
 use vipward_core::{AddressId, GroupId, Permit, Timestamp};
 use vipward_sys::clock;
 use vipward_sys::netlink::{is_errno, is_permission_denied};
+
+use crate::nftables::{self, Batch, Family};
 
 /// How long before the lease a permit expires, and the minimum length of a permit. The kernel counts in ticks of up to
 /// 10 ms, and a timeout below one tick would never expire.
@@ -86,7 +81,7 @@ struct Socket {
     wall: Option<DropTableMode>,
     /// Whether the kernel supports the rules for packets that NAT redirects.
     covers_nat: bool,
-    netlink: OwnedFd,
+    netlink: nftables::Socket,
     _again: Option<OwnedFd>,
 }
 
@@ -228,34 +223,14 @@ impl Permits {
 
 impl Socket {
     fn open() -> io::Result<Self> {
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let netlink = socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, Some(NETFILTER))?;
+        let netlink = nftables::Socket::open()?;
         let again = fcntl_dupfd_cloexec(&netlink, MIN_DESCRIPTOR).ok();
         Ok(Self { wall: None, covers_nat: false, netlink, _again: again })
     }
 
     /// All of it, or an error and nothing. The kernel answers before it returns from the request.
     fn change(&self, batch: &Batch) -> io::Result<()> {
-        self.send(&batch.whole())
-    }
-
-    fn send(&self, request: &[u8]) -> io::Result<()> {
-        let kernel = SocketAddrNetlink::new(0, 0);
-        sendto(&self.netlink, request, SendFlags::empty(), &kernel)?;
-        let mut refused = None;
-        let mut answers = [0; 16 * 1024];
-        loop {
-            match recv(&self.netlink, &mut answers[..], RecvFlags::DONTWAIT) {
-                Ok((length, _)) => {
-                    let answer = answers.get(..length).unwrap_or_default();
-                    refused = refused.or(batch::refusal(answer));
-                }
-                Err(Errno::AGAIN) => break,
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        refused.map_or(Ok(()), |code| Err(io::Error::from_raw_os_error(code)))
+        self.netlink.send(&batch.whole())
     }
 }
 

@@ -23,7 +23,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use super::batch::{Attributes, Batch, Family, MessageType};
+use crate::nftables::{Attributes, Batch, Family, MessageType};
 
 pub(super) const DROP_TABLE: &str = "vipward_wall";
 pub(super) const PERMIT_TABLE: &str = "vipward_permit";
@@ -351,7 +351,7 @@ impl ChainSpec {
         };
         let family = match self.family {
             Family::Inet => meta_load(15).and(compare(&[protocol])),
-            Family::Ip | Family::Arp => Rule::default(),
+            Family::Ip | Family::Ip6 | Family::Arp => Rule::default(),
         };
         family.and(load(self.address_at, length)).and(lookup(set, false))
     }

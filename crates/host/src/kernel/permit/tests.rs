@@ -6,8 +6,8 @@ use std::thread::sleep;
 
 use vipward_test_support::namespace::{ip, isolated};
 
-use super::batch::{Attributes, MessageType};
 use super::*;
+use crate::nftables::{Attributes, MessageType};
 
 const WEB: GroupId = GroupId(0);
 

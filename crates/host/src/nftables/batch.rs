@@ -2,6 +2,8 @@
 //!
 //! The numbers come from `linux/netfilter/nfnetlink.h` and `linux/netfilter/nf_tables.h`.
 
+use netlink_packet_core::NlasIterator;
+
 /// A table belongs to hooks of one family.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Family {
@@ -9,6 +11,7 @@ pub(crate) enum Family {
     Inet = 1,
     Ip = 2,
     Arp = 3,
+    Ip6 = 10,
 }
 
 impl Family {
@@ -18,13 +21,14 @@ impl Family {
             Self::Inet => "inet",
             Self::Ip => "ip",
             Self::Arp => "arp",
+            Self::Ip6 => "ip6",
         }
     }
 }
 
 /// The operation of an nftables message.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum MessageType {
+pub(crate) enum MessageType {
     NewTable = 0,
     DeleteTable = 2,
     NewChain = 3,
@@ -37,6 +41,7 @@ pub(super) enum MessageType {
     GetElement = 13,
     /// Without any: all of a set.
     DeleteElement = 14,
+    GetObject = 19,
 }
 
 const SUBSYSTEM: u16 = 10;
@@ -52,12 +57,12 @@ const HEADER: usize = 16;
 
 /// Changes that are made together.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     messages: Vec<u8>,
 }
 
 impl Batch {
-    pub(super) fn add(&mut self, family: Family, verb: MessageType, attributes: &Attributes) {
+    pub(crate) fn add(&mut self, family: Family, verb: MessageType, attributes: &Attributes) {
         let flags = match verb {
             MessageType::NewTable
             | MessageType::NewChain
@@ -68,6 +73,7 @@ impl Batch {
             | MessageType::DeleteChain
             | MessageType::DeleteRule
             | MessageType::GetElement
+            | MessageType::GetObject
             | MessageType::DeleteElement => 0,
         };
         let kind = SUBSYSTEM << 8 | verb as u16;
@@ -75,7 +81,7 @@ impl Batch {
     }
 
     /// As it is sent.
-    pub(super) fn whole(&self) -> Vec<u8> {
+    pub(crate) fn whole(&self) -> Vec<u8> {
         let mut whole = Self::default();
         whole.message(BATCH_BEGIN, 0, (0, SUBSYSTEM), &[]);
         whole.messages.extend_from_slice(&self.messages);
@@ -84,7 +90,7 @@ impl Batch {
     }
 
     /// The messages without the frame of a batch, in which the kernel accepts no queries.
-    pub(super) fn unframed(&self) -> &[u8] {
+    pub(crate) fn unframed(&self) -> &[u8] {
         &self.messages
     }
 
@@ -102,10 +108,10 @@ impl Batch {
 
 /// What a message says, each thing by its number.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Attributes(Vec<u8>);
+pub(crate) struct Attributes(Vec<u8>);
 
 impl Attributes {
-    pub(super) fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
+    pub(crate) fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
         let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
         self.0.extend(length.to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
@@ -114,42 +120,59 @@ impl Attributes {
         self
     }
 
-    pub(super) fn text(self, kind: u16, value: &str) -> Self {
+    pub(crate) fn text(self, kind: u16, value: &str) -> Self {
         self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
 
-    pub(super) fn number(self, kind: u16, value: u32) -> Self {
+    pub(crate) fn number(self, kind: u16, value: u32) -> Self {
         self.bytes(kind, &value.to_be_bytes())
     }
 
     /// These, and then those.
-    pub(super) fn then(mut self, others: &Self) -> Self {
+    pub(crate) fn then(mut self, others: &Self) -> Self {
         self.0.extend_from_slice(&others.0);
         self
     }
 
-    pub(super) fn nested(self, kind: u16, inner: &Self) -> Self {
+    pub(crate) fn nested(self, kind: u16, inner: &Self) -> Self {
         self.bytes(kind | NESTED, &inner.0)
     }
 }
 
-/// The first refusal in what the kernel answers to a batch, as the system's number.
-pub(super) fn refusal(mut answers: &[u8]) -> Option<i32> {
+/// The type and the payload of each message in a datagram.
+fn split(mut datagram: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let length = u32::from_ne_bytes(*datagram.first_chunk()?);
+        let length = usize::try_from(length).ok()?.clamp(HEADER, datagram.len().max(HEADER));
+        let kind = u16::from_ne_bytes(*datagram.get(4..)?.first_chunk()?);
+        let payload = datagram.get(HEADER..length)?;
+        datagram = datagram.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((kind, payload))
+    })
+}
+
+/// The first error number in the kernel's response.
+pub(super) fn refusal(datagram: &[u8]) -> Option<i32> {
     const ERROR: u16 = 2;
-    let number =
-        |from: &[u8], at: usize| -> Option<[u8; 4]> { from.get(at..at + 4)?.try_into().ok() };
-    while let Some(length) = number(answers, 0).map(u32::from_ne_bytes) {
-        let length = usize::try_from(length).unwrap_or(usize::MAX).max(HEADER);
-        let kind = answers.get(4..6).map(|it| it == ERROR.to_ne_bytes());
-        let code = number(answers, HEADER).map(i32::from_ne_bytes);
-        if let (Some(true), Some(code)) = (kind, code)
-            && code != 0
-        {
-            return Some(-code);
-        }
-        answers = answers.get(length.next_multiple_of(4)..).unwrap_or_default();
-    }
-    None
+    let errors = split(datagram).filter(|(kind, _)| *kind == ERROR);
+    let mut codes =
+        errors.filter_map(|(_, payload)| payload.first_chunk().copied().map(i32::from_ne_bytes));
+    codes.find(|code| *code != 0).map(i32::wrapping_neg)
+}
+
+/// The [`MessageType`] and the attributes of each nftables message in a datagram.
+pub(super) fn messages(datagram: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    let own = split(datagram).filter(|(kind, _)| kind >> 8 == SUBSYSTEM);
+    own.filter_map(|(kind, payload)| Some((kind as u8, payload.get(4..)?)))
+}
+
+/// The value of the first attribute of that kind.
+pub(crate) fn find_attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let found = NlasIterator::new(attributes)
+        .map_while(Result::ok)
+        .find(|attribute| attribute.kind() == kind)?;
+    let length = usize::from(found.length());
+    found.into_inner().get(4..length)
 }
 
 #[cfg(test)]

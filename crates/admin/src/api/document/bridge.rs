@@ -1,0 +1,33 @@
+//! The parts of the status document that describe the bridge of `seamless` groups.
+
+use serde::{Deserialize, Serialize};
+
+/// The bridge of one group on this node.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BridgeDocument {
+    /// The group.
+    pub group: String,
+    /// The node that accepts new connections if this node's load balancer fails. A standby has none.
+    pub to: Option<String>,
+    /// The new connections that other nodes have accepted in this node's place since the daemon started.
+    pub connections: u64,
+    /// The time since a connection was last bridged.
+    pub last_used_ms_ago: Option<u64>,
+    /// Why the bridge is unusable, in general or with some node.
+    pub problems: Vec<String>,
+    /// The addresses and ports that are not bridged, each with the reason.
+    pub not_bridged: Vec<String>,
+}
+
+/// Connections that the master forwards to a different node.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DrainingDocument {
+    /// The node that has the connections.
+    pub node: String,
+    /// Draining connections.
+    pub connections: u32,
+    /// The remaining drain time.
+    pub left_s: u64,
+}

@@ -1,0 +1,41 @@
+//! Groups bridged connections into episodes, and detects a crash loop (rule: crash loop).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::protocol::types::Timestamp;
+
+/// An episode lasts this long from its first connection. It covers one restart of the load balancer.
+const EPISODE_PERIOD: Duration = Duration::from_secs(10);
+/// This many hidden episodes within [`CRASH_LOOP_PERIOD`] are a crash loop.
+const CRASH_LOOP_EPISODES: usize = 3;
+const CRASH_LOOP_PERIOD: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Activity {
+    /// The start of the current episode, and its connections.
+    episode: Option<(Timestamp, u64)>,
+    /// The starts of the last episodes that began while no fatal check failed.
+    hidden: VecDeque<Timestamp>,
+}
+
+impl Activity {
+    pub(super) fn record(&mut self, now: Timestamp, count: u64, is_check_failing: bool) {
+        if self.episode.is_none() && !is_check_failing {
+            self.hidden.push_front(now);
+            self.hidden.truncate(CRASH_LOOP_EPISODES);
+        }
+        let (_, connections) = self.episode.get_or_insert((now, 0));
+        *connections = connections.saturating_add(count);
+    }
+
+    pub(super) fn take_episode(&mut self, now: Timestamp) -> Option<u64> {
+        let ended = self.episode.take_if(|(start, _)| now.since(*start) >= EPISODE_PERIOD);
+        ended.map(|(_, connections)| connections)
+    }
+
+    pub(super) fn is_crash_loop(&self, now: Timestamp) -> bool {
+        let oldest = self.hidden.get(CRASH_LOOP_EPISODES - 1);
+        oldest.is_some_and(|start| now.since(*start) < CRASH_LOOP_PERIOD)
+    }
+}

@@ -1,0 +1,259 @@
+//! Decides the settings of the bridge: kernel rules that pass a VIP's TCP connections between load balancers.
+//!
+//! The rules act without the daemon. [`Bridge::plan`] only derives which of their expiring set elements to renew or
+//! remove, from the status of [`crate::Node`], the tunnel tests and the peers' reports. It takes no part in elections.
+//! `docs/protocol.md` describes the rules.
+
+mod activity;
+mod peer;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use activity::Activity;
+use peer::{Peer, Tunnel};
+pub use peer::{PeerProblem, Report};
+
+use crate::protocol::status::GroupStatus;
+use crate::protocol::types::{GroupId, NodeId, Term, Timestamp};
+
+/// The interval between renewals, tunnel probes and requests for the peers' reports.
+pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an element lasts without a renewal. Long enough for a restart of the daemon.
+pub const ELEMENT_TIMEOUT: Duration = Duration::from_secs(25);
+/// How long `settled` lasts without a renewal. It is shorter, because the VIP moves soon after the master's daemon has died.
+pub const SETTLED_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a new daemon needs to learn about its peers.
+const STARTUP_PERIOD: Duration = Duration::from_secs(3);
+/// How long after a change of ownership all replies are duplicated, if the move does not complete earlier.
+const MOVE_PERIOD: Duration = Duration::from_secs(30);
+/// How long a connection may take to be established and counted.
+const HANDSHAKE_PERIOD: Duration = Duration::from_secs(2);
+/// How long a stopping daemon waits for its connections. Less than the default `restart_grace`.
+const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(12);
+/// How long the daemon waits when the machine shuts down. This leaves time for the rest of the shutdown within systemd's 30 s.
+const SYSTEM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The change to an element of a kernel set.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Action {
+    /// Adds the element, or restarts its timeout.
+    Renew,
+    /// Leaves the element to expire. Packets may renew it.
+    Leave,
+    /// Removes the element.
+    Remove,
+}
+
+impl Action {
+    fn renew_if(condition: bool) -> Self {
+        if condition { Self::Renew } else { Self::Remove }
+    }
+}
+
+/// The changes to the elements of one group's VIPs.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Plan {
+    /// The traffic arrives at this node, so replies leave directly.
+    pub settled: Action,
+    /// The traffic is about to move, so replies take all paths.
+    pub moving: Action,
+    /// This node accepts new connections from the tunnel.
+    pub willing: Action,
+    /// New connections go to the next node although a listener exists.
+    pub divert: Action,
+    /// The elements for each other load balancer of the group.
+    pub peers: BTreeMap<NodeId, PeerPlan>,
+}
+
+/// The changes to the elements that concern one peer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct PeerPlan {
+    /// The peer gets the new connections that find no listener.
+    pub next: Action,
+    /// The peer may have connections, and gets the packets that belong to none on this node.
+    pub holds: Action,
+    /// The traffic may arrive at the peer, which then has to send this node's replies.
+    pub mirror: Action,
+}
+
+/// The connections that remain on a peer, while the traffic arrives at this node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Drain {
+    /// When the remaining connections are reset.
+    pub until: Timestamp,
+    /// The peer's last count.
+    pub connections: u32,
+    /// From when a count of zero ends the drain.
+    countable_at: Timestamp,
+}
+
+/// The state of one group.
+#[derive(Clone, Debug, Default)]
+struct Group {
+    /// The last term, whether this node owned the VIPs in it, and since when both are unchanged.
+    ownership: Option<(Term, bool, Timestamp)>,
+    drains: BTreeMap<NodeId, Drain>,
+    /// Whether connections were bridged since the last plan.
+    has_bridged: bool,
+    /// Whether a fatal check failed at the last plan.
+    is_failing: bool,
+    activity: Activity,
+}
+
+/// One node's state of the bridge.
+#[derive(Clone, Debug)]
+pub struct Bridge {
+    started_at: Timestamp,
+    peers: BTreeMap<NodeId, Peer>,
+    groups: BTreeMap<GroupId, Group>,
+}
+
+impl Bridge {
+    /// The initial state. The kernel may have the elements of an earlier daemon.
+    #[must_use]
+    pub fn new(now: Timestamp) -> Self {
+        Self { started_at: now, peers: BTreeMap::new(), groups: BTreeMap::new() }
+    }
+
+    /// A probe was sent through the tunnel. The peer's kernel returns it.
+    pub fn on_probe_sent(&mut self, peer: NodeId) {
+        self.peers.entry(peer).or_default().on_probe_sent();
+    }
+
+    /// A probe has returned.
+    pub fn on_probe_returned(&mut self, peer: NodeId) {
+        self.peers.entry(peer).or_default().on_probe_returned();
+    }
+
+    /// The response to a request that was sent at `asked_at`; `None` if the peer's daemon did not respond.
+    pub fn on_report(&mut self, peer: NodeId, asked_at: Timestamp, report: Option<Report>) {
+        for (id, count) in report.iter().flat_map(|it| &it.groups) {
+            let Some((group, count)) = self.groups.get_mut(id).zip(*count) else { continue };
+            let Some(drain) = group.drains.get_mut(&peer) else { continue };
+            drain.connections = count;
+            if count == 0 && asked_at >= drain.countable_at {
+                drain.until = asked_at;
+            }
+        }
+        self.peers.entry(peer).or_default().on_report(report);
+    }
+
+    /// A peer has accepted `count` more of the group's new connections.
+    pub fn on_bridged(&mut self, now: Timestamp, group: GroupId, count: u64) {
+        let group = self.groups.entry(group).or_default();
+        group.has_bridged = true;
+        group.activity.record(now, count, group.is_failing);
+    }
+
+    /// Derives the changes for a group with the other load balancers `peers`. The caller must apply every plan.
+    pub fn plan(
+        &mut self,
+        now: Timestamp,
+        status: &GroupStatus,
+        peers: &[NodeId],
+        drain_time: Duration,
+    ) -> Plan {
+        let view = &status.bridge;
+        let known = |node: &NodeId| self.peers.get(node).cloned().unwrap_or_default();
+        let group = self.groups.entry(status.group).or_default();
+        group.is_failing = view.is_failing;
+        let unchanged_for = now.since(group.track_ownership(now, status));
+        // rule: reply path
+        let is_settled = view.is_owner && unchanged_for >= status.propagation_delay;
+        let is_moving = view.may_receive && !is_settled && unchanged_for < MOVE_PERIOD;
+        // rule: bridge
+        let is_usable = |node: &&NodeId| known(node).tunnel(status.group) == Tunnel::Working;
+        let next = view.successors.iter().find(is_usable).filter(|_| view.may_receive);
+        let is_starting = now.since(self.started_at) < STARTUP_PERIOD;
+        let has_bridged = std::mem::take(&mut group.has_bridged);
+
+        group.drains.retain(|node, _| peers.contains(node));
+        let mut plans = BTreeMap::new();
+        for node in peers {
+            let tunnel = known(node).tunnel(status.group);
+            if !is_settled || has_bridged && next.is_none_or(|next| next == node) {
+                group.restart_drain(now, *node, drain_time);
+            }
+            let next = match next {
+                None if is_starting => Action::Leave,
+                next => Action::renew_if(next == Some(node)),
+            };
+            let mirror = match tunnel {
+                Tunnel::Broken => Action::Remove,
+                Tunnel::Working | Tunnel::Untested if view.may_receive => Action::Renew,
+                Tunnel::Working | Tunnel::Untested => Action::Leave,
+            };
+            plans.insert(*node, PeerPlan { next, holds: group.holds(now, *node, tunnel), mirror });
+        }
+        Plan {
+            settled: Action::renew_if(is_settled),
+            moving: Action::renew_if(is_moving),
+            willing: Action::renew_if(view.is_willing),
+            divert: Action::renew_if(view.is_failing),
+            peers: plans,
+        }
+    }
+
+    /// The peers that may have connections of a group.
+    pub fn drains(&self, group: GroupId) -> impl Iterator<Item = (NodeId, Drain)> {
+        let drains = self.groups.get(&group).into_iter().flat_map(|it| &it.drains);
+        drains.map(|(node, drain)| (*node, *drain))
+    }
+
+    /// Why a group's connections cannot pass between this node and a peer, if that is known.
+    #[must_use]
+    pub fn problem(&self, group: GroupId, peer: NodeId) -> Option<PeerProblem> {
+        self.peers.get(&peer)?.problem(group)
+    }
+
+    /// Returns the number of connections in a completed period of bridging, once.
+    pub fn take_episode(&mut self, now: Timestamp, group: GroupId) -> Option<u64> {
+        self.groups.get_mut(&group)?.activity.take_episode(now)
+    }
+
+    /// Whether the bridge keeps hiding failures that no check reports (rule: crash loop).
+    #[must_use]
+    pub fn is_crash_loop(&self, now: Timestamp, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|it| it.activity.is_crash_loop(now))
+    }
+
+    /// How long after the stop request a daemon waits for a group's connections to close. Only a different master
+    /// keeps new ones away (rule: stop while draining).
+    #[must_use]
+    pub fn stop_timeout(&self, status: &GroupStatus, is_system_shutdown: bool) -> Duration {
+        let master = status.master.and_then(|node| self.peers.get(&node));
+        match master.map(|it| it.tunnel(status.group)) {
+            Some(Tunnel::Working) if is_system_shutdown => SYSTEM_SHUTDOWN_TIMEOUT,
+            Some(Tunnel::Working) => DAEMON_STOP_TIMEOUT,
+            Some(Tunnel::Broken | Tunnel::Untested) | None => Duration::ZERO,
+        }
+    }
+}
+
+impl Group {
+    /// Returns when the term or this node's ownership last changed.
+    fn track_ownership(&mut self, now: Timestamp, status: &GroupStatus) -> Timestamp {
+        let current = (status.term, status.bridge.is_owner);
+        let unchanged = self.ownership.filter(|(term, is_owner, _)| (*term, *is_owner) == current);
+        self.ownership.insert(unchanged.unwrap_or((current.0, current.1, now))).2
+    }
+
+    fn restart_drain(&mut self, now: Timestamp, peer: NodeId, drain_time: Duration) {
+        let connections = self.drains.get(&peer).map_or(0, |it| it.connections);
+        let (until, countable_at) = (now + drain_time, now + HANDSHAKE_PERIOD);
+        self.drains.insert(peer, Drain { until, connections, countable_at });
+    }
+
+    /// Continues or ends the drain of a peer (rule: drain).
+    fn holds(&mut self, now: Timestamp, peer: NodeId, tunnel: Tunnel) -> Action {
+        let is_over = self.drains.get(&peer).map(|drain| drain.until <= now);
+        if tunnel == Tunnel::Broken || is_over == Some(true) {
+            self.drains.remove(&peer);
+            return Action::Remove;
+        }
+        // Without a drain, the kernel may just have added the element for a bridged connection.
+        if is_over.is_some() { Action::Renew } else { Action::Leave }
+    }
+}

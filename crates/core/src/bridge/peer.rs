@@ -1,0 +1,101 @@
+//! Tracks whether connections can pass between this node and a peer (rule: tunnel test).
+
+use std::collections::BTreeMap;
+
+use crate::protocol::types::GroupId;
+
+/// The tunnel is broken when this many probes are unanswered. The last of them may still be on its way.
+const MAX_UNANSWERED_PROBES: u8 = 4;
+
+/// A peer's state of the bridge.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Report {
+    /// The groups that the peer has rules for, each with its number of open connections, if it has counted them.
+    pub groups: BTreeMap<GroupId, Option<u32>>,
+    /// Why the peer cannot set up or update its bridge.
+    pub problem: Option<String>,
+}
+
+/// Why connections cannot pass between this node and a peer.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum PeerProblem {
+    /// The peer's daemon does not respond, which has its own alarms.
+    Unreachable,
+    /// The peer reports this problem.
+    Reported(String),
+    /// The peer's configuration does not enable the bridge for the group.
+    NotEnabled,
+    /// Probes do not return.
+    Tunnel,
+}
+
+/// Whether the tunnel carries a group's packets.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Tunnel {
+    Untested,
+    Working,
+    Broken,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peer {
+    /// The last report. It stays valid without the peer's daemon, like the peer's rules.
+    report: Option<Report>,
+    is_responding: bool,
+    unanswered_probes: u8,
+    has_returned_probe: bool,
+}
+
+impl Peer {
+    pub(super) fn on_probe_sent(&mut self) {
+        self.unanswered_probes = self.unanswered_probes.saturating_add(1);
+    }
+
+    pub(super) fn on_probe_returned(&mut self) {
+        (self.unanswered_probes, self.has_returned_probe) = (0, true);
+    }
+
+    pub(super) fn on_report(&mut self, report: Option<Report>) {
+        // The peer has just started or enabled the bridge, so lost probes are no evidence against the tunnel.
+        let had_rules = self.is_responding && self.report.as_ref().is_some_and(has_rules);
+        if !had_rules && report.as_ref().is_some_and(has_rules) && self.loses_probes() {
+            (self.unanswered_probes, self.has_returned_probe) = (0, false);
+        }
+        self.is_responding = report.is_some();
+        self.report = report.or(self.report.take());
+    }
+
+    fn loses_probes(&self) -> bool {
+        self.unanswered_probes >= MAX_UNANSWERED_PROBES
+    }
+
+    fn lacks(&self, group: GroupId) -> bool {
+        self.report.as_ref().is_some_and(|it| !it.groups.contains_key(&group))
+    }
+
+    pub(super) fn tunnel(&self, group: GroupId) -> Tunnel {
+        if self.loses_probes() || self.lacks(group) {
+            Tunnel::Broken
+        } else if self.has_returned_probe {
+            Tunnel::Working
+        } else {
+            Tunnel::Untested
+        }
+    }
+
+    pub(super) fn problem(&self, group: GroupId) -> Option<PeerProblem> {
+        if self.tunnel(group) != Tunnel::Broken {
+            return None;
+        }
+        Some(match self.report.as_ref().filter(|_| self.is_responding) {
+            None => PeerProblem::Unreachable,
+            Some(Report { problem: Some(problem), .. }) => PeerProblem::Reported(problem.clone()),
+            Some(_) if self.lacks(group) => PeerProblem::NotEnabled,
+            Some(_) => PeerProblem::Tunnel,
+        })
+    }
+}
+
+fn has_rules(report: &Report) -> bool {
+    !report.groups.is_empty()
+}

@@ -1,0 +1,247 @@
+//! The elements that the bridge renews and removes (rule: bridge, rule: drain, rule: tunnel test).
+
+use std::time::Duration;
+
+use vipward_core::bridge::{Action, Bridge, PeerProblem, Plan, RENEW_INTERVAL, Report};
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::network::Net;
+use crate::scenes::*;
+
+use Action::{Leave, Remove, Renew};
+
+const GROUP: GroupId = GroupId(0);
+/// A third load balancer.
+const C: NodeId = W;
+const DRAIN: Duration = Duration::from_secs(60);
+const PROPAGATION: Duration = Duration::from_secs(5);
+
+/// The bridge of `lb-a`, with the peers `lb-b` and `lb-c`.
+struct Bench {
+    bridge: Bridge,
+    now: Timestamp,
+    status: GroupStatus,
+    /// The peers whose kernels return probes, and those whose daemons report.
+    tunnels: Vec<NodeId>,
+    daemons: Vec<NodeId>,
+    /// The connections on `lb-b`.
+    connections: u32,
+}
+
+impl Bench {
+    /// A daemon that has just started as master.
+    fn new() -> Self {
+        let bridge = BridgeView {
+            is_owner: true,
+            may_receive: true,
+            is_willing: true,
+            is_failing: false,
+            successors: vec![B, C],
+        };
+        let status = GroupStatus { bridge, propagation_delay: PROPAGATION, ..master().group() };
+        let (now, tunnels, daemons) = (at(0), vec![B, C], vec![B, C]);
+        Self { bridge: Bridge::new(now), now, status, tunnels, daemons, connections: 0 }
+    }
+
+    fn settled() -> Self {
+        let mut bench = Self::new();
+        bench.pass(10);
+        bench
+    }
+
+    fn plan(&mut self) -> Plan {
+        self.bridge.plan(self.now, &self.status, &[B, C], DRAIN)
+    }
+
+    /// Runs the adapter's loop, and returns the last plan.
+    fn pass(&mut self, seconds: u32) -> Plan {
+        let mut second = || {
+            for peer in [B, C] {
+                self.bridge.on_probe_sent(peer);
+                if self.tunnels.contains(&peer) {
+                    self.bridge.on_probe_returned(peer);
+                }
+                let count = if peer == B { self.connections } else { 0 };
+                let report = Report { groups: [(GROUP, Some(count))].into(), problem: None };
+                self.bridge.on_report(
+                    peer,
+                    self.now,
+                    self.daemons.contains(&peer).then_some(report),
+                );
+            }
+            self.now = self.now + RENEW_INTERVAL;
+            self.plan()
+        };
+        (0..seconds).map(|_| second()).collect::<Vec<_>>().pop().unwrap()
+    }
+}
+
+fn next(plan: &Plan) -> [Action; 2] {
+    [B, C].map(|peer| plan.peers[&peer].next)
+}
+
+fn holds(plan: &Plan) -> [Action; 2] {
+    [B, C].map(|peer| plan.peers[&peer].holds)
+}
+
+#[test]
+fn a_settled_master_arms_one_successor_and_forwards_nothing_else() {
+    let plan = Bench::settled().plan();
+    assert_eq!((plan.settled, plan.moving, plan.divert), (Renew, Remove, Remove));
+    assert_eq!((next(&plan), holds(&plan)), ([Renew, Remove], [Leave, Leave]));
+    // Its daemon may die, and its connections then need the new master.
+    assert!(plan.peers.values().all(|peer| peer.mirror == Renew));
+}
+
+#[test]
+fn a_new_daemon_keeps_the_elements_of_its_predecessor_until_it_knows_the_peers() {
+    let mut bench = Bench::new();
+    let plan = bench.plan();
+    assert!(plan.peers.values().all(|it| [it.next, it.holds, it.mirror] == [Leave, Renew, Renew]));
+    bench.status.bridge.successors.clear();
+    assert_eq!(next(&bench.pass(2)), [Leave, Leave]);
+    assert_eq!(next(&bench.pass(1)), [Remove, Remove]);
+}
+
+#[test]
+fn a_peer_without_a_working_tunnel_gets_nothing() {
+    let mut bench = Bench::settled();
+    bench.tunnels = vec![C];
+    assert_eq!(next(&bench.pass(3)), [Renew, Remove]);
+    let plan = bench.pass(1);
+    assert_eq!(
+        (next(&plan), plan.peers[&B].holds, plan.peers[&B].mirror),
+        ([Remove, Renew], Remove, Remove)
+    );
+    assert_eq!(bench.bridge.problem(GROUP, B), Some(PeerProblem::Tunnel));
+    bench.daemons = vec![C];
+    bench.pass(1);
+    assert_eq!(bench.bridge.problem(GROUP, B), Some(PeerProblem::Unreachable));
+}
+
+#[test]
+fn a_peer_without_rules_for_the_group_gets_nothing() {
+    let mut bench = Bench::settled();
+    bench.bridge.on_report(B, bench.now, Some(Report::default()));
+    assert_eq!(next(&bench.plan()), [Remove, Renew]);
+    assert_eq!(bench.bridge.problem(GROUP, B), Some(PeerProblem::NotEnabled));
+}
+
+#[test]
+fn a_standby_expects_the_connections_of_every_peer_and_bridges_none() {
+    let mut bench = Bench::new();
+    (bench.status.bridge.is_owner, bench.status.bridge.may_receive) = (false, false);
+    let plan = bench.pass(100);
+    assert_eq!((next(&plan), holds(&plan)), ([Remove, Remove], [Renew, Renew]));
+    assert_eq!((plan.settled, plan.moving, plan.peers[&B].mirror), (Remove, Remove, Leave));
+}
+
+#[test]
+fn replies_take_all_paths_until_the_traffic_has_arrived_but_not_through_a_long_api_outage() {
+    let mut bench = Bench::settled();
+    bench.status.bridge.is_owner = false;
+    assert_eq!((bench.plan().settled, bench.plan().moving), (Remove, Renew));
+    assert_eq!(bench.pass(30).moving, Remove);
+    bench.status.bridge.is_owner = true;
+    bench.plan();
+    assert_eq!((bench.pass(4).moving, bench.plan().settled), (Renew, Remove));
+    assert_eq!((bench.pass(1).moving, bench.plan().settled), (Remove, Renew));
+}
+
+#[test]
+fn a_drain_lasts_until_the_peer_has_no_connections_or_its_time_is_over() {
+    for (remaining, seconds) in [(0, 1), (7, 35)] {
+        let mut bench = Bench { connections: 7, ..Bench::new() };
+        assert_eq!(holds(&bench.pass(30)), [Renew, Leave]);
+        bench.connections = remaining;
+        assert_eq!(holds(&bench.pass(seconds))[0], Remove);
+        // The kernel may add the element for a new bridged connection.
+        assert_eq!(holds(&bench.pass(1))[0], Leave);
+    }
+}
+
+#[test]
+fn a_drain_continues_without_the_daemon_of_the_peer_but_not_without_its_host() {
+    let mut bench = Bench { connections: 7, ..Bench::new() };
+    bench.pass(10);
+    bench.daemons = vec![C];
+    assert_eq!(holds(&bench.pass(40))[0], Renew);
+    bench.tunnels = vec![C];
+    assert_eq!(holds(&bench.pass(4))[0], Remove);
+    assert_eq!(bench.bridge.drains(GROUP).count(), 0);
+}
+
+#[test]
+fn bridged_connections_start_a_drain_that_an_early_count_does_not_end() {
+    let mut bench = Bench::settled();
+    bench.bridge.on_bridged(bench.now, GROUP, 3);
+    bench.plan();
+    assert_eq!(holds(&bench.pass(2)), [Renew, Leave]);
+    bench.connections = 3;
+    assert_eq!(holds(&bench.pass(10)), [Renew, Leave]);
+}
+
+#[test]
+fn three_hidden_episodes_in_five_minutes_are_a_crash_loop() {
+    for is_failing in [false, true] {
+        let mut bench = Bench::settled();
+        bench.status.bridge.is_failing = is_failing;
+        assert_eq!(bench.plan().divert, if is_failing { Renew } else { Remove });
+        for _ in 0..3 {
+            assert!(!bench.bridge.is_crash_loop(bench.now, GROUP));
+            for _ in 0..2 {
+                assert_eq!(bench.bridge.take_episode(bench.now, GROUP), None);
+                bench.bridge.on_bridged(bench.now, GROUP, 4);
+                bench.pass(5);
+            }
+            assert_eq!(bench.bridge.take_episode(bench.now, GROUP), Some(8));
+        }
+        assert_eq!(bench.bridge.is_crash_loop(bench.now, GROUP), !is_failing);
+        bench.pass(270);
+        assert!(!bench.bridge.is_crash_loop(bench.now, GROUP));
+    }
+}
+
+#[test]
+fn a_stopping_daemon_waits_only_if_a_different_master_forwards_to_it() {
+    let mut bench = Bench::settled();
+    let timeouts = |bench: &Bench| {
+        [false, true].map(|it| bench.bridge.stop_timeout(&bench.status, it).as_secs())
+    };
+    assert_eq!(timeouts(&bench), [0, 0]);
+    bench.status.master = Some(B);
+    assert_eq!(timeouts(&bench), [12, 20]);
+    bench.tunnels.clear();
+    bench.pass(4);
+    assert_eq!(timeouts(&bench), [0, 0]);
+}
+
+#[test]
+fn only_an_eligible_and_healthy_peer_is_a_successor() {
+    let cases = [
+        (Beat::idle(), true),
+        (Beat { standing: Standing::Probation, ..Beat::idle() }, true),
+        (Beat { standing: Standing::Quarantined, ..Beat::idle() }, false),
+        (Beat { standing: Standing::Maintenance, ..Beat::idle() }, false),
+        (Beat { standing: Standing::Joining, ..Beat::idle() }, false),
+        (Beat { healthy: false, ..Beat::idle() }, false),
+    ];
+    for (beat, is_successor) in cases {
+        let mut rig = master();
+        rig.beat(B, beat);
+        assert_eq!(rig.group().bridge.successors, if is_successor { vec![B] } else { vec![] });
+    }
+}
+
+#[test]
+fn the_view_follows_a_failover() {
+    let mut net = Net::settled();
+    let view = |net: &Net, node| net.status(node).unwrap().bridge;
+    let flags = |it: BridgeView| (it.is_owner, it.may_receive, it.is_willing, it.successors);
+    assert_eq!(flags(view(&net, A)), (true, true, true, vec![B]));
+    assert_eq!(flags(view(&net, B)), (false, false, true, vec![A]));
+    net.kill(A);
+    net.run(H * 10);
+    assert_eq!(flags(view(&net, B)), (true, true, true, vec![]));
+}

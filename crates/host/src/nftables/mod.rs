@@ -1,0 +1,7 @@
+//! Netlink access to nftables, for changes that must not wait for the `nft` program.
+
+mod batch;
+mod socket;
+
+pub(crate) use batch::{Attributes, Batch, Family, MessageType, find_attribute};
+pub(crate) use socket::{Monitor, Socket};

@@ -1,0 +1,153 @@
+//! Writes the elements of the bridge's sets and reads its counters, over netlink.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use vipward_core::bridge::Action;
+use vipward_sys::netlink::is_errno;
+
+use super::rules::TABLE;
+use crate::nftables::{Attributes, Batch, Family, MessageType, Socket, find_attribute};
+
+/// How often a transaction is tried. It fails if an element expires, or a packet deletes it, at the same moment.
+const MAX_ATTEMPTS: usize = 3;
+/// `NFT_OBJECT_COUNTER`.
+const COUNTER_OBJECT: u32 = 1;
+
+/// The key of an element: an address, or an address and a port.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Key(IpAddr, Option<u16>);
+
+impl From<IpAddr> for Key {
+    fn from(ip: IpAddr) -> Self {
+        Self(ip, None)
+    }
+}
+
+impl From<SocketAddr> for Key {
+    fn from(service: SocketAddr) -> Self {
+        Self(service.ip(), Some(service.port()))
+    }
+}
+
+impl Key {
+    fn family(self) -> Family {
+        if self.0.is_ipv4() { Family::Ip } else { Family::Ip6 }
+    }
+
+    fn element(self, timeout: Option<Duration>) -> Attributes {
+        let mut value = match self.0 {
+            IpAddr::V4(ip) => ip.octets().to_vec(),
+            IpAddr::V6(ip) => ip.octets().to_vec(),
+        };
+        // Each part of a concatenation is padded to four bytes.
+        value.extend(self.1.iter().flat_map(|port| (u32::from(*port) << 16).to_be_bytes()));
+        let element = Attributes::default().nested(1, &Attributes::default().bytes(1, &value));
+        match timeout.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)) {
+            Some(millis) => element.bytes(4, &millis.to_be_bytes()),
+            None => element,
+        }
+    }
+}
+
+/// Changes to elements: by set and key, the new timeout, or `None` for a removal.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Changes(BTreeMap<String, BTreeMap<Key, Option<Duration>>>);
+
+impl Changes {
+    pub(super) fn add(
+        &mut self,
+        set: &str,
+        key: impl Into<Key>,
+        action: Action,
+        timeout: Duration,
+    ) {
+        if action != Action::Leave {
+            let timeout = (action == Action::Renew).then_some(timeout);
+            self.0.entry(set.to_owned()).or_default().insert(key.into(), timeout);
+        }
+    }
+
+    /// Applies the changes in one transaction per address family.
+    pub(super) fn write(&self, socket: &Socket) -> io::Result<()> {
+        for family in [Family::Ip, Family::Ip6] {
+            let request = self.batch(family).whole();
+            let mut results = (0..MAX_ATTEMPTS).map(|_| socket.send(&request));
+            results.find(|result| !is_missing(result)).unwrap_or(Err(Errno::NOENT.into()))?;
+        }
+        Ok(())
+    }
+
+    /// Older kernels cannot update a timeout, and only an existing element can be deleted. So every element is added,
+    /// deleted, and added again if it is renewed.
+    fn batch(&self, family: Family) -> Batch {
+        let mut batch = Batch::default();
+        for (set, changes) in &self.0 {
+            let all = || changes.iter().filter(|(key, _)| key.family() == family);
+            let plain = || all().map(|(key, _)| key.element(None));
+            let renewed = all().filter(|(_, it)| it.is_some()).map(|(key, it)| key.element(*it));
+            add_message(&mut batch, (family, set), MessageType::NewElement, plain());
+            add_message(&mut batch, (family, set), MessageType::DeleteElement, plain());
+            add_message(&mut batch, (family, set), MessageType::NewElement, renewed);
+        }
+        batch
+    }
+}
+
+fn is_missing(result: &io::Result<()>) -> bool {
+    result.as_ref().is_err_and(|error| is_errno(error, Errno::NOENT))
+}
+
+fn set_attributes(set: &str) -> Attributes {
+    Attributes::default().text(1, TABLE).text(2, set)
+}
+
+/// Adds nothing without elements, because the message would then concern the whole set.
+fn add_message(
+    batch: &mut Batch,
+    (family, set): (Family, &str),
+    kind: MessageType,
+    elements: impl Iterator<Item = Attributes>,
+) {
+    let mut elements = elements.peekable();
+    if elements.peek().is_some() {
+        let list = elements.fold(Attributes::default(), |list, element| list.nested(1, &element));
+        batch.add(family, kind, &set_attributes(set).nested(3, &list));
+    }
+}
+
+/// Makes `address` the only element of a set.
+pub(super) fn replace(socket: &Socket, set: &str, address: Ipv4Addr) -> io::Result<()> {
+    let mut batch = Batch::default();
+    batch.add(Family::Ip, MessageType::DeleteElement, &set_attributes(set));
+    let element = Key::from(IpAddr::V4(address)).element(None);
+    add_message(&mut batch, (Family::Ip, set), MessageType::NewElement, [element].into_iter());
+    socket.send(&batch.whole())
+}
+
+/// Whether a set exists and has the element.
+pub(super) fn contains(socket: &Socket, set: &str, key: Key) -> bool {
+    let mut batch = Batch::default();
+    let elements = [key.element(None)].into_iter();
+    add_message(&mut batch, (key.family(), set), MessageType::GetElement, elements);
+    socket.send(batch.unframed()).is_ok()
+}
+
+/// The packets that a named counter has counted in both address families. A missing counter has none.
+pub(super) fn counter(socket: &Socket, name: &str) -> u64 {
+    let mut total: u64 = 0;
+    for family in [Family::Ip, Family::Ip6] {
+        let mut batch = Batch::default();
+        batch.add(family, MessageType::GetObject, &set_attributes(name).number(3, COUNTER_OBJECT));
+        let _ = socket.query(batch.unframed(), |object| {
+            // NFTA_OBJ_DATA, NFTA_COUNTER_PACKETS
+            let packets = find_attribute(object, 4).and_then(|data| find_attribute(data, 2));
+            let packets = packets.and_then(|bytes| bytes.try_into().ok());
+            total = total.saturating_add(packets.map_or(0, u64::from_be_bytes));
+        });
+    }
+    total
+}

@@ -1,0 +1,214 @@
+//! Installs, repairs and removes the bridge's rules, tunnel and routes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use vipward_core::NodeId;
+use vipward_sys::netlink::{Netlink, is_permission_denied};
+use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, ProcessOutcome};
+
+use super::coverage::{self, Exclusion};
+use super::layout::{Layout, Settings};
+use super::{elements, routing, rules};
+use crate::nftables::{Attributes, Batch, Family, MessageType, Monitor, Socket};
+
+/// The timeout for `nft`, which takes milliseconds unless the machine is overloaded.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much of the output of `nft` is kept.
+const MAX_OUTPUT_BYTES: usize = 16 << 10;
+/// Stands for any remote host when looking up the default route.
+const REMOTE_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+
+/// Why the bridge cannot be set up on this node.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KernelError {
+    #[error(
+        "the daemon lacks CAP_NET_ADMIN: install kernel-addresses.conf, and restart the daemon"
+    )]
+    NotPermitted,
+    #[error("this machine has no IPv4 default route, whose source address the tunnel uses")]
+    NoDefaultRoute,
+    #[error("{0}")]
+    Nft(String),
+    #[error("the tunnel or its rules cannot be set up: {0}")]
+    Io(io::Error),
+}
+
+impl From<io::Error> for KernelError {
+    fn from(error: io::Error) -> Self {
+        if is_permission_denied(&error) { Self::NotPermitted } else { Self::Io(error) }
+    }
+}
+
+/// A peer's end of the tunnel.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Endpoint {
+    pub(super) address: Ipv4Addr,
+    pub(super) mtu: u32,
+}
+
+/// The installed bridge.
+pub(super) struct Installed {
+    pub(super) layout: Arc<Layout>,
+    /// This node's end of the tunnel.
+    pub(super) endpoint: Endpoint,
+    pub(super) exclusions: BTreeMap<SocketAddr, Exclusion>,
+    pub(super) monitor: Monitor,
+    socket: Arc<Socket>,
+    /// The peers that the rules admit to the tunnel.
+    admitted: BTreeMap<NodeId, Ipv4Addr>,
+}
+
+impl Installed {
+    /// Runs netlink requests outside the runtime, because they wait while a different program changes the firewall.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        requests: impl FnOnce(&Socket, &Layout) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (socket, layout) = (Arc::clone(&self.socket), Arc::clone(&self.layout));
+        tokio::task::spawn_blocking(move || requests(&socket, &layout)).await?
+    }
+
+    /// Installs the rules. Sets and counters keep their contents, so connections are not disturbed.
+    async fn new(layout: Layout, endpoint: Endpoint) -> Result<Self, KernelError> {
+        run_nft(&rules::all(&layout)).await?;
+        let socket = Arc::new(Socket::open()?);
+        let uses_ipv6 = layout.settings.uses_family(Ipv6Addr::UNSPECIFIED.into());
+        let is_used = move |table: &(Family, &str)| {
+            table.1 == rules::TABLE && (uses_ipv6 || table.0 == Family::Ip)
+        };
+        delete_tables(rules::TABLES.into_iter().filter(|table| !is_used(table)).collect()).await?;
+        Ok(Self {
+            layout: Arc::new(layout),
+            endpoint,
+            exclusions: BTreeMap::new(),
+            monitor: Monitor::open(rules::TABLE)?,
+            socket,
+            admitted: BTreeMap::new(),
+        })
+    }
+
+    async fn admit(&mut self, addresses: BTreeMap<NodeId, Ipv4Addr>) -> io::Result<()> {
+        for (id, address) in addresses {
+            let Some(peer) = self.layout.settings.peer(id) else { continue };
+            if self.admitted.get(&id) != Some(&address) {
+                let set = format!("address_{}", peer.key);
+                self.run(move |socket, _| elements::replace(socket, &set, address)).await?;
+                self.admitted.insert(id, address);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The bridge's state in the kernel.
+#[derive(Default)]
+pub(super) struct Kernel {
+    /// `None` if the rules have to be installed.
+    pub(super) installed: Option<Installed>,
+    /// The layout that was installed last. It remembers the listeners when the rules are lost.
+    last_layout: Option<Arc<Layout>>,
+}
+
+impl Kernel {
+    /// Brings the rules, the tunnel and the routes up to date.
+    pub(super) async fn ensure(
+        &mut self,
+        settings: &Settings,
+        peers: &BTreeMap<NodeId, Endpoint>,
+    ) -> Result<(), KernelError> {
+        let netlink = Netlink::open()?;
+        let route =
+            netlink.gateway_route(REMOTE_ADDRESS).await?.ok_or(KernelError::NoDefaultRoute)?;
+        let endpoint = Endpoint { address: route.source, mtu: route.mtu };
+        let mut services = coverage::configured(settings, endpoint.address);
+        if let Some(last) = &self.last_layout {
+            services.retain(|service| last.services.contains(service));
+        } else {
+            // An earlier daemon may have seen a listener that is closed now.
+            let socket = Socket::open()?;
+            services.retain(|service| elements::contains(&socket, "services", (*service).into()));
+            routing::remove_former(&netlink).await?;
+        }
+        let link = routing::ensure_tunnel(&netlink, settings.me, route.source, route.mtu).await?;
+        let mtu = peers.values().map(|peer| peer.mtu).fold(endpoint.mtu, u32::min);
+        let mut layout =
+            Layout { settings: settings.clone(), address: endpoint.address, link, mtu, services };
+        // The rules guard the tunnel, so they are installed before it is opened.
+        let installed = self.install(&layout, endpoint).await?;
+        let exclusions = installed.run(coverage::exclusions).await?;
+        layout.services = coverage::configured(settings, endpoint.address);
+        layout.services.retain(|service| !exclusions.contains_key(service));
+        let installed = self.install(&layout, endpoint).await?;
+        installed.exclusions = exclusions;
+        let addresses = peers.iter().map(|(id, peer)| (*id, peer.address)).collect();
+        routing::ensure(&netlink, &layout, &addresses).await?;
+        Ok(installed.admit(addresses).await?)
+    }
+
+    async fn install(
+        &mut self,
+        layout: &Layout,
+        endpoint: Endpoint,
+    ) -> Result<&mut Installed, KernelError> {
+        let installed = match self.installed.take() {
+            Some(it) if *it.layout == *layout && it.endpoint == endpoint => it,
+            Some(_) | None => Installed::new(layout.clone(), endpoint).await?,
+        };
+        self.last_layout = Some(Arc::clone(&installed.layout));
+        Ok(self.installed.insert(installed))
+    }
+
+    /// Removes everything that this or an earlier daemon has installed.
+    pub(super) async fn remove(&mut self) -> io::Result<()> {
+        let netlink = Netlink::open()?;
+        if std::mem::take(self).last_layout.is_some() || routing::has_tunnel(&netlink).await? {
+            routing::remove(&netlink).await?;
+            delete_tables(rules::TABLES.into()).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn delete_tables(tables: Vec<(Family, &'static str)>) -> io::Result<()> {
+    let socket = Socket::open()?;
+    let delete = move |(family, name)| {
+        let mut batch = Batch::default();
+        batch.add(family, MessageType::DeleteTable, &Attributes::default().text(1, name));
+        let _ = socket.send(&batch.whole()); // The table may not exist.
+    };
+    Ok(tokio::task::spawn_blocking(move || tables.into_iter().for_each(delete)).await?)
+}
+
+async fn run_nft(commands: &str) -> Result<(), KernelError> {
+    // `nft` joins its arguments. A single one would limit the size of the rules.
+    let command: Vec<String> =
+        std::iter::once("nft").chain(commands.split_inclusive('\n')).map(str::to_owned).collect();
+    let limits = ProcessLimits {
+        timeout: COMMAND_TIMEOUT,
+        grace_period: Duration::from_millis(100),
+        max_output_bytes: 4 << 20,
+        orphans: OrphanPolicy::Kill,
+        capture: CaptureMode::Combined,
+    };
+    let never = CancellationToken::new();
+    let (outcome, output) = process::run(&command, &[], MAX_OUTPUT_BYTES, limits, &never).await;
+    Err(KernelError::Nft(match outcome {
+        ProcessOutcome::Exited(status) if status.success() => return Ok(()),
+        ProcessOutcome::Exited(_) => {
+            format!(
+                "nft failed: {}",
+                output.text().lines().take(2).collect::<Vec<_>>().join(" in: ")
+            )
+        }
+        ProcessOutcome::Terminated(why) => format!("nft: {why}"),
+        ProcessOutcome::OutputLimitExceeded => "nft printed too much output".into(),
+        ProcessOutcome::NotStarted(error) => {
+            format!("nft cannot be run: {error}; install nftables")
+        }
+    }))
+}

@@ -1,0 +1,140 @@
+//! Reports the state of the bridge to the status, the alarms and the log.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use vipward_core::bridge::{Bridge, PeerProblem};
+use vipward_core::{GroupId, GroupStatus, Input, NodeId, ProblemSource, RoleName, Timestamp};
+use vipward_sys::clock;
+
+use super::kernel::Installed;
+use super::layout::Settings;
+use super::status::{BridgeStatus, DrainProgress, GroupBridge, describe_problem};
+
+/// How long a fault lasts before it raises the alarm. A rollout reaches the nodes at different times.
+const ALARM_DELAY: Duration = Duration::from_secs(10);
+
+/// The use of one group's bridge.
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    next: Option<NodeId>,
+    connections: u64,
+    last_used_at: Option<Timestamp>,
+}
+
+pub(super) struct Publisher {
+    core: mpsc::Sender<Input>,
+    view: watch::Sender<BridgeStatus>,
+    usage: BTreeMap<GroupId, Usage>,
+    faulty_since: Option<Timestamp>,
+    /// The last messages of the alarms `seamless` and `crash-loop`.
+    alarms: [Vec<Arc<str>>; 2],
+}
+
+impl Publisher {
+    pub(super) fn new(core: mpsc::Sender<Input>, view: watch::Sender<BridgeStatus>) -> Self {
+        Self { core, view, usage: BTreeMap::new(), faulty_since: None, alarms: Default::default() }
+    }
+
+    pub(super) fn count_bridged(&mut self, group: GroupId, connections: u64) {
+        let usage = self.usage.entry(group).or_default();
+        usage.connections = usage.connections.saturating_add(connections);
+        usage.last_used_at = Some(clock::now());
+    }
+
+    pub(super) fn set_next(&mut self, group: GroupId, next: Option<NodeId>) {
+        self.usage.entry(group).or_default().next = next;
+    }
+
+    /// `problem` is why the bridge cannot be set up on this node.
+    pub(super) async fn publish(
+        &mut self,
+        settings: &Settings,
+        bridge: &Bridge,
+        statuses: &[GroupStatus],
+        installed: Option<&Installed>,
+        problem: Option<&str>,
+    ) {
+        let now = clock::now();
+        let (mut groups, mut crash_loops, mut faults) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for group in &settings.groups {
+            let usage = self.usage.get(&group.id).copied().unwrap_or_default();
+            let next = usage.next.filter(|_| problem.is_none()).and_then(|it| settings.peer(it));
+            let mut status = GroupBridge {
+                group: group.name.clone(),
+                next: next.map(|peer| peer.name.clone()),
+                connections: usage.connections,
+                last_used_at: usage.last_used_at,
+                problems: problem.iter().map(ToString::to_string).collect(),
+                ..GroupBridge::default()
+            };
+            faults.extend(problem.map(str::to_owned));
+            for peer in group.peers.iter().filter_map(|id| settings.peer(*id)) {
+                let found = bridge.problem(group.id, peer.id).filter(|_| problem.is_none());
+                let Some(found) = found else { continue };
+                let message = describe_problem(&found, &peer.name, &group.name);
+                faults.extend((found != PeerProblem::Unreachable).then(|| message.clone()));
+                status.problems.push(message);
+            }
+            if let Some(installed) = installed {
+                status.describe_coverage(group, installed);
+            }
+            if bridge.is_crash_loop(now, group.id) {
+                crash_loops.push(describe_crash_loop(&group.name));
+            }
+            groups.push(status);
+        }
+        self.faulty_since = self.faulty_since.or(Some(now)).filter(|_| !faults.is_empty());
+        let is_lasting = self.faulty_since.is_some_and(|since| now.since(since) >= ALARM_DELAY);
+        let faults = faults.iter().filter(|_| is_lasting);
+        let faults =
+            faults.map(|it| format!("connections cannot be bridged or drained: {it}").into());
+        self.raise([faults.collect(), crash_loops]).await;
+        let draining = drains(now, settings, bridge, statuses);
+        self.view.send_replace(BridgeStatus { groups, draining });
+    }
+
+    async fn raise(&mut self, alarms: [Vec<Arc<str>>; 2]) {
+        let sources = [ProblemSource::Bridge, ProblemSource::CrashLoop];
+        for ((with, problems), known) in sources.into_iter().zip(alarms).zip(&mut self.alarms) {
+            if *known != problems {
+                known.clone_from(&problems);
+                // The core may have stopped.
+                let _ = self.core.send(Input::Problems { with, problems }).await;
+            }
+        }
+    }
+}
+
+fn describe_crash_loop(group: &str) -> Arc<str> {
+    format!(
+        "the service of {group} repeatedly stops listening on this node, and a peer accepts its connections; \
+         check the log of nginx or HAProxy"
+    )
+    .into()
+}
+
+fn drains(
+    now: Timestamp,
+    settings: &Settings,
+    bridge: &Bridge,
+    statuses: &[GroupStatus],
+) -> Vec<DrainProgress> {
+    let mut totals: BTreeMap<NodeId, (u32, Duration)> = BTreeMap::new();
+    for status in statuses.iter().filter(|it| it.role == RoleName::Master) {
+        for (node, drain) in bridge.drains(status.group).filter(|(_, it)| it.connections > 0) {
+            let (connections, remaining) = totals.entry(node).or_default();
+            *connections = connections.saturating_add(drain.connections);
+            *remaining = drain.until.left(now).max(*remaining);
+        }
+    }
+    let describe = |(node, (connections, remaining))| {
+        Some(DrainProgress { node: settings.peer(node)?.name.clone(), connections, remaining })
+    };
+    let mut drains: Vec<DrainProgress> = totals.into_iter().filter_map(describe).collect();
+    drains.sort_by_key(|drain| Reverse(drain.connections));
+    drains
+}

@@ -1,0 +1,39 @@
+//! The lines of `vipward status` about bridged and draining connections.
+
+use std::fmt::{self, Write as _};
+
+use vipward_admin::api::{BridgeDocument, DrainingDocument, StatusDocument};
+
+pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    let mut lines = Vec::new();
+    for bridge in &status.bridges {
+        let of =
+            if status.groups.len() > 1 { format!(" of {}", bridge.group) } else { String::new() };
+        lines.extend(
+            describe(bridge, &status.node).iter().map(|line| format!("bridge{of}: {line}")),
+        );
+    }
+    // An earlier daemon reports only `draining`, which is also the first of `drains`.
+    let drains = status.draining.iter().chain(status.drains.iter().skip(1));
+    for DrainingDocument { node, connections, left_s } in drains {
+        lines.push(format!("{node}: {connections} connections left, {left_s} s"));
+    }
+    if lines.is_empty() { Ok(()) } else { writeln!(page, "\n{}", lines.join("\n")) }
+}
+
+fn describe(bridge: &BridgeDocument, node: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(to) = &bridge.to {
+        lines.push(format!("{to} accepts the connections that {node} would refuse"));
+    }
+    if let Some(millis) = bridge.last_used_ms_ago {
+        lines.push(format!(
+            "{} connections bridged, the last {} s ago",
+            bridge.connections,
+            millis / 1000
+        ));
+    }
+    lines.extend(bridge.problems.iter().map(|problem| format!("unusable: {problem}")));
+    lines.extend(bridge.not_bridged.iter().map(|what| format!("does not cover {what}")));
+    lines
+}

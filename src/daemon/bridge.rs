@@ -1,0 +1,95 @@
+//! Connects the daemon to the bridge of `seamless` groups.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+use vipward_admin::api::{BridgeDocument, CheckFinding, DrainingDocument, FindingSeverity};
+use vipward_admin::journal::{Journal, Record};
+use vipward_admin::telemetry::Metrics;
+use vipward_core::{GroupId, NodeId, Status, Timestamp};
+use vipward_host::seamless::{self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge};
+use vipward_transport::{Fetcher, IncomingQuery, QueryRefusal};
+
+use super::admin_handler::AdminHandler;
+
+/// Gives the bridge access to the core's status, the peers, the event log and the metrics.
+pub(super) struct DaemonBridgeContext {
+    pub(super) handler: Arc<AdminHandler>,
+    pub(super) fetcher: Fetcher,
+    pub(super) journal: Journal,
+    pub(super) metrics: Metrics,
+    /// Notified when a role, the master, an eligibility state, a check or an address's ownership changes.
+    pub(super) state_changed: Arc<Notify>,
+}
+
+impl BridgeContext for DaemonBridgeContext {
+    async fn status(&self) -> Option<Status> {
+        self.handler.status().await
+    }
+
+    async fn changed(&self) {
+        self.state_changed.notified().await;
+    }
+
+    async fn request(&self, peer: NodeId, tunnel: Ipv4Addr, counts: bool) -> Option<Vec<u8>> {
+        self.fetcher.session(peer).bridge(tunnel, counts).await.ok()
+    }
+
+    fn count_bridged(&self, group: GroupId, connections: u64) {
+        self.metrics.bridged_connections(self.handler.names.borrow().group(group), connections);
+    }
+
+    fn record_episode(&self, group: GroupId, connections: u64) {
+        let record = Record::new("connections-bridged").with("connections", connections);
+        self.journal.write(record.of_group(self.handler.names.borrow().group(group)));
+    }
+}
+
+/// Answers a peer's request for the state of the bridge.
+pub(super) async fn answer(bridge: seamless::Handle, query: IncomingQuery, counts: bool) {
+    match bridge.report(counts).await {
+        Some(body) => query.chunk(u64::try_from(body.len()).unwrap_or(u64::MAX), &body),
+        None => query.refuse(QueryRefusal::Busy),
+    }
+}
+
+/// The `bridges` of the status document.
+pub(super) fn documents(status: &BridgeStatus, now: Timestamp) -> Vec<BridgeDocument> {
+    let millis_since = |at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
+    let document = |bridge: &GroupBridge| BridgeDocument {
+        group: bridge.group.clone(),
+        to: bridge.next.clone(),
+        connections: bridge.connections,
+        last_used_ms_ago: bridge.last_used_at.map(millis_since),
+        problems: bridge.problems.clone(),
+        not_bridged: bridge.not_bridged.clone(),
+    };
+    status.groups.iter().map(document).collect()
+}
+
+/// The `drains` of the status document.
+pub(super) fn drains(status: &BridgeStatus) -> Vec<DrainingDocument> {
+    let document = |drain: &DrainProgress| DrainingDocument {
+        node: drain.node.clone(),
+        connections: drain.connections,
+        left_s: drain.remaining.as_secs(),
+    };
+    status.draining.iter().map(document).collect()
+}
+
+/// The findings of `vipward check --cloud`.
+pub(super) fn findings(status: &BridgeStatus) -> Vec<CheckFinding> {
+    let mut findings = Vec::new();
+    for GroupBridge { group, problems, not_bridged, .. } in &status.groups {
+        findings.extend(problems.iter().map(|problem| CheckFinding {
+            severity: FindingSeverity::Warning,
+            message: format!("the connections of {group} cannot be bridged or drained: {problem}"),
+        }));
+        findings.extend(not_bridged.iter().map(|what| CheckFinding {
+            severity: FindingSeverity::Ok,
+            message: format!("not bridged in {group}: {what}"),
+        }));
+    }
+    findings
+}
