@@ -1,6 +1,5 @@
-"""The rival: keepalived with a notify script that calls the AWS CLI, as its users run it on clouds without multicast."""
+"""keepalived with the fastest notify script: one signed `curl` call for each VIP. Starting the AWS CLI would add about a second."""
 import os
-import shutil
 import stat
 import subprocess
 
@@ -8,9 +7,8 @@ from host import CLEAN, Host, Service
 from lab import Lab  # type: ignore[attr-defined]
 from records import now
 from topology import API, link_address
-from waiting import Unmet, wait_until
+from waiting import wait_until
 
-ADDRESS = "198.51.100.10"
 EXITED = "nginx-exited"
 PRIORITY = {"lb-a": 200, "lb-b": 100}
 # Unicast, since there is no multicast; version 3, since version 2 has whole seconds only; nopreempt, as vipward's default. The address on
@@ -46,21 +44,19 @@ vrrp_instance web {{
     notify_master {hook}
 }}
 """
-# What the hooks in circulation do, at their best: the ids are known, one call, no retry loop to wait in.
-HOOK = """\
-#!/bin/sh
-exec {aws} ec2 associate-address --allocation-id {allocation} --network-interface-id {interface} --allow-reassociation --endpoint-url http://{api}:4566
-"""
+CALL = "curl -s -o /dev/null --aws-sigv4 aws:amz:{region}:ec2 --user test:test -d 'Version=2016-11-15&NetworkInterfaceId={interface}&{query}' http://{api}:4566/ &\n"
 
 
-def aws_cli() -> str:
-    """The AWS CLI itself, not a version manager's wrapper around it, which would only slow it down."""
-    found = shutil.which("aws")
-    if found and "shims" in found:
-        found = subprocess.run(["pyenv", "which", "aws"], capture_output=True, text=True, check=True).stdout.strip()
-    if not found:
-        raise Unmet("the AWS CLI is missing: pip install awscli")
-    return found
+def hook_text(lab: Lab, host: Host) -> str:
+    """The IDs are known, the calls run in parallel, and nothing is retried."""
+    text = "#!/bin/sh\n"
+    for address in lab.settings.groups[0].addresses:
+        if allocation := lab.world.allocations.get(address):
+            query = f"Action=AssociateAddress&AllocationId={allocation}&AllowReassociation=true"
+        else:
+            query = f"Action=AssignPrivateIpAddresses&PrivateIpAddress.1={address}&AllowReassignment=true"
+        text += CALL.format(region=lab.world.region, interface=lab.world.nodes[host.name]["interface"], query=query, api=API)
+    return text + "wait\n"
 
 
 def install(lab: Lab, interval_seconds: float) -> None:
@@ -68,8 +64,10 @@ def install(lab: Lab, interval_seconds: float) -> None:
     for host in lab.balancers:
         peer = next(other for other in lab.balancers if other is not host)
         hook = host.directory / "notify"
-        ids, allocation = lab.world.nodes[host.name], lab.world.allocations[ADDRESS]
-        hook.write_text(HOOK.format(aws=aws_cli(), allocation=allocation, interface=ids["interface"], api=API), encoding="ascii")
+        hook.write_text(hook_text(lab, host), encoding="ascii")
+        # A secondary IP stays on both interfaces, so that keepalived never removes it before the traffic has left.
+        for address in set(lab.settings.groups[0].addresses) - lab.world.allocations.keys():
+            host.shell(f"ip address add {address}/32 dev eth0")
         hook.chmod(hook.stat().st_mode | stat.S_IXUSR)
         configuration = host.directory / "keepalived.conf"
         configuration.write_text(
@@ -81,10 +79,7 @@ def install(lab: Lab, interval_seconds: float) -> None:
         )  # fmt: skip
         files = ["-p", host.directory / "keepalived.pid", "-r", host.directory / "vrrp.pid"]
         host.daemon = Service(host, "keepalived", ["keepalived", "-n", "-l", "-P", "-f", configuration, *files])
-        host.daemon.environment = {
-            "AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test", "AWS_EC2_METADATA_DISABLED": "true",
-            "AWS_DEFAULT_REGION": lab.world.region, "HOME": str(host.directory), "PATH": CLEAN["PATH"] + os.pathsep + "/usr/sbin",
-        }  # fmt: skip
+        host.daemon.environment = {"PATH": CLEAN["PATH"] + os.pathsep + "/usr/sbin"}
 
 
 def start(lab: Lab, interval_seconds: float) -> Host:
@@ -92,10 +87,11 @@ def start(lab: Lab, interval_seconds: float) -> Host:
     install(lab, interval_seconds)
     for host in lab.balancers:
         host.start()
-    wait_until("keepalived's hook has moved the address", lambda: lab.cloud.holder(ADDRESS) is not None)
-    lab.users.start(ADDRESS)
+    addresses = lab.settings.groups[0].addresses
+    wait_until("keepalived's hook has moved the VIPs", lambda: all(lab.cloud.holder(address) for address in addresses))
+    lab.users.start(*addresses)
     wait_until("the standby receives the adverts", lambda: (lab.cloud.changes()[-1]["answered"] or now()) + interval_seconds * 4 + 0.5 < now())
-    master = lab[lab.cloud.holder(ADDRESS)]
+    master = lab[lab.cloud.holder(addresses[0])]
     lab.users.served_by(master)
     return master
 
