@@ -54,6 +54,8 @@ class Cluster:
         return int(self[name].json("vipward events --json | tail -n 1")["seq"])
 
     def require_served_by(self, name: str, client: Machine | None = None) -> None:
+        # An answer alone does not prove a move, because the bridge lets a standby answer.
+        require(self.address().get("NetworkInterfaceId") == self.nodes[name]["interface_id"], f"the Elastic IP is not associated with {name}")
         for ip in (self.vip, *self.private_vips):
             answer = fetch(client or self.ssh.probe, ip)
             require(answer == name, f"{answer} answers at {ip}, instead of {name}")

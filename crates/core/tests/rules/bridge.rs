@@ -1,4 +1,4 @@
-//! The elements that the bridge renews and removes (rule: bridge, rule: drain, rule: tunnel test).
+//! The elements that the bridge renews and removes (rule: bridge; rule: drain; rule: tunnel test).
 
 use std::time::Duration;
 

@@ -46,15 +46,15 @@ pub enum RuleSelector {
 
 impl Netlink {
     /// Adds a rule.
-    pub async fn add_rule(&self, rule: RoutingRule) -> io::Result<()> {
-        let mut request = self.rule(rule);
+    pub async fn add_rule(&self, entry: RoutingRule) -> io::Result<()> {
+        let mut request = self.rule(entry);
         request.message_mut().attributes.push(RuleAttribute::Protocol(RouteProtocol::Kernel));
         ignoring(&[Errno::EXIST], self.execute(request.execute()).await)
     }
 
     /// Removes a rule, and returns whether it existed.
-    pub async fn remove_rule(&self, rule: RoutingRule) -> bool {
-        let (message, mut existed) = (self.rule(rule).message_mut().clone(), false);
+    pub async fn remove_rule(&self, entry: RoutingRule) -> bool {
+        let (message, mut existed) = (self.rule(entry).message_mut().clone(), false);
         // Old kernels accept the same rule several times.
         while self.execute(self.handle.rule().del(message.clone()).execute()).await.is_ok() {
             existed = true;
