@@ -63,7 +63,7 @@ class Cluster:
     def wait_served_by(self, name: str) -> None:
         wait_for(f"{name} to serve", lambda: self.require_served_by(name), self.timeout)
 
-    def require_healthy(self) -> tuple[str, str]:
+    def require_healthy(self, may_drain: bool = False) -> tuple[str, str]:
         masters = set()
         for name in self.nodes:
             status = self.status(name)
@@ -74,16 +74,17 @@ class Cluster:
             require(verdict["level"] == "ok", f"{name} reports: {verdict['sentence']}")
             require(name not in BALANCERS or status["standing"] == "ready", f"{name} is not ready: {status['standing']}")
             require(not status["muted_ms"], f"{name} does not vote yet")
-            require(not status["draining"] and not status["drill"], f"{name} is still draining connections, or a drill is running")
+            require(may_drain or not status["draining"], f"{name} is still draining connections")
+            require(not status["drill"], f"a drill is running on {name}")
             masters.add(group(status)["master"])
         require(len(masters) == 1 and masters < set(BALANCERS), f"the nodes name different masters: {masters}")
         master = masters.pop()
         self.require_served_by(master)
         return master, other(master)
 
-    def wait_healthy(self) -> tuple[str, str]:
+    def wait_healthy(self, may_drain: bool = False) -> tuple[str, str]:
         """Waits until clients are served, a standby is ready and no node has an alarm. Returns the master and the standby."""
-        return wait_for("a healthy cluster", self.require_healthy, self.timeout)
+        return wait_for("a healthy cluster", lambda: self.require_healthy(may_drain), self.timeout)
 
     def switch_over(self, to: str) -> None:
         self[other(to)].run(f"vipward switchover {GROUP} --to {to}")

@@ -26,7 +26,8 @@ def fail_over(context: Context, fault: Fault) -> Traffic:
     with measure(context.ssh.probe, cluster.ipv6 or cluster.vip) as traffic:
         with fault(cluster, old):
             cluster.wait_served_by(new)
-        master, _ = cluster.wait_healthy()
+        # With the bridge, the client's long connection survives a daemon crash, and drains until the measurement ends.
+        master, _ = cluster.wait_healthy(may_drain=True)
     context.observed |= traffic.summary()
     move = cluster[new].json("vipward explain --last --json")
     context.observed |= {f"explain --last: {key}": move[key] for key in ("cause", "detect_ms", "elect_ms", "claim_ms", "verify_ms", "outage")}
