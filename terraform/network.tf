@@ -8,8 +8,11 @@ resource "aws_network_interface" "node" {
   security_groups    = concat([aws_security_group.nodes.id], var.admin_security_group_ids, each.value.role == "balancer" ? var.security_group_ids : [])
   private_ips_count  = each.value.role == "balancer" ? local.reserved_ips[each.key] : 0
   ipv6_address_count = var.ipv6 ? (contains(keys(local.ipv6_cidrs), each.key) ? 1 : null) : null
-  # Traffic to an overlay address is not addressed to the interface.
-  source_dest_check = !anytrue([for address in local.overlays : contains(address.holders, each.key)])
+  # Traffic to an overlay address is not addressed to the interface, and LVS direct routing keeps the client's address.
+  source_dest_check = !anytrue(concat(
+    [for address in local.overlays : contains(address.holders, each.key)],
+    [each.value.role == "balancer" && can(regex("(?m)^[^#\\n]*\\bforward\\s*=\\s*[\"']direct[\"']", var.configuration))],
+  ))
   tags              = merge(local.tags, { Name = "${var.name} ${each.key}" })
 
   # vipward assigns secondary addresses to it, and takes them away. Another subnet takes another interface, and so another instance:

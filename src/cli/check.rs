@@ -22,6 +22,7 @@ use crate::daemon::{self, Certificates, NodeIdentity, RunError};
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 mod consistency;
+mod lvs;
 mod machine;
 mod service;
 
@@ -123,6 +124,9 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     machine::check_signals(config, *me, &mut findings).await;
     machine::check_ipv6(config, *me).await;
     warn_about_hooks(config, Some(*me));
+    for warning in lvs::warnings(config, *me) {
+        err(format_args!("warning: lvs: {warning}"));
+    }
     let status = daemon.status().await;
     service::check(config, *me, status.as_ref().ok()).await;
     if let (Ok(status), Ok(report)) = (status, daemon.check().await) {

@@ -66,6 +66,9 @@ impl Directors {
             let me = names.my_name();
             format!("{me} manages no LVS service; run this on a director with [[lvs.services]]")
         })?;
+        if let Some(obstacle) = self.obstacle(|address| *drain && selects(server, address)) {
+            return Err(format!("{server} was not drained, because {obstacle}"));
+        }
         // A new mark supersedes every mark that is known here, whatever the clocks say.
         let fetches = join_all(others.iter().map(|peer| self.exchange(*peer, "")));
         let _ = timeout(CATCH_UP_TIMEOUT, fetches).await;
@@ -190,11 +193,23 @@ impl Directors {
         };
         let (stored, in_table) = tokio::join!(self.store.flush(), in_table);
         stored?;
+        if let Some(obstacle) = self.obstacle(|it| marks.get(&it).is_some_and(|mark| mark.drained))
+        {
+            return Err(obstacle);
+        }
         if in_table {
             Ok(())
         } else {
             Err("its LVS table is not updated; see its alarms".to_owned())
         }
+    }
+
+    /// Why this director would keep or refuse the clients of a selected server that is drained.
+    fn obstacle(&self, is_selected: impl Fn(SocketAddr) -> bool) -> Option<String> {
+        let view = self.view.borrow().clone()?;
+        let affected =
+            view.managed.iter().filter(|it| it.servers.iter().any(|it| is_selected(it.address)));
+        affected.filter_map(|service| view.drain_obstacles.get(&service.name)).next().cloned()
     }
 
     fn digests(&self) -> BTreeMap<String, u64> {

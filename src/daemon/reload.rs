@@ -315,7 +315,7 @@ impl Reloader<'_> {
             return Err("the daemon is stopping".into());
         }
         self.daemon.certificates.replace(certificates);
-        self.subsystems.reload(&new.config);
+        self.subsystems.reload(&new.config, new.me);
         for warning in &new.config.warnings {
             tracing::warn!("{warning}");
         }

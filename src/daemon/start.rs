@@ -261,6 +261,7 @@ impl Daemon {
             inputs: self.context.inputs.clone(),
             stats: Arc::clone(&self.stats),
             permits: Permits::new(kernel::announced_addresses(config, *me))?
+                .as_real_server(kernel::real_server_vips(config, *me))
                 .recorded_in(self.context.permits.clone()),
             queues,
             metrics: self.telemetry.metrics().clone(),

@@ -8,7 +8,7 @@ use vipward_admin::api;
 use vipward_aws::arbiter;
 use vipward_cloud::{self as cloud, AddressProvider};
 use vipward_config::Config;
-use vipward_core::{ArbiterCall, EventKind, Timestamp};
+use vipward_core::{ArbiterCall, EventKind, NodeId, Timestamp};
 use vipward_host::{
     Context, checks, consistency, hooks, kernel, lvs, prevention, seamless, state,
     update_if_changed,
@@ -168,7 +168,7 @@ impl Subsystems {
         let node = daemon.identified.name.clone();
         context.spawn(former_arbiter::run(config.clone(), node, Arc::clone(&handler)));
         let check_watch = check_watch::spawn(context, config, &handler, metrics);
-        let probes = spawn_probes(daemon, &handler, probe_updates);
+        let probes = spawn_probes(daemon, &handler, &lvs, probe_updates);
         Ok(Self {
             handler,
             reload_requests,
@@ -188,12 +188,12 @@ impl Subsystems {
     }
 
     /// Follows the core's reload. What must precede it is in `reload_addresses`.
-    pub(super) fn reload(&mut self, config: &Config) {
+    pub(super) fn reload(&mut self, config: &Config, me: NodeId) {
         // Not before the core's reload: the core ignores reports about unknown addresses, and they are not repeated.
         self.kernel.reload(config);
         self.checks.reload(config);
         self.check_watch.send_replace(Arc::new(config.clone()));
-        update_if_changed(&self.probes, vip_probe::configured(config));
+        update_if_changed(&self.probes, vip_probe::configured(config, me));
         self.notifications.reload(config);
         self.consistency.reload(config);
         self.lvs.reload(config);
@@ -296,14 +296,17 @@ fn spawn_drills(daemon: &Daemon) -> (drill::ObserverHandle, mpsc::Sender<EventKi
 fn spawn_probes(
     daemon: &Daemon,
     handler: &Arc<AdminHandler>,
+    lvs: &lvs::Handle,
     results: watch::Sender<ProbeResults>,
 ) -> watch::Sender<Vec<GroupProbe>> {
-    let (reload, settings) = watch::channel(vip_probe::configured(&daemon.identified.config));
+    let (reload, settings) =
+        watch::channel(vip_probe::configured(&daemon.identified.config, daemon.identified.me));
     let probes = VipProbes {
         handler: Arc::clone(handler),
         inputs: daemon.context.inputs.clone(),
         journal: daemon.journal.clone(),
         metrics: daemon.telemetry.metrics().clone(),
+        lvs: lvs.view.clone(),
         results,
     };
     daemon.context.spawn(probes.run(settings));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +14,10 @@ use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
 use vipward_core::{
-    AddressId, GroupId, Input, Presence, ProblemSource, RoleName, Status, Timestamp,
+    AddressId, GroupId, Input, NodeId, Presence, ProblemSource, RoleName, Status, Timestamp,
 };
+use vipward_host::kernel::real_server_vips;
+use vipward_host::lvs::LvsStatus;
 use vipward_host::probe::{self, Outage, ProbeState, Tracker};
 
 use super::admin_handler::AdminHandler;
@@ -36,9 +38,11 @@ pub(super) struct GroupProbe {
     settings: VipProbe,
     /// The group's address that the URL names, if any. A DNS name or an Elastic IP cannot be matched.
     address: Option<AddressId>,
+    /// The VIPs that this node has permanently, as an LVS real server.
+    real_server: Vec<IpAddr>,
 }
 
-pub(super) fn configured(config: &Config) -> Vec<GroupProbe> {
+pub(super) fn configured(config: &Config, me: NodeId) -> Vec<GroupProbe> {
     let groups = (0..=u8::MAX).map(GroupId).zip(&config.groups);
     let probes = groups.filter_map(|(id, group)| {
         let settings = group.probe.clone()?;
@@ -49,7 +53,8 @@ pub(super) fn configured(config: &Config) -> Vec<GroupProbe> {
             .filter(|(id, _)| !group.removed.contains(id))
             .find(|(_, it)| host == Some(it.name().as_str()) || (ip.is_some() && it.ip() == ip))
             .map(|(id, _)| id);
-        Some(GroupProbe { id, name: group.name.clone(), settings, address })
+        let real_server = real_server_vips(config, me);
+        Some(GroupProbe { id, name: group.name.clone(), settings, address, real_server })
     });
     probes.collect()
 }
@@ -67,6 +72,7 @@ pub(super) struct VipProbes {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) journal: Journal,
     pub(super) metrics: Metrics,
+    pub(super) lvs: watch::Receiver<Option<Arc<LvsStatus>>>,
     pub(super) results: watch::Sender<ProbeResults>,
 }
 
@@ -103,7 +109,11 @@ impl VipProbes {
         let mut recorded: Vec<Timestamp> = Vec::new();
         let (alarm, mut alarm_changes) = watch::channel(Alarms::default());
         let can_probe = || obstacle(group, status.borrow().as_ref());
-        let probing = probe::run(&group.settings, can_probe, |sample| {
+        let answers_locally = || {
+            let lvs = self.lvs.borrow().clone()?;
+            Some(move |to: SocketAddr| lvs.intercepts(to) || group.real_server.contains(&to.ip()))
+        };
+        let probing = probe::run(&group.settings, can_probe, answers_locally, |sample| {
             let now = sample.ended;
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
             if let Some(outage) = tracker.record(sample)
@@ -213,7 +223,7 @@ addresses = [
         ] {
             let text = format!("{CONFIG}probe.http = {{ url = \"http://{host}/\" }}");
             let config = vipward_config::parse(&text, "vipward.toml").unwrap();
-            assert_eq!(configured(&config)[0].address, expected, "{host}");
+            assert_eq!(configured(&config, NodeId(0))[0].address, expected, "{host}");
         }
     }
 }

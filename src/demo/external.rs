@@ -114,6 +114,7 @@ fn settings(ids: &CloudIds, allocation_id: &str) -> Settings {
         call_timeout: CALL_TIMEOUT,
         keep_warm_interval: KEEP_WARM_INTERVAL,
         cluster: Cluster {
+            routes_directly: false,
             me: Some(vipward_core::NodeId(0)),
             nodes: nodes.collect(),
             groups: vec![group],

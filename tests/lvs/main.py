@@ -1,6 +1,7 @@
 """Runs the tests, inside the guest that `tests/lvs/run` has started.
 
     main.py [WORD...]
+    main.py nftables [WORD...]
     main.py table|load|check-load
 """
 import sys
@@ -17,13 +18,14 @@ import failover
 import load
 import managed
 import network
+import recipes
 import returning
 import table
 from cluster import TIMING, fresh
 from waiting import Unmet
 
 MODULES = ("ip_vs", "ip_vs_rr", "ip_vs_mh", "ip_vs_wlc", "ip_vs_wrr", "veth", "bridge", "ipip", "vxlan")
-TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS, **cleanup.TESTS, **differential.TESTS, **managed.TESTS}
+TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS, **cleanup.TESTS, **differential.TESTS, **managed.TESTS, **recipes.TESTS}
 COMMANDS = {"table": table.show, "load": load.show, "check-load": check_load.show}
 
 
@@ -52,9 +54,13 @@ def main():
     if words and words[0] in COMMANDS:
         return COMMANDS[words[0]](directory)
     TIMING["misses"] = 5  # All machines share one CPU, which a booting machine can occupy for half a second.
-    wanted = {title: test for title, test in TESTS.items() if not words or any(word in title for word in words)}
+    tests = TESTS
+    if words[:1] == ["nftables"]:
+        tests, words = recipes.NFTABLES_TESTS, words[1:]
+        TIMING["heartbeat_interval"] = "1s"  # The emulated CPU is ten times slower.
+    wanted = {title: test for title, test in tests.items() if not words or any(word in title for word in words)}
     if not wanted:
-        sys.exit("no test is called so; there are:\n" + "\n".join(f"  {title}" for title in TESTS))
+        sys.exit("no test is called so; there are:\n" + "\n".join(f"  {title}" for title in tests))
     verdicts = [attempt(title, test, directory(f"{number + 1}")) for number, (title, test) in enumerate(wanted.items())]
     failed = verdicts.count(False)
     if failed:

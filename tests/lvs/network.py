@@ -18,6 +18,7 @@ from pathlib import Path
 ADDRESSES = {
     "client": "10.0.9.100", "api": "10.0.1.2", "lb-a": "10.0.1.11", "lb-b": "10.0.1.12", "witness": "10.0.1.13",
     "rs1": "10.0.1.21", "rs2": "10.0.1.22", "rs3": "10.0.1.23", "lvs-a": "10.0.1.31", "lvs-b": "10.0.1.32", "web-a": "10.0.1.41", "web-b": "10.0.1.42",
+    "router": "10.0.1.254", "nat1": "10.0.2.11", "nat2": "10.0.2.12", "outside": "172.16.9.100",
 }  # fmt: skip
 CLIENTS = "10.0.9.0/24"
 GATEWAY = "10.0.1.1"  # Where real servers send what is for clients: to the director, as the route table says.

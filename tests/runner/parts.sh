@@ -252,6 +252,8 @@ part_lab-alone() { suite tests/lab/run --alone only --directory "$logs/lab-alone
 
 part_lvs() { suite tests/lvs/run; }
 
+part_lvs-nftables() { suite tests/lvs/run nftables; }
+
 part_keepalived() { suite tests/keepalived/run; }
 
 part_alibaba() { suite tests/alibaba/run; }

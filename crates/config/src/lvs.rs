@@ -116,7 +116,7 @@ pub struct LvsService {
     pub one_packet: bool,
     /// The service is down with fewer usable servers.
     pub min_servers: usize,
-    /// Whether failed servers stay in use while the service is down and has no sorry server.
+    /// Whether failed servers are used while the service is down and has no sorry server.
     pub fail_open: bool,
     /// Replaces the servers while the service is down. It has no checks or hooks.
     pub sorry_server: Option<LvsServer>,

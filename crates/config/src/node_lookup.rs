@@ -15,6 +15,13 @@ pub struct UnknownNodeError {
 }
 
 impl Config {
+    /// The `[lvs]` section, if `node` is a director.
+    #[must_use]
+    pub fn lvs_of(&self, node: NodeId) -> Option<&crate::Lvs> {
+        let lvs = self.lvs.as_ref()?;
+        self.groups.get(lvs.group.index())?.includes(node).then_some(lvs)
+    }
+
     /// Looks up a node by name.
     ///
     /// # Errors

@@ -204,6 +204,12 @@ impl Destination {
             Self::Prefix(_) | Self::PrefixList(_) => None,
         }
     }
+
+    /// Whether this is the default route of IPv4 or IPv6.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        matches!(self, Self::Prefix(prefix) if prefix.prefix_len() == 0)
+    }
 }
 
 impl FromStr for Destination {

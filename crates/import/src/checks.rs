@@ -132,8 +132,9 @@ fn socket(host: &str, port: &str) -> Option<SocketAddr> {
 /// Programs that ask what vipward asks itself.
 fn known(words: &[&str]) -> Option<TranslatedCheck> {
     let (program, arguments) = words.split_first()?;
-    // Without -x, pgrep and pkill match a part of a name.
-    let is_exact = file_name(program) == "killall" || arguments.contains(&"-x");
+    // Without -x, pgrep and pkill match a part of a name. A load balancer's name is known to be complete.
+    let is_exact = file_name(program) == "killall"
+        || arguments.iter().any(|word| ["-x", "nginx", "haproxy"].contains(word));
     match file_name(program) {
         "killall" | "pkill" if is_exact => {
             let asks = arguments.iter().any(|word| ["-0", "-s0", "--signal=0"].contains(word));
@@ -283,6 +284,8 @@ mod tests {
     fn idioms_become_checks_of_their_own() {
         let process = |name: &str| CheckKind::Process(name.to_owned());
         assert_eq!(kind("/usr/bin/killall -0 nginx"), process("nginx"));
+        assert_eq!(kind("pkill -0 nginx"), process("nginx"));
+        assert_eq!(kind("/usr/bin/pkill -0 haproxy"), process("haproxy"));
         assert_eq!(kind("pidof haproxy"), process("haproxy"));
         assert_eq!(kind("sh -c 'pgrep -x haproxy'"), process("haproxy"));
         assert_eq!(
@@ -310,7 +313,8 @@ mod tests {
             "killall nginx",
             "killall -0 a b",
             "pgrep -f nginx",
-            "pgrep nginx",
+            "pgrep php",
+            "pkill -0 php",
             "curl http://127.0.0.1/",
             "curl -fL http://127.0.0.1/",
             "curl -fo /run/page http://127.0.0.1/",

@@ -219,10 +219,18 @@ impl<'a> GroupPlanner<'a> {
                 if routes.contains_key(host_route(ip).as_str()) {
                     continue;
                 }
-                if !routes.is_empty() && !moves.contains_key(&Move::SecondaryIp(ip)) {
+                let names_it = |moved: &Move| match moved {
+                    Move::SecondaryIp(assigned) => *assigned == ip,
+                    Move::ElasticIp { private_ip, .. } => {
+                        private_ip.as_ref().is_some_and(|it| it.parse() == Ok(ip))
+                    }
+                    Move::Route { .. } => false,
+                };
+                if !moves.is_empty() && !moves.keys().any(names_it) {
                     let why = format!(
-                        "the notify command moves routes, but none to {}. If this VIP is not \
-                         a secondary IP, replace it with a route",
+                        "the notify command moves other addresses, but does not assign {ip}. Keep \
+                         it if it is a secondary IP. Remove it if it is an Elastic IP's public \
+                         address or a placeholder, or replace it with a route to {}",
                         host_route(ip)
                     );
                     notes.push(Note::new(self.gaps.next(), Some(&address.at), why));

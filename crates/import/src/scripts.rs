@@ -17,9 +17,10 @@ const EXTENSIONS: [&str; 5] = [".sh", ".bash", ".py", ".pl", ".rb"];
 const WRAPPERS: [&str; 7] = ["!", "sudo", "env", "exec", "nohup", "timeout", "command"];
 const SYSTEM_DIRECTORIES: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
 /// Standard programs and shell words, which are known not to be scripts of the site.
-const STANDARD: &str = ": [ [[ { } awk aws cat curl date dig do done echo elif else exit false fi \
-    grep if ip iptables ipvsadm kill killall logger ls nc ncat netcat netstat nft pgrep pidof \
-    ping pkill printf ps rm service sleep ss sysctl systemctl test then touch true wc wget";
+const STANDARD: &str = ": [ [[ { } awk aws cat chmod chown cp curl date dig do done echo elif else \
+    exit false fi grep if ip iptables ipvsadm kill killall ln logger ls mkdir mv nc ncat netcat \
+    netstat nft pgrep pidof ping pkill printf ps rm rmdir sed service sleep ss sysctl systemctl \
+    tee test then touch true wc wget";
 
 /// A command line, or the content of a script.
 #[derive(Debug)]

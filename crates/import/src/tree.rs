@@ -233,9 +233,12 @@ impl Tree {
         if self.opens() {
             self.next();
         } else {
-            self.notes.push(Note::info(
+            self.notes.push(Note::warning(
                 &around.at,
-                format!("missing {{ after {}; the import assumes one", shown(&around.text)),
+                format!(
+                    "missing {{ after {}; the import assumes one, so check the result",
+                    shown(&around.text)
+                ),
             ));
         }
     }

@@ -249,7 +249,9 @@ fn a_hook_that_only_moves_addresses_becomes_these_addresses() {
     let route = "aws ec2 replace-route --route-table-id $1 --destination-cidr-block 10.0.1.50/32";
     for (script, expected) in [
         (
-            ASSOCIATE.to_owned(),
+            format!(
+                "{ASSOCIATE}\naws ec2 assign-private-ip-addresses --private-ip-addresses 10.0.1.50"
+            ),
             format!("[{secondary}, {{ kind = 'elastic-ip', allocation_id = 'eipalloc-0a' }}]"),
         ),
         (format!("{ASSOCIATE} --private-ip-address 10.0.1.50"), format!("[{secondary}]")),
@@ -264,6 +266,27 @@ fn a_hook_that_only_moves_addresses_becomes_these_addresses() {
         assert_eq!(values["groups"][0]["addresses"], value(&expected), "{script}");
         assert!(output.gaps == 0 && !values.contains_key("hooks"), "{}", output.toml);
     }
+}
+
+#[test]
+fn a_vip_that_the_hook_does_not_assign_is_a_gap() {
+    assert_gap(
+        &same(&[("instance", "notify_master /s.sh")], ASSOCIATE),
+        "does not assign 10.0.1.50",
+    );
+}
+
+#[test]
+fn a_standard_program_is_not_an_unreadable_script() {
+    let output = same(&[("instance", "notify_master \"/bin/mv /run/a /run/b\"")], "");
+    assert!(gaps(&output).all(|note| !note.text.contains("read")), "{}", output.toml);
+}
+
+#[test]
+fn a_missing_brace_is_a_warning() {
+    let output = same(&[("instance", "track_interface\neth0\n}")], "");
+    let is_warned = |note: &Note| note.kind == NoteKind::Warning && note.text.contains("missing {");
+    assert!(output.findings.iter().any(is_warned), "{}", output.toml);
 }
 
 #[test]

@@ -318,3 +318,11 @@ fn a_file_without_vrrp_becomes_a_cluster_without_addresses() {
     has(&lvs(&made)["services"][0], "address = '10.0.1.50:80'");
     assert!(gaps(&made).contains(&"lb-a.conf:1".to_owned()), "{}", made.toml);
 }
+
+#[test]
+fn nodes_that_each_list_only_themselves_are_advised_to_use_a_check() {
+    let own = |host: u8| web("", "").replace("10.0.2.11", &format!("10.0.1.{host}"));
+    let made = pair(&own(10), &own(11));
+    let says = |text: &str| made.findings.iter().any(|note| note.text.contains(text));
+    assert!(says("[[checks]]") && !says("make the files agree"), "{}", made.toml);
+}

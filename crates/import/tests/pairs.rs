@@ -133,7 +133,7 @@ fn a_part_of_a_programs_name_stays_a_command() {
     for (line, expected) in [
         ("pgrep mysql", "command  = [\"pgrep\", \"mysql\"]"),
         ("pgrep -x mysql", "process  = \"mysql\""),
-        ("pgrep haproxy", "command  = [\"pgrep\", \"haproxy\"]"),
+        ("pgrep haproxy", "process  = \"haproxy\""),
         ("[[ -f /run/down ]] && exit 1", "command  = [\"/bin/bash\", \"-c\""),
     ] {
         let of = |own| format!("{}{}", script(line), instance("VI", 5, own, own + 90, &tracks));

@@ -1,8 +1,9 @@
 //! Renders a plan as `vipward.toml`, omitting defaults.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use vipward_manifest::{Proxy, Recommendation, toml_string as quoted};
+use vipward_sys::http::HttpTarget;
 
 use super::plan::{GROUP, Node, Plan};
 use super::values::{Arbiter, Vip};
@@ -32,9 +33,6 @@ pub(super) fn render(plan: &Plan) -> String {
     if let Some(region) = &plan.region {
         let endpoint = if plan.vip.is_ec2() { endpoint.as_str() } else { "" };
         tables.push(format!("[cloud]\nregion = {}{endpoint}", quoted(region)));
-    }
-    if let Some(url) = &plan.health_url {
-        tables.push(check("health", &format!("http = {}", quoted(url))));
     }
     tables.extend(plan.balancer.proxy().map_or_else(|| lvs(plan), |it| proxy(plan, it)));
     format!("{}\n", tables.join("\n\n"))
@@ -68,7 +66,9 @@ fn group(plan: &Plan) -> String {
     let mut addresses = vec![address];
     if !plan.server_tables.is_empty() {
         let default = if plan.vip.is_ipv6() { "::/0" } else { "0.0.0.0/0" };
-        addresses.push(route(default, &plan.server_tables));
+        let destinations =
+            [default].into_iter().chain(plan.client_subnets.iter().map(String::as_str));
+        addresses.extend(destinations.map(|it| route(it, &plan.server_tables)));
     }
     format!(
         "[[groups]]\nname = \"{GROUP}\"\npriority = {{ {} }}\naddresses = [{{ {} }}]",
@@ -92,7 +92,9 @@ fn proxy(plan: &Plan, proxy: Proxy) -> Vec<String> {
     let program = proxy.name();
     let mut tables = Vec::new();
     // A request for an arbitrary path would test the backends, which a failover cannot repair.
-    if plan.health_url.is_none() {
+    if let Some(url) = &plan.health_url {
+        tables.push(check("health", &format!("http = {}", quoted(url))));
+    } else {
         let host = if plan.vip.is_ipv6() && plan.vip.is_ec2() { "[::1]" } else { "127.0.0.1" };
         tables.push(check(&format!("{program}-port"), &format!("tcp = \"{host}:{}\"", plan.port)));
     }
@@ -117,7 +119,24 @@ fn lvs(plan: &Plan) -> Vec<String> {
     let server = |address: &String| format!("  {{ address = {} }},\n", quoted(address));
     let servers: String = plan.real_servers.iter().map(server).collect();
     tables.push(format!(
-        "[[lvs.services]]\naddress = \"{address}\"\nchecks = [{{ tcp = true }}]\nservers = [\n{servers}]"
+        "[[lvs.services]]\naddress = \"{address}\"\nchecks = [{{ {} }}]\nservers = [\n{servers}]",
+        plan.health_url
+            .as_deref()
+            .map_or("tcp = true".to_owned(), |url| server_check(url, plan.port))
     ));
     tables
+}
+
+/// The keys that request `url` from each real server. The service's port stands for the server's own port.
+fn server_check(url: &str, service_port: u16) -> String {
+    // A bare path is valid as it is, and the configuration parser reports anything else.
+    let Ok(target) = url.parse::<HttpTarget>() else { return format!("http = {}", quoted(url)) };
+    let scheme = if target.is_https() { "https" } else { "http" };
+    let mut keys = vec![format!("{scheme} = {}", quoted(target.path()))];
+    if target.port() != service_port {
+        keys.push(format!("port = {}", target.port()));
+    }
+    let is_name = |host: &&str| *host != "localhost" && host.parse::<IpAddr>().is_err();
+    keys.extend(target.host().filter(is_name).map(|host| format!("host = {}", quoted(host))));
+    keys.join(", ")
 }

@@ -71,6 +71,7 @@ struct ClusterArgs {
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
     /// Check this URL instead of the port, which also detects a hung load balancer. It must not depend on a backend.
+    /// With `--balancer lvs`, its path is requested from each real server.
     #[arg(long, value_name = "URL")]
     health_url: Option<String>,
     /// With `--balancer lvs`, the real servers, each as IP or IP:PORT.
@@ -79,6 +80,9 @@ struct ClusterArgs {
     /// With `--balancer lvs` on EC2, the real servers' route tables. Their default route will point to the master.
     #[arg(long, value_name = "rtb-ID,...", value_delimiter = ',')]
     route_tables: Vec<String>,
+    /// With `--route-tables`, the VPC's subnets that have clients. Their routes will also point to the master.
+    #[arg(long, value_name = "CIDR,...", value_delimiter = ',', value_parser = values::subnet)]
+    client_subnets: Vec<String>,
     /// The cluster's name.
     #[arg(long, value_name = "NAME", default_value = "web")]
     cluster: String,
@@ -122,6 +126,12 @@ impl ClusterArgs {
     /// With NAT, the real servers' replies must pass through the master, so their route moves with the VIP.
     fn needs_route_tables(&self) -> bool {
         self.balancer == Some(Balancer::Lvs) && self.vip.as_ref().is_some_and(Vip::is_ec2)
+    }
+
+    /// Clients of a private VIP are usually in the VPC, whose local route overrides the default route.
+    fn lacks_client_subnets(&self) -> bool {
+        let is_private = self.vip.as_ref().is_some_and(|vip| vip.local_ip().is_some());
+        self.needs_route_tables() && is_private && self.client_subnets.is_empty()
     }
 
     fn instances(&self) -> Vec<String> {
@@ -174,6 +184,12 @@ fn create(InitArgs { mut cluster, start, dir, .. }: InitArgs) -> Result<Exit, Fa
     }
     questions::complete(&mut cluster, &mut io::stdin().lock(), &mut io::stderr())
         .map_err(Failure::Usage)?;
+    if cluster.lacks_client_subnets() {
+        print::err(
+            "warning: without --client-subnets, clients inside the VPC are not served, because the real servers' \
+             replies to them bypass the director (docs/lvs.md, NAT)",
+        );
+    }
     let interfaces = look_up(&cluster)?;
     let mut plan = Plan::new(cluster, &interfaces).map_err(Failure::Usage)?;
     let key = Keys::generate()

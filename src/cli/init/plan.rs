@@ -26,6 +26,8 @@ pub(super) struct Plan {
     pub(super) real_servers: Vec<String>,
     /// The real servers' route tables, whose default route moves with the VIP.
     pub(super) server_tables: Vec<String>,
+    /// The subnets whose routes in `server_tables` also move.
+    pub(super) client_subnets: Vec<String>,
     pub(super) region: Option<String>,
     pub(super) endpoint_url: Option<String>,
 }
@@ -43,6 +45,9 @@ impl Plan {
     pub(super) fn new(args: ClusterArgs, interfaces: &[PrimaryInterface]) -> Result<Self, String> {
         if !args.route_tables.is_empty() && !args.needs_route_tables() {
             return Err("--route-tables requires --balancer lvs and a cloud VIP".to_owned());
+        }
+        if !args.client_subnets.is_empty() && !args.needs_route_tables() {
+            return Err("--client-subnets requires --balancer lvs and a cloud VIP".to_owned());
         }
         let vip = args.vip.ok_or("--vip is required")?;
         if !(2..=MAX_NODES).contains(&args.nodes.len()) {
@@ -93,6 +98,7 @@ impl Plan {
             health_url: args.health_url,
             real_servers: args.real_servers,
             server_tables: args.route_tables,
+            client_subnets: args.client_subnets,
             region: args.region,
             endpoint_url: args.endpoint_url,
         })

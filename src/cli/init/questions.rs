@@ -6,7 +6,7 @@ use std::str::FromStr as _;
 use clap::ValueEnum as _;
 
 use super::ClusterArgs;
-use super::values::{Arbiter, Balancer, NodeArg, VIP_FORMS, Vip, real_server};
+use super::values::{Arbiter, Balancer, NodeArg, VIP_FORMS, Vip, real_server, subnet};
 
 /// Completes `args` with answers from `input`. Asks nothing if the options are sufficient.
 pub(super) fn complete(
@@ -52,6 +52,14 @@ pub(super) fn complete(
     if args.needs_route_tables() && args.route_tables.is_empty() {
         let question = "The real servers' route tables, whose default route will point to the master (rtb-ID,...)";
         args.route_tables = terminal.ask(question, |text| list(text, |id| Ok(id.to_owned())))?;
+    }
+    if args.lacks_client_subnets() {
+        let question =
+            "The VPC's subnets that have clients (CIDR blocks, separated by commas, or none)";
+        args.client_subnets = terminal.ask(question, |text| match text {
+            "none" => Ok(Vec::new()),
+            _ => list(text, subnet),
+        })?;
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ const SYSCTL_PATH: &str = "/etc/sysctl.d/60-vipward-lvs.conf";
 const SYSCTLS: &str = "\
 net.ipv4.vs.sloppy_tcp = 1
 net.ipv4.vs.expire_nodest_conn = 1
+net.ipv4.vs.expire_quiescent_template = 1
 net.ipv4.vs.sync_threshold = 2 0
 net.ipv4.vs.sync_refresh_period = 60
 ";
@@ -27,7 +28,7 @@ pub(super) fn files(config: &Config, me: Option<NodeId>) -> Vec<(&'static Path, 
         files.push((Path::new(DROP_IN_PATH), DROP_IN.to_owned()));
     }
     if let Some(lvs) = &config.lvs
-        && me.is_none_or(|me| is_director(config, me))
+        && me.is_none_or(|me| config.lvs_of(me).is_some())
     {
         let mut servers =
             lvs.services.iter().flat_map(|it| it.servers.iter().chain(&it.sorry_server));
@@ -54,15 +55,10 @@ pub(super) fn needs_capabilities(config: &Config) -> bool {
             .any(|it| it.seamless.is_some() || it.addresses.iter().any(is_in_kernel))
 }
 
-fn is_director(config: &Config, me: NodeId) -> bool {
-    let group = config.lvs.as_ref().and_then(|lvs| config.groups.get(lvs.group.index()));
-    group.is_some_and(|group| group.includes(me))
-}
-
 /// The commands that apply the files of the node `me` and start the service. Their words need no quoting.
 pub(super) fn start_commands(config: &Config, me: NodeId) -> Vec<String> {
     let mut commands = Vec::new();
-    if is_director(config, me) {
+    if config.lvs_of(me).is_some() {
         // A container cannot load modules. The kernel loads vxlan and the schedulers on demand.
         if !Path::new("/proc/net/ip_vs").exists() {
             commands.push("modprobe ip_vs".to_owned());

@@ -102,6 +102,32 @@ fn lvs_moves_the_return_route_and_prepares_only_the_directors() {
 }
 
 #[test]
+fn lvs_moves_a_route_for_each_client_subnet() {
+    let lvs = "--balancer lvs --real-servers 10.0.2.11 --route-tables rtb-0ccc";
+    let line = format!("{NODES} --witness 10.0.3.10 --vip secondary-ip=10.0.1.50 {lvs}");
+    assert!(arguments(&line).lacks_client_subnets());
+    let config = validated(&planned(&format!("{line} --client-subnets 10.0.8.0/24,10.0.9.0/24")));
+    let names: Vec<String> = config.groups[0].addresses.iter().map(|it| it.name()).collect();
+    assert_eq!(names[1..], ["rtb-0ccc_0.0.0.0/0", "rtb-0ccc_10.0.8.0/24", "rtb-0ccc_10.0.9.0/24"]);
+}
+
+#[test]
+fn lvs_requests_the_health_url_from_the_real_servers() {
+    let lvs = "--vip announced=10.0.1.60 --balancer lvs --real-servers 10.0.2.11:8080";
+    for (url, expected) in [
+        ("http://127.0.0.1/healthz", r#"[{ http = "/healthz" }]"#),
+        (
+            "https://example.com/up?full",
+            r#"[{ https = "/up?full", port = 443, host = "example.com" }]"#,
+        ),
+    ] {
+        let plan = planned(&format!("{NODES} --witness 10.0.3.10 {lvs} --health-url {url}"));
+        assert!(configuration::render(&plan).contains(expected), "{url}");
+        assert!(validated(&plan).checks.is_empty(), "{url}");
+    }
+}
+
+#[test]
 fn user_text_cannot_add_keys() {
     let mut plan =
         planned("--nodes a.example=10.0.1.10,10.0.1.11,10.0.1.12 --vip announced=10.0.1.60");

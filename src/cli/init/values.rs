@@ -164,3 +164,13 @@ pub(super) fn real_server(text: &str) -> Result<String, String> {
         Err(format!("{text:?} is not IP or IP:PORT, such as 10.0.2.11"))
     }
 }
+
+/// Parses the CIDR block of a subnet.
+pub(super) fn subnet(text: &str) -> Result<String, String> {
+    match text.parse::<Destination>() {
+        Ok(Destination::Prefix(_)) => Ok(text.to_owned()),
+        Ok(Destination::PrefixList(_)) | Err(_) => {
+            Err(format!("{text:?} is not the CIDR block of a subnet, such as 10.0.9.0/24"))
+        }
+    }
+}

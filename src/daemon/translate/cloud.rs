@@ -12,8 +12,11 @@ use super::listed;
 use crate::daemon::providers;
 
 pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
+    let services = config.lvs_of(me).into_iter().flat_map(|lvs| &lvs.services);
+    let mut servers = services.flat_map(|it| &it.servers);
     ec2::Cluster {
         me: Some(me),
+        routes_directly: servers.any(|it| it.forward == config::LvsForward::Direct),
         nodes: config
             .nodes
             .iter()

@@ -95,6 +95,8 @@ module "vipward" {
     table ip lvs {
       chain in {
         type filter hook prerouting priority raw
+        # LVS cannot match an ICMP error to a translated connection, so replies must fit every path (MTU 1280).
+        ip daddr $self tcp dport 80 tcp flags syn tcp option maxseg size set 1240
         ip daddr $self tcp dport 80 ip daddr set ${local.service}
       }
       chain out {
@@ -141,17 +143,7 @@ module "vipward" {
     [[lvs.services]]
     address = "${local.service}:80"
     servers = [{ address = "${local.web}:80" }]
-    checks  = [{ http = "/" }]    # a failure raises an alarm; the last server stays in the table
-
-    [[checks]]
-    name     = "lvs"
-    groups   = ["lvs"]
-    command  = "ipvsadm -L -n -t ${local.service}:80"    # fails when the kernel has no such service
-    interval = "2s"
-    timeout  = "1s"
-    rise     = 2
-    fall     = 3
-    fatal    = true
+    checks  = [{ http = "/" }]    # a director that cannot reach the web tier yields to one that can
 
     [[checks]]
     name     = "translation"

@@ -109,6 +109,7 @@ impl Backend for Cloud {
                 me: Some(me),
                 nodes: listed(me).iter().map(node).collect(),
                 groups: vec![GroupAddresses { name: "web".to_owned(), eligible: true, addresses }],
+                routes_directly: false,
             },
         };
         Ec2::connect(settings).await.unwrap()

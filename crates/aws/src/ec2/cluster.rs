@@ -18,6 +18,8 @@ pub struct Cluster {
     pub nodes: Vec<NodeIds>,
     /// All groups, indexed by [`GroupId`].
     pub groups: Vec<GroupAddresses>,
+    /// Whether this node is an LVS director that forwards packets by direct routing.
+    pub routes_directly: bool,
 }
 
 /// A node's EC2 IDs, as far as the configuration specifies them.

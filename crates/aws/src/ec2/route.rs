@@ -252,17 +252,17 @@ pub(super) async fn try_call(
     problem("ReplaceRoute", &route.to_string(), &tried, within)
 }
 
-/// EC2 drops packets for an address that the interface does not have, as that of a route, unless
-/// its source/destination check is off.
+/// Unless its source/destination check is off, an interface can neither receive the packets of a route nor forward
+/// packets with a client's source address.
 pub(super) fn drops_packets(
     cluster: &Cluster,
     interface: &str,
     shown: &NetworkInterface,
 ) -> Option<String> {
-    let routed = cluster.has(AddressKind::Route { in_kernel: false });
+    let routed = cluster.routes_directly || cluster.has(AddressKind::Route { in_kernel: false });
     (routed && shown.source_dest_check() == Some(true)).then(|| {
         sentence(&format!(
-            "the source/destination check of {interface} is enabled, so EC2 drops traffic routed to this node: \
+            "the source/destination check of {interface} is enabled, so EC2 drops traffic routed through this node: \
              disable it with `aws ec2 modify-network-interface-attribute --network-interface-id {interface} \
              --no-source-dest-check`"
         ))

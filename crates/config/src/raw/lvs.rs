@@ -62,7 +62,7 @@ pub(crate) struct RawLvsService {
     /// The kernel's scheduler.
     #[schemars(length(min = 1, max = 15))]
     pub scheduler: String,
-    /// Scheduler flags, as in `ipvsadm -b`. Default for `mh` and `sh`: fallback and port.
+    /// Scheduler flags, as in `ipvsadm -b`. `mh` and `sh` always have fallback, and by default port.
     #[schemars(length(max = 3))]
     pub flags: Option<Vec<String>>,
     /// How long a client keeps its server.
@@ -80,7 +80,7 @@ pub(crate) struct RawLvsService {
     /// The service is down with fewer usable servers.
     #[schemars(range(min = 1, max = 4096))]
     pub min_servers: u16,
-    /// Whether failed servers stay in use below `min_servers`, without `sorry_server`.
+    /// Whether every server that is not drained is used below `min_servers`, if there is no `sorry_server`.
     pub fail_open: bool,
     /// Replaces all servers below `min_servers`.
     pub sorry_server: Option<RawLvsSorryServer>,

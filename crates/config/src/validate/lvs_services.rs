@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::lvs_servers::{self, argv};
 use super::unique;
-use crate::lvs::{LvsProtocol, LvsService, LvsServiceName};
+use crate::lvs::{LvsOnDown, LvsProtocol, LvsService, LvsServiceName};
 use crate::problem::{Diagnostics, either, join, shown};
 use crate::raw::{RawLvs, RawLvsService};
 
@@ -138,7 +138,14 @@ fn service(
         "min_servers",
         "exceeds the number of servers, so the service would always be down; decrease it",
     );
-    let (servers, sorry_server) = lvs_servers::servers(path, raw, name, diagnostics);
+    let (mut servers, sorry_server) = lvs_servers::servers(path, raw, name, diagnostics);
+    if raw.scheduler == "dh" && servers.iter().any(|it| it.when_unused == LvsOnDown::Quiesce) {
+        servers.iter_mut().for_each(|it| it.when_unused = LvsOnDown::Remove);
+        diagnostics.warn(
+            &join(path, "scheduler"),
+            "refuses the clients of a quiesced server, so failed servers are removed instead; use \"mh\"",
+        );
+    }
     LvsService {
         name,
         scheduler: raw.scheduler.clone(),

@@ -1,11 +1,14 @@
-//! Tracks LVS connection synchronization between this node and its peers.
+//! Compares this node with the other LVS directors: the services that each can forward, and the connections that it knows.
 
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use crate::cluster::shared::Shared;
-use crate::protocol::message::DirectorBeat;
+use crate::protocol::input::Forwarding;
+use crate::protocol::message::{DirectorBeat, LvsReport};
 use crate::protocol::status::LvsSyncProgress;
-use crate::protocol::types::{NodeId, Timestamp};
+use crate::protocol::types::{GroupId, NodeId, Timestamp};
 
 /// Maximum time for which a node synchronizes connections before it preempts.
 pub(crate) const LVS_SYNC_TIMEOUT: Duration = Duration::from_secs(600);
@@ -31,6 +34,37 @@ impl Shared {
         let director = self.director.as_ref()?;
         let complete = director.missing.is_empty();
         Some(DirectorBeat { connections: director.connections, complete })
+    }
+
+    /// This node's evidence, if it is a director of the group.
+    pub(crate) fn forwarding(&self, group: GroupId) -> Option<&Forwarding> {
+        self.director.as_ref()?.forwarding.as_ref().filter(|it| it.group == group)
+    }
+
+    /// The state of any node's services; `None` if it reports none, as an earlier release does.
+    pub(crate) fn lvs_report(&self, node: NodeId, group: GroupId) -> Option<LvsReport> {
+        if node != self.config.me {
+            return self.vip_report(node, group)?.lvs;
+        }
+        let Forwarding { working, failures, is_down, .. } = self.forwarding(group)?;
+        let failing = u16::try_from(failures.len()).unwrap_or(u16::MAX);
+        Some(LvsReport { working: *working, failing, is_down: *is_down })
+    }
+
+    /// Whether a peer forwards a service that fails here. During a rollout, having more or fewer services is no
+    /// advantage.
+    pub(crate) fn forwards_more(&self, node: NodeId, group: GroupId) -> bool {
+        let reports = self.lvs_report(node, group).zip(self.lvs_report(self.config.me, group));
+        reports.is_some_and(|(peer, own)| peer.working > own.working && peer.failing < own.failing)
+    }
+
+    /// Whether a peer has a failing service, or has not shown that it forwards as many as this node.
+    #[fault(FailbackIgnoresLvs = false)]
+    pub(crate) fn may_forward_less(&self, node: NodeId, group: GroupId) -> bool {
+        let [peer, own] =
+            [node, self.config.me].map(|it| self.lvs_report(it, group).unwrap_or_default());
+        // An earlier release cannot show it.
+        self.vip_report(node, group).is_some() && (peer.failing > 0 || peer.working < own.working)
     }
 
     fn connections_of(&self, node: NodeId) -> Option<u32> {

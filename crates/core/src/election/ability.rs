@@ -1,6 +1,7 @@
 //! Determines which VIPs this node can serve, and compares that with its peers (rule: ability).
 //!
 //! A node that can serve fewer VIPs than an electable peer counts as unhealthy, so it resigns or starts no election.
+//! LVS services decide between directors that can serve equally many VIPs (rule: forwarding).
 //! Refused claims and kernel changes are visible only to the master, which remembers them after it has resigned.
 
 use std::collections::BTreeMap;
@@ -10,12 +11,15 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
-use crate::protocol::message::VipReport;
+use crate::protocol::message::{LvsReport, VipReport};
 use crate::protocol::types::{AddressId, GroupId, NodeId, Timestamp};
 
 pub(crate) const VIP_INTERFACE: &str = "vip-interface";
 const VIP_KERNEL: &str = "vip-kernel";
 pub(crate) const VIP_CLAIM: &str = "vip-claim";
+const VIP_LVS: &str = "vip-lvs";
+pub(crate) const LVS_REMEDY: &str =
+    "`sudo vipward status --long` shows the state of each LVS service and real server";
 
 /// The least time for which a failed attempt is remembered, in call timeouts plus leases. It outlasts a successor's
 /// failed claims, so that a third load balancer is tried before this one is tried again.
@@ -32,6 +36,10 @@ pub(crate) struct Ability {
     failed_attempt: Option<FailedAttempt>,
     /// Whether this node is a master whose kernel lacks a VIP.
     is_missing_vip: bool,
+    /// The state of this node's LVS services.
+    lvs: Option<LvsReport>,
+    /// Since when a peer that can take over has forwarded a service that fails here.
+    peer_forwards_since: Option<Timestamp>,
 }
 
 /// Why this node cannot serve a VIP.
@@ -181,12 +189,34 @@ impl Group {
             || is_missing_vip != self.ability.is_missing_vip && self.ownership.holds_all();
         (self.ability.problems, self.ability.is_missing_vip) = (problems, is_missing_vip);
         let failure = self.ability.problems.values().next().filter(|_| self.must_yield(s));
-        let failure = failure.map(|it| it.describe().into());
+        let failure = failure.map(Problem::describe);
+        let lvs = s.lvs_report(s.config.me, self.id);
+        changed |= std::mem::replace(&mut self.ability.lvs, lvs) != lvs;
+        let failure = failure.or(self.compare_forwarding(s)).map(Arc::from);
         if let Some(known) = cx.s.vip_failures.get_mut(self.id.index()) {
             changed |= *known != failure;
             *known = failure;
         }
         cx.s.beat_now |= changed;
+    }
+
+    /// Returns the failure for which this director must leave the group to a peer. Directors notice a change of the
+    /// real servers at different moments, so only a difference that outlasts a round of checks is evidence.
+    #[fault(LvsFailureIgnored = None)]
+    #[fault(LvsSkewMovesGroup: is_confirmed = true)]
+    fn compare_forwarding(&mut self, s: &Shared) -> Option<String> {
+        let is_better = |node| {
+            s.forwards_more(node, self.id)
+                && self.obstacle(s, node, None).is_none()
+                && s.vip_report(node, self.id).is_some_and(|it| it.able >= self.vip_report().able)
+        };
+        let has_better_peer =
+            self.ability.lvs.is_some() && self.standbys(s, Some(s.config.me)).any(is_better);
+        let since = has_better_peer.then(|| self.ability.peer_forwards_since.unwrap_or(s.now));
+        self.ability.peer_forwards_since = since;
+        let (since, own) = since.zip(s.forwarding(self.id))?;
+        let is_confirmed = s.now.since(since) >= own.check_round + s.interval();
+        own.failures.first().filter(|_| is_confirmed).map(|it| format!("{VIP_LVS} ({it})"))
     }
 
     /// Whether this node, which cannot serve some VIP, must leave the group to others.
@@ -237,6 +267,7 @@ impl Group {
             configured: self.has_vips_configured(),
             disputes: self.ownership.disputes_claim(),
             route_target: self.ownership.route_target.clone(),
+            lvs: self.ability.lvs,
         }
     }
 }
@@ -260,6 +291,7 @@ pub(crate) fn built_in_remedy(failure: &str) -> Option<&'static str> {
         VIP_CLAIM => Some(
             "`sudo vipward check --cloud` tests its cloud calls; after the fix, run `sudo vipward reload`",
         ),
+        VIP_LVS => Some(LVS_REMEDY),
         _ => None,
     }
 }

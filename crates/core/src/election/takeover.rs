@@ -270,12 +270,14 @@ impl Group {
         let own_penalty = penalty(s.config.me, own);
         let standbys = self.standbys(s, Some(s.config.me)).filter(|_| own_penalty > 0);
         let ranked = standbys.filter_map(|node| Some((self.peer_rank(s, node)?, node)));
+        let failing_services = |node| s.lvs_report(node, self.id).unwrap_or_default().failing;
         let better = ranked.filter(|(rank, node)| {
             rank.priority > own
                 && penalty(*node, rank.priority) < own_penalty
                 && self.obstacle(s, *node, None).is_none()
                 // It would return the group.
                 && s.is_sound(*node)
+                && failing_services(*node) <= failing_services(s.config.me)
                 // An earlier release reports its full priority until its checks have failed.
                 && s.vip_report(*node, self.id).is_some()
                 // Voters reject a drifted candidate while a node with the reference can serve.

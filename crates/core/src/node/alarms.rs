@@ -166,7 +166,8 @@ impl Node {
             let affected = match outage {
                 Outage::NotMoved { master: node, .. }
                 | Outage::Failing { holder: node, .. }
-                | Outage::NotConfigured { holder: node } => *node,
+                | Outage::NotConfigured { holder: node }
+                | Outage::NotForwarding { holder: node } => *node,
                 Outage::NoMaster { .. } | Outage::ProbeFails { .. } => me,
             };
             let pages = |name: &AlarmName| {

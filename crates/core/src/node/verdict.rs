@@ -79,6 +79,9 @@ impl Node {
         if !self.has_vips_configured(group, master) {
             return Finding::Down(Outage::NotConfigured { holder: master });
         }
+        if self.s.lvs_report(master, group.id).is_some_and(|it| it.is_down) {
+            return Finding::Down(Outage::NotForwarding { holder: master });
+        }
         let (holder, service) = (master, self.service(group, master));
         match next {
             Some(_) if self.has_alarm(master, AlarmName::LvsTooFew) => {
@@ -229,6 +232,9 @@ impl Node {
         let checks = s.config.checks.iter().zip(&s.checks);
         let mut of_group = checks.filter(|(config, _)| config.concerns(group.id)).peekable();
         if of_group.peek().is_none() {
+            if s.lvs_report(node, group.id).is_some_and(|it| it.working > 0) {
+                return ServiceHealth::Passes;
+            }
             return if s.is_witness() { ServiceHealth::Untold } else { ServiceHealth::Unchecked };
         }
         let passes = match me {

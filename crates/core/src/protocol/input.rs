@@ -322,6 +322,23 @@ pub struct Director {
     pub connections: Option<u32>,
     /// Problems that would break connections in a failover: one sentence each, with the remedy.
     pub missing: Vec<Arc<str>>,
+    /// Which services it can forward; `None` if that cannot be observed.
+    pub forwarding: Option<Forwarding>,
+}
+
+/// A director's evidence about its LVS services (rule: forwarding). A service without a current result is not counted.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct Forwarding {
+    /// The group whose master receives the services' traffic.
+    pub group: GroupId,
+    /// How many services have enough usable real servers.
+    pub working: u16,
+    /// For each service that cannot be forwarded, its name and the reason.
+    pub failures: Vec<Arc<str>>,
+    /// Whether a failing service has no real server left that clients could reach.
+    pub is_down: bool,
+    /// The time within which every director has tested the failing services again.
+    pub check_round: Duration,
 }
 
 /// An event that the cloud has scheduled for a machine.

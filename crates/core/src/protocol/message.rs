@@ -199,6 +199,19 @@ pub struct VipReport {
     pub disputes: bool,
     /// The cloud's ID for this node as the target of a route, if known.
     pub route_target: Option<AssociationId>,
+    /// From an LVS director of this group: the state of its services.
+    pub lvs: Option<LvsReport>,
+}
+
+/// How many LVS services a director can and cannot forward (rule: forwarding).
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub struct LvsReport {
+    /// The services that have enough usable real servers.
+    pub working: u16,
+    /// The services that cannot be forwarded.
+    pub failing: u16,
+    /// Whether a failing service has no real server left that clients could reach.
+    pub is_down: bool,
 }
 
 /// A reservation of the master role while the master's daemon restarts. Until it expires, voters vote for no other

@@ -143,6 +143,11 @@ pub enum Outage {
         /// The owner of the addresses.
         holder: NodeId,
     },
+    /// The owner of the addresses cannot forward an LVS service.
+    NotForwarding {
+        /// The owner of the addresses.
+        holder: NodeId,
+    },
     /// The owner of the addresses appears healthy, but this node's probe of the VIP keeps failing.
     ProbeFails {
         /// The owner of the addresses.

@@ -8,11 +8,11 @@ use crate::fixture::*;
 use crate::network::Net;
 
 fn knows(connections: u32) -> Input {
-    Input::Director(Some(Director { connections: Some(connections), missing: Vec::new() }))
+    Input::Director(Some(Director { connections: Some(connections), ..Director::default() }))
 }
 
 fn lacks(what: &str) -> Input {
-    Input::Director(Some(Director { connections: None, missing: vec![what.into()] }))
+    Input::Director(Some(Director { missing: vec![what.into()], ..Director::default() }))
 }
 
 /// `lb-b` leads, with 200 connections; lb-a, which is preferred, has just come back.

@@ -127,6 +127,11 @@ fn input(dice: &mut Dice, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mu
                         configured: dice.b(),
                         disputes: dice.b(),
                         route_target: None,
+                        lvs: dice.b().then(|| LvsReport {
+                            working: dice.big() as u16,
+                            failing: dice.big() as u16,
+                            is_down: dice.b(),
+                        }),
                     }),
                     stopping: dice.b(),
                     has_arbiter_vote: dice.b(),

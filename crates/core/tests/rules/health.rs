@@ -131,6 +131,7 @@ fn with_preempt_a_failing_weighted_check_starts_a_handover_immediately() {
         configured: true,
         disputes: false,
         route_target: None,
+        lvs: None,
     };
     rig.beat(B, Beat { vips: Some(vips), ..Beat::idle() });
     let out = rig.give(result(false));

@@ -31,7 +31,7 @@ pub use ipv6_support::{Ipv6Problem, ipv6_network_problem, ipv6_problems};
 pub(crate) use permit::LeftoverTables;
 pub use permit::{AnnouncedAddresses, PermitError, PermitTimes, Permits, remove_unused_fence};
 use reconciler::Reconciler;
-pub use settings::{announced_addresses, announced_at_reload, local_addresses};
+pub use settings::{announced_addresses, announced_at_reload, local_addresses, real_server_vips};
 pub use support::missing_support;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;

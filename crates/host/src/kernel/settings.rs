@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use vipward_config::{self as config, Config};
+use vipward_config::{self as config, Config, LvsForward, LvsServer, LvsServiceName};
 use vipward_core::{AddressId, GroupId, NodeId};
 
 use super::{AddressPolicy, AnnouncedAddresses, InterfaceSelector, LocalAddress};
@@ -88,7 +88,31 @@ pub fn announced_at_reload(config: &Config, me: NodeId) -> AnnouncedAddresses {
         }
     }
     let without_priority = announced_in(config, |group| !group.includes(me));
-    AnnouncedAddresses { current: announced_addresses(config, me), without_priority, by_id }
+    let (current, real_server) = (announced_addresses(config, me), real_server_vips(config, me));
+    AnnouncedAddresses { current, without_priority, by_id, real_server }
+}
+
+/// The announced VIPs whose packets the master's LVS forwards to this node, because it is a real server.
+#[must_use]
+pub fn real_server_vips(config: &Config, me: NodeId) -> Vec<IpAddr> {
+    let Some((lvs, node)) = config.lvs.as_ref().zip(config.nodes.get(me.index())) else {
+        return Vec::new();
+    };
+    let is_me = |server: &LvsServer| {
+        let mut own = node.links.iter().chain(node.bind_addresses());
+        server.forward != LvsForward::Nat && own.any(|it| it.ip() == server.address.ip())
+    };
+    let served =
+        lvs.services.iter().filter(|it| it.servers.iter().chain(&it.sorry_server).any(is_me));
+    let names: Vec<LvsServiceName> = served.map(|it| it.name).collect();
+    let mut vips = announced_in(config, |_| true).remove(&lvs.group).unwrap_or_default();
+    vips.retain(|vip| {
+        names.iter().any(|name| match name {
+            LvsServiceName::At(_, at) => at.ip() == *vip,
+            LvsServiceName::Mark(_) | LvsServiceName::Mark6(_) => name.is_ipv6() == vip.is_ipv6(),
+        })
+    });
+    vips
 }
 
 fn announced_ip(address: &config::Address) -> Option<IpAddr> {

@@ -1,6 +1,6 @@
 //! Checks the sysctls and schedulers that connections need to survive a failover, and suggests fixes.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use vipward_config::LvsForward;
 
@@ -16,6 +16,7 @@ pub(super) struct Sysctls {
     ipv6_forwarding: Option<String>,
     sloppy_tcp: Option<String>,
     expire_nodest_conn: Option<String>,
+    expire_quiescent_template: Option<String>,
     sync_threshold: Option<String>,
     sync_refresh_period: Option<String>,
 }
@@ -27,14 +28,50 @@ impl Sysctls {
             let text = std::fs::read_to_string(format!("{SYSCTL_DIRECTORY}/{name}")).ok()?;
             Some(text.split_whitespace().collect::<Vec<_>>().join(" "))
         };
+        // Forwarding can also be enabled for single interfaces.
+        let on_any_interface = || {
+            let interfaces = std::fs::read_dir(format!("{SYSCTL_DIRECTORY}/conf")).ok()?.flatten();
+            let names = interfaces.filter_map(|it| it.file_name().into_string().ok());
+            let names = names.filter(|name| name != "default");
+            names.filter_map(|name| value(&format!("conf/{name}/forwarding"))).max()
+        };
         Self {
-            ip_forward: value("ip_forward"),
+            ip_forward: value("ip_forward").filter(|it| it != "0").or_else(on_any_interface),
             ipv6_forwarding: value("../ipv6/conf/all/forwarding"),
             sloppy_tcp: value("vs/sloppy_tcp"),
             expire_nodest_conn: value("vs/expire_nodest_conn"),
+            expire_quiescent_template: value("vs/expire_quiescent_template"),
             sync_threshold: value("vs/sync_threshold"),
             sync_refresh_period: value("vs/sync_refresh_period"),
         }
+    }
+
+    /// Whether the kernel forwards packets of this address's family, or that is unknown.
+    pub(super) fn forwards(&self, ip: IpAddr) -> bool {
+        let value = if ip.is_ipv4() { &self.ip_forward } else { &self.ipv6_forwarding };
+        value.as_deref() != Some("0")
+    }
+
+    #[cfg(test)]
+    pub(super) fn without_forwarding() -> Self {
+        Self { ip_forward: Some("0".to_owned()), ..Self::default() }
+    }
+
+    /// Why weight 0 would not send a server's new clients to the other servers of `service`, with the fix.
+    pub(super) fn drain_obstacle(&self, service: &Service) -> Option<String> {
+        let name = service.name;
+        if service.scheduler == "dh" {
+            return Some(format!(
+                "{name} uses the scheduler dh, which refuses the clients of a server with weight 0: use mh"
+            ));
+        }
+        let keeps_clients = self.expire_quiescent_template.as_deref() == Some("0");
+        (service.options.persistence_seconds > 0 && keeps_clients).then(|| {
+            format!(
+                "{name} has persistence, so a server with weight 0 keeps its clients: on every director, add \
+                 `net.ipv4.vs.expire_quiescent_template = 1` to /etc/sysctl.d/60-lvs.conf, then run `sysctl --system`"
+            )
+        })
     }
 
     /// Whether the other director is told again and again of each connection that lives: it forgets one that it
@@ -51,10 +88,10 @@ impl Sysctls {
         let is = |value: &Option<String>| value.as_deref().is_none_or(|it| it == "1");
         let mut lines = Vec::new();
         let mut write = |line: &str, why: &str| lines.push(format!("`{line}` (otherwise {why})"));
-        if nat.iter().any(SocketAddr::is_ipv4) && !is(&self.ip_forward) {
+        if nat.iter().any(|it| it.is_ipv4() && !self.forwards(it.ip())) {
             write("net.ipv4.ip_forward = 1", "servers behind NAT are unreachable");
         }
-        if nat.iter().any(SocketAddr::is_ipv6) && !is(&self.ipv6_forwarding) {
+        if nat.iter().any(|it| it.is_ipv6() && !self.forwards(it.ip())) {
             write("net.ipv6.conf.all.forwarding = 1", "IPv6 servers behind NAT are unreachable");
         }
         if !is(&self.sloppy_tcp) {
@@ -81,6 +118,12 @@ impl Sysctls {
             )
         })
     }
+}
+
+/// The first real server that is this machine, and receives packets that are addressed to the VIP.
+pub(super) fn local_server(services: &[Service], local: &[IpAddr]) -> Option<SocketAddr> {
+    let mut servers = services.iter().flat_map(|service| &service.servers);
+    servers.find(|it| it.forward != LvsForward::Nat && local.contains(&it.at.ip())).map(|it| it.at)
 }
 
 /// All that is missing.
@@ -144,9 +187,24 @@ mod tests {
             ipv6_forwarding: text("0"),
             sloppy_tcp: text(sloppy),
             expire_nodest_conn: text("1"),
+            expire_quiescent_template: text("0"),
             sync_threshold: text(threshold),
             sync_refresh_period: text("60"),
         }
+    }
+
+    #[test]
+    fn a_drain_needs_a_scheduler_and_persistence_that_honour_weight_0() {
+        let options = ServiceOptions { persistence_seconds: 50, ..ServiceOptions::default() };
+        let persistent = Service { options, ..service("rr", false) };
+        let defaults = sysctls("1", "2 0");
+        assert_eq!(defaults.drain_obstacle(&service("sh", false)), None);
+        assert!(defaults.drain_obstacle(&service("dh", false)).unwrap().contains("use mh"));
+        assert!(
+            defaults.drain_obstacle(&persistent).unwrap().contains("expire_quiescent_template = 1")
+        );
+        let fixed = Sysctls { expire_quiescent_template: Some("1".to_owned()), ..defaults };
+        assert_eq!(fixed.drain_obstacle(&persistent), None);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use vipward_core::NodeId;
 
 use super::{HookObserver, LvsStatus, Manager, Role, Settings, Store, SyncTunnel, run};
 use crate::Context;
+use crate::kernel::{announced_addresses, real_server_vips};
 
 /// The running LVS subsystem.
 pub struct Handle {
@@ -91,6 +92,8 @@ impl Settings {
             sync: to.map(|to| SyncTunnel { from, to, port: wanted.port }),
             own: from,
             others: others.iter().map(|(id, _)| *id).collect(),
+            drops_as_standby: announced_addresses(config, me).contains_key(&wanted.group)
+                && real_server_vips(config, me).is_empty(),
             section: wanted.clone(),
         })
     }

@@ -11,21 +11,23 @@
 //! node is master, and is not on the failover path.
 
 mod advice;
+mod forwarding;
 mod handle;
 mod ipvs;
 mod managed;
 mod sync;
 mod table;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::pending;
 use std::io::{self, Read as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use advice::Sysctls;
+use forwarding::{Evidence, Observed};
 pub use handle::{Handle, OtherDirectors, spawn};
 use ipvs::{Ipvs, SyncRole};
 pub use ipvs::{Protocol, Server, Service, ServiceName, ServiceOptions};
@@ -40,7 +42,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
-use vipward_core::{Director, Input, NodeId, ProblemSource};
+use vipward_config::LvsOnDown;
+use vipward_core::{Director, Forwarding, Input, NodeId, ProblemSource};
 use vipward_sys::netlink::{Netlink, TunnelEndpoints, is_errno, is_permission_denied};
 
 /// The VXLAN network identifier that distinguishes vipward's sync tunnel from others.
@@ -77,6 +80,8 @@ pub struct Settings {
     pub own: IpAddr,
     /// The other directors.
     pub others: Vec<NodeId>,
+    /// Whether this node drops the traffic of an announced VIP while it is a standby.
+    pub drops_as_standby: bool,
     /// The `[lvs]` section.
     pub section: vipward_config::Lvs,
 }
@@ -99,6 +104,8 @@ pub struct LvsStatus {
     pub services: Vec<Service>,
     /// The state of the services that vipward manages.
     pub managed: Vec<ManagedService>,
+    /// The managed services whose servers cannot be drained, each with the reason and the fix.
+    pub drain_obstacles: BTreeMap<ServiceName, String>,
     /// Whether connection synchronisation works; `None` if it is disabled.
     pub synced: Option<bool>,
     /// Why the kernel's table cannot be compared with its file, if it cannot.
@@ -111,6 +118,14 @@ impl LvsStatus {
     pub fn connections(&self) -> u32 {
         let servers = self.services.iter().flat_map(|service| &service.servers);
         servers.fold(0, |sum, server| sum.saturating_add(server.active))
+    }
+
+    /// Whether LVS would forward a TCP connection that this machine opens to `address`.
+    #[must_use]
+    pub fn intercepts(&self, address: SocketAddr) -> bool {
+        let names = [address, SocketAddr::new(address.ip(), 0)];
+        let names = names.map(|at| ServiceName::At(Protocol::Tcp, at));
+        self.services.iter().any(|it| names.contains(&it.name))
     }
 }
 
@@ -396,31 +411,89 @@ impl<'a> LvsMonitor<'a> {
     ) -> Result<(), mpsc::error::SendError<Input>> {
         let (sync, any_scheduler) = (self.settings.sync, self.settings.section.any_scheduler);
         let wanted = sync.is_some();
-        let (view, missing) = match seen {
+        let sysctls = Sysctls::read();
+        let (view, missing, forwarding) = match seen {
             Err(error) => {
                 let manages = !self.settings.section.services.is_empty();
                 let problem = manages.then(|| format!("the LVS services are not managed: {error}"));
                 self.alarm(ProblemSource::LvsTable, Vec::from_iter(problem)).await?;
-                (LvsStatus::default(), vec![error.to_string()])
+                // After any other error, the kernel may be forwarding.
+                let forwarding = matches!(error, LvsError::NoLvs)
+                    .then(|| self.forwarding(&[], &sysctls, &BTreeMap::new()));
+                (LvsStatus::default(), vec![error.to_string()], forwarding)
             }
             Ok(PollResult { services, managed, sync }) => {
-                let Report { services: managed, too_few, problems, .. } = managed;
+                let Report { services: managed, evidence, too_few, mut problems, .. } = managed;
+                let declared = services.iter().filter(|it| evidence.contains_key(&it.name));
+                let drain_obstacles: BTreeMap<ServiceName, String> = declared
+                    .filter_map(|it| Some((it.name, sysctls.drain_obstacle(it)?)))
+                    .collect();
+                problems.extend(self.ineffective_weight(&managed, &drain_obstacles));
+                problems.extend(self.blocked_server(&services).await);
                 self.alarm(ProblemSource::LvsTooFew, too_few).await?;
                 self.alarm(ProblemSource::LvsTable, problems).await?;
-                let mut missing =
-                    advice::missing(&services, &Sysctls::read(), wanted, any_scheduler);
+                let mut missing = advice::missing(&services, &sysctls, wanted, any_scheduler);
                 let synced = wanted.then_some(sync.is_ok());
                 missing.extend(sync.err().filter(|_| wanted).map(|error| error.to_string()));
                 let remark = self.compare(&services, &managed).await?;
-                (LvsStatus { services, managed, synced, remark }, missing)
+                let forwarding = Some(self.forwarding(&services, &sysctls, &evidence));
+                (
+                    LvsStatus { services, managed, drain_obstacles, synced, remark },
+                    missing,
+                    forwarding,
+                )
             }
         };
         let director = Director {
             connections: wanted.then(|| view.connections()),
             missing: missing.into_iter().map(Into::into).collect(),
+            forwarding,
         };
         self.view.send_replace(Some(Arc::new(view)));
         self.inputs.send(Input::Director(Some(director))).await
+    }
+
+    fn forwarding(
+        &self,
+        kernel: &[Service],
+        sysctls: &Sysctls,
+        managed: &BTreeMap<ServiceName, Evidence>,
+    ) -> Forwarding {
+        let read = self.file.borrow();
+        let file = read.as_ref().and_then(|table| table.as_ref().ok());
+        Observed { own: self.settings.own, kernel, sysctls, managed, file }
+            .assess(self.settings.section.group)
+    }
+
+    /// The first obstacle of a service that depends on weight 0, because it quiesces or has a drained server.
+    fn ineffective_weight(
+        &self,
+        managed: &[ManagedService],
+        obstacles: &BTreeMap<ServiceName, String>,
+    ) -> Option<String> {
+        let quiesces = |name: ServiceName| {
+            let declared = self.settings.section.services.iter().filter(|it| it.name == name);
+            declared.flat_map(|it| &it.servers).any(|it| it.when_unused == LvsOnDown::Quiesce)
+        };
+        managed.iter().find_map(|service| {
+            let obstacle = obstacles.get(&service.name)?;
+            let has_drained = service.servers.iter().any(|it| it.drained);
+            (has_drained || quiesces(service.declared_as)).then(|| obstacle.clone())
+        })
+    }
+
+    /// Detects that this director is a real server although the configuration does not show it.
+    async fn blocked_server(&self, services: &[Service]) -> Option<String> {
+        if !self.settings.drops_as_standby {
+            return None;
+        }
+        let addresses = Netlink::open().ok()?.snapshot().await.ok()?.addresses;
+        let local: Vec<IpAddr> = addresses.iter().map(|it| it.ip).collect();
+        Some(format!(
+            "the real server {} is this director, which drops the VIP's traffic while it is a standby: declare the \
+             service in [[lvs.services]], and give the server an address from this node's `links`",
+            advice::local_server(services, &local)?
+        ))
     }
 
     /// Tells in what the kernel's table differs from its file for long. Returns why it is not compared, if so.
@@ -497,7 +570,13 @@ mod tests {
             services: Vec::new(),
         };
         let own = IpAddr::from([127, 0, 0, 1]);
-        let settings = Arc::new(Settings { sync: None, own, others: Vec::new(), section });
+        let settings = Arc::new(Settings {
+            sync: None,
+            own,
+            others: Vec::new(),
+            drops_as_standby: false,
+            section,
+        });
         let (view, inputs) = (watch::channel(None).0, mpsc::channel(1).0);
         let at = "10.0.1.50:80".parse().unwrap();
         for (text, expected) in [

@@ -48,6 +48,11 @@ impl Table {
         }
     }
 
+    /// Whether the file lists this server only as the service's sorry server.
+    pub(super) fn is_sorry(&self, service: ServiceName, server: SocketAddr) -> bool {
+        self.spare.contains(&(service, server)) && !self.servers.contains(&(service, server))
+    }
+
     /// As `ipvsadm-save -n` prints it.
     fn of_rules(text: &str) -> Result<Self, TableError> {
         let mut table = Self::default();

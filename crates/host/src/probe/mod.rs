@@ -3,6 +3,7 @@
 mod tracker;
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
@@ -12,7 +13,7 @@ pub use tracker::{Outage, ProbeState, Tracker};
 use vipward_config::VipProbe;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
-use vipward_sys::http::{HttpClient, HttpError};
+use vipward_sys::http::{HttpClient, HttpError, resolve};
 
 /// The result of one probe request.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -41,19 +42,25 @@ pub struct Sample {
 }
 
 /// Starts a request every interval, without waiting for earlier ones, and reports the results in that order. While
-/// `obstacle` returns a reason, no request is sent and no result counts. Never returns.
-pub async fn run(
+/// `obstacle` returns a reason, no request is sent and no result counts. The same holds if `answers_locally`
+/// returns a test that the target's address passes. Never returns.
+pub async fn run<F: Fn(SocketAddr) -> bool>(
     probe: &VipProbe,
     obstacle: impl Fn() -> Option<&'static str>,
+    answers_locally: impl Fn() -> Option<F>,
     mut report: impl FnMut(Sample),
 ) {
     let client = &HttpClient::new(probe.target.clone()).with_resolve_timeout(probe.timeout / 2);
-    let obstacle = &obstacle;
+    let (obstacle, answers_locally) = (&obstacle, &answers_locally);
     let request = || async move {
         let sent = clock::now();
         let blocked = || obstacle().map(|reason| Outcome::Skipped(reason.into()));
         let outcome = match blocked() {
             Some(outcome) => outcome,
+            None if is_local(probe, answers_locally()).await => Outcome::Skipped(
+                "this director's own LVS would answer, so only nodes without LVS probe the VIP"
+                    .into(),
+            ),
             None => match timeout(probe.timeout, client.get()).await {
                 Ok(Ok(())) => Outcome::Served,
                 Ok(Err(error)) => classify(&error),
@@ -72,6 +79,13 @@ pub async fn run(
             Some(sample) = in_flight.next() => report(sample),
         }
     }
+}
+
+/// A failed lookup is left to the request, which reports it.
+async fn is_local(probe: &VipProbe, test: Option<impl Fn(SocketAddr) -> bool>) -> bool {
+    let Some((test, host)) = test.zip(probe.target.host()) else { return false };
+    let found = timeout(probe.timeout / 2, resolve(host, probe.target.port())).await;
+    matches!(found, Ok(Ok(addresses)) if addresses.iter().copied().any(test))
 }
 
 fn classify(error: &HttpError) -> Outcome {

@@ -61,7 +61,7 @@ pub(crate) fn plan(nodes: &[Node], directors: &[Voter], gaps: &mut Gaps) -> Opti
     for block in converted.iter().flatten().filter(|it| done.insert(it.name.as_str())) {
         let copies: Vec<Option<&Block<'_>>> =
             by_name.iter().map(|it| it.get(block.name.as_str()).copied()).collect();
-        let mut reasons = differences(block, nodes, &copies);
+        let mut reasons = differences(block, nodes, directors, &copies);
         are_same &= reasons.is_empty();
         reasons.extend(copies.iter().flatten().flat_map(|it| it.report.blockers.iter().cloned()));
         if reasons.is_empty() {
@@ -164,7 +164,20 @@ impl Notes<'_> {
 }
 
 /// How the nodes' `copies` of a block differ from it.
-fn differences(block: &Block<'_>, nodes: &[Node], copies: &[Option<&Block<'_>>]) -> Vec<Note> {
+fn differences(
+    block: &Block<'_>,
+    nodes: &[Node],
+    directors: &[Voter],
+    copies: &[Option<&Block<'_>>],
+) -> Vec<Note> {
+    let mut pairs = copies.iter().zip(directors);
+    let remedy = match pairs.all(|(copy, node)| copy.is_some_and(|it| lists_only(it, node))) {
+        true => {
+            "because each node lists only itself. Such a service only checks a local server, such as a \
+                 database: replace it with a fatal entry in [[checks]], and do not list both nodes"
+        }
+        false => "but all directors share one table; make the files agree",
+    };
     let difference = |(node, copy): (&Node, &Option<&Block<'_>>)| {
         let (at, problem) = match copy {
             None => (&block.entry.at, format!("is missing on {}", node.name)),
@@ -173,12 +186,16 @@ fn differences(block: &Block<'_>, nodes: &[Node], copies: &[Option<&Block<'_>>])
                 format!("differs on {} from {}", node.name, block.entry.at),
             ),
         };
-        let text = format!(
-            "virtual_server {problem}, but all directors share one table; make the files agree"
-        );
-        Some(Note::warning(at, text))
+        Some(Note::warning(at, format!("virtual_server {problem}, {remedy}")))
     };
     nodes.iter().zip(copies).filter_map(difference).collect()
+}
+
+/// Whether `node` is the only real server of a block.
+fn lists_only(block: &Block<'_>, node: &Voter) -> bool {
+    let is_own = |word: &String| node.links.value.iter().any(|link| word.parse() == Ok(link.ip()));
+    let mut servers = block.entry.body.iter().filter(|it| it.is("real_server")).peekable();
+    servers.peek().is_some() && servers.all(|it| it.words.get(1).is_some_and(is_own))
 }
 
 fn sync(nodes: &[Node], directors: usize) -> Option<Annotated<bool>> {

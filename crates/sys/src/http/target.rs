@@ -84,6 +84,12 @@ impl HttpTarget {
         self.options.unix_socket.is_none().then(|| bare_host(&self.authority))
     }
 
+    /// The URL's path and query.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
     /// The URL's TCP port.
     #[must_use]
     pub fn port(&self) -> u16 {

@@ -131,13 +131,31 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
 }
 
 fn vips() -> impl Strategy<Value = vipward_core::VipReport> {
-    (any::<[u16; 2]>(), any::<u32>(), any::<[bool; 2]>(), option::of(words())).prop_map(
-        |([able, total], claimed, [configured, disputes], target)| {
+    (
+        any::<[u16; 2]>(),
+        any::<u32>(),
+        any::<[bool; 2]>(),
+        option::of(words()),
+        any::<Option<(u16, u16, bool)>>(),
+    )
+        .prop_map(|([able, total], claimed, [configured, disputes], target, lvs)| {
+            let lvs = lvs.map(|(working, failing, is_down)| vipward_core::LvsReport {
+                working,
+                failing,
+                is_down,
+            });
             let route_target = target.map(vipward_core::AssociationId);
             let claimed = vipward_core::VipSet(claimed);
-            vipward_core::VipReport { able, total, claimed, configured, disputes, route_target }
-        },
-    )
+            vipward_core::VipReport {
+                able,
+                total,
+                claimed,
+                configured,
+                disputes,
+                route_target,
+                lvs,
+            }
+        })
 }
 
 /// What one node tells another in its own words.

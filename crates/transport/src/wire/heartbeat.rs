@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use vipward_core::{
     AlarmSummary, AssociationId, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat,
-    HeartbeatAnswer, MasterLease, Membership, Promised, Renewal, RestartReservation, SendNumber,
-    Severity, Timestamp, VipReport, VipSet, Voters,
+    HeartbeatAnswer, LvsReport, MasterLease, Membership, Promised, Renewal, RestartReservation,
+    SendNumber, Severity, Timestamp, VipReport, VipSet, Voters,
 };
 
 use super::assignment::WireAssignment;
@@ -145,19 +145,25 @@ struct WireVips {
     disputes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     route_target: Option<String>,
+    /// The numbers of working and of failing LVS services, and whether one is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lvs: Option<(u16, u16, bool)>,
 }
 
 impl WireVips {
     fn encode(report: &VipReport) -> Self {
-        let VipReport { able, total, claimed, configured, disputes, ref route_target } = *report;
+        let VipReport { able, total, claimed, configured, disputes, ref route_target, lvs } =
+            *report;
+        let lvs = lvs.map(|it| (it.working, it.failing, it.is_down));
         let route_target = route_target.as_ref().map(|it| it.0.to_string());
-        Self { able, total, claimed: claimed.0, configured, disputes, route_target }
+        Self { able, total, claimed: claimed.0, configured, disputes, route_target, lvs }
     }
 
     fn decode(self) -> VipReport {
-        let Self { able, total, claimed, configured, disputes, route_target } = self;
+        let Self { able, total, claimed, configured, disputes, route_target, lvs } = self;
+        let lvs = lvs.map(|(working, failing, is_down)| LvsReport { working, failing, is_down });
         let route_target = route_target.as_deref().map(sanitize_text).map(AssociationId);
-        VipReport { able, total, claimed: VipSet(claimed), configured, disputes, route_target }
+        VipReport { able, total, claimed: VipSet(claimed), configured, disputes, route_target, lvs }
     }
 }
 

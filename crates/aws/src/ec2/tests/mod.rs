@@ -52,6 +52,7 @@ fn settings(url: &str) -> Settings {
         call_timeout: SECOND,
         keep_warm_interval: KEEP_WARM_INTERVAL,
         cluster: Cluster {
+            routes_directly: false,
             me: Some(NodeId(0)),
             nodes: vec![node("a", "eni-a"), node("b", "eni-b")],
             groups: vec![GroupAddresses {

@@ -202,3 +202,15 @@ async fn a_preflight_of_many_tries_a_few_each_time_and_all_when_asked_once() {
     tried.dedup();
     assert_eq!(tried.len(), 7);
 }
+
+#[test]
+fn direct_routing_requires_a_disabled_source_destination_check() {
+    let shown = aws_sdk_ec2::types::NetworkInterface::builder().source_dest_check(true).build();
+    for routes_directly in [false, true] {
+        let cluster = Cluster { routes_directly, ..Cluster::default() };
+        assert_eq!(
+            crate::ec2::route::drops_packets(&cluster, "eni-a", &shown).is_some(),
+            routes_directly
+        );
+    }
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::election::ability::built_in_remedy;
+use crate::election::ability::{LVS_REMEDY, built_in_remedy};
 use crate::election::group::{Group, Role};
 use crate::node::Node;
 use crate::node::successors::clause;
@@ -15,6 +15,8 @@ use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, S
 
 /// How long a failed cloud call determines the advice.
 const CALL_FAILURE_RELEVANCE: Duration = Duration::from_secs(60);
+/// How many failing LVS services the advice names.
+const MAX_LVS_REASONS: usize = 5;
 
 /// The causes, actions and caution that accompany the summary.
 #[derive(Default)]
@@ -153,6 +155,9 @@ impl Node {
                     "{} holds {what}, but a VIP is not on a working interface there",
                     name(holder)
                 )
+            }
+            Outage::NotForwarding { holder } => {
+                format!("{} holds {what}, but cannot forward an LVS service", name(holder))
             }
             Outage::ProbeFails { holder } => {
                 let me = name(&self.s.config.me);
@@ -380,6 +385,15 @@ impl Node {
                     name(holder)
                 ));
                 self.on_unable(able, Some(*holder), advice);
+            }
+            Outage::NotForwarding { holder } => {
+                let own = self.s.forwarding(group.id).filter(|_| *holder == self.s.config.me);
+                advice
+                    .why
+                    .extend(own.iter().flat_map(|it| &it.failures).take(MAX_LVS_REASONS).cloned());
+                advice.try_this(format!("on {}: {LVS_REMEDY}", name(holder)));
+                self.on_unable(able, Some(*holder), advice);
+                advice.leave("a director that can forward more services takes over automatically");
             }
             Outage::ProbeFails { holder } => {
                 let alarm = self.s.alarms.get(&AlarmName::VipUnreachable(group.id));

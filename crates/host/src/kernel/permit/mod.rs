@@ -69,6 +69,8 @@ pub struct Permits {
     leaving: BTreeSet<IpAddr>,
     /// The VIP behind each ID, as of the last reload.
     by_id: BTreeMap<(GroupId, AddressId), IpAddr>,
+    /// The VIPs for which this node is an LVS real server.
+    real_server: Vec<IpAddr>,
     /// When each open permit ends.
     open: BTreeMap<GroupId, Timestamp>,
     /// `None`: the tables are to be made anew.
@@ -111,6 +113,12 @@ impl Permits {
     #[must_use]
     pub fn recorded_in(self, times: PermitTimes) -> Self {
         Self { times, ..self }
+    }
+
+    /// Accepts the traffic of these VIPs without a permit, except for address resolution and forwarding by LVS.
+    #[must_use]
+    pub fn as_real_server(self, real_server: Vec<IpAddr>) -> Self {
+        Self { real_server, ..self }
     }
 
     /// Opens, renews or closes a group's permit before returning. Returns whether that succeeded; if not, the group's
@@ -199,14 +207,12 @@ impl Permits {
     fn ensure_drop_table(&mut self) -> io::Result<()> {
         let all = self.all();
         let Some(socket) = &mut self.socket else { return Ok(()) };
+        let covers_nat = socket.covers_nat;
+        let table = |mode| tables::drop_table(&all, &self.real_server, mode, covers_nat);
         match socket.wall {
             Some(DropTableMode::Owned) => return Ok(()),
             Some(DropTableMode::Open) => {}
-            None => match socket.change(&tables::drop_table(
-                &all,
-                DropTableMode::Owned,
-                socket.covers_nat,
-            )) {
+            None => match socket.change(&table(DropTableMode::Owned)) {
                 Err(error)
                     if is_errno(&error, Errno::OPNOTSUPP) || is_errno(&error, Errno::INVAL) => {}
                 Err(error) => return Err(error),
@@ -217,7 +223,7 @@ impl Permits {
             },
         }
         socket.wall = Some(DropTableMode::Open);
-        socket.change(&tables::drop_table(&all, DropTableMode::Open, socket.covers_nat))
+        socket.change(&table(DropTableMode::Open))
     }
 }
 

@@ -16,6 +16,8 @@ pub struct AnnouncedAddresses {
     pub without_priority: BTreeMap<GroupId, Vec<IpAddr>>,
     /// Every VIP that has an ID, including removed ones.
     pub by_id: BTreeMap<(GroupId, AddressId), IpAddr>,
+    /// The VIPs for which this node is an LVS real server.
+    pub real_server: Vec<IpAddr>,
 }
 
 impl Permits {
@@ -36,9 +38,10 @@ impl Permits {
         new.without_priority.retain(|group, _| self.addresses.contains_key(group));
         new.current.append(&mut new.without_priority);
         self.by_id = new.by_id;
-        if self.addresses == new.current {
+        if self.addresses == new.current && self.real_server == new.real_server {
             return;
         }
+        self.real_server = new.real_server;
         let before = std::mem::replace(&mut self.addresses, new.current);
         self.leaving.extend(before.values().flatten());
         for ip in self.addresses.values().flatten() {

@@ -19,6 +19,11 @@
 //!
 //! Packets that NAT redirects, for example to a container, pass neither hook. The chains `pre` (before DNAT) and `post`
 //! (after SNAT) therefore repeat the rules, but drop only while the VIP is local: a standby may route to the master.
+//!
+//! A director that is also a real server lists the VIP in the set `served` (rule: real server). Without a permit, only
+//! its ARP and neighbour discovery packets are dropped. Its own LVS must not balance the master's packets a second
+//! time, which could send them back. LVS ignores unknown protocols, so one bit of the protocol number is inverted
+//! while they pass it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -30,6 +35,7 @@ pub(super) const PERMIT_TABLE: &str = "vipward_permit";
 /// The names of an IPv4 set and of the corresponding IPv6 set.
 type SetNames = [&'static str; 2];
 const VIP_SETS: SetNames = ["ours", "ours6"];
+const SERVED_SETS: SetNames = ["served", "served6"];
 const PERMIT_SETS: SetNames = ["live", "live6"];
 
 /// What a packet with a permit is marked by.
@@ -41,7 +47,15 @@ const SENTINEL: Ipv4Addr = Ipv4Addr::new(0, 0, 0, 2);
 const SENTINEL6: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0, 0, 0, 2);
 
 const PREROUTING: u32 = 0;
+const INPUT: u32 = 1;
+const OUTPUT: u32 = 3;
 const POSTROUTING: u32 = 4;
+
+/// The priorities on either side of LVS, which has 98 and 99 on the input hook.
+const BEFORE_LVS: i32 = 97;
+const AFTER_LVS: i32 = 101;
+/// Neighbour solicitations and advertisements, both of which update a neighbour's cache.
+const NEIGHBOUR_DISCOVERY: [u8; 2] = [135, 136];
 
 /// Table flag: only the owner can change the table, which is deleted when the owner's socket closes.
 const FLAG_OWNER: u32 = 2;
@@ -102,26 +116,31 @@ const CHAINS: [ChainSpec; 10] = [
     side(Family::Inet, POSTROUTING, "post", IpVersion::Four, 12),
     side(Family::Inet, PREROUTING, "pre", IpVersion::Six, 24),
     side(Family::Inet, POSTROUTING, "post", IpVersion::Six, 8),
-    side(Family::Inet, 1, "in", IpVersion::Four, 16),
-    side(Family::Inet, 3, "out", IpVersion::Four, 12),
-    side(Family::Inet, 1, "in", IpVersion::Six, 24),
-    side(Family::Inet, 3, "out", IpVersion::Six, 8),
+    side(Family::Inet, INPUT, "in", IpVersion::Four, 16),
+    side(Family::Inet, OUTPUT, "out", IpVersion::Four, 12),
+    side(Family::Inet, INPUT, "in", IpVersion::Six, 24),
+    side(Family::Inet, OUTPUT, "out", IpVersion::Six, 8),
     ChainSpec { sender_at: Some(14), ..side(Family::Arp, 0, "in", IpVersion::Four, 24) },
     side(Family::Arp, 1, "out", IpVersion::Four, 14),
 ];
 
 /// Installs the drop table for these addresses, replacing any previous content. `covers_nat` requires that the
-/// kernel accepts [`nat_probe`].
-pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode, covers_nat: bool) -> Batch {
+/// kernel accepts [`nat_probe`]. `served` are the addresses for which this node is a real server.
+pub(super) fn drop_table(
+    addresses: &[IpAddr],
+    served: &[IpAddr],
+    wall: DropTableMode,
+    covers_nat: bool,
+) -> Batch {
     let addresses = &[addresses, &[IpAddr::V4(SENTINEL), IpAddr::V6(SENTINEL6)]].concat();
     let mut batch = Batch::default();
     let flags = match wall {
         DropTableMode::Owned => FLAG_OWNER | FLAG_PERSIST,
         DropTableMode::Open => 0,
     };
-    table(&mut batch, DROP_TABLE, flags, VIP_SETS, 0);
+    table(&mut batch, DROP_TABLE, flags, &[VIP_SETS, SERVED_SETS], 0);
     for family in [Family::Inet, Family::Arp] {
-        for set in VIP_SETS {
+        for set in VIP_SETS.into_iter().chain(SERVED_SETS) {
             let all = Attributes::default().text(1, DROP_TABLE).text(2, set);
             batch.add(family, MessageType::DeleteElement, &all); // It may have those of an earlier configuration.
         }
@@ -134,14 +153,18 @@ pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode, covers_nat: 
             None,
         );
     }
+    let served_sets = (DROP_TABLE, SERVED_SETS);
+    elements(&mut batch, Family::Inet, MessageType::NewElement, served_sets, served, None);
     CHAINS.iter().for_each(|side| chain(&mut batch, side, DROP_TABLE, side.priority()));
+    if !served.is_empty() {
+        real_server_rules(&mut batch);
+    }
     for side in CHAINS {
         let of_ours = || side.of_packet(VIP_SETS);
-        let unmarked = mark_and(MARK).and(compare(&0u32.to_ne_bytes()));
         let strangers = side
             .sender_at
             .map_or_else(Rule::default, |at| load(at, 4).and(lookup(VIP_SETS[0], true)));
-        let fenced = of_ours().and(strangers).and(unmarked);
+        let fenced = of_ours().and(strangers).and(unmarked());
         if !side.is_for_nat() {
             rule(&mut batch, &side, DROP_TABLE, fenced.and(drop_it()));
         } else if covers_nat {
@@ -153,10 +176,50 @@ pub(super) fn drop_table(addresses: &[IpAddr], wall: DropTableMode, covers_nat: 
     batch
 }
 
+/// Accepts the packets of the served addresses that have no permit, ahead of the drop rules.
+fn real_server_rules(batch: &mut Batch) {
+    let inet = || CHAINS.iter().filter(|side| side.family == Family::Inet);
+    for (name, priority) in [("before_lvs", BEFORE_LVS), ("after_lvs", AFTER_LVS)] {
+        let sides =
+            || inet().filter(|it| it.hook == INPUT).map(|it| ChainSpec { chain: name, ..*it });
+        sides().for_each(|side| chain(batch, &side, DROP_TABLE, priority));
+        for side in sides() {
+            let is_marked = mark_and(MARK).and(compare(&MARK.to_ne_bytes()));
+            let invert = side.of_packet(SERVED_SETS).and(is_marked).and(side.invert_protocol());
+            let clear = mark_and(!MARK).and(set_mark());
+            rule(
+                batch,
+                &side,
+                DROP_TABLE,
+                if priority == AFTER_LVS { invert.and(clear) } else { invert },
+            );
+        }
+    }
+    for side in inet() {
+        let without_permit = || side.of_packet(SERVED_SETS).and(unmarked());
+        if side.hook == INPUT {
+            // This chain clears the mark of a permit, so from here on the mark means the opposite.
+            rule(
+                batch,
+                side,
+                DROP_TABLE,
+                without_permit().and(mark_or(MARK)).and(set_mark()).and(accept()),
+            );
+            continue;
+        }
+        if (side.hook, side.version) == (OUTPUT, IpVersion::Six) {
+            for kind in NEIGHBOUR_DISCOVERY {
+                rule(batch, side, DROP_TABLE, without_permit().and(is_icmpv6(kind)).and(drop_it()));
+            }
+        }
+        rule(batch, side, DROP_TABLE, without_permit().and(accept()));
+    }
+}
+
 /// Creates the permit table, without any permits.
 pub(super) fn permit_table() -> Batch {
     let mut batch = Batch::default();
-    table(&mut batch, PERMIT_TABLE, FLAG_OWNER, PERMIT_SETS, HAS_TIMEOUTS);
+    table(&mut batch, PERMIT_TABLE, FLAG_OWNER, &[PERMIT_SETS], HAS_TIMEOUTS);
     CHAINS.iter().for_each(|side| chain(&mut batch, side, PERMIT_TABLE, side.priority() - 10));
     for side in CHAINS {
         rule(
@@ -223,7 +286,7 @@ pub(super) fn close(addresses: &[IpAddr]) -> Batch {
 /// Creates a table without rules, which is deleted when its socket closes.
 pub(super) fn test_table() -> Batch {
     let mut batch = Batch::default();
-    table(&mut batch, "vipward_test", FLAG_OWNER, PERMIT_SETS, HAS_TIMEOUTS);
+    table(&mut batch, "vipward_test", FLAG_OWNER, &[PERMIT_SETS], HAS_TIMEOUTS);
     batch
 }
 
@@ -264,12 +327,12 @@ pub(super) fn delete_table(family: Family, name: &str) -> Batch {
 }
 
 /// In both families: a table with a set of addresses.
-fn table(batch: &mut Batch, name: &str, flags: u32, sets: SetNames, set_flags: u32) {
+fn table(batch: &mut Batch, name: &str, flags: u32, sets: &[SetNames], set_flags: u32) {
     let mut ids = 1..;
     for family in [Family::Inet, Family::Arp] {
         let table = Attributes::default().text(1, name).number(2, flags);
         batch.add(family, MessageType::NewTable, &table);
-        for (set, (kind, length)) in sets.into_iter().zip(KEY_TYPES) {
+        for (set, (kind, length)) in sets.iter().flat_map(|it| it.iter().zip(KEY_TYPES)) {
             let of = Attributes::default().text(1, name).text(2, set).number(3, set_flags);
             let of = of.number(4, kind).number(5, length).number(10, ids.next().unwrap_or(0));
             batch.add(family, MessageType::NewSet, &of);
@@ -374,6 +437,19 @@ impl ChainSpec {
         Rule::of("fib", &query.number(3, address)).and(compare(&LOCAL.to_ne_bytes()))
     }
 
+    /// Inverts the highest bit of the protocol number. Doing so twice restores the packet and its checksum.
+    fn invert_protocol(&self) -> Rule {
+        let at = match self.version {
+            IpVersion::Four => 9,
+            IpVersion::Six => 6,
+        };
+        let registers = Attributes::default().number(1, REGISTER).number(2, REGISTER).number(3, 1);
+        let invert = registers.nested(4, &data(&[0xff])).nested(5, &data(&[0x80]));
+        let store =
+            Attributes::default().number(5, REGISTER).number(2, 1).number(3, at).number(4, 1);
+        load(at, 1).and(Rule::of("bitwise", &invert)).and(Rule::of("payload", &store))
+    }
+
     /// Looks up the sentinel. It overwrites the packet's address in the register, so that `nft` can list the rule.
     fn has_sentinel(&self) -> Rule {
         let [four, six] = VIP_SETS;
@@ -429,7 +505,28 @@ fn set_mark() -> Rule {
     Rule::of("meta", &Attributes::default().number(2, 3).number(3, REGISTER))
 }
 
+fn unmarked() -> Rule {
+    mark_and(MARK).and(compare(&0u32.to_ne_bytes()))
+}
+
+/// `icmpv6 type KIND`
+fn is_icmpv6(kind: u8) -> Rule {
+    const META_PROTOCOL: u32 = 16;
+    const ICMPV6: u8 = 58;
+    let transport_header = Attributes::default().number(1, REGISTER).number(2, 2);
+    let message_type = Rule::of("payload", &transport_header.number(3, 0).number(4, 1));
+    meta_load(META_PROTOCOL).and(compare(&[ICMPV6])).and(message_type).and(compare(&[kind]))
+}
+
 fn drop_it() -> Rule {
-    let verdict = Attributes::default().nested(2, &Attributes::default().number(1, 0));
+    verdict(0)
+}
+
+fn accept() -> Rule {
+    verdict(1)
+}
+
+fn verdict(code: u32) -> Rule {
+    let verdict = Attributes::default().nested(2, &Attributes::default().number(1, code));
     Rule::of("immediate", &Attributes::default().number(1, 0).nested(2, &verdict))
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread::sleep;
 
-use vipward_test_support::namespace::{ip, isolated};
+use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
 use super::*;
 use crate::nftables::{Attributes, MessageType};
@@ -92,6 +92,43 @@ fn ends_by_itself(address: IpAddr) {
 }
 
 #[test]
+fn a_real_server_accepts_connections_without_a_permit_but_resolves_no_address() {
+    isolated(None, async {
+        ip("link set lo up");
+        veth_pair("server", "peer");
+        for (vip, length, flags) in [("10.0.9.9", 24, ""), ("2001:db8::9", 64, "nodad")] {
+            ip(&format!("addr add {vip}/{length} dev server {flags}"));
+            let address: IpAddr = vip.parse().unwrap();
+            let listener = TcpListener::bind((address, 0)).unwrap();
+            let mut own = permits(address).as_real_server(vec![address]);
+            assert!(own.apply(WEB, Permit::Close));
+            let at = listener.local_addr().unwrap();
+            assert!(TcpStream::connect_timeout(&at, Duration::from_secs(5)).is_ok(), "{vip}");
+            assert!(!resolves(address), "{vip}");
+            assert!(own.apply(WEB, Permit::Open { until: after(60_000) }));
+            assert!((0..20).any(|_| resolves(address)), "{vip}");
+
+            assert!(own.apply(WEB, Permit::Close));
+            let current = BTreeMap::from([(WEB, vec![address])]);
+            own.reload(AnnouncedAddresses { current, ..AnnouncedAddresses::default() });
+            assert!(!answers(&at), "{vip} is fenced when this node is no longer a real server");
+        }
+    });
+}
+
+/// Whether the link `peer` learns the hardware address of `vip` within 300 ms.
+fn resolves(vip: IpAddr) -> bool {
+    // Both links belong to this namespace, so the requests come from a local address.
+    std::fs::write("/proc/sys/net/ipv4/conf/server/accept_local", "1").unwrap();
+    ip("addr replace 10.0.9.1/32 dev peer");
+    ip("addr replace fe80::1/64 dev peer nodad");
+    ip("neigh flush dev peer");
+    ip(&format!("neigh replace {vip} dev peer use"));
+    sleep(Duration::from_millis(300));
+    ip(&format!("neigh show {vip} dev peer")).contains("lladdr")
+}
+
+#[test]
 fn a_downgrade_disables_the_rules_for_nat() {
     isolated(None, async {
         ip("link set lo up");
@@ -135,6 +172,7 @@ fn a_reload_changes_an_open_permit_and_keeps_a_removed_address_fenced_until_it_i
         });
         let (first, second) = (first.local_addr().unwrap(), second.local_addr().unwrap());
         let configured = |current: &[SocketAddr]| AnnouncedAddresses {
+            real_server: Vec::new(),
             current: BTreeMap::from([(WEB, current.iter().map(SocketAddr::ip).collect())]),
             without_priority: BTreeMap::new(),
             by_id: BTreeMap::from([

@@ -31,10 +31,24 @@ const MAX_COMMANDS: usize = 32;
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Findings {
     pub(super) health: Health,
+    /// Whether the last run passed.
+    pub(super) passed: bool,
     /// Why the last conclusive run failed.
     pub(super) failure: Option<Arc<str>>,
     /// Why this host could not perform the last run.
     pub(super) local_error: Option<Arc<str>>,
+}
+
+impl Findings {
+    /// The health, if the last run supports it, and otherwise `Pending`.
+    pub(super) fn evidence(&self) -> Health {
+        let failed = self.failure.is_some() && self.local_error.is_none();
+        match self.health {
+            Health::Up if self.passed => Health::Up,
+            Health::Down if failed => Health::Down,
+            Health::Up | Health::Down | Health::Pending => Health::Pending,
+        }
+    }
 }
 
 /// A check that runs until it is dropped.
@@ -96,7 +110,12 @@ impl Checker {
         });
         let probe = ServerProbe::new(&check.probe, &mut self.clients);
         let LvsCheck { interval, retry_interval, timeout, rise, fall, .. } = *check;
-        let findings = Arc::new(Mutex::new(Findings { health, failure: None, local_error: None }));
+        let findings = Arc::new(Mutex::new(Findings {
+            health,
+            passed: false,
+            failure: None,
+            local_error: None,
+        }));
         let (shared, changed) = (Arc::clone(&findings), Arc::clone(&self.changed));
         let task = self.runtime.spawn(async move {
             let mut tally = Tally::new(health);
@@ -112,13 +131,14 @@ impl Checker {
                     CheckOutcome::Passed => None,
                     CheckOutcome::Failed(reason) => Some(Arc::<str>::from(reason)),
                     CheckOutcome::NotRunnable(reason) => {
-                        findings.local_error = Some(reason.into());
+                        (findings.passed, findings.local_error) = (false, Some(reason.into()));
                         continue;
                     }
                 };
-                tally.record(failure.is_none(), rise, fall);
+                let passed = failure.is_none();
+                tally.record(passed, rise, fall);
                 if let Some(pause) = retry_interval
-                    && failure.is_some()
+                    && !passed
                     && tally.health == Health::Up
                 {
                     ticks.reset_after(pause);
@@ -126,7 +146,7 @@ impl Checker {
                 if findings.health != tally.health {
                     changed.notify_one();
                 }
-                *findings = Findings { health: tally.health, failure, local_error: None };
+                *findings = Findings { health: tally.health, passed, failure, local_error: None };
             }
         });
         RunningCheck { findings, _task: AbortOnDropHandle::new(task) }

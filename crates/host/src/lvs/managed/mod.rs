@@ -35,6 +35,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use vipward_config::{LvsCheck, LvsService};
 
+use super::forwarding::Evidence;
 use super::ipvs::{Service, ServiceName};
 
 /// How long a service may have too few servers before the alarm, which covers the first checks after a start.
@@ -58,6 +59,8 @@ pub(super) trait TableWriter: Sync {
 #[derive(Debug, Default)]
 pub(super) struct Report {
     pub(super) services: Vec<ManagedService>,
+    /// What the latest checks show about each service.
+    pub(super) evidence: BTreeMap<ServiceName, Evidence>,
     /// Whether the kernel's table was changed.
     pub(super) changed: bool,
     /// The sentences of the alarm `lvs-too-few`.
@@ -150,7 +153,9 @@ impl Manager {
         self.detect_foreign_changes(&kernel, &mut report);
         let mut too_few_since = BTreeMap::new();
         for (&name, service) in &mut self.services {
-            let Observation { status, conditions, local_error } = service.observe(name, &marks);
+            let Observation { status, conditions, local_error, evidence } =
+                service.observe(name, &marks);
+            report.evidence.insert(name, evidence);
             let wanted = plan::desired(&service.config, &conditions, kernel.get(&name));
             if write(table, name, plan::changes(kernel.get(&name), &wanted), &mut report).await {
                 self.written.insert(name, wanted);
@@ -266,7 +271,7 @@ async fn write(
 fn too_few(name: ServiceName, service: &LvsService) -> String {
     let effect = match (&service.sorry_server, service.fail_open) {
         (Some(sorry), _) => format!(", so clients go to the sorry server {}", sorry.address),
-        (None, true) => ", so failed servers are no longer taken out".to_owned(),
+        (None, true) => ", so all servers that are not drained are used".to_owned(),
         (None, false) => String::new(),
     };
     format!(

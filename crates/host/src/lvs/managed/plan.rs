@@ -94,11 +94,15 @@ pub(super) fn desired(
     let in_use = |server: &LvsServer| current.is_some_and(|it| it.uses(server.address));
     let sorry_server = service.sorry_server.as_ref();
     let health = service_health(service, conditions);
-    // Whether the sorry server serves, and whether servers in use stay so although they are not up.
-    let (sorry, hold) = match health {
-        Health::Up => (false, false),
-        Health::Pending => (sorry_server.is_some_and(in_use), true),
-        Health::Down => (sorry_server.is_some(), service.fail_open),
+    let sorry = match health {
+        Health::Up => false,
+        Health::Pending => sorry_server.is_some_and(in_use),
+        Health::Down => sorry_server.is_some(),
+    };
+    let is_used_unchecked = |server: &LvsServer| match health {
+        Health::Up => false,
+        Health::Pending => in_use(server),
+        Health::Down => service.fail_open,
     };
     let mut servers: BTreeMap<SocketAddr, Destination> = BTreeMap::new();
     if let Some(current) = current.filter(|_| health == Health::Pending && !sorry) {
@@ -114,7 +118,7 @@ pub(super) fn desired(
         }
     };
     for (server, condition) in service.servers.iter().zip(conditions) {
-        let held = hold && server.weight > 0 && in_use(server);
+        let held = server.weight > 0 && is_used_unchecked(server);
         let serves = !sorry && !condition.drained && (condition.health == Health::Up || held);
         // Deleting a server would break the connections that it still has.
         let stays = match condition.health {
@@ -129,8 +133,11 @@ pub(super) fn desired(
     if let Some(server) = sorry_server {
         place(server, sorry, false);
     }
+    let mut flags = service.flags;
+    // Without the fallback flag, these schedulers refuse the clients of a server that has weight 0.
+    flags[0] |= matches!(service.scheduler.as_str(), "mh" | "sh");
     let options = ServiceOptions {
-        flags: service.flags,
+        flags,
         persistence_seconds: service.persistence_seconds,
         persistence_prefix: service.persistence_prefix,
         one_packet: service.one_packet,

@@ -12,6 +12,7 @@ use super::hooks::Hooks;
 use super::plan::{Condition, Entry, service_health};
 use super::store::DrainMarks;
 use crate::lvs::ServiceName;
+use crate::lvs::forwarding::Evidence;
 
 /// The state of a managed service, for the status and metrics.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -61,6 +62,7 @@ pub(super) struct Observation {
     pub(super) conditions: Vec<Condition>,
     /// Why some check cannot run on this host.
     pub(super) local_error: Option<Arc<str>>,
+    pub(super) evidence: Evidence,
 }
 
 impl RunningService {
@@ -99,14 +101,19 @@ impl RunningService {
 
     pub(super) fn observe(&self, name: ServiceName, marks: &DrainMarks) -> Observation {
         let (mut servers, mut conditions, mut local_error) = (Vec::new(), Vec::new(), None);
+        let mut latest_results = Vec::new();
         for (server, running) in self.config.servers.iter().zip(&self.servers) {
-            let (mut health, mut reason) = (Health::Up, None);
+            let (mut health, mut latest, mut reason) = (Health::Up, Health::Up, None);
             for findings in running.checks.iter().map(RunningCheck::findings) {
                 health = health.min(findings.health);
+                latest = latest.min(findings.evidence());
                 local_error = local_error.or_else(|| findings.local_error.clone());
                 reason = reason.or(findings.local_error).or(findings.failure);
             }
             let drained = marks.get(&server.address).is_some_and(|mark| mark.drained);
+            if !drained && server.weight > 0 {
+                latest_results.push(latest);
+            }
             conditions.push(Condition { health, drained });
             servers.push(ManagedServer { address: server.address, health, drained, reason });
         }
@@ -117,7 +124,10 @@ impl RunningService {
             servers,
             sorry_server: self.config.sorry_server.as_ref().map(|it| it.address),
         };
-        Observation { status, conditions, local_error }
+        let checks = self.config.servers.iter().flat_map(|it| &it.checks);
+        let check_round = checks.map(|it| it.interval + it.timeout).max().unwrap_or_default();
+        let evidence = Evidence::new(latest_results, self.config.min_servers, check_round);
+        Observation { status, conditions, local_error, evidence }
     }
 
     /// Logs each change of health since the last call, and queues its hook.

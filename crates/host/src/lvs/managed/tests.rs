@@ -106,7 +106,8 @@ fn the_table_follows_health_and_draining() {
         // A restart while a server is drained keeps its connections.
         (&open, "UU uU pU", [Some(0), Some(3), None]),
         (&open, "UU uU dU", [None, Some(3), None]),
-        (&open, "UU DU DD", [None, Some(3), None]),
+        (&open, "UU DU DD", [Some(3), Some(3), None]),
+        (&open, "UU uU dD", [None, Some(3), None]),
         (&open, "UU DU DD UD", [Some(3), None, None]),
         (&closed, "UU DU DD", [None, None, None]),
         (&sorry, "PP", [Some(0), Some(0), None]),
@@ -115,6 +116,15 @@ fn the_table_follows_health_and_draining() {
         (&sorry, "UU DU UU", [Some(3), Some(3), None]),
     ] {
         assert_eq!(weights_after(service, states), expected, "{states}: {service:?}");
+    }
+}
+
+#[test]
+fn hashing_schedulers_always_get_the_fallback_flag() {
+    for (scheduler, fallback) in [("mh", true), ("sh", true), ("rr", false)] {
+        let config = LvsService { scheduler: scheduler.to_owned(), ..service(&[1]) };
+        let flags = desired(&config, &conditions("U"), None).scheduling.options.flags;
+        assert_eq!(flags, [fallback, false, false], "{scheduler}");
     }
 }
 
@@ -331,6 +341,7 @@ async fn a_check_that_cannot_run_changes_nothing() {
     manager.configure(&[web], OWN);
     table.pass_until(&mut manager, |report| !report.problems.is_empty()).await;
     assert_eq!(table.services()[0].servers[0].weight, 3);
+    assert_eq!(table.pass(&mut manager).await.evidence[&WEB].health, Health::Pending);
 }
 
 #[tokio::test]

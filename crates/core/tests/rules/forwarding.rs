@@ -1,0 +1,119 @@
+//! A director that cannot forward an LVS service yields to one that can (rule: forwarding).
+
+use std::time::Duration;
+
+use vipward_core::*;
+
+use crate::fixture::*;
+use crate::network::Net;
+use crate::takeover::verdict;
+
+const ROUND: Duration = Duration::from_secs(4);
+
+fn forwards(working: u16, failing: usize) -> Input {
+    let failures = vec!["tcp 10.0.1.50:80 has no usable real server".into(); failing];
+    let forwarding = Forwarding {
+        group: GroupId(0),
+        working,
+        failures,
+        is_down: failing > 0,
+        check_round: ROUND,
+    };
+    Input::Director(Some(Director { forwarding: Some(forwarding), ..Director::default() }))
+}
+
+/// `A` is the preferred master, and both directors forward two services.
+fn directors() -> Net {
+    let preempt = |me| with(config(me), |config| config.groups[0].preempt = true);
+    let mut net = Net::new([preempt(A), preempt(B), preempt(W)]);
+    net.run(Duration::from_secs(120));
+    net.give(A, forwards(2, 0));
+    net.give(B, forwards(2, 0));
+    net.run(H * 2);
+    assert_eq!(net.masters(), [A]);
+    net
+}
+
+fn finding(net: &Net, node: NodeId) -> Finding {
+    verdict(net, node).finding
+}
+
+#[test]
+fn the_director_that_forwards_more_takes_over_and_keeps_the_group() {
+    let mut net = directors();
+    net.give(A, forwards(1, 1));
+    net.run(ROUND + H * 5);
+    assert_eq!(net.masters(), [B]);
+    net.run(Duration::from_secs(900));
+    assert_eq!(net.masters(), [B]);
+    assert!(matches!(finding(&net, W), Finding::AtRisk { risk: Risk::NoStandby, .. }));
+
+    net.give(A, forwards(2, 0));
+    net.run(Duration::from_secs(120));
+    assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn a_failure_on_every_director_moves_nothing_and_is_an_outage() {
+    let mut net = directors();
+    let term = net.whole(A).groups[0].term;
+    // The master notices the failure first, and the recovery last.
+    net.give(A, forwards(0, 2));
+    net.run(ROUND - H);
+    net.give(B, forwards(0, 2));
+    net.run(Duration::from_secs(60));
+    for node in [A, B, W] {
+        assert_eq!(finding(&net, node), Finding::Down(Outage::NotForwarding { holder: A }));
+    }
+    net.give(B, forwards(2, 0));
+    net.run(ROUND - H);
+    net.give(A, forwards(2, 0));
+    net.run(Duration::from_secs(60));
+    assert_eq!((net.masters(), net.whole(A).groups[0].term), (vec![A], term));
+    assert!(matches!(finding(&net, W), Finding::Ok { .. }));
+}
+
+#[test]
+fn a_standby_without_better_evidence_does_not_take_over() {
+    // It has not loaded the failing service, has a further one, has no results yet, or cannot query LVS.
+    for standby in [forwards(1, 0), forwards(2, 1), forwards(0, 0), Input::Director(None)] {
+        let mut net = directors();
+        net.give(A, forwards(1, 1));
+        net.give(B, standby);
+        net.run(Duration::from_secs(60));
+        assert_eq!(net.masters(), [A]);
+    }
+}
+
+#[test]
+fn a_director_preempts_only_after_it_has_shown_that_it_forwards() {
+    let mut net = directors();
+    net.kill(A);
+    net.run(H * 5);
+    net.start(A);
+    net.give(A, forwards(0, 0));
+    net.run(Duration::from_secs(900));
+    assert_eq!(net.masters(), [B]);
+}
+
+#[test]
+fn a_director_that_has_yielded_replaces_a_dead_master() {
+    let mut net = directors();
+    net.give(A, forwards(1, 1));
+    net.run(Duration::from_secs(60));
+    net.kill(B);
+    net.run(H * 10);
+    assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn a_director_that_has_yielded_gets_no_failback_when_the_master_fails_too() {
+    for master in [forwards(0, 0), forwards(0, 2)] {
+        let mut net = directors();
+        net.give(A, forwards(0, 2));
+        net.run(Duration::from_secs(60));
+        net.give(B, master);
+        net.run(Duration::from_secs(900));
+        assert_eq!(net.masters(), [B]);
+    }
+}
