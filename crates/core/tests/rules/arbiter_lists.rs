@@ -185,3 +185,29 @@ fn the_record_gets_the_new_list_only_after_the_promise_to_the_removed_master() {
     (0..100).find(|_| written_lists(&mut rig, &mut storage).contains(&new_list)).unwrap();
     assert!(rig.now.since(promised_at) >= H * 10, "{:?}", rig.now.since(promised_at));
 }
+
+#[test]
+fn a_node_that_the_record_excludes_notices_when_it_is_listed_again() {
+    // Given a standby that has read a record without itself, while its master stays reachable,
+    let mut net = Net::new([replaced(A, false), replaced(B, false)]);
+    net.run(H * 200);
+    let listing = |config: Config| ArbiterRecord {
+        vote: ArbiterVote::Free,
+        term: Term(0),
+        lease: H,
+        reference: None,
+        voters: Some(config.voters()),
+        nonce: 1,
+    };
+    let is_excluded = |net: &Net| arbiter(net, B).reason.contains("does not list this node");
+    net.storage.put(WEB, listing(replaced(A, true)));
+    net.kill(B);
+    net.start(B);
+    net.run(H * 200);
+    assert!(is_excluded(&net));
+    // when the change is reverted,
+    net.storage.put(WEB, listing(replaced(A, false)));
+    net.run(H * 200);
+    // then the standby can use the arbiter again.
+    assert!(!is_excluded(&net));
+}
