@@ -1,4 +1,4 @@
-"""I2: no mutating call without a valid lease of its own node and term; no retry after an unknown outcome is unconditional; only towards oneself.
+"""I2: no mutating call without a valid lease of its own node and term; no retry after an unknown outcome is blind; only towards oneself.
 
 Not judged, because heartbeats are not recorded: that a majority answered one between the decision and the sending of a later call. What can be
 seen of it is: no call of a mastership that slept, or that no majority could answer, for longer than its lease.
@@ -23,7 +23,7 @@ def judge(recording, calls, verdict):
             not_after_a_sleep(recording, call, verdict)
             not_when_nobody_answers(recording, call, verdict)
         for mastership in journal.masterships:
-            retries_are_fenced(journal, mastership, verdict)
+            retries_are_fenced(journal, mastership, set(recording.journals) - {journal.node}, verdict)
 
 
 def towards_itself(recording, row, verdict):
@@ -92,7 +92,7 @@ def not_when_nobody_answers(recording, call, verdict):
             return
 
 
-def retries_are_fenced(journal, mastership, verdict):
+def retries_are_fenced(journal, mastership, peers, verdict):
     unknown = {}
     for call in journal.calls:
         if call.mastership is not mastership or call.started is None:
@@ -100,13 +100,26 @@ def retries_are_fenced(journal, mastership, verdict):
         before = unknown.get(call.address)
         if before is not None and seen_owned(mastership, call, before):
             before = unknown[call.address] = None
-        if before is not None and call.operation in TAKING and call.cloud is not None and call.cloud["reassociate"]:
+        is_blind = before is not None and not seen_at_peer(mastership, call, before, peers)
+        if is_blind and call.operation in TAKING and call.cloud is not None and call.cloud["reassociate"]:
             sentence = f"{call.node} repeated {call.operation} for {call.address} unconditionally after a call of unknown outcome in the same term"
             verdict.find("I2", call.cloud["arrived"], sentence, before.finished or before.started, call.cloud, call.started)
         if call.unknown:
             unknown[call.address] = call
         elif call.outcome == "ok" and call.operation not in GIVING:
             unknown[call.address] = None
+
+
+def seen_at_peer(mastership, call, before, peers):
+    """Whether a read between two calls showed the address on a different node of the cluster (rule: unknown outcome)."""
+    return any(
+        entry.event == "ownership-changed"
+        and entry["ownership"] == "not-owned"
+        and entry["address"] == call.address
+        and entry["holder"] in peers
+        and before.first.seq < entry.seq < call.started.seq
+        for entry in mastership.life.entries
+    )
 
 
 def seen_owned(mastership, call, before):

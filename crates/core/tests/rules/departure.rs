@@ -131,6 +131,7 @@ fn only_a_claim_of_the_same_vips_is_evidence() {
             configured: true,
             disputes: false,
             route_target: None,
+            lvs: None,
         };
         let beat = Beat { vips: Some(vips), ..Beat::owner(900) };
         assert_eq!(kernel_orders(&hear(&mut rig, &beat, H * 30)), expected);
@@ -149,6 +150,7 @@ fn a_route_to_a_peer_is_recognised_by_the_target_that_the_peer_reports() {
         configured: true,
         disputes: false,
         route_target: Some(target),
+        lvs: None,
     };
     hear(&mut rig, &Beat { vips: Some(vips), ..Beat::owner(900) }, H * 10);
     assert_eq!(rig.group().addresses[0].holder, Some(Holder::Node(B)));

@@ -10,18 +10,21 @@ use crate::scenes::*;
 #[test]
 fn a_retry_after_an_unknown_outcome_reads_first_and_is_fenced() {
     for outcome in [CallOutcome::Timeout, CallOutcome::Error { what: "connection reset".into() }] {
-        // Given a takeover whose call's outcome is not known,
+        // Given a takeover from an unreachable node, whose call's outcome is not known,
         let (mut rig, out) = elected();
+        rig.answering = vec![W];
+        rig.pass(LEASE * 2);
         rig.reads = false;
         let first = mutation(&out);
         let mut out = rig.finish(&first, outcome);
         assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Unknown);
         // then it reads before anything else,
+        let limit = rig.now + LEASE * 2;
         while reads(&out).is_empty() {
             assert_eq!(mutating(&out), []);
             let next = rig.node.next_deadline();
             out = rig.run_to(next);
-            assert!(rig.now < at(10_000), "it does not read");
+            assert!(rig.now < limit, "it does not read");
         }
         let read = reads(&out).remove(0);
         // ends the association that the read showed, and no other,
@@ -37,6 +40,15 @@ fn a_retry_after_an_unknown_outcome_reads_first_and_is_fenced() {
         rig.finish(&call, associated("assoc-mine"));
         assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
     }
+}
+
+#[test]
+fn a_retry_does_not_release_a_vip_from_a_running_peer() {
+    let (mut rig, out) = elected();
+    let out = rig.finish(&mutation(&out), CallOutcome::Timeout);
+    assert_eq!(mutating(&out), []);
+    let (call, _) = until_call(&mut rig, H * 30);
+    assert_eq!(call.operation, associate(EIP, Condition::Always));
 }
 
 #[test]

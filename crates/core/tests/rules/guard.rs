@@ -210,8 +210,7 @@ fn a_read_that_shows_our_own_association_from_before_anothers_is_no_proof() {
     let shown = rig.read();
     let out = rig.finish(&reads(&out)[0], shown);
     let call = mutating(&out).pop().unwrap_or_else(|| until_call(&mut rig, H).0);
-    let association = AssociationId("assoc-b-again".into());
-    assert_eq!(call.operation, disassociate(association));
+    assert_eq!(call.operation, associate(EIP, Condition::Always));
 }
 
 #[test]

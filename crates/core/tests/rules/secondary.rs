@@ -147,8 +147,10 @@ fn a_fenced_claim_never_takes_it_off_its_own_interface() {
 #[test]
 fn a_retry_after_an_unknown_outcome_reads_first_and_is_fenced() {
     for outcome in [CallOutcome::Timeout, CallOutcome::Error { what: "connection reset".into() }] {
-        // Given a takeover whose assignment has an outcome that is not known,
+        // Given a takeover from an unreachable node, whose assignment has an outcome that is not known,
         let (mut rig, out) = elected_of(secondary(A));
+        rig.answering = vec![W];
+        rig.pass(LEASE * 2);
         rig.reads = false;
         let out = rig.finish(&mutation(&out), outcome);
         assert_eq!(ownership(&rig), OwnershipName::Unknown);

@@ -15,7 +15,7 @@ use vipward_faults::fault;
 
 use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::rate_limit::CallPriority;
-use crate::cluster::shared::Cx;
+use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::{AddressKind, Fencing};
 use crate::protocol::config::ClaimMode;
 use crate::protocol::event::{AlarmName, Event, EventKind};
@@ -112,7 +112,7 @@ impl Ownership {
             }
             return;
         }
-        let uncertain = address.uncertain;
+        let uncertain = address.uncertain && !address.is_at_running_peer(cx.s);
         let fenced =
             cx.s.config.claim == ClaimMode::Fenced || uncertain || !address.kind.reassigns();
         let mut next = address.next_operation(id, fenced, cx.s.config.me);
@@ -367,6 +367,14 @@ impl Ownership {
 }
 
 impl Address {
+    /// Whether a read since the last call has shown the VIP on a reachable peer. That peer may serve clients, directly
+    /// or through the bridge, and a release would interrupt them until the claim (rule: unknown outcome).
+    #[fault(RetryReleasesServedVip = false)]
+    fn is_at_running_peer(&self, s: &Shared) -> bool {
+        let holder = self.observed.as_ref().and_then(|(it, _)| it.as_ref()).map(|it| &it.holder);
+        matches!(holder, Some(Holder::Node(node)) if *node != s.config.me && s.is_live(s.now, *node))
+    }
+
     /// The next call of a claim; `None` if that needs a fresh read first.
     #[fault(UnassignOwn: own = false)]
     fn next_operation(&self, address: AddressId, fenced: bool, me: NodeId) -> Option<Operation> {

@@ -35,6 +35,8 @@ pub(crate) struct Account {
     moved_last: Nanos,
     /// One since then showed it with nobody.
     gone: bool,
+    /// A read since the last unknown outcome showed it on a different node of the cluster.
+    at_peer: bool,
     /// An outcome of this term is unknown, and nothing has shown since that it succeeded.
     unknown: bool,
     /// The association that the cloud last refused to end, and how often.
@@ -54,6 +56,7 @@ impl Default for Account {
             moved: None,
             moved_last: 0,
             gone: false,
+            at_peer: false,
             unknown: false,
             kept: None,
             repairs: VecDeque::new(),
@@ -225,7 +228,7 @@ impl Observer {
         if over && life.config.claim == ClaimMode::Fenced {
             return Err("unconditional, though claims are fenced".into());
         }
-        if over && same && account.unknown {
+        if over && same && account.unknown && !account.at_peer {
             return Err("unconditional, after an unknown outcome".into());
         }
         // The first call of a takeover follows its votes directly; each later one is confirmed.
@@ -323,6 +326,10 @@ impl Observer {
                     account.moved.get_or_insert(at.local);
                     account.moved_last = at.local;
                     account.gone |= seen.association.is_none();
+                    account.at_peer |= seen
+                        .association
+                        .as_ref()
+                        .is_some_and(|it| matches!(it.holder, Holder::Node(_)));
                 }
             }
             return;
@@ -336,6 +343,7 @@ impl Observer {
         account.in_flight = None;
         account.moved = None;
         account.gone = false;
+        account.at_peer &= !outcome.is_unknown();
         self.due = Some(Due { node, call: call.0, request_id: request_id.cloned() });
         if let (Operation::Release { held, .. }, CallOutcome::Refused { .. }) = (operation, outcome)
         {
