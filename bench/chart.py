@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
-ROW = re.compile(r"^\| (.+) \| (realistic|instant) \| ([\d,]+) \(.+\) \| ([\d,]+) \(.+\) \|", re.MULTILINE)
+ROW = re.compile(r"^\| (.+) \| (Elastic IP|Secondary IP) \| ([\d,]+) \(.+\) \| ([\d,]+) \(.+\) \|", re.MULTILINE)
 COLOURS = {"vipward": "#0969da", "keepalived": "#8c959f"}
-WIDTH, LEFT, AXIS_WIDTH, BAR_HEIGHT = 760, 210, 500, 11
+WIDTH, LEFT, AXIS_WIDTH, BAR_HEIGHT = 780, 240, 500, 11
 
 
 def text(x: float, y: int, words: str, attributes: str = "") -> str:
@@ -26,10 +26,10 @@ def chart(rows: list[tuple[str, str, str, str]]) -> Iterator[str]:
     for index, (name, colour) in enumerate(COLOURS.items()):
         shapes += [bar(LEFT + index * 100, 12, BAR_HEIGHT, colour), text(LEFT + index * 100 + 16, 22, name)]
     y, previous = 30, ""
-    for (event, cloud, *_), pair in zip(rows, medians):
-        if cloud != previous:
-            shapes.append(text(10, y + 20, f"{cloud.capitalize()} cloud", ' font-weight="bold"'))
-            y, previous = y + 28, cloud
+    for (event, vip, *_), pair in zip(rows, medians):
+        if vip != previous:
+            shapes.append(text(10, y + 20, vip, ' font-weight="bold"'))
+            y, previous = y + 28, vip
         shapes.append(text(LEFT - 8, y + 16, event, ' text-anchor="end"'))
         for index, (median, colour) in enumerate(zip(pair, COLOURS.values())):
             shapes.append(bar(LEFT, y + index * (BAR_HEIGHT + 1), max(median / 1000 / seconds * AXIS_WIDTH, 1), colour))

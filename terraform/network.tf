@@ -13,7 +13,7 @@ resource "aws_network_interface" "node" {
     [for address in local.overlays : contains(address.holders, each.key)],
     [each.value.role == "balancer" && can(regex("(?m)^[^#\\n]*\\bforward\\s*=\\s*[\"']direct[\"']", var.configuration))],
   ))
-  tags              = merge(local.tags, { Name = "${var.name} ${each.key}" })
+  tags = merge(local.tags, { Name = "${var.name} ${each.key}" })
 
   # vipward assigns secondary addresses to it, and takes them away. Another subnet takes another interface, and so another instance:
   # two that were swapped would end two voters at once.
