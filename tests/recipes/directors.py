@@ -6,6 +6,7 @@ tables do.
 
 import contextlib
 import ctypes
+import itertools
 import select
 import socket
 import socketserver
@@ -23,6 +24,9 @@ DIRECTORS = {"lb-a": "10.0.1.10", "lb-b": "10.0.2.10"}
 SERVERS = {"app-1": "10.0.1.21", "app-2": "10.0.2.21"}
 CLIENT, ROUTER = "192.0.2.1", "10.0.0.1"
 CONNECTIONS = 50
+# No port is used twice. The first test leaves half-open connections on the servers, and a handshake that collides with one is
+# translated a second time, possibly to a different server than the one that has been replicated.
+CLIENT_PORTS = itertools.count(20000)
 PREPARE = f"""
 sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0 &&
 ip route add default via {ROUTER} && iptables-legacy-restore {SHIPPED}/dnat.rules
@@ -113,7 +117,7 @@ def connect(number):
     """Connections on which a line was answered, with the server's name."""
     connections = {}
     for _ in range(number):
-        connection = socket.create_connection(SERVICE, DEADLINE_SECONDS)
+        connection = socket.create_connection(SERVICE, DEADLINE_SECONDS, (CLIENT, next(CLIENT_PORTS)))
         connection.sendall(b"x\n")
         connections[connection] = connection.recv(100)
     return connections
