@@ -140,6 +140,8 @@ class Series:
                 time.sleep(max(move["at"] + move.get("lag", 0) - now(), 0))
             lab.users.served_by(standby if moves else master, target=address)
         lab.users.settled()
+        # The client sends no requests while it returns its records, and that pause would count as an outage.
+        lab.users.stop()
         results = {}
         for kind, address in ADDRESSES.items():
             errors = Counter(request["error"] for request in lab.users.lost(since - 0.1, address))
