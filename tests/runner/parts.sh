@@ -159,6 +159,7 @@ part_unit() {
     need haproxy haproxy || skip "the tests with HAProxy" "not installed"
     # What a file of keepalived's means is asked of keepalived, in a network namespace of its own.
     need keepalived keepalived || skip "the comparison with keepalived's parser" "not installed"
+    need ethtool ethtool || skip "the test with ethtool" "not installed"
     local path selection=()
     for path in crates/*/tests/*.rs; do
         [[ $path == crates/core/* ]] || selection+=(--test "$(basename "$path" .rs)")
