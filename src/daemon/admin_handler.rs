@@ -114,6 +114,7 @@ impl AdminHandler {
         let mut notes = self.cloud.provider().preflight_notes();
         let ipv6_problem = *self.ipv6_problem.lock().unwrap_or_else(PoisonError::into_inner);
         notes.warnings.extend(ipv6_problem.map(|problem| problem.to_string()));
+        let (lvs, bridge) = (self.lvs.borrow().clone(), self.bridge.borrow().clone());
         let mut document = StatusDocument::new(
             &status,
             &StatusContext {
@@ -127,9 +128,9 @@ impl AdminHandler {
                 preflight_warnings: &notes.warnings,
                 is_simulated: self.cloud.provider().ec2().is_some_and(Ec2::is_simulated),
                 remarks: known.as_ref().map_or(&[], |known| &known.remarks),
-                lvs: self.lvs.borrow().as_deref().map(lvs_status::document),
-                bridges: bridge::documents(&self.bridge.borrow(), status.at),
-                drains: bridge::drains(&self.bridge.borrow()),
+                lvs: lvs.as_deref().map(lvs_status::document),
+                bridges: bridge::documents(&bridge, status.at),
+                drains: bridge::drains(&bridge),
             },
         );
         document.reboot_warnings.extend(super::unloaded_file::warning(self, &document.node));

@@ -174,7 +174,8 @@ impl Certificates {
     /// What is wrong, one sentence each.
     fn problems(&self, stats: &Stats, names: &Names) -> Vec<String> {
         let mut problems = Vec::new();
-        if let Some(identity) = self.tls.borrow().clone().identity() {
+        let tls = self.tls.borrow().clone();
+        if let Some(identity) = tls.identity() {
             let (left, ends) = (identity.time_to_expiry(), identity.expiry_time());
             if let Some(refused) = &self.files().refused {
                 problems.push(format!(

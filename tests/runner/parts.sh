@@ -87,6 +87,13 @@ shellcheck_all() {
     shellcheck --external-sources --check-sourced "${scripts[@]}"
 }
 
+# A borrow of a watch channel is a read lock until the end of the statement. A second one deadlocks with a waiting sender.
+no_nested_borrows() {
+    local code=0
+    grep -rPzl --include='*.rs' '(?<![\w.])([\w.]+)\.borrow\(\)[^;{}]*\1\.borrow\(\)' src crates || code=$?
+    [[ $code -eq 1 ]]
+}
+
 # Builds the binary unless VIPWARD_BUILT names one, and passes it to the suites.
 build_program() {
     [[ -n ${VIPWARD_BUILT:-} ]] || cargo build || check "cargo build" false
@@ -133,6 +140,7 @@ part_lints() {
     else
         skip "clippy" "not installed (rustup component add clippy)"
     fi
+    check "no statement borrows a watch channel twice" no_nested_borrows
     check "mutations" cargo check --bin vipward --features mutations --target-dir "$target/lints"
     check "rustdoc" env RUSTDOCFLAGS=-Dwarnings cargo doc --no-deps --document-private-items --target-dir "$target/lints"
     if need_cargo_deny; then
