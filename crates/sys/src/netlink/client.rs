@@ -10,8 +10,9 @@ use netlink_packet_core::{
 };
 use netlink_proto::sys::SocketAddr;
 use netlink_proto::{ConnectionHandle, new_connection};
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+
+use super::deadline::with_deadline;
 
 /// A netlink socket that exchanges messages of type `T` with the kernel.
 pub struct NetlinkClient<T>
@@ -37,8 +38,7 @@ where
 
     /// Sends a request with `flags` in addition to `NLM_F_REQUEST`, and returns its replies.
     pub async fn request(&self, message: T, flags: u16) -> io::Result<Vec<T>> {
-        let result = timeout(super::REQUEST_TIMEOUT, self.exchange(message, flags)).await;
-        result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        with_deadline(self.exchange(message, flags)).await?
     }
 
     async fn exchange(&self, message: T, flags: u16) -> io::Result<Vec<T>> {

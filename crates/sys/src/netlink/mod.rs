@@ -1,6 +1,7 @@
 //! Netlink access to links, addresses, routes and tunnels.
 
 mod client;
+mod deadline;
 mod mesh;
 mod monitor;
 mod policy;
@@ -17,6 +18,3 @@ pub use request::{Netlink, is_errno, is_permission_denied};
 pub use routing::GatewayRoute;
 pub use snapshot::{InterfaceAddress, Link, NetworkSnapshot};
 pub use tunnel::{Tunnel, TunnelEndpoints};
-
-/// The kernel answers within microseconds, unless something holds its lock.
-const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);

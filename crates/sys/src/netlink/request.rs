@@ -17,10 +17,10 @@ use netlink_packet_route::address::{
 use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkMessage};
 use rtnetlink::{Error, Handle};
 use rustix::io::Errno;
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{BRIDGE_TUNNEL, InterfaceAddress, Link, NetworkSnapshot, REQUEST_TIMEOUT};
+use super::deadline::with_deadline;
+use super::{BRIDGE_TUNNEL, InterfaceAddress, Link, NetworkSnapshot};
 
 /// How often a list is read if it keeps changing while it is read.
 const MAX_DUMP_ATTEMPTS: usize = 5;
@@ -178,11 +178,10 @@ impl Netlink {
         &self,
         request: impl Future<Output = Result<T, Error>>,
     ) -> io::Result<T> {
-        match timeout(REQUEST_TIMEOUT, request).await {
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
-            Ok(_) if self.broken.load(Ordering::Acquire) => Err(io::ErrorKind::BrokenPipe.into()),
-            Ok(Err(Error::NetlinkError(error))) => Err(error.to_io()),
-            Ok(result) => result.map_err(io::Error::other),
+        match with_deadline(request).await? {
+            _ if self.broken.load(Ordering::Acquire) => Err(io::ErrorKind::BrokenPipe.into()),
+            Err(Error::NetlinkError(error)) => Err(error.to_io()),
+            result => result.map_err(io::Error::other),
         }
     }
 }
