@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from cloud_profile import REALISTIC
-from configuration import CLOUD_DEFAULTS, FATAL_NGINX, Group
+from configuration import ARBITER, CLOUD_DEFAULTS, FATAL_NGINX, Group
 from host import Host
 from lab import Lab, demand, hold_for, wait_until
 from records import now
@@ -21,6 +21,15 @@ KEYS = {"seamless": True, "drain": "20s"}
 SETTINGS = {**seamless.SETTINGS, **CLOUD_DEFAULTS, "checks": (FATAL_NGINX,), "timing": {"probation": "500ms"}, "client_ms": 10}
 # Prints the client's address as Nginx sees it.
 ASK_ADDRESS = f"import urllib.request as u; print(u.build_opener(u.ProxyHandler({{}})).open('http://{PUBLIC[0]}/address', timeout=10).read().decode())"
+# Sends one SYN from each of these ports, and abandons the connection.
+FLOOD_PORTS = range(2000, 5000)
+FLOOD = f"""
+import socket
+for port in {FLOOD_PORTS}:
+    with socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
+        connection.bind(("", port))
+        connection.connect_ex(("{PUBLIC[0]}", 80))
+"""
 
 
 def start(lab: Lab) -> tuple[Host, Host]:
@@ -99,7 +108,11 @@ def restarts(lab: Lab) -> str:
     return f"{bridge['connections']} connections bridged"
 
 
-@scenario("bridge", "Nginx and the daemon die: the standby serves clients before the VIPs move, and their connections survive the move", **SETTINGS | {"groups": (Group(addresses=(PUBLIC[0], VIP), keys=KEYS),)})
+TWO_VIPS = SETTINGS | {"groups": (Group(addresses=(PUBLIC[0], VIP), keys=KEYS),)}
+
+
+@scenario("bridge", "Nginx and the daemon die in a pair with an arbiter: the standby serves clients before the VIPs move", arbiter=ARBITER, **TWO_VIPS)
+@scenario("bridge", "Nginx and the daemon die: the standby serves clients before the VIPs move, and their connections survive the move", **TWO_VIPS)
 def dead_master(lab: Lab) -> str:
     # Given a cloud that takes seconds,
     master, standby = start(lab)
@@ -155,6 +168,21 @@ def guarded(lab: Lab) -> None:
     finally:
         for node in lab.balancers:
             set_sysctls(node.name, net__ipv4__tcp_syncookies=1, net__ipv4__ip_nonlocal_bind=0)
+
+
+@scenario("bridge", "a SYN flood that fills the master's backlog diverts no valid handshake", **SETTINGS)
+def flooded(lab: Lab) -> None:
+    # Given senders that never receive an answer, as if their addresses were forged,
+    for node in lab.balancers:
+        node.files.edit("backlog=4096", "backlog=256")
+    master, standby = start(lab)
+    master.filter.add("flood", out=(f"tcp sport 80 tcp dport {FLOOD_PORTS[0]}-{FLOOD_PORTS[-1]} drop",))
+    since, cookies = now(), counter(master, "TcpExtSyncookiesRecv")
+    # when they fill the backlog, then clients connect with SYN cookies, and the master serves all of them.
+    run("ip", "netns", "exec", "client", sys.executable, "-c", FLOOD)
+    wait_until("100 clients have used a SYN cookie", lambda: counter(master, "TcpExtSyncookiesRecv") >= cookies + 100)
+    lab.nothing_lost(since)
+    demand(all(request["server"] != standby.name for request in lab.users.requests(since)), f"{standby} served a client")
 
 
 @scenario("bridge", "a reload turns the bridge on and off, and a standby in maintenance gets no new connection", timing={"probation": "500ms"})

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use crate::protocol::types::Timestamp;
 
 /// An episode lasts this long from its first connection. It covers one restart of the load balancer.
@@ -34,6 +36,7 @@ impl Activity {
         ended.map(|(_, connections)| connections)
     }
 
+    #[fault(CrashLoopHidden = false)]
     pub(super) fn is_crash_loop(&self, now: Timestamp) -> bool {
         let oldest = self.hidden.get(CRASH_LOOP_EPISODES - 1);
         oldest.is_some_and(|start| now.since(*start) < CRASH_LOOP_PERIOD)

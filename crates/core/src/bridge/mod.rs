@@ -13,6 +13,7 @@ use std::time::Duration;
 use activity::Activity;
 use peer::{Peer, Tunnel};
 pub use peer::{PeerProblem, Report};
+use vipward_faults::fault;
 
 use crate::protocol::status::GroupStatus;
 use crate::protocol::types::{GroupId, NodeId, Term, Timestamp};
@@ -148,6 +149,8 @@ impl Bridge {
     }
 
     /// Derives the changes for a group with the other load balancers `peers`. The caller must apply every plan.
+    #[fault(RepliesSettleEarly: is_settled = view.is_owner)]
+    #[fault(BridgedNotDrained: has_bridged = false)]
     pub fn plan(
         &mut self,
         now: Timestamp,

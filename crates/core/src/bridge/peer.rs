@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use vipward_faults::fault;
+
 use crate::protocol::types::GroupId;
 
 /// The tunnel is broken when this many probes are unanswered. The last of them may still be on its way.
@@ -65,6 +67,7 @@ impl Peer {
         self.report = report.or(self.report.take());
     }
 
+    #[fault(BrokenTunnelUsed = false)]
     fn loses_probes(&self) -> bool {
         self.unanswered_probes >= MAX_UNANSWERED_PROBES
     }
