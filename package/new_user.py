@@ -172,7 +172,7 @@ def judge(user: User) -> None:
     stopped = machines[user.pages[0]]
     stopped.inside("sh", "-c", "systemctl stop vipward && rm -r /var/lib/vipward")
     output = stopped.inside("sudo", "-u", "vipward", "vipward", "check", "--cloud")
-    judged("check --cloud passes before the first start", "" if output.rstrip().rpartition("\n")[2].startswith("PASSED") else output)
+    judged("check --cloud passes before the first start", "" if output.rstrip().rpartition("\n")[2].startswith("READY TO START") else output)
 
 
 def main() -> int:

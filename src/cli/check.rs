@@ -113,7 +113,7 @@ async fn move_here(identified: &NodeIdentity, id: &str) -> Exit {
     if let Err(why) = command::try_move(&settings, id, &mut tell).await {
         return report_run_error(&RunError::Usage(format!("error: --try-move: {why}")));
     }
-    findings.exit()
+    findings.exit("PASSED: the provider program keeps its contract")
 }
 
 async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
@@ -164,7 +164,9 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     } else {
         findings.good("cloud: a witness makes no calls");
     }
-    findings.exit()
+    findings.exit(
+        "READY TO START: no errors found, but this node cannot take over until vipward is running",
+    )
 }
 
 /// What was found; problems fail the check, warnings do not.
@@ -198,9 +200,10 @@ impl Findings {
         }
     }
 
-    fn exit(&self) -> Exit {
+    /// Prints the last line, which is `success` if there are no problems.
+    fn exit(&self, success: &str) -> Exit {
         if self.problems == 0 {
-            return print::out("PASSED: no errors found");
+            return print::out(success);
         }
         err(format_args!("FAILED: {} of the tests above reported an error", self.problems));
         Exit::Failed
@@ -304,6 +307,10 @@ fn check_with_daemon(
 ) -> Exit {
     findings.good("the running daemon performed the following tests");
     for peer in &status.peers {
+        if let Some(problem) = &peer.one_way {
+            findings.problem(&format!("links to {}: {problem}", peer.name));
+            continue;
+        }
         for (index, link) in peer.links.iter().enumerate() {
             match (link.up, link.rtt_us.map(Duration::from_micros)) {
                 (true, Some(round_trip)) => {
@@ -330,7 +337,21 @@ fn check_with_daemon(
     }
     report.repair.iter().for_each(|finding| findings.report("repair", finding));
     report.findings.iter().for_each(|finding| findings.cloud(finding));
-    findings.exit()
+    takeover_obstacles(status).for_each(|obstacle| findings.problem(&obstacle));
+    findings.exit("PASSED: no errors found")
+}
+
+/// Why this node could not take over its groups now. The preflight is omitted, because this command has just repeated it.
+fn takeover_obstacles(status: &StatusDocument) -> impl Iterator<Item = String> {
+    status.groups.iter().filter_map(|group| {
+        let own = group.verdict.as_ref()?.able.iter().find(|it| it.node == status.node)?;
+        own.obstacle.as_ref().filter(|obstacle| *obstacle != "preflight")?;
+        let (why, remedy) = (own.why.as_ref()?, own.remedy.as_ref()?);
+        Some(format!(
+            "{} cannot take over group {}, because it {why}; {remedy}",
+            own.node, group.name
+        ))
+    })
 }
 
 fn check_round_trip(
@@ -354,6 +375,24 @@ fn check_round_trip(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_standby_that_cannot_take_over_fails_the_check() {
+        let obstacles = |node: &str| {
+            let status = crate::cli::status::fixture::document(
+                &serde_json::json!({"node": node, "groups": [
+                {"name": "web", "verdict": {"group": "web", "level": "-", "sentence": "-", "why": [], "do": [], "able": [
+                    {"node": "lb-b", "able": false, "obstacle": "quarantined", "why": "is quarantined", "do": "fix it"},
+                    {"node": "lb-c", "able": true}]}}]}),
+            );
+            takeover_obstacles(&status).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            obstacles("lb-b"),
+            ["lb-b cannot take over group web, because it is quarantined; fix it"]
+        );
+        assert!(obstacles("lb-a").is_empty() && obstacles("lb-c").is_empty());
+    }
 
     #[test]
     fn a_lease_below_twice_the_round_trip_is_a_problem() {

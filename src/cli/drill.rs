@@ -184,7 +184,9 @@ pub(super) fn run(command: DrillCommand) -> Exit {
         }
         DrillCommand::Stop(shown) => with_config(&shown.config, |config| {
             if drill::stop(&config.state.directory) {
-                print::out("stopping the drill; see `vipward drill report` when it has finished")
+                print::out(
+                    "stopping the drill; see `sudo vipward drill report` when it has finished",
+                )
             } else {
                 wrong("no drill is running on this node, or you are not root")
             }
@@ -450,7 +452,7 @@ fn add_measured(
     file: &Path,
 ) -> Result<(), String> {
     let wrong = |error: String| format!("{}: {error}", file.display());
-    let text = std::fs::read(file).map_err(|error| wrong(error.to_string()))?;
+    let text = vipward_sys::file::read(file).map_err(|error| wrong(error.to_string()))?;
     let measured: ProbeResults =
         serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
     let added = block_on(drill::add_measured(config, socket, id, &measured));

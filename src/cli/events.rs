@@ -65,7 +65,7 @@ pub(super) async fn all(socket: &Path, since: Option<&str>, json: bool) -> Exit 
         Err(error) => {
             let exit = report_client_error(&error);
             if is_no_daemon(&error) {
-                err("`vipward events` shows this node's own event log");
+                err("`sudo vipward events` shows this node's own event log");
             }
             exit
         }

@@ -30,7 +30,7 @@ pub(super) async fn last(socket: &Path, group: Option<&str>, json: bool) -> Exit
         Some(last) => print::out(format_failover(last).trim_end()),
         None => {
             print::err(
-                "no failover or switchover in the last 24 hours; `vipward events --all` shows older events",
+                "no failover or switchover in the last 24 hours; `sudo vipward events --all` shows older events",
             );
             Exit::Done
         }

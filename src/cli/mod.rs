@@ -591,6 +591,37 @@ mod tests {
 
     use super::*;
 
+    /// The commands that the messages in the source below `directory` suggest, with `1` for each placeholder.
+    fn suggested_commands(directory: &std::path::Path) -> Vec<String> {
+        let mut commands = Vec::new();
+        for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() && !path.ends_with("tests") {
+                commands.extend(suggested_commands(&path));
+            } else if path.extension().is_some_and(|it| it == "rs") {
+                let text = std::fs::read_to_string(path).unwrap().replace("\\\n", "");
+                let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap().lines();
+                let code = code.filter(|line| !line.trim_start().starts_with("//"));
+                let suggested = code.flat_map(|line| line.split("`sudo vipward ").skip(1));
+                commands.extend(suggested.map(|rest| {
+                    let words = rest.split('`').next().unwrap().split_whitespace();
+                    let words = words.map(|word| if word.starts_with('{') { "1" } else { word });
+                    words.collect::<Vec<_>>().join(" ")
+                }));
+            }
+        }
+        commands
+    }
+
+    #[test]
+    fn every_suggested_command_is_valid() {
+        let commands = ["src", "crates"].map(|it| suggested_commands(it.as_ref())).concat();
+        assert!(commands.len() > 50, "{commands:?}");
+        for command in commands {
+            let parsed = Cli::try_parse_from(["vipward"].into_iter().chain(command.split(' ')));
+            assert!(parsed.is_ok(), "vipward {command}");
+        }
+    }
+
     #[test]
     fn every_command_has_the_same_default_configuration_path() {
         let mut commands = vec![Cli::command()];

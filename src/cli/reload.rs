@@ -51,7 +51,7 @@ fn reload_older_daemon(pid: Option<Pid>) -> Exit {
     let reason = match pid.map(|pid| kill_process(pid, Signal::HUP)) {
         Some(Ok(())) => {
             print::err(format_args!(
-                "warning: {older}, so it was sent SIGHUP; `vipward status` shows whether it refused the file"
+                "warning: {older}, so it was sent SIGHUP; `sudo vipward status` shows whether it refused the file"
             ));
             return Exit::Done;
         }

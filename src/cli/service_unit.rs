@@ -24,7 +24,7 @@ impl ServiceUnit {
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
         paths.retain(|path| path.extension().is_some_and(|it| it == "conf") && path.is_file());
         paths.sort();
-        let texts: Vec<String> = paths.iter().flat_map(std::fs::read_to_string).collect();
+        let texts: Vec<String> = paths.iter().flat_map(vipward_sys::file::read_to_string).collect();
         Self::parse(&texts.join("\n"))
     }
 

@@ -29,7 +29,7 @@ fn page(document: &TuningDocument) -> String {
     let TuningDocument { advice, enough_data, now, better, seconds, heard, untold } = document;
     let listened = format_duration(Duration::from_secs(*seconds));
     if heard.is_empty() {
-        return "No heartbeats have been received yet: try again when `vipward status` shows a peer.\n"
+        return "No heartbeats have been received yet: try again when `sudo vipward status` shows a peer.\n"
             .to_owned();
     }
     let (interval, changes) = (milliseconds(better.heartbeat_interval_ms), advice != "keep");

@@ -139,6 +139,10 @@ impl AdminHandler {
         }
         for (id, check) in (0..=u8::MAX).map(CheckId).zip(&mut document.checks) {
             check.certificate_expires = self.reasons.certificate(id).map(expiry_time);
+            let Some(run) = self.reasons.last_run(id) else { continue };
+            check.fatal = run.is_fatal;
+            let age = run.passed_at.map(|at| clock::now().since(at).as_millis());
+            check.passed_ms_ago = age.and_then(|millis| millis.try_into().ok());
         }
         Some(document)
     }
@@ -149,7 +153,7 @@ impl AdminHandler {
         let group = match group {
             Some(name) => names
                 .group_named(name)
-                .ok_or_else(|| format!("no group is named {name:?}; see `vipward status`"))?,
+                .ok_or_else(|| format!("no group is named {name:?}; see `sudo vipward status`"))?,
             // The one that is worst off.
             None => {
                 let status = self.status().await.ok_or_else(stopping)?;
@@ -174,11 +178,11 @@ impl AdminHandler {
     async fn diff(&self, node: &str) -> Result<DiffDocument, String> {
         let named = self.names.borrow().node_named(node);
         let with =
-            named.ok_or_else(|| format!("no node is named {node:?}; see `vipward status`"))?;
+            named.ok_or_else(|| format!("no node is named {node:?}; see `sudo vipward status`"))?;
         tokio::select! {
             document = self.consistency.diff(with) => document.map_err(|error| error.to_string()),
             () = self.wait_until_unreachable(with) => Err(format!(
-                "{node} is unreachable: no link to it is up; see `vipward status`, and check that node's daemon and \
+                "{node} is unreachable: no link to it is up; see `sudo vipward status`, and check that node's daemon and \
                  network"
             )),
         }

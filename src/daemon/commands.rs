@@ -83,7 +83,7 @@ impl AdminHandler {
         reasons.extend(differ.map(|peer| {
             let name = names.node(peer.node);
             format!(
-                "{name} has a different configuration: run `vipward diff {name}`, or use --force"
+                "{name} has a different configuration: run `sudo vipward diff {name}`, or use --force"
             )
         }));
         reasons.sort_unstable();
@@ -139,13 +139,13 @@ fn to_core_command<'a>(
     let node = |name: &str| {
         names
             .node_named(name)
-            .ok_or_else(|| format!("no node is named {name:?}; see `vipward status`"))
+            .ok_or_else(|| format!("no node is named {name:?}; see `sudo vipward status`"))
     };
     let (command, word, group, about) = match order {
         OperatorCommand::Switchover(SwitchoverCommand { group, to, force }) => {
             let id = names
                 .group_named(group)
-                .ok_or_else(|| format!("no group is named {group:?}; see `vipward status`"))?;
+                .ok_or_else(|| format!("no group is named {group:?}; see `sudo vipward status`"))?;
             let successor = to.as_deref().map(node).transpose()?;
             let switchover = Switchover { group: id, to: successor, force: *force };
             (Command::Switchover(switchover), "switchover", Some(group), to.as_deref())
@@ -205,11 +205,11 @@ fn nothing_to_admit(node: &str, standing: Standing) -> String {
     match standing {
         Standing::Ready => equal,
         Standing::Maintenance => {
-            format!("{equal}; it is in maintenance: `vipward maintenance off --node {node}`")
+            format!("{equal}; it is in maintenance: `sudo vipward maintenance off --node {node}`")
         }
         Standing::Joining | Standing::Probation | Standing::Quarantined => {
             format!(
-                "{equal}; its state is {}: `vipward status` on that node shows what it is waiting for",
+                "{equal}; its state is {}: `sudo vipward status` on that node shows what it is waiting for",
                 standing.as_str()
             )
         }

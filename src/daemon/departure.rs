@@ -57,7 +57,7 @@ impl Departure {
                 names.group(group)
             ),
             None if self.drains => format!(
-                "Keep the load balancer on {node} running until `vipward status` on the master shows no \
+                "Keep the load balancer on {node} running until `sudo vipward status` on the master shows no \
                  connections left on {node}"
             ),
             None if self.external => format!(

@@ -27,7 +27,7 @@ impl AdminHandler {
         let node = |name: &str| {
             names
                 .node_named(name)
-                .ok_or_else(|| format!("no node is named {name:?}; see `vipward status`"))
+                .ok_or_else(|| format!("no node is named {name:?}; see `sudo vipward status`"))
         };
         let drill = Drill {
             asked_at: request.asked_at,

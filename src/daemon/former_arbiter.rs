@@ -58,7 +58,9 @@ impl Location {
     }
 
     async fn load(path: &Path) -> io::Result<Self> {
-        Ok(serde_json::from_slice(&tokio::fs::read(path).await?)?)
+        let path = path.to_owned();
+        let bytes = tokio::task::spawn_blocking(move || vipward_sys::file::read(path)).await??;
+        Ok(serde_json::from_slice(&bytes)?)
     }
 
     async fn save(&self, path: &Path) -> io::Result<()> {

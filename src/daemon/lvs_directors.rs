@@ -150,7 +150,7 @@ impl Directors {
                 .map(|((peer, service), _)| {
                     format!(
                         "{peer} and this node disagree about which servers of {service} are up; compare \
-                         `vipward status --long` on both"
+                         `sudo vipward status --long` on both"
                     )
                 })
                 .collect();

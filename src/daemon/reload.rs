@@ -202,7 +202,7 @@ impl Reloader<'_> {
 
     async fn text(&self) -> Option<Vec<u8>> {
         let path = self.daemon.options.config.clone();
-        from_disk("the configuration", move || std::fs::read(path)).await.ok()?.ok()
+        from_disk("the configuration", move || vipward_sys::file::read(path)).await.ok()?.ok()
     }
 
     /// Clears a rejected reload if the file on disk matches the active configuration again.

@@ -283,7 +283,7 @@ impl Daemon {
 
 /// Reads the cluster's keys.
 pub(crate) fn read_keys(path: &Path) -> Result<Keys, RunError> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = vipward_sys::file::read_to_string(path).map_err(|error| {
         let shown = path.display();
         RunError::Machine(format!(
             "error: security.key_file: {shown} cannot be read: {error}; make vipward's user its owner, with mode 0600"

@@ -13,12 +13,10 @@ use vipward_admin::api::ProbeDocument;
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_config::{Config, VipProbe};
-use vipward_core::{
-    AddressId, GroupId, Input, NodeId, Presence, ProblemSource, RoleName, Status, Timestamp,
-};
+use vipward_core::{AddressId, GroupId, Input, NodeId, ProblemSource, RoleName, Status, Timestamp};
 use vipward_host::kernel::real_server_vips;
 use vipward_host::lvs::LvsStatus;
-use vipward_host::probe::{self, Outage, ProbeState, Tracker};
+use vipward_host::probe::{self, Outage, Outcome, ProbeState, Tracker};
 
 use super::admin_handler::AdminHandler;
 
@@ -40,6 +38,8 @@ pub(super) struct GroupProbe {
     address: Option<AddressId>,
     /// The VIPs that this node has permanently, as an LVS real server.
     real_server: Vec<IpAddr>,
+    /// Whether the cluster has a witness, which can probe in place of the directors.
+    has_witness: bool,
 }
 
 pub(super) fn configured(config: &Config, me: NodeId) -> Vec<GroupProbe> {
@@ -54,7 +54,9 @@ pub(super) fn configured(config: &Config, me: NodeId) -> Vec<GroupProbe> {
             .find(|(_, it)| host == Some(it.name().as_str()) || (ip.is_some() && it.ip() == ip))
             .map(|(id, _)| id);
         let real_server = real_server_vips(config, me);
-        Some(GroupProbe { id, name: group.name.clone(), settings, address, real_server })
+        let has_witness = config.nodes.iter().any(|it| it.witness && !it.gone);
+        let name = group.name.clone();
+        Some(GroupProbe { id, name, settings, address, real_server, has_witness })
     });
     probes.collect()
 }
@@ -109,11 +111,15 @@ impl VipProbes {
         let mut recorded: Vec<Timestamp> = Vec::new();
         let (alarm, mut alarm_changes) = watch::channel(Alarms::default());
         let can_probe = || obstacle(group, status.borrow().as_ref());
-        let answers_locally = || {
+        let intercepted = |to: SocketAddr| {
             let lvs = self.lvs.borrow().clone()?;
-            Some(move |to: SocketAddr| lvs.intercepts(to) || group.real_server.contains(&to.ip()))
+            let reason =
+                "this director's own LVS would answer, so only a witness can probe the VIP";
+            let outcome = if group.has_witness { Outcome::Skipped } else { Outcome::Local };
+            (lvs.intercepts(to) || group.real_server.contains(&to.ip()))
+                .then(|| outcome(reason.into()))
         };
-        let probing = probe::run(&group.settings, can_probe, answers_locally, |sample| {
+        let probing = probe::run(&group.settings, can_probe, intercepted, |sample| {
             let now = sample.ended;
             recorded.retain(|at| now.since(*at) < Duration::from_secs(60));
             if let Some(outage) = tracker.record(sample)
@@ -163,7 +169,7 @@ impl VipProbes {
         let failure =
             failure.map(|it| format!("the VIP probe has failed for at least {after}: {it}"));
         let unanswered = unanswered.then(|| {
-            "this node's probe cannot reach the VIP; test the VIP from a client, and see `vipward status` on this node for the reason".to_owned()
+            "this node's probe cannot reach the VIP; test the VIP from a client, and see `sudo vipward status` on this node for the reason".to_owned()
         });
         let sources = [ProblemSource::Probe(group.id), ProblemSource::ProbePath(group.id)];
         for (with, problem) in sources.into_iter().zip([failure, unanswered]) {
@@ -180,8 +186,7 @@ fn obstacle(probe: &GroupProbe, status: Option<&Status>) -> Option<&'static str>
     let Some((status, group)) = status.zip(group) else { return Some("the probe is starting") };
     let mut waiting = status.pending.iter().filter(|it| it.group == probe.id);
     let is_pending = waiting.any(|it| it.address == probe.address || group.addresses.is_empty());
-    let is_local = group.addresses.iter().any(|it| it.kernel == Some(Presence::Present));
-    if is_local || matches!(group.role, RoleName::Master | RoleName::Holding) {
+    if matches!(group.role, RoleName::Master | RoleName::Holding) {
         Some("this node serves the VIP, so only the other nodes probe it")
     } else if is_pending {
         Some("the VIP is pending")

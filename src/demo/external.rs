@@ -78,7 +78,7 @@ impl ExternalCloud {
 }
 
 fn read(path: &Path) -> anyhow::Result<Resources> {
-    let resources: Resources = serde_json::from_str(&std::fs::read_to_string(path)?)?;
+    let resources: Resources = serde_json::from_str(&vipward_sys::file::read_to_string(path)?)?;
     let Resources { endpoint, region, lb_a, lb_b, address } = &resources;
     let server = endpoint.strip_prefix("http://").and_then(|it| it.parse::<SocketAddr>().ok());
     ensure!(

@@ -276,10 +276,12 @@ impl Archive {
     fn read(&self, name: &str) -> Result<Entry, ArchiveError> {
         let file = format!("{name}.json");
         let path = self.directory.join(&file);
-        let bytes = fs::read(&path).map_err(self.disk(&file))?;
+        let bytes = vipward_sys::file::read(&path).map_err(self.disk(&file))?;
         let mut report: Report = serde_json::from_slice(&bytes)
             .map_err(|source| ArchiveError::Malformed { path, source })?;
-        let beside = |what: &str| fs::read(self.directory.join(format!("{name}.{what}"))).ok();
+        let beside = |what: &str| {
+            vipward_sys::file::read(self.directory.join(format!("{name}.{what}"))).ok()
+        };
         let notes = beside(NOTES_EXTENSION).unwrap_or_default();
         let notes = String::from_utf8_lossy(&notes).lines().map(str::to_owned).collect();
         let mut measured_hash = None;
@@ -397,7 +399,7 @@ impl Archive {
     /// The drill that was started and not closed.
     fn begun(&self) -> Option<RunningDrill> {
         let own = self.own().ok()?;
-        serde_json::from_slice(&fs::read(own.path(RUNNING_FILE)).ok()?).ok()
+        serde_json::from_slice(&vipward_sys::file::read(own.path(RUNNING_FILE)).ok()?).ok()
     }
 
     /// A drill whose process was killed.

@@ -57,7 +57,7 @@ pub(super) async fn of_this_machine(
             when(
                 !fault::is_left().await,
                 "no firewall rules of an earlier drill remain",
-                "firewall rules of an earlier drill remain; run `vipward drill revert`",
+                "firewall rules of an earlier drill remain; run `sudo vipward drill revert`",
             ),
         ));
     }

@@ -13,6 +13,7 @@ use vipward_config::{Config, Drills, drill_id};
 use vipward_core::{DrillKind, DrillVerdict};
 
 use super::archive::{Archive, ArchiveError, Entry, History, RunningDrill};
+use super::measurement::Measurement;
 use super::options::DrillOptions;
 use super::probe::ProbeResults;
 use super::report::{Condition, Report, Requester};
@@ -66,6 +67,8 @@ pub(super) struct Driver<'a> {
     pub(super) daemon: (Option<i32>, u32),
     pub(super) asked_at: u64,
     pub(super) observer: Option<String>,
+    /// This process's own measurement, which replaces a missing observer.
+    pub(super) measurement: Option<Measurement>,
     /// The duration of the fault.
     pub(super) lasts: Duration,
     pub(super) stop: CancellationToken,
@@ -99,10 +102,11 @@ pub async fn run(
         }
     }
     let archive = Archive::of(&config.state.directory);
-    let driver = Driver {
+    let mut driver = Driver {
         options,
         config,
         observer: plan::observer(&status),
+        measurement: None,
         status,
         client,
         daemon: daemon(socket).await,
@@ -129,6 +133,8 @@ pub async fn run(
             asked_at: driver.asked_at,
             fault: options.kind.as_str().to_owned(),
         }));
+        let settings = config.drills.as_ref().filter(|_| driver.observer.is_none());
+        driver.measurement = settings.map(|it| Measurement::start(it, &config.cluster));
         driver.execute(&mut report, block, &mut conditions).await
     } else {
         Err(refusals(&conditions))
@@ -320,19 +326,15 @@ impl Driver<'_> {
         let mut all =
             conditions::of_this_machine(self.options.kind, self.config, self.drills(), pid).await;
         if Archive::of(&self.config.state.directory).running().is_some() {
-            let detail = "a drill is already running; end it with `vipward drill stop`";
+            let detail = "a drill is already running; end it with `sudo vipward drill stop`";
             all.push(Condition::new("this machine", Err(detail.to_owned())));
         }
         if self.options.kind == DrillKind::Switchover && led.is_empty() {
             let detail = "this node is not master; run the drill on the master";
             all.push(Condition::new(&self.status.node, Err(detail.to_owned())));
         }
-        let detail = self.observer.as_ref().map_or(
-            "no node can measure, so an outage will not trigger a rollback; run `vipward drill watch URL --json` on a \
-             different machine, and add its output with `vipward drill report --with`".to_owned(),
-            |observer| format!("by {observer}"),
-        );
-        all.push(Condition::new("measured", Ok(detail)));
+        let observer = self.observer.as_ref().unwrap_or(&self.status.node);
+        all.push(Condition::new("measured", Ok(format!("by {observer}"))));
         all.extend(self.voters().broadcast(DrillStepDocument::Ask).await);
         all
     }

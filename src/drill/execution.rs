@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::SignedDuration;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use vipward_admin::api::{DrillStepDocument, OperatorCommand, StatusDocument, SwitchoverCommand};
 use vipward_config::drill_id;
 use vipward_core::DrillKind;
 
-use super::alerts::Alerts;
 use super::driver::{Driver, RECORD_TIMEOUT, millis, moment, refusals};
 use super::fault::{self, ActiveFault, PacketBlock};
+use super::probe::ProbeResults;
 use super::records::{self, DrillLog};
 use super::report::{Condition, EarlyEnd, GroupMove, Observation, Report};
 use super::{connections, plan, verdict};
@@ -62,16 +61,24 @@ impl Driver<'_> {
         }
         let answers = self.voters().broadcast(DrillStepDocument::Strike).await;
         conditions.extend(answers.into_iter().filter(|condition| !condition.ok));
-        if let Some(observer) = &self.observer
-            && conditions.iter().all(|condition| condition.ok)
-        {
-            let log = self.await_log(|log| log.find("drill-baseline").is_some()).await;
-            let missing = || Err(format!("{observer} reported no measurements"));
-            let steady = log.find("drill-baseline").map_or_else(missing, records::steady);
+        if conditions.iter().all(|condition| condition.ok) {
+            let steady = self.baseline().await.map_or_else(
+                || Err("the observer reported no measurements".to_owned()),
+                |baseline| verdict::check_baseline(&baseline),
+            );
             conditions.push(Condition::new("steady state", steady));
         }
         let reasons = refusals(conditions);
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
+    }
+
+    /// The results of the requests before the fault.
+    async fn baseline(&self) -> Option<ProbeResults> {
+        if let Some(own) = &self.measurement {
+            return Some(own.end_baseline());
+        }
+        let log = self.await_log(|log| log.find("drill-baseline").is_some()).await;
+        serde_json::from_value(log.find("drill-baseline")?["requests"].clone()).ok()
     }
 
     /// Injects the fault, and returns when it has ended.
@@ -147,9 +154,13 @@ impl Driver<'_> {
         fault.end().await;
     }
 
-    /// Completes when the observer reports an outage longer than `abort_after`.
+    /// Completes when an outage has lasted longer than `abort_after`.
     async fn outage(&self) {
-        while self.observer.is_none() || self.log().await.find("drill-outage").is_none() {
+        let limit = self.drills().map_or(Duration::MAX, |drills| drills.abort_after);
+        while match &self.measurement {
+            Some(own) => own.outage() <= limit,
+            None => self.log().await.find("drill-outage").is_none(),
+        } {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -226,13 +237,15 @@ impl Driver<'_> {
                 && (self.observer.is_none() || log.find("drill-measured").is_some())
         };
         let log = self.await_log(is_complete).await;
-        if let (Some(by), Some(record)) = (self.observer.clone(), log.find("drill-measured")) {
-            let field = |key: &str| -> Value { record[key].clone() };
-            let measured = serde_json::from_value(field("requests")).unwrap_or_default();
+        let results = match &self.measurement {
+            Some(own) => Some(own.results().await),
+            None => log.results(),
+        };
+        if let Some((measured, alerts)) = results {
+            let by = self.observer.as_ref().unwrap_or(&self.status.node).clone();
             report.measured = Some(Observation { by, measured });
-            let alerts = serde_json::from_value::<Alerts>(field("alerts")).ok();
             report.alerts =
-                alerts.filter(|_| self.drills().is_some_and(|it| !it.alertmanagers.is_empty()));
+                self.drills().is_some_and(|it| !it.alertmanagers.is_empty()).then_some(alerts);
         }
         if update_moves && unchecked(&log).is_empty() {
             report.moves = log.moves(&self.status);

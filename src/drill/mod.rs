@@ -20,6 +20,7 @@ mod connections;
 mod driver;
 mod execution;
 mod fault;
+mod measurement;
 mod observer;
 mod options;
 mod plan;

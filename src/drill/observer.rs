@@ -12,7 +12,8 @@ use vipward_core::{Drill, EventKind, NodeId};
 use vipward_host::Context;
 
 use super::alerts;
-use super::probe::{PROBE_INTERVAL, ProbeResults, Prober};
+use super::measurement::Measurement;
+use super::probe::ProbeResults;
 
 /// How often the observer checks for an outage that should abort the drill.
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,10 +56,7 @@ pub trait Observer: Send + Sync {
 /// A drill that this node is measuring.
 struct ObservedDrill {
     drill: Drill,
-    prober: Prober,
-    alerts: alerts::AlertPoller,
-    /// The time of the fault, measured from the prober's start.
-    struck_at: Option<Duration>,
+    measurement: Measurement,
     outage_reported: bool,
 }
 
@@ -90,30 +88,19 @@ async fn observe(
                 observed =
                     settings.filter(|_| drill.observer == Some(me)).map(|settings| ObservedDrill {
                         drill,
-                        prober: Prober::start(settings.probe.clone()),
-                        alerts: alerts::AlertPoller::start(
-                            settings.alertmanagers.clone(),
-                            &cluster,
-                        ),
-                        struck_at: None,
+                        measurement: Measurement::start(&settings, &cluster),
                         outage_reported: false,
                     });
             }
             Some(EventKind::DrillStruck { drill }) => {
                 if let Some(observed) = observed.as_mut().filter(|it| it.drill == drill) {
-                    let now = observed.prober.elapsed();
-                    // Requests in flight count as part of the fault.
-                    let until = now.saturating_sub(PROBE_INTERVAL * 2);
-                    observer.baseline(&drill, &observed.prober.measured(Duration::ZERO, until));
-                    observed.struck_at = Some(until);
+                    observer.baseline(&drill, &observed.measurement.end_baseline());
                 }
             }
             Some(EventKind::DrillEnded { drill }) => {
-                if let Some(ObservedDrill { prober, alerts, struck_at, .. }) =
-                    observed.take_if(|it| it.drill == drill)
-                {
-                    let measured = prober.wait_for_results(struck_at.unwrap_or_default()).await;
-                    observer.measured(&drill, &measured, &alerts.seen());
+                if let Some(observed) = observed.take_if(|it| it.drill == drill) {
+                    let (measured, alerts) = observed.measurement.results().await;
+                    observer.measured(&drill, &measured, &alerts);
                 }
             }
             // The event may be about a different drill, which was refused.
@@ -127,10 +114,8 @@ async fn observe(
 
 impl ObservedDrill {
     fn check_outage(&mut self, abort_after: Duration, observer: &dyn Observer) {
-        let Some(struck_at) = self.struck_at.filter(|_| !self.outage_reported) else { return };
-        let measured = self.prober.measured(struck_at, self.prober.elapsed());
-        let lasts = Duration::from_millis(measured.at_least_ms);
-        if lasts > abort_after {
+        let lasts = self.measurement.outage();
+        if lasts > abort_after && !self.outage_reported {
             self.outage_reported = true;
             observer.outage(&self.drill, lasts);
         }

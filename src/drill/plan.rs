@@ -63,6 +63,9 @@ pub(super) fn packet_block(
     let Some(drills) = config.drills.as_ref() else { return Ok(None) };
     let (node, ports) = (status.node.as_str(), drills.ports.clone());
     let peers = |only: Option<&str>, link| peers(config, node, only, link);
+    // The daemon or the drill may probe a VIP while the daemon's user is blocked.
+    let vips = status.groups.iter().flat_map(|group| &group.addresses);
+    let vips = vips.filter_map(|it| it.address.as_ref()?.parse::<IpAddr>().ok());
     let nothing = PacketBlock { lasts, ..PacketBlock::default() };
     Ok(match options.kind {
         DrillKind::Switchover | DrillKind::Crash | DrillKind::Busy => None,
@@ -72,6 +75,7 @@ pub(super) fn packet_block(
             silent_for: lasts.min(drills.abort_after),
             // This also disconnects the daemon from an arbiter.
             user: Some((user, None)),
+            spared_addresses: vips.collect(),
             ..nothing
         }),
         DrillKind::Balancer => Some(PacketBlock { refused_ports: ports, ..nothing }),
@@ -96,9 +100,6 @@ pub(super) fn packet_block(
             let port = url.as_ref().and_then(|url| {
                 url.port_u16().or((url.scheme_str() == Some("http")).then_some(80))
             });
-            // The daemon may probe a VIP on the same port as the API.
-            let vips = status.groups.iter().flat_map(|group| &group.addresses);
-            let vips = vips.filter_map(|it| it.address.as_ref()?.parse::<IpAddr>().ok());
             let port = port.unwrap_or(443);
             let spared_addresses = vips.chain(checked_servers(config, port)).collect();
             let user = Some((user, Some(port)));

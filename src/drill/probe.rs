@@ -2,6 +2,7 @@
 //! that waited for each response would see a whole outage as one lost request.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
+use vipward_host::probe::{addresses, is_any_local};
 use vipward_sys::http::{HttpClient, HttpError, HttpTarget};
 
 /// The time between requests.
@@ -27,6 +29,8 @@ struct Request {
     sent: Duration,
     ended: Duration,
     missed: Option<ProbeFailure>,
+    /// Whether the VIP was on the prober's own host, so that the request did not take the clients' path.
+    is_local: bool,
 }
 
 impl Request {
@@ -48,7 +52,7 @@ impl Prober {
     #[must_use]
     pub fn start(target: HttpTarget) -> Self {
         let (seen, begun) = (Arc::default(), Instant::now());
-        let running = tokio::spawn(ask(HttpClient::new(target), begun, Arc::clone(&seen)));
+        let running = tokio::spawn(ask(target, begun, Arc::clone(&seen)));
         Self { seen, begun, _running: AbortOnDropHandle::new(running) }
     }
 
@@ -116,24 +120,27 @@ async fn probe(client: &HttpClient) -> Option<ProbeFailure> {
     }
 }
 
-async fn ask(client: HttpClient, begun: Instant, seen: Arc<Mutex<Vec<Request>>>) {
+async fn ask(target: HttpTarget, begun: Instant, seen: Arc<Mutex<Vec<Request>>>) {
+    let vips: Arc<[SocketAddr]> = addresses(&target, PROBE_INTERVAL * 4).await.into();
+    let client = HttpClient::new(target);
     let mut under_way = JoinSet::new();
     for number in 0_u32.. {
         let due = PROBE_INTERVAL * number;
         sleep_until(begun + due).await;
         let sent = begun.elapsed();
         while under_way.try_join_next().is_some() {}
-        let (client, seen) = (client.clone(), Arc::clone(&seen));
+        let (client, seen, vips) = (client.clone(), Arc::clone(&seen), Arc::clone(&vips));
         // After a long pause of this machine there would be thousands at once.
         let skipped = sent.saturating_sub(due) > PROBE_TIMEOUT;
         under_way.spawn(async move {
+            let is_local = !skipped && is_any_local(&vips).await;
             let missed = if skipped {
                 None
             } else {
                 timeout(PROBE_TIMEOUT, probe(&client)).await.unwrap_or(Some(ProbeFailure::Timeout))
             };
             let ended = begun.elapsed();
-            let request = Request { due, sent, ended, missed };
+            let request = Request { due, sent, ended, missed, is_local };
             seen.lock().unwrap_or_else(PoisonError::into_inner).push(request);
         });
     }
@@ -151,6 +158,9 @@ pub struct ProbeResults {
     pub lost: usize,
     /// Requests that the prober sent late.
     pub late: usize,
+    /// Requests to a VIP that was on the measuring node itself. They do not count towards `at_least_ms`.
+    #[serde(default)]
+    pub local: usize,
     /// Requests whose connection was refused.
     pub refused: usize,
     /// Requests whose connection broke.
@@ -172,13 +182,15 @@ impl ProbeResults {
     fn of(requests: &[Request]) -> Self {
         let count = |fits: &dyn Fn(&Request) -> bool| requests.iter().filter(|it| fits(it)).count();
         let missed = |what: ProbeFailure| count(&|it: &Request| it.missed == Some(what));
-        let (at_least, at_most) = outage(requests);
+        let remote: Vec<Request> = requests.iter().filter(|it| !it.is_local).copied().collect();
+        let ((at_least, _), (_, at_most)) = (outage(&remote), outage(requests));
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Self {
             due: requests.len(),
             answered: count(&|it| it.missed.is_none() && !it.is_late()),
             lost: count(&|it| it.missed.is_some()),
             late: count(&Request::is_late),
+            local: requests.len() - remote.len(),
             refused: missed(ProbeFailure::Refused),
             reset: missed(ProbeFailure::Reset),
             timeout: missed(ProbeFailure::Timeout),
@@ -278,7 +290,13 @@ mod tests {
 
     fn request(due: u64, late: u64, missed: Option<ProbeFailure>) -> Request {
         let (due, late) = (Duration::from_millis(due), Duration::from_millis(late));
-        Request { due, sent: due + late, ended: due + late + Duration::from_millis(1), missed }
+        Request {
+            due,
+            sent: due + late,
+            ended: due + late + Duration::from_millis(1),
+            missed,
+            is_local: false,
+        }
     }
 
     #[test]

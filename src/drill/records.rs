@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Deserialize as _;
 use serde_json::Value;
 use vipward_admin::api::StatusDocument;
 use vipward_core::{DrillKind, DrillVerdict, Severity};
 
+use super::alerts::Alerts;
+use super::probe::ProbeResults;
 use super::report::{GroupMove, NodeAlarm, STAGES, TimelineEvent};
 use super::verdict;
 
@@ -24,18 +27,6 @@ pub(super) fn has_drill(journal: &str, kind: DrillKind) -> bool {
             && record["fault"] == kind.as_str()
             && record["verdict"] != DrillVerdict::Refused.as_str()
     })
-}
-
-/// Checks the observer's `drill-baseline` record: no request may have failed before the fault.
-pub(super) fn steady(record: &Value) -> Result<String, String> {
-    let count = |key: &str| record["requests"][key].as_u64().unwrap_or_default();
-    match (count("due"), count("lost")) {
-        (due @ 1.., 0) => Ok(format!("0 of {due} requests failed")),
-        (0, _) => Err("the observer sent no requests before the fault".to_owned()),
-        (due, lost) => Err(format!(
-            "{lost} of {due} requests failed before the fault; check that the observer can reach drills.probe"
-        )),
-    }
 }
 
 /// Whether the last move of each group is verified.
@@ -69,6 +60,13 @@ impl DrillLog {
     /// The first record of `event`.
     pub(super) fn find(&self, event: &str) -> Option<&Value> {
         self.0.iter().find(|record| record["event"] == event)
+    }
+
+    /// The observer's final measurements.
+    pub(super) fn results(&self) -> Option<(ProbeResults, Alerts)> {
+        let record = self.find("drill-measured")?;
+        let requests = ProbeResults::deserialize(&record["requests"]).unwrap_or_default();
+        Some((requests, Alerts::deserialize(&record["alerts"]).unwrap_or_default()))
     }
 
     /// The nodes whose journals are unavailable, have a gap, or lack `event`.

@@ -71,7 +71,7 @@ fn results(report: &Report) -> Vec<(&'static str, String)> {
             "rollback",
             format!("the fault was removed, and {node} has the VIPs that it had before"),
         ),
-        false => ("rollback", "FAILED; run `vipward status` now".to_owned()),
+        false => ("rollback", "FAILED; run `sudo vipward status` now".to_owned()),
     }));
     let recovery = match report.after.ready_after_ms.map(Duration::from_millis) {
         Some(time) => format!("{node} recovered after {:.1} s", time.as_secs_f64()),

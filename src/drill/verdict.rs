@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use vipward_core::{DrillKind, DrillVerdict};
 
+use super::probe::ProbeResults;
 use super::report::{EarlyEnd, Expected, GroupMove, Report, list_alarms};
 
 /// The longest time that an alert may take to fire: a scrape, its `for` of two minutes, and an evaluation.
@@ -44,6 +45,17 @@ pub(super) fn is_expected_alarm(kind: DrillKind, alarm: &str) -> bool {
         _ => &[],
     };
     causes.contains(&kind)
+}
+
+/// Checks the requests before the fault, none of which may have failed.
+pub(super) fn check_baseline(baseline: &ProbeResults) -> Result<String, String> {
+    match (baseline.due, baseline.lost) {
+        (due @ 1.., 0) => Ok(format!("0 of {due} requests failed")),
+        (0, _) => Err("the observer sent no requests before the fault".to_owned()),
+        (due, lost) => Err(format!(
+            "{lost} of {due} requests failed before the fault; check that the observer can reach drills.probe"
+        )),
+    }
 }
 
 /// Whether the probe's last requests failed.
@@ -96,8 +108,10 @@ fn check_run(report: &Report, failures: &mut Findings, doubts: &mut Findings) {
         }
     }
     if !report.after.reverted {
-        failures
-            .add("rules-left", "firewall rules of the drill remain; run `vipward drill revert`");
+        failures.add(
+            "rules-left",
+            "firewall rules of the drill remain; run `sudo vipward drill revert`",
+        );
     }
     let preflight_failed = report
         .timeline
@@ -139,7 +153,16 @@ fn check_service(report: &Report, failures: &mut Findings, doubts: &mut Findings
     let Some(measured) = report.measured.as_ref().map(|it| &it.measured) else {
         return doubts.add("unmeasured", "no node measured the client outage");
     };
-    let (outage, limit) = (measured.at_most_ms, report.max_outage_ms);
+    // These faults affect the target's own requests differently from those of clients.
+    let blocks_clients = [DrillKind::Silence, DrillKind::Balancer].map(DrillKind::as_str);
+    let is_partial = measured.local > 0 && blocks_clients.contains(&report.fault.as_str());
+    if is_partial {
+        let reason = "the outage was not measured while the VIP was on the measuring node; measure from a \
+                      different machine (docs/drills.md)";
+        doubts.add("unmeasured", reason);
+    }
+    let outage = if is_partial { measured.at_least_ms } else { measured.at_most_ms };
+    let limit = report.max_outage_ms;
     if measured.lost > 0 && outage > limit {
         let reason = format!("the client outage lasted up to {outage} ms; the limit is {limit} ms");
         failures.add("outage", reason);
@@ -266,7 +289,7 @@ mod tests {
     #[test]
     fn each_deviation_has_its_verdict_and_code() {
         type Case = (&'static str, fn(&mut Report));
-        let cases: [Case; 22] = [
+        let cases: [Case; 23] = [
             ("passed", |_| {}),
             ("passed slower", |it| it.trend = vec![100, 110, 90]),
             ("failed move-count", |it| it.moves.clear()),
@@ -286,6 +309,7 @@ mod tests {
             ("failed aborted", |it| it.ended_early = Some(EarlyEnd::Outage)),
             ("failed error", |it| it.problems.push("refused".into())),
             ("inconclusive unmeasured", |it| it.measured = None),
+            ("inconclusive unmeasured", |it| (it.fault, probe(it).local) = ("balancer".into(), 1)),
             ("inconclusive observer-busy", |it| probe(it).late = 17),
             ("inconclusive unchecked-node", |it| it.unchecked_nodes.push("lb-b".into())),
             ("inconclusive undetected", |it| without_moves(it, DrillKind::Api)),

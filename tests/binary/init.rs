@@ -108,7 +108,7 @@ fn check_cloud_passes_with_only_the_generated_permissions() {
         };
         configure(&mut plan, &cloud, vip);
         let ran = plan.check(0, &["--cloud"]).exits(0);
-        assert!(ran.stdout.lines().next_back().unwrap().starts_with("PASSED"), "{ran:?}");
+        assert!(ran.stdout.lines().next_back().unwrap().starts_with("READY TO START"), "{ran:?}");
     }
 }
 

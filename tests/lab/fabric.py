@@ -13,7 +13,9 @@ NAMESPACE = "fabric"
 PUBLIC = "198.51.100.0/24"
 CLIENTS = "192.0.2.0/24"
 # Who asks for an elastic IP from inside of the VPC goes out by a public address of its own, and is answered there.
-WITNESS, WITNESS_OUTSIDE = "10.0.1.12", "192.0.2.12"
+OUTSIDE = {f"10.0.1.{number}": f"192.0.2.{number}" for number in (10, 11, 12)}
+TO_OUTSIDE = ", ".join(f"{private} : {public}" for private, public in OUTSIDE.items())
+FROM_OUTSIDE = ", ".join(f"{public} : {private}" for private, public in OUTSIDE.items())
 # Machines that have no public address at the moment reach nobody outside.
 PRIMARY = "10.0.1.10, 10.0.1.11, 10.0.1.31"
 # Packet by packet, as the VPC does it: a translation that was remembered would lead a client that uses a port again to the holder of before.
@@ -23,9 +25,9 @@ table ip vpc {{
   map publics {{ type ipv4_addr : ipv4_addr; }}
   chain inward {{
     type filter hook prerouting priority raw;
-    ip daddr {WITNESS_OUTSIDE} notrack ip saddr set ip saddr map @publics ip daddr set {WITNESS} accept
+    ip daddr {{ {", ".join(OUTSIDE.values())} }} notrack ip saddr set ip saddr map @publics ip daddr set ip daddr map {{ {FROM_OUTSIDE} }} accept
     ip daddr {CLIENTS} notrack
-    ip daddr {PUBLIC} ip saddr {WITNESS} notrack ip saddr set {WITNESS_OUTSIDE}
+    ip daddr {PUBLIC} notrack ip saddr set ip saddr map {{ {TO_OUTSIDE} }}
     ip daddr {PUBLIC} notrack ip daddr set ip daddr map @holders accept
     ip daddr {PUBLIC} drop
   }}

@@ -91,8 +91,10 @@ impl Api {
         fence: Option<Fence>,
     ) -> ProviderResponse<T> {
         let Some(endpoint) = self.endpoint.get() else {
-            return error("the region or the endpoint is not known; run `vipward check --cloud`")
-                .into();
+            return error(
+                "the region or the endpoint is not known; run `sudo vipward check --cloud`",
+            )
+            .into();
         };
         let Some(credentials) = self.credentials() else {
             return CallOutcome::Denied { code: "NoCredentials".into() }.into();

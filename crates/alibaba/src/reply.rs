@@ -11,11 +11,15 @@ use vipward_cloud::ProviderResponse;
 use vipward_core::CallOutcome;
 
 /// Patterns of error codes; `*` matches any text. The HTTP status does not tell these classes apart.
-const BUSY: [&str; 8] = [
+const BUSY: [&str; 12] = [
     "TaskConflict*",
     "OperationConflict",
     "Operation.Conflict",
+    "OperationFailed.DistibuteLock", // The API's spelling.
+    "OperationFailed.EcsMigrating",
     "Incorrect*Status",
+    "IncorrectStatus.*",
+    "InvalidStatus.NotAllow",
     "InvalidBindingStatus",
     "InvalidStatus.E*StatusNotSupport",
     "InvalidOperation.InvalidE*State",

@@ -338,6 +338,10 @@ fn errors_are_classified_by_their_code() {
         "InvalidStatus.EcsStatusNotSupport",
         "InvalidOperation.InvalidEniState",
         "OperationFailed.SystemBusy",
+        "OperationFailed.DistibuteLock",
+        "OperationFailed.EcsMigrating",
+        "IncorrectStatus.RouteTable",
+        "InvalidStatus.NotAllow",
     ] {
         assert_eq!(outcome(failure(403, code)), CallOutcome::Busy, "{code}");
     }

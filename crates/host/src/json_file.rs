@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// Reads a file. Blocks. A missing file yields the default, and so does an unusable one, with a warning that ends
 /// with `consequence`.
 pub(crate) fn load<T: Default + DeserializeOwned>(path: &Path, consequence: &str) -> T {
-    let read = || -> io::Result<T> { Ok(serde_json::from_slice(&std::fs::read(path)?)?) };
+    let read = || -> io::Result<T> { Ok(serde_json::from_slice(&vipward_sys::file::read(path)?)?) };
     read().unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!(%error, "cannot read {}; {consequence}", path.display());

@@ -3,6 +3,7 @@
 pub mod clock;
 pub mod duration;
 pub mod executable;
+pub mod file;
 pub mod http;
 pub mod keyed_lock;
 pub mod machine_boot;

@@ -82,7 +82,7 @@ pub struct FetchError {
 pub enum FetchErrorKind {
     /// No link returned an authenticated response. Contains the last link's error.
     #[error(
-        "the node is unreachable ({0}); try again when `vipward status` shows a link up; if one is up, the path drops \
+        "the node is unreachable ({0}); try again when `sudo vipward status` shows a link up; if one is up, the path drops \
          large packets: raise its MTU to at least 1,280 bytes"
     )]
     Unreachable(String),

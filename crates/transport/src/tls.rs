@@ -333,7 +333,7 @@ fn describe_certificate_error(error: &rustls::Error) -> String {
         CertificateError::InvalidPurposeContext { required, .. } => format!(
             "does not allow the required usage ({required}); issue it for servers and clients (extendedKeyUsage)"
         ),
-        other => format!("cannot be accepted: {other}"),
+        other => vipward_sys::http::certificate_problem(other).into(),
     }
 }
 

@@ -22,7 +22,8 @@ impl NewFile {
     }
 
     fn is_present(&self) -> bool {
-        self.path.is_file() && fs::read(&self.path).is_ok_and(|it| it == self.contents.as_bytes())
+        self.path.is_file()
+            && vipward_sys::file::read(&self.path).is_ok_and(|it| it == self.contents.as_bytes())
     }
 
     /// Fails if the existing file is a secret with the wrong owner or mode, which the daemon would reject.

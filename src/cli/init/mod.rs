@@ -229,7 +229,7 @@ fn finish(mut steps: Vec<String>, me: Option<&NodeIdentity>, start: bool) -> Res
 fn print_token(directory: &Path) -> Result<Exit, Failure> {
     let read = |file: &str| {
         let path = directory.join(file);
-        std::fs::read_to_string(&path).map_err(|error| {
+        vipward_sys::file::read_to_string(&path).map_err(|error| {
             Failure::Failed(format!(
                 "cannot read {}: {error}; run this command with sudo on a configured node",
                 path.display()

@@ -196,7 +196,11 @@ fn write_lvs_servers(text: &mut String, servers: &[LvsServerDocument]) -> std::f
         writeln!(text)?;
     }
     if servers.len() > MAX_LISTED {
-        writeln!(text, "    and {} more; see `vipward status --json`", servers.len() - MAX_LISTED)?;
+        writeln!(
+            text,
+            "    and {} more; see `sudo vipward status --json`",
+            servers.len() - MAX_LISTED
+        )?;
     }
     Ok(())
 }

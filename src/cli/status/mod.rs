@@ -62,7 +62,7 @@ fn page(status: &StatusDocument, form: StatusFormat) -> String {
         // Writing to a string cannot fail.
         let _ = writeln!(
             text,
-            "{BAD}a drill is running{BAD:#} on {}: {}; run `vipward drill stop` there to end it",
+            "{BAD}a drill is running{BAD:#} on {}: {}; run `sudo vipward drill stop` there to end it",
             drill.node, drill.id
         );
     }

@@ -353,8 +353,12 @@ fn peer_row(status: &StatusDocument, peer: &PeerDocument, groups: &[GroupDocumen
     let up = links.iter().filter(|link| link.up).count();
     let trip = links.iter().filter_map(|link| link.rtt_us).min().filter(|_| up > 0);
     let trip = trip.map_or_else(String::new, |us| format!("  {:.1} ms", us as f64 / 1e3));
-    let links =
-        (format!("{up} of {}{trip}", links.len()), if up == links.len() { GOOD } else { BAD });
+    let links = match peer.one_way {
+        Some(_) => bad("ONE-WAY"),
+        None => {
+            (format!("{up} of {}{trip}", links.len()), if up == links.len() { GOOD } else { BAD })
+        }
+    };
     let (role, takes_over) = standing(groups, name, member, peer.standing.as_deref());
     let cells = [role, takes_over, checks, calls, configuration(peer.consistent), links];
     Row { name: name.to_owned(), cells }

@@ -3,8 +3,10 @@
 //! Configuration drift is not among them: files differ until the last node of a rolling change, and a drifted node can
 //! still take over.
 
+use std::time::Duration;
+
 use serde::Serialize;
-use vipward_admin::api::{GroupDocument, StatusDocument, SuccessorDocument};
+use vipward_admin::api::{CheckDocument, GroupDocument, StatusDocument, SuccessorDocument};
 
 /// A requirement for continuing with the next node. The names are a stable interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -20,8 +22,12 @@ pub(super) enum Condition {
     Quorum,
     /// This node is ready, and can take over each of its groups of which it is not master.
     Eligible,
+    /// Every fatal check has passed in a run that began after the command did.
+    Checks,
     /// Every group has a master that serves it.
     Master,
+    /// No node reports a failing probe or failing claims.
+    Traffic,
     /// Every group that has standbys has one that can take over.
     Standby,
     /// No drill is running.
@@ -35,8 +41,12 @@ pub(super) struct Unmet {
     pub(super) message: String,
 }
 
-/// Returns the conditions that do not hold. It is safe to continue if there are none.
-pub(super) fn unmet(status: &StatusDocument) -> Vec<Unmet> {
+/// The alarms that show, on any node, that a VIP may not be serving clients.
+const TRAFFIC_ALARMS: [&str; 2] = ["vip-unreachable", "claim-failing"];
+
+/// Returns the conditions that do not hold. It is safe to continue if there are none. `waited` is the time from the
+/// start of the command to the request for `status`.
+pub(super) fn unmet(status: &StatusDocument, waited: Duration) -> Vec<Unmet> {
     let node = &status.node;
     let voting_delay = (status.muted_ms > 0)
         .then(|| format!("{node} has restarted and does not vote for {} ms", status.muted_ms));
@@ -47,8 +57,11 @@ pub(super) fn unmet(status: &StatusDocument) -> Vec<Unmet> {
         (Condition::Quorum, missing_votes(status)),
         (Condition::Eligible, not_ready(status)),
         (Condition::Drill, drill),
+        (Condition::Traffic, traffic_alarm(status)),
     ];
+    reasons.extend(status.checks.iter().map(|it| (Condition::Checks, unproven(node, it, waited))));
     for group in &status.groups {
+        reasons.push((Condition::Traffic, failing_probe(node, group)));
         reasons.push((Condition::Master, not_served(group)));
         reasons.push(no_takeover(node, group));
     }
@@ -78,7 +91,7 @@ fn missing_votes(status: &StatusDocument) -> Option<String> {
 fn not_ready(status: &StatusDocument) -> Option<String> {
     let StatusDocument { node, standing, .. } = status;
     if standing != "ready" {
-        let reason = status.standing_reason.as_deref().unwrap_or("see `vipward status`");
+        let reason = status.standing_reason.as_deref().unwrap_or("see `sudo vipward status`");
         return Some(format!("the state of {node} is {standing}: {reason}"));
     }
     // Until the first results arrive, the status cannot show that they fail.
@@ -87,6 +100,31 @@ fn not_ready(status: &StatusDocument) -> Option<String> {
     }
     let check = status.checks.iter().find(|check| check.state == "unknown")?;
     Some(format!("check {} on {node} has no result yet", check.name))
+}
+
+/// A check's state changes only after several runs, and a run from before the command may have tested the old
+/// configuration.
+fn unproven(node: &str, check: &CheckDocument, waited: Duration) -> Option<String> {
+    let is_fresh = check.passed_ms_ago.is_some_and(|age| Duration::from_millis(age) < waited);
+    let name = &check.name;
+    (check.fatal && !is_fresh).then(|| match &check.reason {
+        Some(reason) => format!("check {name} on {node} failed: {reason}"),
+        None => format!("check {name} on {node} has not run since this command started"),
+    })
+}
+
+fn traffic_alarm(status: &StatusDocument) -> Option<String> {
+    let on_peer = |name: &str| {
+        let peer = status.peers.iter().find(|peer| peer.alarms.iter().any(|it| it.name == name))?;
+        Some(format!("{} has the alarm {name}; run `sudo vipward status` there", peer.name))
+    };
+    TRAFFIC_ALARMS.into_iter().find_map(|name| alarm(status, name).or_else(|| on_peer(name)))
+}
+
+fn failing_probe(node: &str, group: &GroupDocument) -> Option<String> {
+    let probe = group.probe.as_ref().filter(|probe| probe.state == "failing")?;
+    let reason = probe.reason.as_deref().unwrap_or_default();
+    Some(format!("the probe of group {} from {node} fails: {reason}", group.name))
 }
 
 fn not_served(group: &GroupDocument) -> Option<String> {
@@ -111,7 +149,7 @@ fn no_takeover(node: &str, group: &GroupDocument) -> (Condition, Option<String>)
     };
     let describe = |SuccessorDocument { node, why, remedy, .. }: &SuccessorDocument| {
         let why = why.as_deref().unwrap_or("is not eligible");
-        let remedy = remedy.as_deref().unwrap_or("see `vipward status`");
+        let remedy = remedy.as_deref().unwrap_or("see `sudo vipward status`");
         format!("{node} cannot take over group {}, because it {why}; {remedy}", group.name)
     };
     (condition, standby.filter(|it| !it.able).map(describe))
@@ -126,23 +164,24 @@ mod tests {
 
     /// Returns the unmet conditions of the healthy standby `lb-b`, after replacing values in its status.
     fn unmet_with(changes: &[(&str, Value)]) -> Vec<Condition> {
-        let peer = |name: &str| json!({"name": name, "role": "-", "links": [{"up": true}]});
+        let peer =
+            |name: &str| json!({"name": name, "role": "-", "alarms": [], "links": [{"up": true}]});
         let mut status = json!({
             "node": "lb-b", "standing": "ready", "muted_ms": 0, "alarms": [], "drill": null,
             "preflight": {"checked_ms_ago": 1}, "reference": {"consistent": true},
-            "checks": [{"state": "passing"}], "peers": [peer("lb-a"), peer("witness")],
-            "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "verdict": {
+            "checks": [{"state": "passing", "fatal": true, "passed_ms_ago": 900}], "peers": [peer("lb-a"), peer("witness")],
+            "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "verdict": {
                 "group": "web", "level": "ok", "sentence": "-", "why": [], "do": [],
                 "able": [{"node": "lb-b", "able": true}]}}],
         });
         for (pointer, value) in changes {
             *status.pointer_mut(pointer).unwrap() = value.clone();
         }
-        unmet(&document(&status)).iter().map(|it| it.condition).collect()
+        unmet(&document(&status), Duration::from_secs(1)).iter().map(|it| it.condition).collect()
     }
 
     fn alarms(name: &str) -> Value {
-        json!([{"name": name, "message": "-"}])
+        json!([{"name": name, "message": "-", "severity": "-", "since": "-"}])
     }
 
     #[test]
@@ -159,6 +198,12 @@ mod tests {
             ("/preflight/checked_ms_ago", Value::Null, Condition::Eligible),
             ("/checks/0/state", json!("unknown"), Condition::Eligible),
             ("/groups/0/verdict/able/0/able", json!(false), Condition::Eligible),
+            ("/checks/0/passed_ms_ago", json!(1_100), Condition::Checks),
+            ("/checks/0/passed_ms_ago", Value::Null, Condition::Checks),
+            ("/groups/0/probe", json!({"state": "failing"}), Condition::Traffic),
+            ("/alarms", alarms("claim-failing"), Condition::Traffic),
+            ("/peers/0/alarms", alarms("claim-failing"), Condition::Traffic),
+            ("/peers/1/alarms", alarms("vip-unreachable"), Condition::Traffic),
             ("/groups/0/master", Value::Null, Condition::Master),
             ("/groups/0/held", json!({"node": "lb-a", "left_ms": 1}), Condition::Master),
             ("/groups/0/verdict/level", json!("down"), Condition::Master),

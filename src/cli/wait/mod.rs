@@ -15,7 +15,7 @@ use super::{Exit, SocketArgs, print};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the conditions must hold, so that a change that has just begun shows in the status.
 const STABLE_PERIOD: Duration = Duration::from_secs(1);
-/// The time that the daemon has to respond even if `--timeout` expires first.
+/// The time that the daemon has to respond, and to run its checks, even if `--timeout` expires first.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The output of `vipward wait --json`.
@@ -31,12 +31,15 @@ pub(super) async fn wait(daemon: &SocketArgs, limit: Duration, json: bool) -> Ex
     let mut safe_since = None;
     let mut announced = Vec::new();
     let unmet = loop {
-        let unmet = match poll(daemon, left().max(MIN_RESPONSE_TIMEOUT)).await {
+        let unmet = match poll(daemon, started, left().max(MIN_RESPONSE_TIMEOUT)).await {
             Ok(unmet) => unmet,
             Err(error) => return report_client_error(&error),
         };
         safe_since = unmet.is_empty().then(|| safe_since.unwrap_or_else(Instant::now));
-        if left().is_zero() || safe_since.is_some_and(|since| since.elapsed() >= STABLE_PERIOD) {
+        let awaits_checks = unmet.iter().any(|it| it.condition == Condition::Checks)
+            && started.elapsed() < MIN_RESPONSE_TIMEOUT;
+        let has_expired = left().is_zero() && !awaits_checks;
+        if has_expired || safe_since.is_some_and(|since| since.elapsed() >= STABLE_PERIOD) {
             break unmet;
         }
         // Messages contain countdowns, so progress is printed once for each condition.
@@ -46,17 +49,22 @@ pub(super) async fn wait(daemon: &SocketArgs, limit: Duration, json: bool) -> Ex
                 print::err(format_args!("waiting: {message}"));
             }
         }
-        sleep(POLL_INTERVAL.min(left())).await;
+        sleep(POLL_INTERVAL).await;
     };
     report(&unmet, limit, json)
 }
 
 /// Returns the unmet conditions, or an error that waiting cannot resolve.
-async fn poll(daemon: &SocketArgs, time_limit: Duration) -> Result<Vec<Unmet>, ClientError> {
+async fn poll(
+    daemon: &SocketArgs,
+    started: Instant,
+    time_limit: Duration,
+) -> Result<Vec<Unmet>, ClientError> {
     // A restart may change the socket.
     let client = Client::new(&daemon.socket());
+    let waited = started.elapsed();
     let message = match timeout(time_limit, client.status()).await {
-        Ok(Ok(status)) => return Ok(conditions::unmet(&status)),
+        Ok(Ok(status)) => return Ok(conditions::unmet(&status, waited)),
         Ok(Err(error @ ClientError::NoDaemon { .. })) => error.to_string(),
         Ok(Err(error)) => return Err(error),
         Err(_) => "the daemon is not responding".to_owned(),

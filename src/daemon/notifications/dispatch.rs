@@ -2,20 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
 use vipward_admin::names::Names;
-use vipward_core::{AlarmName, Cause, Drill, Event, EventKind, Failover};
+use vipward_core::{AlarmName, Cause, Drill, Event, EventKind, Failover, GroupId, Term};
 use vipward_host::webhooks::{Notification, Webhooks};
 
 const FEED_CAPACITY: usize = 4096;
-/// The core changes an alarm's message by clearing the alarm and raising it again. A clear is held back for this
-/// long, so that such a change is not reported as a recovery.
-const CLEAR_DELAY: Duration = Duration::from_millis(250);
 
 /// The alarms that are currently raised, with their messages.
 #[derive(Clone, Default)]
@@ -43,6 +39,7 @@ impl EventFeed {
             EventKind::AlarmRaised { .. }
                 | EventKind::AlarmCleared { .. }
                 | EventKind::FailoverFinished(_)
+                | EventKind::FailoverIncomplete(_)
                 | EventKind::DrillStarted { .. }
                 | EventKind::DrillFinished { .. }
         );
@@ -57,35 +54,16 @@ pub(super) fn spawn(
     alarms: ActiveAlarms,
     names: watch::Receiver<Arc<Names>>,
 ) -> (EventFeed, JoinHandle<()>) {
-    let (feed, events) = mpsc::channel(FEED_CAPACITY);
-    let translator = Translator { alarms, names, drill: None };
-    let task = run(events, translator, move |notification| webhooks.notify(notification));
-    (EventFeed(feed), tokio::spawn(task))
-}
-
-async fn run(
-    mut events: mpsc::Receiver<(SystemTime, Event)>,
-    mut translator: Translator,
-    mut notify: impl FnMut(Notification),
-) {
-    let mut held_clear: Option<Notification> = None;
-    loop {
-        let delay = if held_clear.is_some() { CLEAR_DELAY } else { Duration::MAX };
-        let received = timeout(delay, events.recv()).await;
-        let is_closed = matches!(received, Ok(None));
-        let next = received.ok().flatten().and_then(|(at, event)| translator.translate(at, &event));
-        if let Some(clear) = held_clear.take()
-            && next.as_ref().is_none_or(|next| next.alarm != clear.alarm)
-        {
-            notify(clear);
+    let (feed, mut events) = mpsc::channel(FEED_CAPACITY);
+    let mut translator = Translator { alarms, names, drill: None, reported: BTreeMap::new() };
+    let task = tokio::spawn(async move {
+        while let Some((at, event)) = events.recv().await {
+            if let Some(notification) = translator.translate(at, &event) {
+                webhooks.notify(notification);
+            }
         }
-        match next {
-            Some(next) if next.event == "alarm-cleared" => held_clear = Some(next),
-            Some(next) => notify(next),
-            None if is_closed => return,
-            None => {}
-        }
-    }
+    });
+    (EventFeed(feed), task)
 }
 
 struct Translator {
@@ -93,6 +71,8 @@ struct Translator {
     names: watch::Receiver<Arc<Names>>,
     /// The drill in progress.
     drill: Option<Drill>,
+    /// The term of each group's last reported failover. One that completes late is not reported again.
+    reported: BTreeMap<GroupId, Term>,
 }
 
 impl Translator {
@@ -106,7 +86,12 @@ impl Translator {
             } else if let EventKind::AlarmCleared { name } = &event.kind {
                 let message = self.alarms.lock().remove(name).unwrap_or_else(|| "".into());
                 ("alarm-cleared", Some(*name), describe_alarm("CLEARED", *name, &message, &names))
-            } else if let EventKind::FailoverFinished(failover) = &event.kind {
+            } else if let EventKind::FailoverFinished(failover)
+            | EventKind::FailoverIncomplete(failover) = &event.kind
+            {
+                if self.reported.insert(failover.group, failover.term) == Some(failover.term) {
+                    return None;
+                }
                 ("failover", None, describe_failover(failover, &names)?)
             } else {
                 if let EventKind::DrillStarted { drill } = &event.kind {
@@ -141,50 +126,73 @@ fn describe_alarm(label: &str, name: AlarmName, message: &str, names: &Names) ->
 /// Only the new master emits this event, so a failover is reported once. The first election and the re-election of a
 /// master are not failovers.
 fn describe_failover(failover: &Failover, names: &Names) -> Option<(String, Value)> {
-    let is_first = failover.from.is_none() && failover.cause == Some(Cause::Startup);
-    if is_first || failover.from == Some(failover.to) {
+    if failover.is_first || failover.from == Some(failover.to) {
         return None;
     }
     let (group, to) = (names.group(failover.group), names.node(failover.to));
     let from = failover.from.map(|node| names.node(node));
     let cause = failover.cause.map(Cause::as_str);
+    let complete = failover.verify.is_some();
+    let caveat = if complete {
+        ""
+    } else {
+        "; INCOMPLETE: not every VIP is confirmed there, see `sudo vipward status`"
+    };
     let text = format!(
-        "FAILOVER group {group} moved from {} to {to} (cause: {})",
+        "FAILOVER group {group} moved from {} to {to} (cause: {}){caveat}",
         from.unwrap_or("an unknown node"),
         cause.unwrap_or("unknown")
     );
     let term = failover.term.0;
-    Some((text, json!({"group": group, "from": from, "to": to, "cause": cause, "term": term})))
+    let fields = json!({"group": group, "from": from, "to": to, "cause": cause, "term": term, "complete": complete});
+    Some((text, fields))
 }
 
 #[cfg(test)]
 mod tests {
-    use vipward_core::{BootId, NodeId};
+    use std::time::Duration;
+
+    use vipward_core::{BootId, NodeId, Timestamp};
     use vipward_test_support::sample_config::VALID_CONFIG;
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_changed_message_is_not_reported_as_a_recovery() {
+    fn failover(term: u64, verify: Option<Duration>) -> Failover {
+        Failover {
+            group: GroupId(0),
+            term: Term(term),
+            is_first: false,
+            from: None,
+            to: NodeId(0),
+            cause: Some(Cause::Startup),
+            detect: None,
+            elect: None,
+            claim: None,
+            verify,
+            at: Timestamp::default(),
+        }
+    }
+
+    #[test]
+    fn each_failover_is_reported_once_and_says_whether_it_is_complete() {
         let config = vipward_config::parse(VALID_CONFIG, "vipward.toml").unwrap();
         let names = crate::daemon::translate::names(&config, NodeId(0), BootId(1));
         let (_names, names) = watch::channel(Arc::new(names));
-        let name = AlarmName::ReloadRefused;
-        let raised = |message: &str| EventKind::AlarmRaised { name, message: message.into() };
-        let cleared = || EventKind::AlarmCleared { name };
-        let (sender, events) = mpsc::channel(8);
-        let feed = EventFeed(sender);
-        for kind in [raised("a"), cleared(), raised("b"), cleared()] {
+        let (alarms, reported) = Default::default();
+        let mut translator = Translator { alarms, names, drill: None, reported };
+        let verified = Some(Duration::ZERO);
+        for (kind, complete) in [
+            (
+                EventKind::FailoverFinished(Failover { is_first: true, ..failover(1, verified) }),
+                None,
+            ),
+            (EventKind::FailoverIncomplete(failover(2, None)), Some(false)),
+            (EventKind::FailoverFinished(failover(2, verified)), None),
+            (EventKind::FailoverFinished(failover(3, verified)), Some(true)),
+        ] {
             let event = Event { group: None, term: None, cause: None, kind };
-            feed.observe(SystemTime::UNIX_EPOCH, &event);
+            let sent = translator.translate(SystemTime::UNIX_EPOCH, &event);
+            assert_eq!(sent.and_then(|it| it.fields["complete"].as_bool()), complete, "{event:?}");
         }
-        drop(feed);
-        let translator = Translator { alarms: ActiveAlarms::default(), names, drill: None };
-        let mut sent = Vec::new();
-        run(events, translator, |notification| sent.push(notification.text)).await;
-        assert_eq!(
-            sent,
-            ["TICKET reload-refused: a", "TICKET reload-refused: b", "CLEARED reload-refused: b"]
-        );
     }
 }

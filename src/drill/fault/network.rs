@@ -36,7 +36,7 @@ pub(in crate::drill) struct PacketBlock {
     pub(in crate::drill) user: Option<(u32, Option<u16>)>,
     /// TCP ports that are never blocked, in addition to SSH.
     pub(in crate::drill) spared_ports: Vec<u16>,
-    /// Destinations that are never blocked.
+    /// Destinations that `user` may still reach.
     pub(in crate::drill) spared_addresses: Vec<IpAddr>,
     /// How long all other rules apply.
     pub(in crate::drill) lasts: Duration,
@@ -71,10 +71,6 @@ impl PacketBlock {
         for port in [SSH_PORT].iter().chain(&self.spared_ports) {
             let _ = write!(spared, "tcp dport {port} accept; tcp sport {port} accept; ");
         }
-        for address in &self.spared_addresses {
-            let family = if address.is_ipv4() { "ip" } else { "ip6" };
-            let _ = write!(spared, "{family} daddr {address} accept; ");
-        }
         let peers = |side: &str| format!("ip {side} @peers4 drop; ip6 {side} @peers6 drop; ");
         let (into, out) = match self.direction {
             Direction::Both => (peers("saddr"), peers("daddr")),
@@ -87,6 +83,10 @@ impl PacketBlock {
              tcp dport @refused reject with tcp reset; }}; \
              chain out {{ type filter hook output priority -310; {spared}{out}"
         );
+        for address in &self.spared_addresses {
+            let family = if address.is_ipv4() { "ip" } else { "ip6" };
+            let _ = write!(text, "{family} daddr {address} accept; ");
+        }
         if let Some((_, port)) = self.user {
             let port = port.map_or_else(String::new, |port| format!("tcp dport {port} "));
             let _ = write!(text, "oif != lo meta skuid @users {port}drop; ");
@@ -218,10 +218,8 @@ mod tests {
                 && table.contains("oif != lo meta skuid @users tcp dport 443 drop")
         );
         assert!(table.contains("ip daddr @peers4 drop") && !table.contains("ip saddr @peers4"));
-        assert!(
-            table
-                .contains("tcp sport 8080 accept; ip daddr 198.51.100.10 accept; ip daddr @peers4")
-        );
+        assert!(table.contains("tcp sport 8080 accept; ip daddr @peers4"));
+        assert!(table.contains("ip daddr 198.51.100.10 accept; oif != lo meta skuid"));
         let elements: Vec<&str> = lines.collect();
         assert_eq!(
             elements,

@@ -188,13 +188,13 @@ def refused(lab):
     lab.healthy()
 
 
-@scenario("drill", "a silent master does not reach the arbiter either; another machine measures", arbiter=ARBITER, **SETTINGS)
+@scenario("drill", "a silent master does not reach the arbiter either, and measures the outage itself", arbiter=ARBITER, **SETTINGS)
 def arbited(lab):
     # Given two balancers and an arbiter, when the master falls silent for longer than its lease,
     master, standby = lab.start()
-    report, code = made(master, "silence", "--for", "12s")
-    # then the standby leads, and nobody of the cluster could measure it;
-    demand((report["verdict"], code) == ("inconclusive", 1), f"the report is {report}")
+    report, _ = made(master, "silence", "--for", "12s")
+    # then the standby leads, and the drill process has measured the outage;
+    demand(report["codes"] in ([], ["observer-busy"]) and report["measured"]["by"] == master.name and report["measured"]["lost"], f"the report is {report}")
     demand([(move["to"], move["cause"]) for move in report["moves"]] == [(standby.name, "master-silent")], f"the moves are {report['moves']}")
     # and with what another machine saw, the drill has passed, which both nodes know.
     counts = dict.fromkeys(("late", "refused", "reset", "status"), 0)

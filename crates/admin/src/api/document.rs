@@ -4,25 +4,17 @@
 //! `#[serde(default)]`, and enumerated values are strings so that unknown ones parse.
 
 mod bridge;
+mod conversion;
 mod lvs;
 mod pending;
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::sync::Arc;
-use std::time::Duration;
-
 pub use bridge::{BridgeDocument, DrainingDocument};
+pub use conversion::StatusContext;
 pub use lvs::*;
 pub use pending::PendingDocument;
 use serde::{Deserialize, Serialize};
-use vipward_core::{
-    AddressStatus, ArbiterStatus, ArbiterVote, Cause, CheckId, Digest, Failover, GroupStatus,
-    LinkId, NodeId, OnIsolation, PeerStatus, Priority, StandbyReadiness, Standing, Status,
-    Timestamp, Verdict,
-};
-
-use crate::names::Names;
 
 /// The `on_isolation` value with which a master that loses quorum releases its addresses.
 pub(super) const RELEASE: &str = "release";
@@ -35,6 +27,9 @@ pub struct StatusDocument {
     pub cluster: String,
     /// This node's name.
     pub node: String,
+    /// This node's address on each link.
+    #[serde(default)]
+    pub links: Vec<String>,
     /// The daemon's version.
     pub version: String,
     /// The daemon's boot ID, new at every start.
@@ -299,6 +294,9 @@ pub struct PeerDocument {
     /// The peer's active alarms; empty if it is unreachable or too old.
     #[serde(default)]
     pub alarms: Vec<PeerAlarmDocument>,
+    /// If connections work in only one direction: the blocked direction, its address and the remedy.
+    #[serde(default)]
+    pub one_way: Option<String>,
     /// The links to the peer.
     pub links: Vec<LinkDocument>,
 }
@@ -345,6 +343,12 @@ pub struct CheckDocument {
     /// Why the check's last run failed.
     #[serde(default)]
     pub reason: Option<String>,
+    /// Whether a failure of the check makes this node ineligible.
+    #[serde(default)]
+    pub fatal: bool,
+    /// Time since the start of the check's last run, if that run passed.
+    #[serde(default)]
+    pub passed_ms_ago: Option<u64>,
     /// False if the check's program cannot be started.
     #[serde(default = "yes")]
     pub runs: bool,
@@ -420,291 +424,4 @@ pub struct FailoverDocument {
     pub verify_ms: Option<f64>,
     /// When the election was won.
     pub at: String,
-}
-
-/// The data for a [`StatusDocument`] that does not come from the core.
-pub struct StatusContext<'a> {
-    /// The names of the configuration that was active when the status was taken.
-    pub names: &'a Names,
-    /// The wall-clock time of the status, used to convert ages to timestamps.
-    pub wall: jiff::Timestamp,
-    /// Returns the last round-trip time measured on a link.
-    pub round_trip: &'a dyn Fn(NodeId, LinkId) -> Option<Duration>,
-    /// Returns why a check's last run failed, if it did.
-    pub check_reason: &'a dyn Fn(CheckId) -> Option<String>,
-    /// Returns whether a check can be started.
-    pub check_runs: &'a dyn Fn(CheckId) -> bool,
-    /// The time since the last preflight; `None` before the first.
-    pub preflight_checked_ago: Option<Duration>,
-    /// The write permissions that the last preflight could not prove.
-    pub preflight_unproven: &'a [String],
-    /// The warnings of the last preflight.
-    pub preflight_warnings: &'a [String],
-    /// Whether the cloud is simulated.
-    pub is_simulated: bool,
-    /// Notes from the last configuration scan that are not problems.
-    pub remarks: &'a [String],
-    /// The state of LVS, if vipward monitors it on this node.
-    pub lvs: Option<LvsDocument>,
-    /// The bridge of each `seamless` group.
-    pub bridges: Vec<BridgeDocument>,
-    /// The nodes with draining connections, the one with the most first.
-    pub drains: Vec<DrainingDocument>,
-}
-
-impl StatusDocument {
-    /// Converts the core's status.
-    #[must_use]
-    pub fn new(status: &Status, around: &StatusContext<'_>) -> Self {
-        let StatusContext { names, .. } = around;
-        let time = |at| around.time_of_day(status.at.since(at));
-        let checks = status.checks.iter().zip(&names.checks).zip((0..=u8::MAX).map(CheckId));
-        let mut alarms: Vec<_> = status.alarms.iter().collect();
-        alarms.sort_by_key(|(name, since, _)| (name.severity(), *since));
-        Self {
-            cluster: names.cluster.clone(),
-            node: names.my_name().to_owned(),
-            version: names.version.clone(),
-            boot: names.boot.to_string(),
-            verdict: status.verdict.first().map(|worst| around.verdict(worst)),
-            standing: Standing::as_str(status.standing).to_owned(),
-            standing_reason: status.standing_reason.as_deref().map(str::to_owned),
-            muted_ms: millis(status.muted),
-            digest: status.digest.to_string(),
-            reference: status.reference.map(|it| ReferenceDocument {
-                digest: it.digest.to_string(),
-                version: format!("{}.{}", it.version.term.0, it.version.count),
-                consistent: status.consistent,
-            }),
-            reboot_warnings: (status.reboot_warnings.iter())
-                .map(|(node, message)| RebootWarningDocument {
-                    node: names.node(*node).to_owned(),
-                    message: message.to_string(),
-                })
-                .collect(),
-            groups: status
-                .groups
-                .iter()
-                .map(|group| {
-                    let verdict = status.verdict.iter().find(|it| it.group == group.group);
-                    let verdict = verdict.map(|verdict| around.verdict(verdict));
-                    GroupDocument { verdict, ..around.group(group) }
-                })
-                .collect(),
-            pending: status.pending.iter().map(|it| PendingDocument::new(it, names)).collect(),
-            peers: status.peers.iter().map(|peer| around.peer(peer)).collect(),
-            failing: status.failing.as_deref().map(str::to_owned),
-            checks: checks
-                .map(|(((state, since), name), id)| CheckDocument {
-                    name: name.clone(),
-                    target: names.check_targets.get(id.index()).cloned().unwrap_or_default(),
-                    state: state.as_str().to_owned(),
-                    since: time(*since),
-                    reason: (around.check_reason)(id),
-                    runs: (around.check_runs)(id),
-                    certificate_expires: None,
-                })
-                .collect(),
-            preflight: PreflightDocument {
-                ok: status.preflight_problems.is_empty(),
-                checked_ms_ago: around.preflight_checked_ago.map(millis),
-                problems: status.preflight_problems.iter().map(ToString::to_string).collect(),
-                unproven: around.preflight_unproven.to_vec(),
-                warnings: around.preflight_warnings.to_vec(),
-            },
-            alarms: alarms
-                .into_iter()
-                .map(|(name, since, message)| AlarmDocument {
-                    severity: name.severity().as_str().to_owned(),
-                    name: name.as_str().to_owned(),
-                    since: time(*since),
-                    message: message.to_string(),
-                    explained: status.explained.contains(name),
-                    group: name.group().map(|group| names.group(group).to_owned()),
-                })
-                .collect(),
-            cloud: if around.is_simulated { "simulated" } else { "aws" }.to_owned(),
-            remarks: around.remarks.to_vec(),
-            lvs: around.lvs.clone().map(|lvs| LvsDocument {
-                followed: status.followed.map(|it| LvsSyncDocument {
-                    known: it.known,
-                    of: it.of,
-                    master: around.name(it.master),
-                }),
-                ..lvs
-            }),
-            drill: status.drill.map(|drill| ActiveDrillDocument {
-                id: vipward_config::drill_id(drill.asked_at, drill.kind),
-                fault: drill.kind.as_str().to_owned(),
-                node: names.node(drill.node).to_owned(),
-            }),
-            bridges: around.bridges.clone(),
-            drains: around.drains.clone(),
-            draining: around.drains.first().cloned(),
-            last_failover: status
-                .last_failover
-                .as_ref()
-                .map(|last| around.failover(last, status.at)),
-        }
-    }
-
-    /// Looks up a group by name.
-    #[must_use]
-    pub fn group(&self, name: &str) -> Option<&GroupDocument> {
-        self.groups.iter().find(|group| group.name == name)
-    }
-
-    /// Whether this node can take over now or, for a witness, whether it can vote.
-    #[must_use]
-    pub fn is_ready(&self) -> bool {
-        let witness = self.groups.iter().all(|group| group.priority.is_none());
-        if witness {
-            return self.muted_ms == 0;
-        }
-        self.standing == Standing::Ready.as_str() && self.preflight.ok
-    }
-}
-
-impl StatusContext<'_> {
-    fn time_of_day(&self, ago: Duration) -> String {
-        let at = self.wall.checked_sub(jiff::SignedDuration::try_from(ago).unwrap_or_default());
-        format!("{:.3}", at.unwrap_or(self.wall))
-    }
-
-    fn name(&self, node: NodeId) -> String {
-        self.names.node(node).to_owned()
-    }
-
-    fn group(&self, group: &GroupStatus) -> GroupDocument {
-        let addresses = group.addresses.iter();
-        GroupDocument {
-            name: self.names.group(group.group).to_owned(),
-            role: group.role.as_str().to_owned(),
-            term: group.term.0,
-            master: group.master.map(|node| self.name(node)),
-            lease_left_ms: millis(group.lease_left),
-            priority: group.priority.map(Priority::into),
-            effective_priority: group.effective_priority.map(Priority::into),
-            quorum: group.quorum,
-            arbiter: group.arbiter.as_ref().map(arbiter),
-            held: group.held.map(|(node, left)| ReservationDocument {
-                node: self.name(node),
-                left_ms: millis(left),
-            }),
-            on_isolation: match group.on_isolation {
-                OnIsolation::Hold => "hold".to_owned(),
-                OnIsolation::Release => RELEASE.to_owned(),
-            },
-            verdict: None,
-            probe: None,
-            addresses: addresses.map(|address| self.address(group, address)).collect(),
-        }
-    }
-
-    fn verdict(&self, verdict: &Verdict) -> VerdictDocument {
-        let all = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
-        let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
-        let able = |able: &StandbyReadiness| SuccessorDocument {
-            node: self.name(able.node),
-            able: able.obstacle.is_none(),
-            obstacle: able.obstacle.as_ref().map(|it| it.as_str().to_owned()),
-            why: text(&able.why),
-            remedy: text(&able.remedy),
-        };
-        VerdictDocument {
-            group: self.names.group(verdict.group).to_owned(),
-            level: verdict.finding.level().as_str().to_owned(),
-            sentence: verdict.sentence.to_string(),
-            why: all(&verdict.why),
-            remedy: all(&verdict.remedy),
-            safe: text(&verdict.safe),
-            able: verdict.able.iter().map(able).collect(),
-        }
-    }
-
-    fn address(&self, group: &GroupStatus, address: &AddressStatus) -> AddressDocument {
-        let holder = address.holder.as_ref();
-        AddressDocument {
-            kind: self.names.address_kind(group.group, address.address).to_owned(),
-            id: self.names.address(group.group, address.address).to_owned(),
-            address: address.ip.map(|ip| ip.to_string()),
-            ownership: address.ownership.as_str().to_owned(),
-            holder: holder.map(|holder| self.names.holder(holder).to_owned()),
-            verified_ms_ago: address.verified_ago.map(millis),
-            kernel: address.kernel.map(|it| it.as_str().into()),
-        }
-    }
-
-    fn peer(&self, peer: &PeerStatus) -> PeerDocument {
-        let link = |(link, (up, heard_ago)): (u8, &(bool, Option<Duration>))| LinkDocument {
-            address: self.names.link(peer.node, LinkId(link)).to_owned(),
-            up: *up,
-            rtt_us: (self.round_trip)(peer.node, LinkId(link)).map(micros),
-            last_heard_ms: heard_ago.map(millis),
-        };
-        let role = if self.names.is_witness(peer.node) { "witness" } else { "balancer" };
-        let mut alarms: Vec<_> = peer.alarms.iter().collect();
-        alarms.sort_by_key(|alarm| alarm.severity);
-        let alarms = alarms.into_iter().map(|alarm| PeerAlarmDocument {
-            name: alarm.name.to_string(),
-            severity: alarm.severity.as_str().to_owned(),
-            since: self.time_of_day(alarm.age),
-        });
-        PeerDocument {
-            alarms: alarms.collect(),
-            name: self.name(peer.node),
-            role: role.to_owned(),
-            standing: peer.standing.map(|standing| Standing::as_str(standing).to_owned()),
-            digest: peer.digest.as_ref().map(Digest::to_string),
-            consistent: peer.consistent,
-            failing: peer.failing.as_deref().map(str::to_owned),
-            preflight_ok: peer.preflight_ok,
-            preflight_reason: peer.preflight_reason.as_deref().map(str::to_owned),
-            links: (0..=u8::MAX).zip(&peer.links).map(link).collect(),
-        }
-    }
-
-    fn failover(&self, last: &Failover, now: Timestamp) -> FailoverDocument {
-        let stage = |stage: Option<Duration>| stage.map(tenths);
-        FailoverDocument {
-            group: self.names.group(last.group).to_owned(),
-            term: last.term.0,
-            from: last.from.map(|node| self.name(node)),
-            to: self.name(last.to),
-            cause: last.cause.map(|cause| Cause::as_str(cause).to_owned()),
-            detect_ms: stage(last.detect),
-            elect_ms: stage(last.elect),
-            claim_ms: stage(last.claim),
-            verify_ms: stage(last.verify),
-            at: self.time_of_day(now.since(last.at)),
-        }
-    }
-}
-
-fn arbiter(arbiter: &ArbiterStatus) -> ArbiterDocument {
-    let (vote, holder) = match &arbiter.vote {
-        None => (None, None),
-        Some(ArbiterVote::Free) => (Some("free"), None),
-        Some(ArbiterVote::Held { node, .. }) => (Some("held"), Some(node.to_string())),
-    };
-    ArbiterDocument {
-        vote: vote.map(str::to_owned),
-        holder,
-        lease_left_ms: millis(arbiter.counts),
-        problem: arbiter.problem.as_deref().map(str::to_owned),
-        reason: arbiter.reason.to_string(),
-    }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// Milliseconds to one decimal: what a failover's stages are told in.
-fn tenths(duration: Duration) -> f64 {
-    (duration.as_secs_f64() * 10_000.0).round() / 10.0
 }

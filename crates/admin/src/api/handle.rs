@@ -257,7 +257,8 @@ impl DaemonHandle {
         let outcome =
             self.ask(COMMAND_TIMEOUT, |reply| AdminRequest::Command { order, by, reply }).await;
         outcome.unwrap_or_else(|| {
-            Err("the daemon did not report the command's result; see `vipward status`".to_owned())
+            Err("the daemon did not report the command's result; see `sudo vipward status`"
+                .to_owned())
         })
     }
 

@@ -251,7 +251,8 @@ async fn reload(
         Some(result) => (StatusCode::CONFLICT, Json(result)).into_response(),
         None => {
             let message =
-                "the daemon did not report the reload's result; see `vipward events`".to_owned();
+                "the daemon did not report the reload's result; see `sudo vipward events`"
+                    .to_owned();
             (StatusCode::CONFLICT, Json(MessageBody { message })).into_response()
         }
     }

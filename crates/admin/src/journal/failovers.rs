@@ -71,21 +71,24 @@ impl FailoverStages {
 /// The longest time between an operator command and an election that is attributed to it.
 const MAX_COMMAND_DELAY: Duration = Duration::from_secs(150);
 
+/// How much later than the election its cause may appear to be, because each node uses its own clock.
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(100);
+
 /// Ends a story that reports the duration of a claim, but no measured outage.
 const NOT_AN_OUTAGE: &str = "Traffic may have followed later. To measure the client outage, set `groups.probe` or run `vipward drill`.";
 
 /// Whether the event records an election, the end of a failover, or a measured outage.
 pub(super) fn is_failover_event(event: &str) -> bool {
-    matches!(event, "failover-finished" | "master-elected" | PROBE_OUTAGE)
+    matches!(event, "failover-finished" | "failover-incomplete" | "master-elected" | PROBE_OUTAGE)
 }
 
 /// Whether [`summarize_failovers`] needs this journal line.
 pub(super) fn is_failover_line(line: &str) -> bool {
     // Within a text its quotes would be escaped.
     let is = |event| line.contains(&format!("\"event\":\"{event}\""));
-    ["failover-finished", "master-elected", "vote-granted", "ordered", PROBE_OUTAGE]
-        .into_iter()
-        .any(is)
+    let causes = ["vote-granted", "ordered", "check-changed"];
+    let results = ["master-elected", "failover-finished", "failover-incomplete", PROBE_OUTAGE];
+    causes.into_iter().chain(results).any(is)
 }
 
 /// Returns all failovers and switchovers in `entries`, oldest first.
@@ -96,7 +99,8 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
     let mut moves: BTreeMap<(String, u64), FailoverSummary> = BTreeMap::new();
     for (entry, fields) in &records {
         let text = |key: &str| fields.get(key).and_then(Value::as_str).map(str::to_owned);
-        let finished = text("event").as_deref() == Some("failover-finished");
+        let finished =
+            matches!(text("event").as_deref(), Some("failover-finished" | "failover-incomplete"));
         if !finished && text("event").as_deref() != Some("master-elected") {
             continue;
         }
@@ -121,6 +125,7 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
         }
     }
     let mut moves: Vec<FailoverSummary> = moves.into_values().collect();
+    moves.retain(|it| !continues_failover(it, &records));
     moves.sort_by(|a, b| a.at.cmp(&b.at));
     let mut next_election: BTreeMap<String, Option<jiff::Timestamp>> = BTreeMap::new();
     for failover in moves.iter_mut().rev() {
@@ -137,6 +142,47 @@ pub fn summarize_failovers(entries: &[Entry]) -> Vec<FailoverSummary> {
         failover.story.extend(failover.outage.as_ref().map(describe_outage));
     }
     moves
+}
+
+/// Whether a master was elected again while its failover was unfinished. That failover's report covers both elections.
+fn continues_failover(
+    election: &FailoverSummary,
+    records: &[(&Entry, Map<String, Value>)],
+) -> bool {
+    let Ok(at) = election.at.parse::<jiff::Timestamp>() else { return false };
+    election.from.as_ref() == Some(&election.to)
+        && records.iter().any(|(entry, fields)| {
+            let text = |key: &str| fields.get(key).and_then(Value::as_str);
+            let term = fields.get("term").and_then(Value::as_u64);
+            entry.at >= at
+                && matches!(text("event"), Some("failover-finished" | "failover-incomplete"))
+                && (text("group"), text("to")) == (Some(&election.group), Some(&election.to))
+                && term.is_some_and(|term| term < election.term)
+        })
+}
+
+/// The checks that were failing on the previous master when the election was recorded, with their reasons.
+fn failed_checks(
+    failover: &FailoverSummary,
+    records: &[(&Entry, Map<String, Value>)],
+) -> Vec<String> {
+    let Ok(at) = failover.at.parse::<jiff::Timestamp>() else { return Vec::new() };
+    let mut failing = BTreeMap::new();
+    for (_, fields) in records.iter().filter(|(entry, _)| entry.at <= at + CLOCK_TOLERANCE) {
+        let text = |key: &str| fields.get(key).and_then(Value::as_str);
+        if text("event") == Some("check-changed") && text("node") == failover.from.as_deref() {
+            let Some(check) = text("check") else { continue };
+            match text("state") {
+                Some("failing") => failing.insert(check, text("reason")),
+                _ => failing.remove(check),
+            };
+        }
+    }
+    let describe = |(check, reason): (&str, Option<&str>)| match reason {
+        Some(reason) => format!("{check} ({reason})"),
+        None => check.to_owned(),
+    };
+    failing.into_iter().map(describe).collect()
 }
 
 /// Whether the new master has records after the election. Only its own journal shows that it claimed the addresses.
@@ -190,7 +236,12 @@ fn describe(
                 "{from} stopped responding on every link: its machine or network failed, or its daemon hung."
             )
         }
-        Some("check-failed") => format!("{from} failed a fatal check, so {to} took over."),
+        Some("check-failed") => match failed_checks(failover, records).join(" and ") {
+            checks if checks.is_empty() => {
+                format!("{from} failed a check or could not serve the VIPs, so {to} took over.")
+            }
+            checks => format!("{from} failed check {checks}, so {to} took over."),
+        },
         Some("switchover") => match &failover.by {
             Some(by) => format!("{by} requested a switchover."),
             None => "An operator requested a switchover.".into(),
@@ -332,6 +383,39 @@ mod tests {
                 NOT_AN_OUTAGE,
             ]
         );
+    }
+
+    #[test]
+    fn the_story_names_the_check_that_was_failing_on_the_former_master() {
+        let check = |node: &str, check: &str, state: &str| json!({"node": node, "event": "check-changed", "check": check, "state": state, "reason": "status 502"});
+        let elected = json!({"node": "lb-a", "event": "master-elected", "group": "web", "term": 7,
+            "from": "lb-a", "to": "lb-b", "cause": "check-failed"});
+        let entries = [
+            entry(1, check("lb-a", "disk", "failing")),
+            entry(2, check("lb-a", "disk", "passing")),
+            entry(3, check("lb-b", "disk", "failing")),
+            entry(4, check("lb-a", "nginx", "failing")),
+            entry(4, elected),
+            entry(9, check("lb-a", "nginx", "passing")),
+        ];
+        assert!(entries.iter().all(|entry| is_failover_line(&entry.line)));
+        assert_eq!(
+            summarize_failovers(&entries)[0].story[0],
+            "lb-a failed check nginx (status 502), so lb-b took over."
+        );
+    }
+
+    #[test]
+    fn a_reelection_during_a_failover_is_part_of_that_failover() {
+        let record = |event: &str, term: u64, from: &str| json!({"node": "lb-b", "event": event, "group": "web", "term": term, "from": from, "to": "lb-b"});
+        let entries = [
+            entry(1, record("master-elected", 7, "lb-a")),
+            entry(2, record("master-elected", 8, "lb-b")),
+            entry(3, record("failover-finished", 7, "lb-a")),
+            entry(9, record("master-elected", 9, "lb-b")),
+        ];
+        let terms: Vec<u64> = summarize_failovers(&entries).iter().map(|it| it.term).collect();
+        assert_eq!(terms, [7, 9]);
     }
 
     #[test]

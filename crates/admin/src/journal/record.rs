@@ -304,7 +304,10 @@ fn describe(event: &Event, names: &Names) -> Record {
         EventKind::AlarmCleared { name } => {
             about(Record::alarm_cleared(name.as_str()), *name, names)
         }
-        EventKind::FailoverFinished(failover) => finished(failover, names),
+        EventKind::FailoverFinished(failover) => of_failover("failover-finished", failover, names),
+        EventKind::FailoverIncomplete(failover) => {
+            of_failover("failover-incomplete", failover, names)
+        }
         EventKind::MasterElected { from, to } => {
             Record::new("master-elected").with("from", from.map(node)).with("to", node(*to))
         }
@@ -413,12 +416,12 @@ fn about(record: Record, name: AlarmName, names: &Names) -> Record {
     }
 }
 
-fn finished(failover: &Failover, names: &Names) -> Record {
+fn of_failover(event: &'static str, failover: &Failover, names: &Names) -> Record {
     let stage = |stage: Option<std::time::Duration>| stage.map(millis);
     let record = Record {
         term: Some(failover.term.0),
         cause: failover.cause.map(Cause::as_str),
-        ..Record::new("failover-finished").of_group(names.group(failover.group))
+        ..Record::new(event).of_group(names.group(failover.group))
     };
     record
         .with("from", failover.from.map(|node| names.node(node)))

@@ -26,6 +26,7 @@ fn entries(directory: &Path) -> Vec<Entry> {
 fn all_kinds() -> Vec<EventKind> {
     let failover = Failover {
         group: GroupId(0),
+        is_first: false,
         term: Term(42),
         from: Some(NodeId(1)),
         to: NodeId(0),

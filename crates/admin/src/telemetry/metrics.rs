@@ -112,6 +112,7 @@ impl Metrics {
             | EventKind::StandingChanged { .. }
             | EventKind::RoleChanged { .. }
             | EventKind::MasterElected { .. }
+            | EventKind::FailoverIncomplete(_)
             | EventKind::VoteGranted { .. }
             | EventKind::VoteDenied { .. }
             | EventKind::CallStarted { .. }

@@ -73,6 +73,7 @@ fn status() -> Status {
         }],
         peers: vec![PeerStatus {
             node: NodeId(1),
+            one_way: None,
             boot: None,
             standing: None,
             digest: Some(Digest([2; 32])),
@@ -111,6 +112,7 @@ fn observed() -> Metrics {
     let millis = Duration::from_millis;
     let failover = Failover {
         group: GroupId(0),
+        is_first: false,
         term: Term(42),
         from: None,
         to: NodeId(0),

@@ -124,8 +124,7 @@ impl Traces {
 
     /// The whole, and its stages one after the other.
     fn failover(&self, at: SystemTime, failover: &Failover, names: &Names) {
-        let Failover { group, term, from, to, cause, detect, elect, claim, verify, at: _ } =
-            failover;
+        let Failover { group, term, from, to, cause, detect, elect, claim, verify, .. } = failover;
         let ids = self.ids(names.group(*group), *term);
         let stages = [("detect", detect), ("elect", elect), ("claim", claim), ("verify", verify)];
         let whole = stages.iter().filter_map(|(_, took)| **took).sum();

@@ -6,7 +6,8 @@ use vipward_faults::fault;
 
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::alarm::AlarmName;
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::KernelState;
 use crate::protocol::output::{Output, Presence};
 use crate::protocol::types::{AddressId, GroupId, Term, Timestamp};

@@ -10,6 +10,7 @@ mod dispute;
 mod reader;
 mod reconcile;
 mod release;
+mod report;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ use self::dispute::{Dispute, PeerClaim};
 use self::reader::Reader;
 use self::reconcile::VERIFY_READ_DELAYS;
 use self::release::Releases;
+use self::report::PendingFailover;
 use super::authority::Authority;
 use vipward_faults::fault;
 
@@ -29,7 +31,6 @@ use crate::protocol::event::{Event, EventKind, OwnershipName};
 use crate::protocol::input::{Association, CallOutcome};
 use crate::protocol::message::VipSet;
 use crate::protocol::output::Operation;
-use crate::protocol::status::Failover;
 use crate::protocol::types::{
     AddressId, AssociationId, CallId, GroupId, Holder, NodeId, SendNumber, Term, Timestamp,
 };
@@ -68,8 +69,7 @@ pub(crate) struct Ownership {
     peer_claim: Option<PeerClaim>,
     /// The target of the routes that point to this node, once one has.
     pub(crate) route_target: Option<AssociationId>,
-    /// The account of the takeover under way.
-    pub(crate) takeover: Option<Failover>,
+    failover: Option<PendingFailover>,
 }
 
 /// One address.
@@ -195,7 +195,7 @@ impl Ownership {
             claimed_by_peer_at: None,
             peer_claim: None,
             route_target: None,
-            takeover: None,
+            failover: None,
         };
         ownership.add_active(s, group);
         ownership
@@ -468,43 +468,6 @@ impl Ownership {
         };
         let kind = EventKind::OwnershipChanged { address: id, ownership, holder, reason };
         cx.event(Event::group(of.group, of.elected, kind));
-    }
-
-    /// The takeover's third stage: every address is acknowledged.
-    fn account_claim(&mut self, cx: &mut Cx<'_>) {
-        let all = self.holds_all();
-        if let Some(takeover) = &mut self.takeover
-            && takeover.claim.is_none()
-            && all
-        {
-            takeover.claim = Some(cx.now.since(takeover.at));
-            cx.s.beat_now = true; // Tells whoever waits for the handover.
-            if self.addresses.is_empty() {
-                takeover.verify = Some(Duration::ZERO);
-                self.account(cx);
-            }
-        }
-    }
-
-    /// And its fourth: a read confirmed them.
-    fn account_verification(&mut self, cx: &mut Cx<'_>) {
-        let verified = self.verified();
-        if let Some(takeover) = &mut self.takeover
-            && let Some(claim) = takeover.claim
-            && verified
-        {
-            takeover.verify = Some(cx.now.since(takeover.at + claim));
-            self.account(cx);
-        }
-    }
-
-    fn account(&mut self, cx: &mut Cx<'_>) {
-        let Some(takeover) = self.takeover.take() else { return };
-        cx.s.last_failover = Some(takeover.clone());
-        let kind = EventKind::FailoverFinished(takeover.clone());
-        let mut event = Event::group(takeover.group, takeover.term, kind);
-        event.cause = takeover.cause;
-        cx.event(event);
     }
 
     /// When the addresses need a look.

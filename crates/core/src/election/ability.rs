@@ -65,7 +65,9 @@ impl Problem {
         match self {
             Self::Interface(detail) => format!("{VIP_INTERFACE} ({detail})"),
             Self::Kernel(detail) => format!("{VIP_KERNEL} ({detail})"),
-            Self::Claim => format!("{VIP_CLAIM} (its cloud calls failed; see `vipward events`)"),
+            Self::Claim => {
+                format!("{VIP_CLAIM} (its cloud calls failed; see `sudo vipward events`)")
+            }
         }
     }
 }

@@ -242,6 +242,7 @@ impl Group {
         };
         let renewals = granted.iter().map(|granted| granted.then_some(renewed)).collect();
         let from = self.elected.map(|elected| elected.node);
+        let is_first = self.term() == Term::default();
         self.change_role(cx, cause, "elected by a majority", |group, _| {
             group.candidacy = None;
             let since = sent.number;
@@ -253,10 +254,12 @@ impl Group {
         self.record.is_needed = false;
         self.master = None;
         self.wait = ElectionWait::for_silence(cx);
-        self.ownership.takeover = Some(Failover {
+        self.ownership.begin_failover(Failover {
             group: self.id,
             term,
-            from,
+            is_first,
+            // The disk does not record the last master, so after a restart of all nodes only the cloud shows it.
+            from: from.or_else(|| self.ownership.previous_owner(me).filter(|_| !is_first)),
             to: me,
             cause: Some(cause),
             detect,
@@ -271,7 +274,7 @@ impl Group {
         let kept = from.is_none_or(|from| from == me);
         self.ownership.mastership_won(cx.now, kept);
         if returned {
-            self.ownership.takeover = None; // Nothing fails over.
+            self.ownership.cancel_failover(); // Nothing fails over.
             self.ownership.place_taken_up(cx.now);
         }
         self.begin_attempt(cx);

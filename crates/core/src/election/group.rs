@@ -21,8 +21,9 @@ use crate::election::handover::{Evacuation, Handover};
 use crate::election::prevention::Prevention;
 use crate::election::takeover::Resignation;
 use crate::election::voter::Voter;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::Config;
-use crate::protocol::event::{AlarmName, Event, EventKind, RoleName};
+use crate::protocol::event::{Event, EventKind, RoleName};
 use crate::protocol::message::{Denial, Promised, Rank, TakeBack, TakeBackKind};
 use crate::protocol::output::HookPoint;
 use crate::protocol::status::Failover;
@@ -332,13 +333,14 @@ impl Group {
         }
         if elected.node != cx.s.config.me {
             self.ownership.doubt(cx.now);
-            self.ownership.takeover = None;
+            self.ownership.abandon_failover(cx);
             let cause = self.voted.filter(|(term, _)| *term == elected.term).map(|it| it.1);
             // One that only hears who leads, since it has just started, saw nobody take over.
             if before.is_some() || cause.is_some() {
                 cx.s.last_failover = Some(Failover {
                     group: self.id,
                     term: elected.term,
+                    is_first: false,
                     from: before,
                     to: elected.node,
                     cause,

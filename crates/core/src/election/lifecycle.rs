@@ -4,7 +4,7 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::election::arbiter::Record;
 use crate::election::candidate_order::ElectionWait;
 use crate::election::group::{Group, Role};
-use crate::protocol::event::AlarmName;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::types::{AddressId, Cause, GroupId, NodeId};
 
 /// The group with that ID.
@@ -74,7 +74,7 @@ impl Group {
         let reason = "the group was removed from the configuration";
         self.give_up(cx, reason);
         self.resign(cx, None, Cause::Resigned);
-        self.ownership.takeover = None;
+        self.ownership.cancel_failover();
         self.follow_addresses(cx);
         if !matches!(self.role, Role::None) {
             self.kernel.order(cx, self.id, |_, _| None);

@@ -7,8 +7,8 @@ use super::Node;
 use crate::cluster::lvs::LVS_SYNC_TIMEOUT;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
+use crate::protocol::alarm::{AlarmName, Severity};
 use crate::protocol::arbiter::WriteBudget;
-use crate::protocol::event::{AlarmName, Severity};
 use crate::protocol::input::{ClockSkew, Mismatch};
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Output;
@@ -26,8 +26,7 @@ const LVS_ALARM_DELAY: Duration = Duration::from_secs(10);
 const NOTICE_PAGE_THRESHOLD: Duration = Duration::from_secs(3600);
 
 /// The message for a machine that is going away while no node can take over its groups.
-const NO_SUCCESSOR_MESSAGE: &str =
-    "no standby can take over, so the service will go down with this machine; see `vipward status`";
+const NO_SUCCESSOR_MESSAGE: &str = "no standby can take over, so the service will go down with this machine; see `sudo vipward status`";
 
 /// How long a group may be down for any reason before `not-serving` is raised. It exceeds a normal failover.
 const OUTAGE_ALARM_DELAY: Duration = Duration::from_secs(15);
@@ -58,12 +57,7 @@ impl Node {
             .filter(|peer| !self.groups.iter().any(|group| group.is_held_for(now, *peer)))
             .map(|peer| self.s.config.name(peer).to_owned())
             .collect();
-        // What speaks and answers nothing cannot vote: connections to it do not get through.
-        let deaf = |peer: &NodeId| self.s.is_live(now, *peer) && self.s.is_deaf(*peer);
-        let deaf: Vec<String> = self.s.config.peers().filter(deaf).map(|peer| {
-            let (name, at) = (self.s.config.name(peer), self.s.config.at(peer));
-            format!("{name} sends heartbeats, but is unreachable at {at}: open that port, or correct the address")
-        }).collect();
+        let one_way: Vec<String> = self.one_way_peers().map(|it| it.message()).collect();
         let alone = !self.s.hears_majority(now) && !settling;
         let groups = self.groups.iter().map(|group| {
             let nobody = self.why_no_candidate(group, now).filter(|_| !settling);
@@ -80,7 +74,7 @@ impl Node {
         let lost = match &missing {
             Some(missing) => Some(missing.clone()),
             None if !silent.is_empty() => Some(format!("unreachable: {}", silent.join(", "))),
-            None => (!deaf.is_empty()).then(|| deaf.join("; ")),
+            None => (!one_way.is_empty()).then(|| one_way.join("; ")),
         };
         let lost = lost.filter(|_| !settling);
         let lost =
@@ -118,7 +112,7 @@ impl Node {
             let exhausted = group.moves_exhausted(cx.s, now);
             cx.alarm(AlarmName::MovesExhausted(group.id), exhausted, || {
                 "the group has reached moves_per_hour: optional moves are refused, and failover from an \
-                 unreachable master is delayed; find the cause with `vipward events --all`".into()
+                 unreachable master is delayed; find the cause with `sudo vipward events --all`".into()
             });
         }
     }
@@ -179,16 +173,12 @@ impl Node {
         } else if owner
             && matches!(&finding, Finding::AtRisk { holder, risk: Risk::NoStandby, .. } if *holder == me)
         {
-            // The last heartbeat counts even if it is old: maintenance often includes a reboot.
-            let in_maintenance = |node| {
-                let beat = s.peer(node).and_then(|peer| peer.beat.as_ref());
-                beat.is_some_and(|(beat, ..)| beat.standing == Standing::Maintenance)
-            };
+            let is_planned = |node| self.is_absence_planned(node);
             let planned = self.able(group, Some(me)).iter().all(|it| match &it.obstacle {
                 Some(Obstacle::NoMajority { missing }) if !missing.is_empty() => {
-                    in_maintenance(it.node) || missing.iter().copied().all(in_maintenance)
+                    is_planned(it.node) || missing.iter().copied().all(is_planned)
                 }
-                Some(_) | None => in_maintenance(it.node),
+                Some(_) | None => is_planned(it.node),
             });
             let severity = if planned { Severity::Ticket } else { Severity::Page };
             // A group with a single load balancer has no standby to miss.
@@ -197,6 +187,16 @@ impl Node {
             }
         }
         trouble
+    }
+
+    /// Whether a peer is in maintenance, or announced its stop less than `restart_grace` ago.
+    fn is_absence_planned(&self, node: NodeId) -> bool {
+        let s = &self.s;
+        s.peer(node).is_some_and(|peer| {
+            // The last heartbeat counts even if it is old: maintenance often includes a reboot.
+            peer.beat.as_ref().is_some_and(|(beat, ..)| beat.standing == Standing::Maintenance)
+                || peer.stopping_at.is_some_and(|at| s.now.since(at) < s.config.restart_grace)
+        })
     }
 
     /// A healthy former master serves clients until the move is complete, so a slow move gets the time that it may take.
@@ -288,7 +288,7 @@ impl Node {
                 let which = silent.join(" and link ");
                 format!(
                     "link {which} to {name} is down, and a further link failure may partition the nodes; \
-                     `vipward check --cloud` tests each link"
+                     `sudo vipward check --cloud` tests each link"
                 )
             });
             let mut cx = Cx { now, s: &mut self.s, out };

@@ -6,7 +6,7 @@ use super::Node;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::election::prevention::StayReason;
-use crate::protocol::event::{AlarmName, Severity};
+use crate::protocol::alarm::{AlarmName, Severity};
 use crate::protocol::output::Output;
 use crate::protocol::types::Timestamp;
 
@@ -36,7 +36,7 @@ impl Node {
             (_, Some(stuck), _) => format!("it remains master: {}", stuck.why()),
             (_, None, Some(true)) => "its groups switch over if a standby is healthier".into(),
             (_, None, _) if moves => {
-                "[prevention] is in watch mode, so nothing moves automatically: use `vipward switchover`".into()
+                "[prevention] is in watch mode, so nothing moves automatically: switch its groups over by hand".into()
             }
             (_, None, _) => "this signal does not trigger a switchover".into(),
         };

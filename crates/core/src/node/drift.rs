@@ -2,10 +2,12 @@
 //! (rule: drift in service).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Node;
 use crate::cluster::shared::{Cx, Shared};
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::alarm::AlarmName;
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::output::Output;
 use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 
@@ -89,14 +91,12 @@ impl Node {
                     Standing::Quarantined => node != config.me,
                     Standing::Joining | Standing::Probation | Standing::Ready => true,
                 });
-            let mut cx = Cx { now, s: &mut self.s, out };
-            cx.alarm(AlarmName::ConfigDrift(node), alarmed, || {
-                let name = config.name(node);
-                format!(
-                    "the configuration of {name} differs from the reference; run `vipward diff {name}` and fix \
-                     the differences"
-                )
+            let message = alarmed.then(|| {
+                let (name, remedy) = (config.name(node), self.equalise(node));
+                format!("the configuration of {name} differs from the reference; {remedy}")
             });
+            let mut cx = Cx { now, s: &mut self.s, out };
+            cx.alarm_lasting(AlarmName::ConfigDrift(node), Duration::ZERO, message);
         }
         self.note_scan(now, out);
     }

@@ -89,7 +89,7 @@ impl Node {
                 false => self.after_service_failure(
                     group,
                     master,
-                    &format!("after {} {times}", check.fall),
+                    &format!("after at most {} {times}", check.fall),
                 ),
             };
             add(Failure::Check(id), format!("check {} on {name}", check.name), then);

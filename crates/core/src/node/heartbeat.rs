@@ -146,6 +146,7 @@ impl Node {
             out.push(Output::Send { to, request: Request::Heartbeat(Arc::clone(&beat)) });
         }
         self.each_group(now, out, Group::renew_permit);
+        self.each_group(now, out, |group, cx| group.ownership.report_overdue_failover(cx));
         self.judge_redundancy(now, out);
         self.judge_service(now, out);
         self.judge_refusals(now, out);

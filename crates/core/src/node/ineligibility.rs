@@ -39,16 +39,16 @@ impl Node {
         match self.s.standing {
             Standing::Joining => Some(self.why_joining(now).in_full()),
             Standing::Quarantined => Some(self.why_quarantined()),
-            Standing::Maintenance => {
-                Some("maintenance mode is enabled; `vipward maintenance off` disables it".into())
-            }
+            Standing::Maintenance => Some(
+                "maintenance mode is enabled; `sudo vipward maintenance off` disables it".into(),
+            ),
             Standing::Probation => Some(self.why_on_probation()),
             Standing::Ready if self.s.is_witness() || self.s.is_as_reference() => None,
-            Standing::Ready => Some(
+            Standing::Ready => Some(format!(
                 "its configuration differs from the reference, so it becomes master only if no node in sync is \
-                 available; see `vipward diff`"
-                    .into(),
-            ),
+                 available; {}",
+                self.equalise(self.s.config.me)
+            )),
         }
     }
 
@@ -62,8 +62,8 @@ impl Node {
         let me = self.s.config.name(self.s.config.me);
         format!(
             "on probation, and its configuration differs from the reference: it ranks last in elections until \
-             it has been in sync and healthy for {probation}s; see `vipward diff`, or override with `vipward \
-             admit {me}`"
+             it has been in sync and healthy for {probation}s; {}, or override with `sudo vipward admit {me}`",
+            self.equalise(self.s.config.me)
         )
     }
 
@@ -81,7 +81,7 @@ impl Node {
         }
         let alone = PendingCondition::until(
             "it has no quorum yet",
-            "check the links and the other daemons; if those nodes are permanently gone, run `vipward bootstrap`",
+            "check the links and the other daemons; if those nodes are permanently gone, run `sudo vipward bootstrap`",
         );
         if self.s.is_witness() {
             return alone;
@@ -135,7 +135,7 @@ impl Node {
                     format!("{name} does not list this node in [[nodes]]"),
                     format!(
                         "add this node and reload {name}; only if the other members are permanently gone, run \
-                         `vipward bootstrap` {at}"
+                         `sudo vipward bootstrap` {at}"
                     ),
                 )
             }
@@ -144,12 +144,12 @@ impl Node {
                     "{name}, which is no longer in this file, belongs to a cluster with a different membership"
                 ),
                 "change that cluster's [[nodes]] one node at a time until it matches this file; only if its \
-                 nodes are permanently gone, run `vipward bootstrap` here",
+                 nodes are permanently gone, run `sudo vipward bootstrap` here",
             ),
             BootstrapBlocker::Unheard(nodes) => PendingCondition::until(
                 "it has no stored state, and is waiting for every node to confirm the cluster membership",
                 format!(
-                    "start or reload {}; if that is impossible, run `vipward bootstrap`",
+                    "start or reload {}; if that is impossible, run `sudo vipward bootstrap`",
                     names(nodes)
                 ),
             ),
@@ -158,7 +158,7 @@ impl Node {
                     "{} is not running, and no cloud API can show whether a different cluster owns the VIPs",
                     names(nodes)
                 ),
-                "start it, or run `vipward bootstrap` if it is permanently gone",
+                "start it, or run `sudo vipward bootstrap` if it is permanently gone",
             ),
             BootstrapBlocker::Served(holder) => {
                 let holder = match holder {
@@ -189,7 +189,7 @@ impl Node {
             BootstrapBlocker::Unread => PendingCondition::until(
                 "the cloud has not reported the owner of the VIPs yet, so a different cluster with this name \
                  may be serving",
-                "see `vipward check --cloud`",
+                "see `sudo vipward check --cloud`",
             ),
             BootstrapBlocker::Watched { .. } => PendingCondition::a_moment(
                 "it is checking whether a different cluster with this name is serving",
@@ -265,10 +265,10 @@ impl Node {
             sentence += &format!("; the last repair failed: {}", failed.what);
         }
         let look = match holder.or(compared.map(|it| self.s.config.name(it.with))) {
-            Some(name) => format!("; run `vipward diff {name}` and fix the differences"),
+            Some(name) => format!("; run `sudo vipward diff {name}` and fix the differences"),
             None => "; fix the differences".into(),
         };
-        sentence + &look + &format!(", or override with `vipward admit {me}`")
+        sentence + &look + &format!(", or override with `sudo vipward admit {me}`")
     }
 
     /// Why nobody may lead a group, if so: no master is known, and no balancer that could.

@@ -10,9 +10,10 @@ use crate::cluster::shared::Cx;
 use crate::election::group::Role;
 use crate::node::Node;
 use crate::node::group_changes::group_refusals;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::command::Done;
 use crate::protocol::config::Config;
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::Mismatch;
 use crate::protocol::output::Output;
 use crate::protocol::types::{NodeId, Timestamp};
@@ -80,7 +81,7 @@ impl Node {
             let name = s.config.name(master);
             let of_group = s.config.group(group.id).map_or("?", |group| group.name.as_str());
             refusals.push(format!(
-                "[[nodes]]: cannot remove {name}, the master of {of_group}: run `vipward switchover {of_group}` \
+                "[[nodes]]: cannot remove {name}, the master of {of_group}: run `sudo vipward switchover {of_group}` \
                  or stop its daemon, then reload again"
             ));
         }

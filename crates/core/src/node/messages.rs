@@ -8,7 +8,8 @@ use vipward_faults::fault;
 use crate::cluster::peer::{Arrival, ContactKind};
 use crate::cluster::shared::Cx;
 use crate::election::lifecycle::find_mut;
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::alarm::AlarmName;
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::message::{
     Answer, GroupBeatAnswer, Heartbeat, HeartbeatAnswer, Request, TakeBack, TakeBacks,
 };
@@ -181,6 +182,9 @@ impl Node {
         if copy == Arrival::First {
             if let Some(peer) = self.s.peers.get_mut(node.index()) {
                 peer.admissions.clone_from(&beat.admissions);
+                if beat.groups.iter().any(|it| it.stopping) {
+                    peer.stopping_at = Some(now);
+                }
             }
             self.s.beat_with(now);
             // The peer was reloaded. Both nodes should activate the address at the same time.

@@ -14,6 +14,7 @@ mod ineligibility;
 mod maintenance;
 pub(crate) mod membership;
 mod messages;
+mod one_way;
 mod reference;
 mod repair;
 mod snapshot;
@@ -34,8 +35,9 @@ use crate::cluster::peer::ContactKind;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::election::lifecycle::find_mut;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::{Config, OnStop};
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Input, PersistentState};
 use crate::protocol::output::Output;
 use crate::protocol::types::{BootId, CheckId, Timestamp};
@@ -181,7 +183,7 @@ impl Node {
             }
             Input::Preflight { problems } => self.on_preflight(now, problems, out),
             Input::Problems { with, problems } => {
-                Cx { now, s: &mut self.s, out }.retell(with.alarm(), &problems);
+                Cx { now, s: &mut self.s, out }.report_problems(with.alarm(), &problems);
             }
             Input::Director(director) => self.s.director = director,
             Input::Notices(notices) => {
@@ -258,14 +260,8 @@ impl Node {
                 self.groups.iter_mut().for_each(|group| group.ability.forget_attempt());
             }
         }
-        let changed = self.s.preflight != problems;
+        Cx { now, s: &mut self.s, out }.report_problems(AlarmName::Preflight, &problems);
         self.s.preflight = problems;
-        let mut cx = Cx { now, s: &mut self.s, out };
-        if changed {
-            cx.clear(AlarmName::Preflight);
-        }
-        let problems = cx.s.preflight.join("; ");
-        cx.alarm(AlarmName::Preflight, !problems.is_empty(), || problems);
     }
 
     fn on_reload(&mut self, now: Timestamp, config: Arc<Config>, out: &mut Vec<Output>) {

@@ -8,8 +8,9 @@ use super::Node;
 use crate::cluster::consistency::{Comparison, FailedPull};
 use crate::cluster::shared::Cx;
 use crate::election::group::Role;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::Repair;
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Differences, PullOutcome};
 use crate::protocol::output::Output;
 use crate::protocol::reference::Reference;
@@ -190,9 +191,6 @@ impl Node {
         let times = same.map_or(0, |before| before.times).saturating_add(1);
         // A try that changed nothing leaves what an earlier one has spoilt.
         let spoilt = before.as_ref().is_some_and(|it| it.applied && it.digests.0 == digests.0);
-        if before.is_none_or(|before| before.what != what) {
-            cx.clear(AlarmName::PullFailed);
-        }
         let name = cx.s.config.name(from).to_owned();
         cx.s.gate.pull.failed = Some(FailedPull {
             what: Arc::clone(&what),
@@ -201,11 +199,10 @@ impl Node {
             digests,
             applied: applied || spoilt,
         });
-        cx.raise(AlarmName::PullFailed, || {
-            format!(
-                "the repair from {name} failed: {what}; wait for the next attempt, or fix the differences by hand"
-            )
-        });
+        let message = format!(
+            "the repair from {name} failed: {what}; wait for the next attempt, or fix the differences by hand"
+        );
+        cx.alarm_lasting(AlarmName::PullFailed, Duration::ZERO, Some(message));
         if applied {
             self.undo_return(now, out);
         }

@@ -6,11 +6,13 @@ use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::election::group::{Group, Role};
 use crate::node::Node;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::WriteBudget;
 use crate::protocol::config::{GroupConfig, OnIsolation};
-use crate::protocol::event::{AlarmName, OwnershipName};
+use crate::protocol::event::OwnershipName;
 use crate::protocol::status::{AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Status};
 use crate::protocol::types::{Holder, NodeId, Timestamp};
+use crate::protocol::verdict::{Level, Verdict};
 
 /// How long after an election a read may still show the former master as the owner.
 const HANDOVER_READ_PERIOD: Duration = Duration::from_secs(15);
@@ -21,6 +23,7 @@ impl Node {
     pub fn status(&self, now: Timestamp) -> Status {
         let s = &self.s;
         let now = now.max(s.now);
+        let verdict = self.verdicts(now);
         Status {
             at: now,
             timing: s.config.timing,
@@ -37,7 +40,10 @@ impl Node {
             peers: s
                 .config
                 .peers()
-                .filter_map(|node| Some(peer_status(s, node, s.peer(node)?, now)))
+                .filter_map(|node| {
+                    let one_way = self.one_way(node).map(|it| it.message().into());
+                    Some(PeerStatus { one_way, ..peer_status(s, node, s.peer(node)?, now) })
+                })
                 .collect(),
             checks: s.checks.iter().map(|check| (check.state, check.since)).collect(),
             arbiter_write_budget: WriteBudget::of(&s.config),
@@ -48,9 +54,14 @@ impl Node {
                 .iter()
                 .map(|(name, (since, message))| (*name, *since, message.clone()))
                 .collect(),
-            explained: s.alarms.keys().copied().filter(|name| self.is_explained(*name)).collect(),
+            explained: s
+                .alarms
+                .keys()
+                .copied()
+                .filter(|name| self.is_explained(*name, &verdict))
+                .collect(),
             last_failover: s.last_failover.clone(),
-            verdict: self.verdicts(now),
+            verdict,
             followed: self.followed(now),
             drill: s.drill.map(|(drill, _)| drill),
             pending: self.pending(),
@@ -71,12 +82,14 @@ impl Node {
     }
 
     /// Whether the verdicts say what that alarm does.
-    fn is_explained(&self, name: AlarmName) -> bool {
+    fn is_explained(&self, name: AlarmName, verdicts: &[Verdict]) -> bool {
         // A witness does not know what the balancers of a new cluster wait for.
         let founded = self.s.members.agreed || !self.s.is_witness();
         matches!(name, AlarmName::NotServing(_) | AlarmName::NoStandby(..))
             || founded && matches!(name, AlarmName::NoCandidate(_))
-            || name == AlarmName::RedundancyLost && self.s.arbiter_unfit().is_none()
+            || name == AlarmName::RedundancyLost
+                && self.s.arbiter_unfit().is_none()
+                && verdicts.iter().any(|it| it.finding.level() != Level::Ok)
     }
 }
 
@@ -161,6 +174,7 @@ fn peer_status(s: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> PeerSta
         preflight_reason: beat.and_then(|beat| beat.preflight_reason.clone()),
         alarms: beat.map(|beat| beat.alarms.clone()).unwrap_or_default(),
         up,
+        one_way: None,
         links: peer
             .links
             .iter()

@@ -8,7 +8,7 @@ use super::Node;
 use super::ineligibility::entries;
 use crate::election::ability::built_in_remedy;
 use crate::election::group::Group;
-use crate::protocol::event::AlarmName;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::{Obstacle, StandbyReadiness};
@@ -56,6 +56,7 @@ impl Node {
                 format!("rejects this node: {}", differs.describe())
             }
             Obstacle::Check if s.lacks_group(node, group) => "does not have this group".into(),
+            Obstacle::Check if s.is_peer_stopping(node) => "is stopping".into(),
             Obstacle::Check => match self.failing(group, node) {
                 Some(failing) => format!("is failing check {failing}"),
                 // A version that does not tell more says the same.
@@ -111,8 +112,13 @@ impl Node {
             Obstacle::NoMajority { missing } if missing.iter().any(lacks_group) => {
                 SAME_GROUPS_REMEDY.into()
             }
+            Obstacle::Check if self.s.is_peer_stopping(node) => {
+                self.remedy(group, node, &Obstacle::Stops)
+            }
             Obstacle::Dead | Obstacle::Stops => {
-                format!("on {name}: `sudo systemctl start vipward`")
+                format!(
+                    "on {name}: `sudo systemctl start vipward`; if that fails, `sudo vipward check` shows why"
+                )
             }
             Obstacle::Silent => {
                 let at = self.s.config.at(node);
@@ -207,8 +213,9 @@ impl Node {
     /// What shows how a node differs from the reference: no node is compared with itself.
     pub(super) fn equalise(&self, node: NodeId) -> String {
         let me = node == self.s.config.me;
-        let with = if me { self.reference_holder() } else { Some(node) };
-        let with = with.map_or("NODE", |node| self.s.config.name(node));
+        // Without a node in sync, any other load balancer shows what differs.
+        let other = || self.reference_holder().or_else(|| self.s.other_balancers().next());
+        let with = self.s.config.name(if me { other().unwrap_or(node) } else { node });
         // A witness has no files to compare with.
         let on = self.reference_holder().filter(|_| self.s.is_witness());
         let on = on.map_or_else(String::new, |on| format!("on {}: ", self.s.config.name(on)));

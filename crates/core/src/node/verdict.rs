@@ -11,8 +11,8 @@ use vipward_faults::fault;
 use super::Node;
 use crate::election::ability::VIP_CLAIM;
 use crate::election::group::Group;
-use crate::protocol::event::{AlarmName, CheckState, OwnershipName};
-use crate::protocol::input::Mismatch;
+use crate::protocol::alarm::AlarmName;
+use crate::protocol::event::{CheckState, OwnershipName};
 use crate::protocol::message::GroupBeat;
 use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Outage, Risk, ServiceHealth, Verdict};
@@ -43,19 +43,13 @@ impl Node {
 
     /// What is the matter, where `next` would take over.
     pub(super) fn judge(&self, group: &Group, next: Option<NodeId>, now: Timestamp) -> Finding {
-        let s = &self.s;
-        if !s.hears_majority(now) {
-            let refusals: Vec<(NodeId, Mismatch)> = s.refusals(Duration::ZERO).collect();
-            // Where the others have no majority either, nobody serves, whoever refuses whom.
-            if let Some((_, differs)) =
-                refusals.first().copied().filter(|_| self.is_cut_off(group, now))
-            {
-                let same = refusals.into_iter().filter(|(_, other)| *other == differs);
-                return Finding::Refused { by: same.map(|(node, _)| node).collect(), differs };
-            }
-        }
         if self.is_cut_off(group, now) {
-            return Finding::CutOff { holder: self.holder(group, None) };
+            let refusals = || self.s.refusals(Duration::ZERO);
+            let Some((_, differs)) = refusals().next() else {
+                return Finding::CutOff { holder: self.holder(group, None) };
+            };
+            let same = refusals().filter(|(_, other)| *other == differs);
+            return Finding::Refused { by: same.map(|(node, _)| node).collect(), differs };
         }
         match self.master(group, now) {
             Some(master) => self.judge_led(group, master, next),

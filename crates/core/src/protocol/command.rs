@@ -169,7 +169,7 @@ impl Refusal {
             Self::NotAMember(n) => {
                 format!("{} cannot be master of this group: it has no priority in it", name(*n))
             }
-            Self::NoSuccessor => "no standby is ready, healthy, in sync and passing its preflight; see `vipward status`"
+            Self::NoSuccessor => "no standby is ready, healthy, in sync and passing its preflight; see `sudo vipward status`"
                 .into(),
             Self::Silent(n) => format!("{} is unreachable; check its daemon and links", name(*n)),
             Self::Standing(n, standing) => {
@@ -180,7 +180,7 @@ impl Refusal {
                 format!("{} has a different configuration; fix the differences, or use --force", name(*n))
             }
             Self::Preflight(n) => format!(
-                "the preflight is failing on {}; see `vipward status` on that node, or use --force",
+                "the preflight is failing on {}; see `sudo vipward status` on that node, or use --force",
                 name(*n)
             ),
             Self::MovesExhausted => "the group has reached moves_per_hour; wait, or use --force"
@@ -195,12 +195,12 @@ impl Refusal {
             }
             Self::OtherElected(n) => format!("a node other than {} was elected", name(*n)),
             Self::RolledBack(n) => format!(
-                "{} was elected but lost the role, and the old master has resumed; see `vipward events` on {}",
+                "{} was elected but lost the role, and the old master has resumed; see `sudo vipward events` on {}",
                 name(*n),
                 name(*n)
             ),
             Self::NotClaimed(n) => format!(
-                "{} is master, but has not claimed the VIPs yet; see `vipward events` on that node",
+                "{} is master, but has not claimed the VIPs yet; see `sudo vipward events` on that node",
                 name(*n)
             ),
             Self::NoAnswer(n) => format!("{} did not respond in time", name(*n)),
@@ -244,7 +244,7 @@ impl Refusal {
             Self::Drill(obstacles) => obstacles.to_string(),
             Self::NoBetter(n, None) => format!("{} is degraded too", name(*n)),
             Self::NoMajority => {
-                "a majority of voters did not respond in time; see `vipward status`, and try again".into()
+                "a majority of voters did not respond in time; see `sudo vipward status`, and try again".into()
             }
         }
     }

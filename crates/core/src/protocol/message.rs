@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::alarm::Severity;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
-use crate::protocol::event::Severity;
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
     AssociationId, BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber,

@@ -2,6 +2,7 @@
 //! without rules that need state.
 
 pub(crate) mod address_kind;
+pub(crate) mod alarm;
 pub(crate) mod arbiter;
 pub(crate) mod assignment;
 pub(crate) mod command;

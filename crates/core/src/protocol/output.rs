@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::address_kind::AddressKind;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::ArbiterCall;
 use crate::protocol::command::OperatorResult;
 use crate::protocol::drill::Drill;
-use crate::protocol::event::{AlarmName, Event, RoleName};
+use crate::protocol::event::{Event, RoleName};
 use crate::protocol::input::PersistentState;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::types::{

@@ -4,10 +4,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::{ArbiterStatus, WriteBudget};
 use crate::protocol::config::OnIsolation;
 use crate::protocol::drill::Drill;
-use crate::protocol::event::{AlarmName, CheckState, OwnershipName, RoleName};
+use crate::protocol::event::{CheckState, OwnershipName, RoleName};
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Presence;
 use crate::protocol::reference::Reference;
@@ -188,6 +189,8 @@ pub struct PeerStatus {
     pub alarms: Vec<AlarmSummary>,
     /// Whether the peer is reachable.
     pub up: bool,
+    /// If connections work in only one direction: the blocked direction, its address and the remedy.
+    pub one_way: Option<Arc<str>>,
     /// For each link: whether it is up, and the time since the last message.
     pub links: Vec<(bool, Option<Duration>)>,
 }
@@ -199,6 +202,8 @@ pub struct Failover {
     pub group: GroupId,
     /// The new master's term.
     pub term: Term,
+    /// Whether this node has won the group's first election, so that there was no previous master.
+    pub is_first: bool,
     /// The previous master, if known.
     pub from: Option<NodeId>,
     /// The new master.

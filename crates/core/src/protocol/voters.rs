@@ -146,7 +146,7 @@ impl Membership {
             return Err(format!(
                 "[[nodes]]: only one voter can be added, removed or replaced at a time, but {}; reload every \
                  node after each change; {MISSED_CHANGES_REMEDY}; if the old nodes are permanently gone, \
-                 restart this daemon with this file and run `vipward bootstrap`",
+                 restart this daemon with this file and run `sudo vipward bootstrap`",
                 changes.join(", ")
             ));
         }
@@ -156,7 +156,7 @@ impl Membership {
             return Err(format!(
                 "[[nodes]]: {} while an earlier change is unfinished, which would lose quorum: start and reload \
                  every current member first; {MISSED_CHANGES_REMEDY}; if a member is permanently gone, restart \
-                 this daemon with this file and run `vipward bootstrap`",
+                 this daemon with this file and run `sudo vipward bootstrap`",
                 changes.join(", ")
             ));
         }

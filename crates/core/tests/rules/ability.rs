@@ -10,7 +10,7 @@ use crate::takeover::{announced, checked, kernel, running, verdict};
 
 const SECOND: AddressId = AddressId(1);
 
-fn with_two_vips(config: Config) -> Config {
+pub(crate) fn with_two_vips(config: Config) -> Config {
     with(config, |it| it.groups[0].addresses = vec![it.groups[0].addresses[0]; 2])
 }
 

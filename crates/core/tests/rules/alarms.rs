@@ -132,6 +132,7 @@ fn a_voter_that_speaks_and_never_answers_is_a_vote_less() {
     for _ in 0..16 {
         rig.pass(H);
         rig.hear(B, Beat::idle());
+        rig.hear(W, Beat::idle());
     }
     let alarms = rig.node.status(rig.now).alarms;
     let told = alarms.iter().find(|alarm| alarm.0 == AlarmName::RedundancyLost);

@@ -226,8 +226,9 @@ fn certificates_are_an_alarm_and_nothing_else() {
     assert!(!out.iter().any(|out| matches!(out, Output::Send { .. })), "nobody judges by it");
     // once,
     assert_eq!(rig.give(ends("tomorrow")), []);
-    // and anew with another sentence, until it is over.
-    assert_ne!(rig.give(ends("today")), []);
+    // and stays raised with the current message, until the problem is gone.
+    assert_eq!(rig.give(ends("today")), []);
+    assert_eq!(&*rig.node.status(rig.now).alarms[0].2, "ends today");
     rig.give(Input::Problems { with: ProblemSource::Certificates, problems: Vec::new() });
     assert_eq!(rig.alarms(), []);
 }

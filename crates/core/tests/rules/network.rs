@@ -76,6 +76,7 @@ pub(crate) struct Net {
     pub(crate) stopped: Vec<NodeId>,
     /// The arbiter's.
     pub(crate) storage: Storage,
+    blocked: BTreeSet<NodeId>,
     /// Comparisons and repairs ordered.
     pub(crate) ordered: Vec<(NodeId, Output)>,
     /// What the kernels were told of announced addresses, and when.
@@ -119,6 +120,7 @@ impl Net {
             told: Vec::new(),
             stopped: Vec::new(),
             storage: Storage::default(),
+            blocked: BTreeSet::new(),
             ordered: Vec::new(),
             permits: Vec::new(),
         };
@@ -222,7 +224,13 @@ impl Net {
         self.cut.insert((from, to));
     }
 
+    /// Drops the requests to a node, but not the answers to its own requests.
+    pub(crate) fn block_port(&mut self, id: NodeId) {
+        self.blocked.insert(id);
+    }
+
     pub(crate) fn heal(&mut self) {
+        self.blocked.clear();
         self.cut.clear();
     }
 
@@ -321,7 +329,7 @@ impl Net {
     }
 
     fn arrive(&mut self, from: NodeId, life: BootId, to: NodeId, request: Request) {
-        if self.cut.contains(&(from, to)) {
+        if self.cut.contains(&(from, to)) || self.blocked.contains(&to) {
             return;
         }
         let known = self.hosts[from.index()].knows[to.index()];

@@ -59,6 +59,8 @@ fn what_is_not_loaded_does_not_become_it() {
     // until it is loaded.
     rig.give(found(OTHER));
     assert_eq!(known(&rig), Some(reference(term, 1, OTHER)));
+    rig.beat(B, Beat::idle());
+    rig.beat(W, Beat::idle());
     rig.pass(H);
     assert_eq!(rig.alarms(), []);
 }

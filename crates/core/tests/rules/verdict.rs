@@ -100,7 +100,7 @@ const TROUBLES: &[Trouble] = &[
         &[
             (
                 A,
-                "CUT OFF: lb-a cannot reach any peer. The cloud reports 198.51.100.10 on lb-b, which has taken over",
+                "CUT OFF: lb-a cannot reach any peer; the cloud reports 198.51.100.10 on lb-b, which has taken over",
             ),
             (B, B_ALONE),
             (W, B_ALONE_W),
@@ -111,7 +111,7 @@ const TROUBLES: &[Trouble] = &[
         |net| net.vanish(B),
         &[
             (A, A_ALONE),
-            (B, "CUT OFF: lb-b cannot reach any peer. The cloud reports 198.51.100.10 on lb-a"),
+            (B, "CUT OFF: lb-b cannot reach any peer; the cloud reports 198.51.100.10 on lb-a"),
             (W, A_ALONE_W),
         ],
     ),
@@ -292,7 +292,7 @@ fn one_that_hears_only_the_arbiter_which_votes_for_another_is_cut_off() {
     net.run(H * 30);
     let holds = "lb-a holds 198.51.100.10 (no health check)";
     assert_eq!(said(&net, A), format!("AT RISK: {holds}; no standby can take over"));
-    let cut = "CUT OFF: lb-b cannot reach any peer. The cloud reports 198.51.100.10 on lb-a";
+    let cut = "CUT OFF: lb-b cannot reach any peer; the cloud reports 198.51.100.10 on lb-a";
     assert_eq!(said(&net, B), cut);
 }
 
@@ -509,7 +509,7 @@ fn a_master_that_is_cut_off_does_not_claim_to_serve_before_the_cloud_says_so() {
     let first = said(&net, A);
     assert!(first.ends_with("may have failed over since"), "{first}");
     net.run(H * 80);
-    assert!(said(&net, A).ends_with("The cloud reports that 198.51.100.10 is still on this node"));
+    assert!(said(&net, A).ends_with("the cloud reports that 198.51.100.10 is still on this node"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use std::time::Duration;
 use command::CommandCheck;
 pub use expiry::{expiry_time, expiry_warning};
 use process::ProcessCheck;
-pub use reasons::FailureReasons;
+pub use reasons::{FailureReasons, LastRun};
 pub(crate) use server::ServerProbe;
 pub use targets::targeted_vip;
 use tokio::sync::{mpsc, watch};
@@ -26,7 +26,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 use vipward_config::{Check, CheckKind, Config};
-use vipward_core::{CHECK_NOT_RUNNABLE, CheckId, Input, NodeId, Random};
+use vipward_core::{CHECK_NOT_RUNNABLE, CheckEffect, CheckId, Input, NodeId, Random};
+use vipward_sys::clock;
 use vipward_sys::http::{HttpClient, HttpError};
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
@@ -184,6 +185,8 @@ async fn repeat(
     mut run_now: watch::Receiver<()>,
 ) {
     let mut runner = Runner::new(check.kind);
+    let is_fatal = check.effect == CheckEffect::Fatal;
+    reasons.set_last_run(id, LastRun { is_fatal, passed_at: None });
     let mut last = None;
     let mut reported = None;
     // Whether an exit has been reported, and the service has not been seen since.
@@ -200,6 +203,7 @@ async fn repeat(
             Ok(()) = run_now.changed() => ticks.reset(),
             () = runner.exit_event(), if grace.is_some() => scheduled = false,
         }
+        let began = clock::now();
         let verdict = runner.attempt_with_grace(check.timeout, grace.unwrap_or_default()).await;
         let passed = verdict.is_ok();
         let exited = grace.is_some() && exit::is_exit(&verdict);
@@ -209,6 +213,7 @@ async fn repeat(
             continue;
         }
         reasons.set(id, verdict.as_ref().err());
+        reasons.set_last_run(id, LastRun { is_fatal, passed_at: passed.then_some(began) });
         if let Runner::Http(client) = &runner {
             reasons.set_certificate(id, client.certificate());
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use vipward_core::CheckId;
+use vipward_core::{CheckId, Timestamp};
 use vipward_sys::http::CertificateValidity;
 
 use super::CheckError;
@@ -17,6 +17,16 @@ const MAX_REASON_CHARS: usize = 500;
 pub struct FailureReasons {
     reasons: Arc<Mutex<BTreeMap<u8, FailureReason>>>,
     certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
+    runs: Arc<Mutex<BTreeMap<u8, LastRun>>>,
+}
+
+/// The result of a check's last finished run.
+#[derive(Clone, Copy, Debug)]
+pub struct LastRun {
+    /// Whether the check is fatal.
+    pub is_fatal: bool,
+    /// When the run began, if it passed.
+    pub passed_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,6 +62,16 @@ impl FailureReasons {
         }
     }
 
+    /// The check's last run; `None` until its task has started.
+    #[must_use]
+    pub fn last_run(&self, check: CheckId) -> Option<LastRun> {
+        lock(&self.runs).get(&check.0).copied()
+    }
+
+    pub(super) fn set_last_run(&self, check: CheckId, run: LastRun) {
+        lock(&self.runs).insert(check.0, run);
+    }
+
     /// The validity of the last certificate that the check saw.
     #[must_use]
     pub fn certificate(&self, check: CheckId) -> Option<CertificateValidity> {
@@ -66,6 +86,7 @@ impl FailureReasons {
     pub(super) fn forget(&self) {
         self.all().clear();
         lock(&self.certificates).clear();
+        lock(&self.runs).clear();
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<u8, FailureReason>> {

@@ -61,7 +61,7 @@ pub(super) enum AddressError {
     #[error("{ip} cannot be {done}: {error}; retrying every {RETRY_DELAY:?}")]
     Refused { ip: IpAddr, done: &'static str, error: io::Error },
     #[error(
-        "cannot read the kernel's addresses: {0}; add AF_NETLINK to RestrictAddressFamilies= in vipward's unit"
+        "cannot read the kernel's addresses: {0}; if this persists, add AF_NETLINK to RestrictAddressFamilies= in vipward's unit"
     )]
     Netlink(String),
 }

@@ -4,6 +4,7 @@ mod tracker;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
@@ -13,7 +14,8 @@ pub use tracker::{Outage, ProbeState, Tracker};
 use vipward_config::VipProbe;
 use vipward_core::Timestamp;
 use vipward_sys::clock;
-use vipward_sys::http::{HttpClient, HttpError, resolve};
+use vipward_sys::http::{HttpClient, HttpError, HttpTarget, resolve};
+use vipward_sys::netlink::Netlink;
 
 /// The result of one probe request.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -28,6 +30,8 @@ pub enum Outcome {
     NotSent(String),
     /// This node does not probe in its current role.
     Skipped(String),
+    /// This node should probe, but would answer its own request.
+    Local(String),
 }
 
 /// One finished request.
@@ -42,32 +46,40 @@ pub struct Sample {
 }
 
 /// Starts a request every interval, without waiting for earlier ones, and reports the results in that order. While
-/// `obstacle` returns a reason, no request is sent and no result counts. The same holds if `answers_locally`
-/// returns a test that the target's address passes. Never returns.
-pub async fn run<F: Fn(SocketAddr) -> bool>(
+/// `obstacle` returns a reason, no request is sent and no result counts. The same holds while the target is an address
+/// of this host, or `intercepted` returns an outcome for it. Never returns.
+pub async fn run(
     probe: &VipProbe,
     obstacle: impl Fn() -> Option<&'static str>,
-    answers_locally: impl Fn() -> Option<F>,
+    intercepted: impl Fn(SocketAddr) -> Option<Outcome>,
     mut report: impl FnMut(Sample),
 ) {
     let client = &HttpClient::new(probe.target.clone()).with_resolve_timeout(probe.timeout / 2);
-    let (obstacle, answers_locally) = (&obstacle, &answers_locally);
+    let (obstacle, intercepted) = (&obstacle, &intercepted);
+    let blocked = || async move {
+        if let Some(reason) = obstacle() {
+            return Some(Outcome::Skipped(reason.into()));
+        }
+        let addresses = addresses(&probe.target, probe.timeout / 2).await;
+        if let Some(outcome) = addresses.iter().copied().find_map(intercepted) {
+            return Some(outcome);
+        }
+        let reason =
+            "the VIP is still on this node's interface, so a request would not leave this node";
+        is_any_local(&addresses).await.then(|| Outcome::Local(reason.into()))
+    };
     let request = || async move {
         let sent = clock::now();
-        let blocked = || obstacle().map(|reason| Outcome::Skipped(reason.into()));
-        let outcome = match blocked() {
+        let outcome = match blocked().await {
             Some(outcome) => outcome,
-            None if is_local(probe, answers_locally()).await => Outcome::Skipped(
-                "this director's own LVS would answer, so only nodes without LVS probe the VIP"
-                    .into(),
-            ),
             None => match timeout(probe.timeout, client.get()).await {
                 Ok(Ok(())) => Outcome::Served,
                 Ok(Err(error)) => classify(&error),
                 Err(_) => Outcome::Unanswered(format!("no response within {:?}", probe.timeout)),
             },
         };
-        Sample { sent, ended: clock::now(), outcome: blocked().unwrap_or(outcome) }
+        let skipped = obstacle().map(|reason| Outcome::Skipped(reason.into()));
+        Sample { sent, ended: clock::now(), outcome: skipped.unwrap_or(outcome) }
     };
     let mut ticks = interval(probe.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -81,11 +93,22 @@ pub async fn run<F: Fn(SocketAddr) -> bool>(
     }
 }
 
-/// A failed lookup is left to the request, which reports it.
-async fn is_local(probe: &VipProbe, test: Option<impl Fn(SocketAddr) -> bool>) -> bool {
-    let Some((test, host)) = test.zip(probe.target.host()) else { return false };
-    let found = timeout(probe.timeout / 2, resolve(host, probe.target.port())).await;
-    matches!(found, Ok(Ok(addresses)) if addresses.iter().copied().any(test))
+/// The addresses of `target`. A failed lookup is left to the request, which reports it.
+pub async fn addresses(target: &HttpTarget, limit: Duration) -> Vec<SocketAddr> {
+    let Some(host) = target.host() else { return Vec::new() };
+    let found = timeout(limit, resolve(host, target.port())).await;
+    found.ok().and_then(Result::ok).unwrap_or_default()
+}
+
+/// Whether one of `addresses` is a VIP on this host's interfaces. A loopback address is not.
+pub async fn is_any_local(addresses: &[SocketAddr]) -> bool {
+    let Ok(netlink) = Netlink::open() else { return false };
+    for ip in addresses.iter().map(SocketAddr::ip).filter(|ip| !ip.is_loopback()) {
+        if netlink.is_local(ip).await.unwrap_or(false) {
+            return true;
+        }
+    }
+    false
 }
 
 fn classify(error: &HttpError) -> Outcome {

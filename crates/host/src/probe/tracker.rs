@@ -6,6 +6,9 @@ use vipward_core::Timestamp;
 
 use super::{Outcome, Sample};
 
+/// How long a node may be unable to probe because it would answer itself. A former master keeps a VIP for a while.
+const MAX_LOCAL_PERIOD: Duration = Duration::from_secs(300);
+
 /// What the last probe request showed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ProbeState {
@@ -40,6 +43,8 @@ pub struct Tracker {
     failures: Option<Failures>,
     /// The first and the last of the consecutive requests that were inconclusive because of this node.
     unanswered: Option<(Timestamp, Timestamp)>,
+    /// The first and the last of the consecutive requests that this node would have answered itself.
+    local: Option<(Timestamp, Timestamp)>,
 }
 
 /// Consecutive failed requests.
@@ -64,6 +69,7 @@ impl Tracker {
             served_at: None,
             failures: None,
             unanswered: None,
+            local: None,
         }
     }
 
@@ -80,14 +86,18 @@ impl Tracker {
     }
 
     /// Whether all requests have been inconclusive for `alarm_after`: not sent, or unanswered without an earlier response.
+    /// Also true if this node would have answered them all itself for five minutes.
     #[must_use]
     pub fn is_unanswered(&self) -> bool {
         self.unanswered.is_some_and(|(first, last)| last.since(first) >= self.alarm_after)
+            || self.local.is_some_and(|(first, last)| last.since(first) >= MAX_LOCAL_PERIOD)
     }
 
     /// Records the next request. Returns the outage that it ends, if the probe saw both ends of it.
     pub fn record(&mut self, Sample { sent, ended, outcome }: Sample) -> Option<Outage> {
         let first_unanswered = self.unanswered.take().map_or(sent, |(first, _)| first);
+        let first_local = self.local.map_or(sent, |(first, _)| first);
+        self.local = matches!(outcome, Outcome::Local(_)).then_some((first_local, sent));
         match outcome {
             Outcome::Served => {
                 (self.state, self.has_path) = (ProbeState::Passing, true);
@@ -104,7 +114,7 @@ impl Tracker {
             }
             Outcome::Failed(reason) | Outcome::Unanswered(reason) => self.fail(sent, reason),
             Outcome::NotSent(reason) => self.inconclusive((first_unanswered, sent), reason),
-            Outcome::Skipped(reason) => {
+            Outcome::Skipped(reason) | Outcome::Local(reason) => {
                 (self.state, self.served_at, self.failures) =
                     (ProbeState::Unknown(reason), None, None);
             }
@@ -136,8 +146,8 @@ impl Tracker {
 mod tests {
     use super::*;
 
-    /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`), not sent (`!`) or
-    /// skipped (`?`).
+    /// One request per second, each taking 10 ms: served (`+`), failed (`-`), unanswered (`.`), not sent (`!`),
+    /// local (`L`) or skipped (`?`).
     fn track(history: &str) -> (Tracker, Vec<Outage>) {
         let mut tracker = Tracker::new(Duration::from_secs(3));
         let outages = (0_u64..).zip(history.chars()).filter_map(|(second, symbol)| {
@@ -146,6 +156,7 @@ mod tests {
                 '-' => Outcome::Failed(second.to_string()),
                 '.' => Outcome::Unanswered(second.to_string()),
                 '!' => Outcome::NotSent(second.to_string()),
+                'L' => Outcome::Local(second.to_string()),
                 _ => Outcome::Skipped(second.to_string()),
             };
             let sent = Timestamp::from_nanos(second * 1_000_000_000);
@@ -190,6 +201,8 @@ mod tests {
             ("+.....", false),
             ("+!!!!", true),
             ("????", false),
+            (&"L".repeat(300), false),
+            (&"L".repeat(301), true),
         ] {
             assert_eq!(track(history).0.is_unanswered(), expected, "{history}");
         }

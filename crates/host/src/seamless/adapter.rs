@@ -153,7 +153,7 @@ impl<A: BridgeContext> Adapter<A> {
             (self.bridge, self.kernel_error) = (Bridge::new(clock::now()), None);
             self.counters.clear();
             if let Err(error) = self.kernel.remove().await {
-                tracing::warn!(%error, "the bridge cannot be removed; run `vipward cleanup`");
+                tracing::warn!(%error, "the bridge cannot be removed; run `sudo vipward cleanup`");
             }
         }
     }

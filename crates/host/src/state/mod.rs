@@ -110,7 +110,7 @@ pub fn open(settings: Settings) -> Result<(StateStore, LoadedState), StateError>
     let lock = lock(&settings.directory)?;
     let path = settings.directory.join(file::NAME);
     let mut maintenance = false;
-    let (found, lost) = match std::fs::read(&path) {
+    let (found, lost) = match vipward_sys::file::read(&path) {
         Ok(bytes) => match StateFile::parse(&bytes) {
             Ok(found) => (Some(found), None),
             Err(why) => {

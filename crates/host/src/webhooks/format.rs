@@ -1,5 +1,6 @@
 //! The request bodies, responses and rate limits of the webhook formats.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,17 @@ use super::{DeliveryError, Notification};
 
 /// The maximum length of one notification in a chat. Escaped, it still fits Slack's 3,000 characters per block.
 const MAX_CHAT_CHARS: usize = 590;
-/// DingTalk's codes for "busy" and for its rate limits.
-const DINGTALK_TEMPORARY_CODES: [i64; 4] = [-1, 90_030, 130_101, 410_100];
+/// DingTalk's codes for a malformed request, a wrong token, a disabled robot, a dissolved group and forbidden content.
+/// All other errors are retried, because the codes for its rate limits have changed over time.
+const DINGTALK_PERMANENT_CODES: [RangeInclusive<i64>; 7] = [
+    40_035..=40_035,
+    43_004..=43_004,
+    300_001..=300_005,
+    DINGTALK_SECURITY_CODE..=DINGTALK_SECURITY_CODE,
+    400_013..=400_013,
+    400_101..=400_106,
+    430_101..=430_104,
+];
 /// DingTalk's code for a request that fails the robot's security settings.
 const DINGTALK_SECURITY_CODE: i64 = 310_000;
 
@@ -100,7 +110,9 @@ pub(super) fn check_response(
         if format == WebhookFormat::Slack && is_code {
             reason = format!("{reason} ({})", String::from_utf8_lossy(body));
         }
-        return Err(DeliveryError { reason, is_permanent: !matches!(status, 408 | 429 | 500..) });
+        // A redirect, or a wrong URL, credential or body.
+        let is_permanent = matches!(status, 300..=405 | 410 | 413..=415 | 422);
+        return Err(DeliveryError { reason, is_permanent });
     }
     if format != WebhookFormat::DingTalk {
         return Ok(());
@@ -115,7 +127,7 @@ pub(super) fn check_response(
             } else {
                 ""
             };
-            let is_permanent = !DINGTALK_TEMPORARY_CODES.contains(&code);
+            let is_permanent = DINGTALK_PERMANENT_CODES.iter().any(|codes| codes.contains(&code));
             Err(DeliveryError { reason: format!("DingTalk error {code}{hint}"), is_permanent })
         }
         None => Err(DeliveryError::temporary("the response has no DingTalk errcode")),

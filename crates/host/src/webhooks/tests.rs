@@ -177,6 +177,9 @@ fn responses_are_classified_without_quoting_them() {
         (DingTalk, 200, r#"{"errcode":0,"errmsg":"ok"}"#, None),
         (DingTalk, 200, r#"{"errcode":310000,"errmsg":"s3cr3t"}"#, Some(true)),
         (DingTalk, 200, r#"{"errcode":130101}"#, Some(false)),
+        (DingTalk, 200, r#"{"errcode":660026}"#, Some(false)),
+        (DingTalk, 200, r#"{"errcode":400101}"#, Some(true)),
+        (Slack, 409, "", Some(false)),
         (DingTalk, 200, "<html>", Some(false)),
     ] {
         let error = format::check_response(format, status, body.as_bytes()).err();

@@ -1,7 +1,7 @@
 //! The durable record of a pull's changes and progress, used for crash recovery.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::crash_point::step;
 use super::location::{FileLocation, Identity};
 use super::{PullError, STAGING_DIR};
+
+/// A longer record is cut off, and then reported as invalid.
+const MAX_RECORD_BYTES: u64 = 64 << 20;
 
 /// Version of the record's format.
 const FORMAT: u32 = 1;
@@ -86,13 +89,14 @@ impl RecordStore {
     /// The record, if a pull was not finished.
     pub(super) fn load(&self) -> Result<Option<Record>, PullError> {
         let file = self.file();
-        let text = match fs::read(&file) {
-            Ok(text) => text,
+        let mut text = Vec::new();
+        match File::open(&file).and_then(|it| it.take(MAX_RECORD_BYTES).read_to_end(&mut text)) {
+            Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => {
                 return Err(PullError::torn(format!("cannot read {}", file.display()), error));
             }
-        };
+        }
         let broken = |error: io::Error| {
             let what = format!(
                 "{} is not a valid pull record; compare the files with the copies in {STAGING_DIR}, then remove the \

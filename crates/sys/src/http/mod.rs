@@ -22,7 +22,7 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 pub use pool::{Gate, Pool};
 pub use target::{HttpOptions, HttpTarget, HttpTargetError, ProxyProtocol, Trust};
-pub use tls::CertificateValidity;
+pub use tls::{CertificateValidity, certificate_problem};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::spawn_blocking;

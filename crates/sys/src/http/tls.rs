@@ -36,7 +36,7 @@ impl CertificateValidity {
     /// Reads the first certificate of a PEM file. Blocks on disk I/O.
     #[must_use]
     pub fn of_file(path: &Path) -> Option<Self> {
-        Self::of(&CertificateDer::from_pem_file(path).ok()?)
+        Self::of(&CertificateDer::from_pem_slice(&crate::file::read(path).ok()?).ok()?)
     }
 
     /// The verifier reports each bound when asked about a time beyond it, so no second X.509 parser is needed.
@@ -145,7 +145,33 @@ fn describe(error: &CertificateError) -> String {
         CertificateError::NotValidForNameContext { expected, .. } => {
             format!("is not valid for {}; set `host` to the site's name", expected.to_str())
         }
-        other => format!("is invalid ({other}); if it is self-signed, set `insecure = true`"),
+        other => {
+            let problem = certificate_problem(other);
+            format!("{problem}; if it is self-signed, set `insecure = true`")
+        }
+    }
+}
+
+/// Describes a less common certificate error, as a phrase that follows the certificate's name. rustls displays these
+/// errors as Rust values.
+#[allow(clippy::wildcard_enum_match_arm, reason = "the list of errors is open")]
+#[must_use]
+pub fn certificate_problem(error: &CertificateError) -> &'static str {
+    match error {
+        CertificateError::BadEncoding => "is malformed",
+        CertificateError::BadSignature => "has an invalid signature",
+        CertificateError::Revoked => "has been revoked",
+        CertificateError::UnhandledCriticalExtension => "has an unsupported critical extension",
+        CertificateError::InvalidPurposeContext { .. } => "is not issued for this purpose",
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "uses an unsupported signature algorithm"
+        }
+        // The cause is a type of a library that only rustls depends on.
+        CertificateError::Other(cause) if cause.to_string() == "CaUsedAsEndEntity" => {
+            "is a CA certificate, not a server certificate"
+        }
+        _ => "is invalid, or uses an unsupported feature",
     }
 }
 
@@ -156,9 +182,10 @@ fn load_roots(trust: &Trust) -> Result<Option<RootCertStore>, String> {
             (rustls_native_certs::load_native_certs().certs, "the system's trust store".into())
         }
         Trust::File(path) => {
-            let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-            let path = path.display().to_string();
-            (certificates.map_err(|error| format!("cannot read {path}: {error}"))?, path)
+            let (text, path) = (crate::file::read(path), path.display().to_string());
+            let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
+            let certificates: Result<_, _> = CertificateDer::pem_slice_iter(&text).collect();
+            (certificates.map_err(|_| format!("{path} is not a valid PEM file"))?, path)
         }
     };
     let mut roots = RootCertStore::empty();

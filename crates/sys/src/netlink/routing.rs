@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures_util::TryStreamExt as _;
 use netlink_packet_route::link::LinkAttribute;
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
 use rtnetlink::RouteMessageBuilder;
 use rustix::io::Errno;
 
@@ -43,6 +43,21 @@ impl Netlink {
             (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return Ok(None),
         };
         Ok(self.look_up(query).await?.iter().find_map(output_link))
+    }
+
+    /// Whether a packet to `to` would be delivered to this host.
+    pub async fn is_local(&self, to: IpAddr) -> io::Result<bool> {
+        let query = match to {
+            IpAddr::V4(to) => route().destination_prefix(to, 32).build(),
+            IpAddr::V6(to) => {
+                RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(to, 128).build()
+            }
+        };
+        let mut routes = self.handle.route().get(query).execute();
+        Ok(self
+            .execute(routes.try_next())
+            .await?
+            .is_some_and(|it| it.header.kind == RouteType::Local))
     }
 
     /// The route to `to`; `None` if there is none, or if it has no gateway.
@@ -94,6 +109,21 @@ mod tests {
     use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
     use super::*;
+
+    #[test]
+    fn only_the_addresses_of_this_host_are_local() {
+        isolated(None, async {
+            veth_pair("eth0", "peer0");
+            ip("addr add 10.0.1.10/24 dev eth0");
+            ip("addr add 10.0.1.50/24 dev eth0");
+            ip("link set lo up");
+            let netlink = Netlink::open().unwrap();
+            for (address, expected) in [("10.0.1.50", true), ("10.0.1.51", false), ("::1", true)] {
+                let is_local = netlink.is_local(address.parse().unwrap()).await.unwrap();
+                assert_eq!(is_local, expected, "{address}");
+            }
+        });
+    }
 
     #[test]
     fn the_gateway_route_has_the_link_and_the_source_address() {

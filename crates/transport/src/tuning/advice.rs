@@ -107,12 +107,12 @@ impl TimingAdvice {
         let (now, recommended) = (now.interval, recommended.interval);
         match action {
             TuningAction::Faster if now >= recommended * 3 => Some(format!(
-                "heartbeat_interval is {now:?}, but this cluster tolerates {recommended:?}: `vipward tune` \
+                "heartbeat_interval is {now:?}, but this cluster tolerates {recommended:?}: `sudo vipward tune` \
                  shows how much sooner a failure would be detected"
             )),
             TuningAction::Steadier if recommended >= now * 2 => Some(format!(
                 "heartbeat_interval is {now:?}, but this cluster needs {recommended:?}: heartbeats arrive too late; \
-                 see `vipward tune`"
+                 see `sudo vipward tune`"
             )),
             TuningAction::Keep | TuningAction::Faster | TuningAction::Steadier => None,
         }

@@ -1,10 +1,12 @@
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use serde_json::json;
 use vipward_core::{
-    AddressId, AlarmName, BootId, CheckState, Finding, GroupId, Holder, LvsSyncProgress, Obstacle,
-    OnIsolation, OwnershipName, Reference, ReferenceVersion, Risk, RoleName, ServiceHealth, Term,
-    Timing,
+    AddressId, AddressStatus, AlarmName, ArbiterStatus, ArbiterVote, BootId, Cause, CheckState,
+    Digest, Failover, Finding, GroupId, GroupStatus, Holder, LinkId, LvsSyncProgress, NodeId,
+    Obstacle, OnIsolation, OwnershipName, PeerStatus, Priority, Reference, ReferenceVersion, Risk,
+    RoleName, ServiceHealth, StandbyReadiness, Standing, Status, Term, Timestamp, Timing, Verdict,
 };
 use vipward_test_support::compat_fixtures::{
     assert_documented_table, first_incompatibility, json_key_table, read_compat_fixture,
@@ -73,6 +75,7 @@ pub(in crate::api) fn status() -> Status {
         peers: vec![
             PeerStatus {
                 node: NodeId(1),
+                one_way: None,
                 boot: Some(BootId(9)),
                 standing: Some(Standing::Probation),
                 digest: Some(Digest([0xab; 32])),
@@ -91,6 +94,7 @@ pub(in crate::api) fn status() -> Status {
             },
             PeerStatus {
                 node: NodeId(2),
+                one_way: None,
                 boot: None,
                 standing: None,
                 digest: None,
@@ -112,6 +116,7 @@ pub(in crate::api) fn status() -> Status {
         drill: None,
         last_failover: Some(Failover {
             group: GroupId(0),
+            is_first: false,
             term: Term(42),
             from: Some(NodeId(1)),
             to: NodeId(0),
@@ -207,7 +212,7 @@ fn the_document_is_the_contracts() {
             "servers":[{"address":"10.0.1.11:80","weight":1,"active":180,"inactive":3,
                 "state":"up","drained":false,"reason":"status 503"}]}]});
     let expected = json!({
-        "cluster":"web-prod","node":"lb-a","version":"0.1.0","verdict":verdict,
+        "cluster":"web-prod","node":"lb-a","links":["10.0.1.10:7400","10.0.9.10:7400"],"version":"0.1.0","verdict":verdict,
         "boot":"00000000000000000000000000000007","standing":"ready",
         "standing_reason":null,"muted_ms":0,"digest":digest,
         "reference":{"digest":digest,"version":"42.1","consistent":true},
@@ -223,14 +228,14 @@ fn the_document_is_the_contracts() {
         "peers":[
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,
                 "failing":"nginx (status 503)","preflight_ok":false,"preflight_reason":"no credentials",
-                "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"links":[
+                "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"one_way":null,"links":[
                 {"address":"10.0.1.11:7400","up":true,"rtt_us":310,"last_heard_ms":90},
                 {"address":"10.0.9.11:7400","up":false,"rtt_us":null,"last_heard_ms":null}]},
             {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,
-                "failing":null,"preflight_ok":null,"preflight_reason":null,"alarms":[],"links":[
+                "failing":null,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
-        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","runs":true,"certificate_expires":null}],"failing":null,
+        "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","fatal":false,"passed_ms_ago":null,"runs":true,"certificate_expires":null}],"failing":null,
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],

@@ -26,7 +26,7 @@ const MIN_SLOTS: usize = 2;
 /// The prefix length of the smallest IPv6 subnet.
 const SMALLEST_SUBNET: u8 = 64;
 const UNPROVEN: &str = "AssignIpv6Addresses and UnassignIpv6Addresses have no DryRun, so a missing permission may \
-     go undetected: test it with `vipward switchover`.";
+     go undetected: test it with a switchover.";
 
 /// Checks this node's `interface`, which EC2 describes as `shown`. Makes no request without IPv6 addresses or routes.
 pub(super) async fn check(
@@ -182,7 +182,7 @@ impl Checker<'_> {
         let Some(limit) = self.limit().await else {
             found.unproven.push(format!(
                 "Cannot check whether {id} has room for {needed} IPv6 addresses: grant ec2:DescribeInstanceTypes \
-                 to the node's role, or test it with `vipward switchover`."
+                 to the node's role, or test it with a switchover."
             ));
             return Vec::new();
         };

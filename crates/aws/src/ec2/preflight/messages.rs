@@ -40,7 +40,7 @@ pub(in crate::ec2) fn problem(
         CallOutcome::Denied { code } if &**code == "AuthFailure" => {
             format!(
                 "EC2 refused {operation}{of} (AuthFailure): the credentials are not valid, or the resource belongs to \
-                 another account; `vipward check --cloud` shows this node's IAM identity"
+                 another account; `sudo vipward check --cloud` shows this node's IAM identity"
             )
         }
         CallOutcome::Denied { code } => {

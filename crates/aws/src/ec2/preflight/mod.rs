@@ -38,7 +38,7 @@ const MIN_CREDENTIAL_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const DESCRIBE_INTERFACES: &str = "DescribeNetworkInterfaces";
 /// A probe that is refused for its parameters shows the permission only if EC2 checks permissions first.
 const SECONDARY_UNPROVEN: &str = "AssignPrivateIpAddresses and UnassignPrivateIpAddresses have no DryRun, so a \
-     missing permission may go undetected: test it with `vipward switchover`.";
+     missing permission may go undetected: test it with a switchover.";
 /// The pause between the batches of a full preflight, which lets EC2's rate limit recover.
 const BATCH_DELAY: Duration = Duration::from_secs(2);
 
@@ -291,7 +291,7 @@ impl Checker<'_> {
             };
             Some(format!(
                 "{} is held by {holder}, which is not a node of this cluster: if it should be, correct its \
-                 network_interface_id; to take the address over, run `vipward bootstrap`",
+                 network_interface_id; to take the address over, run `sudo vipward bootstrap`",
                 self.named(group, seen),
             ))
         });

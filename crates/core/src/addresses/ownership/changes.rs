@@ -3,7 +3,7 @@
 use super::reader::{Demand, Reader};
 use super::{Address, CallAuthorization, Ownership, Plan};
 use crate::cluster::shared::{Cx, Shared};
-use crate::protocol::event::AlarmName;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::message::VipSet;
 use crate::protocol::output::Output;
 use crate::protocol::types::{AddressId, GroupId};

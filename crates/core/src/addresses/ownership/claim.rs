@@ -17,8 +17,9 @@ use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::rate_limit::CallPriority;
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::{AddressKind, Fencing};
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::ClaimMode;
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Association, CallFailure, CallOutcome, CallReply};
 use crate::protocol::output::{CloudCall, Condition, Operation, Output};
 use crate::protocol::types::{AddressId, AssociationId, CallId, Holder, NodeId, Timestamp};
@@ -359,7 +360,7 @@ impl Ownership {
             let what = last.detail().unwrap_or_else(|| last.as_str().into());
             cx.raise(AlarmName::ClaimFailing(of.group, id), || {
                 format!(
-                    "cloud API calls to claim the VIP keep failing ({what}); see `vipward events`"
+                    "cloud API calls to claim the VIP keep failing ({what}); see `sudo vipward events`"
                 )
             });
         }
@@ -367,6 +368,15 @@ impl Ownership {
 }
 
 impl Address {
+    /// Whether `node` is known to own the VIP. `me` is this node.
+    pub(crate) fn is_at(&self, node: NodeId, me: NodeId) -> bool {
+        match &self.known {
+            OwnershipState::Owned(_) => node == me,
+            OwnershipState::NotOwned(holder) => *holder == Some(Holder::Node(node)),
+            OwnershipState::Unknown => false,
+        }
+    }
+
     /// Whether a read since the last call has shown the VIP on a reachable peer. That peer may serve clients, directly
     /// or through the bridge, and a release would interrupt them until the claim (rule: unknown outcome).
     #[fault(RetryReleasesServedVip = false)]

@@ -13,8 +13,9 @@ use vipward_faults::fault;
 use crate::addresses::authority::Authority;
 use crate::cluster::shared::{Cx, Shared};
 use crate::protocol::address_kind::AddressKind;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::config::Config;
-use crate::protocol::event::{AlarmName, Event, EventKind};
+use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Association, CallOutcome, CallReply, Observation};
 use crate::protocol::types::{
     AddressId, AssociationId, CallId, GroupId, Holder, NodeId, Timestamp,

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::addresses::ownership::Address;
 use crate::election::ability::{LVS_REMEDY, built_in_remedy};
 use crate::election::group::{Group, Role};
 use crate::node::Node;
+use crate::node::one_way::OneWay;
 use crate::node::successors::clause;
 use crate::protocol::address_kind::AddressKind;
-use crate::protocol::event::AlarmName;
+use crate::protocol::alarm::AlarmName;
 use crate::protocol::input::{CHECK_NOT_RUNNABLE, CallFailure, Mismatch};
 use crate::protocol::types::{Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk, ServiceHealth, StandbyReadiness};
@@ -129,6 +131,8 @@ impl Node {
                     false => "is claiming",
                 };
                 let leads = format!("the new master {} {does}", name(master));
+                let missing = self.name_vips(group, |it| !it.is_at(*master, self.s.config.me));
+                let what = missing.unwrap_or(what);
                 match holder {
                     Some(holder) => {
                         format!("{what} is still on {}; {leads} it", self.place(holder))
@@ -137,9 +141,9 @@ impl Node {
                 }
             }
             Outage::Failing { holder, next } => {
-                let bar = group.ineligibility(&self.s, *holder);
-                let why = bar.map(|bar| self.why_unable(group.id, *holder, &bar));
-                let why = why.unwrap_or_else(|| "is failing a fatal check".into());
+                let why = self.why_failing(group, *holder);
+                // The advice has the error, which follows the check's name in parentheses.
+                let why = why.split(" (").next().unwrap_or_default();
                 let unknown = self.is_untested(group, *holder);
                 let unknown = if unknown { ", so its health is unknown" } else { "" };
                 let follows = match (next, self.damping_left(group)) {
@@ -171,6 +175,13 @@ impl Node {
                 format!("{place}; {}", self.follows(group, *next))
             }
         }
+    }
+
+    /// Why `holder` cannot serve, as a phrase that follows its name.
+    fn why_failing(&self, group: &Group, holder: NodeId) -> String {
+        let obstacle = group.ineligibility(&self.s, holder);
+        let why = obstacle.map(|it| self.why_unable(group.id, holder, &it));
+        why.unwrap_or_else(|| "is failing a fatal check".into())
     }
 
     /// Whether a fatal check of that node fails for want of its program, which says nothing of the balancer.
@@ -239,9 +250,7 @@ impl Node {
                     ));
                 }
                 if *risk == Risk::Unverified {
-                    let why = self.why_unable(group.id, *holder, &Obstacle::Preflight);
-                    advice.because(format!("{} {why}", self.s.config.name(*holder)));
-                    advice.try_this(self.remedy(group.id, *holder, &Obstacle::Preflight));
+                    self.on_pending_claim(group, *holder, &mut advice);
                     advice.try_this(format!(
                         "or `sudo vipward switchover {}`",
                         self.group_name(group)
@@ -306,6 +315,12 @@ impl Node {
                 }
             }
         }
+        // A blocked port makes running nodes appear stopped, so it comes first unless the holder has failed.
+        let is_urgent = !matches!(finding, Finding::Down(Outage::Failing { .. }));
+        for OneWay { problem, remedy } in self.one_way_peers() {
+            advice.why.insert(if is_urgent { 0 } else { advice.why.len() }, problem.into());
+            advice.remedy.insert(if is_urgent { 0 } else { advice.remedy.len() }, remedy.into());
+        }
         advice
     }
 
@@ -341,6 +356,7 @@ impl Node {
                 advice.leave(format!("{} retries automatically; do not restart it", name(master)));
             }
             Outage::Failing { holder, .. } => {
+                advice.because(format!("{} {}", name(holder), self.why_failing(group, *holder)));
                 let untested = self.is_untested(group, *holder);
                 let built_in = self.failing(group.id, *holder).and_then(|it| built_in_remedy(&it));
                 let remedy = built_in.unwrap_or(match untested {
@@ -542,14 +558,22 @@ impl Node {
         alarms.map(|(_, (_, message))| Arc::clone(message))
     }
 
-    /// What is moved: by its IP where that was read.
+    /// Names all VIPs of a group, or the group if none of their IP addresses is known.
     fn what(&self, group: &Group) -> String {
-        let mut ips = group.ownership.addresses.values().filter_map(|address| address.ip);
-        match (ips.next(), ips.count()) {
-            (None, _) => self.group_name(group).into(),
-            (Some(ip), 0) => ip.to_string(),
-            (Some(ip), more) => format!("{ip} and {more} more"),
-        }
+        self.name_vips(group, |_| true).unwrap_or_else(|| self.group_name(group).into())
+    }
+
+    /// Names the selected VIPs by the first known IP address.
+    fn name_vips(&self, group: &Group, is_selected: impl Fn(&Address) -> bool) -> Option<String> {
+        let names = self.s.config.group(group.id).map_or(&[][..], |it| &it.address_names);
+        let selected = group.ownership.addresses.iter().filter(|(_, it)| is_selected(it));
+        // The name of a secondary or announced VIP is its IP address.
+        let mut ips =
+            selected.filter_map(|(id, it)| it.ip.or_else(|| names.get(id.index())?.parse().ok()));
+        Some(match (ips.next()?, ips.count()) {
+            (ip, 0) => ip.to_string(),
+            (ip, more) => format!("{ip} and {more} more"),
+        })
     }
 
     fn group_name(&self, group: &Group) -> &str {
@@ -591,7 +615,7 @@ impl Node {
                 let until = self.s.answered_at() + self.s.lease() * 2;
                 let told = group.ownership.addresses.values().filter_map(|it| it.verified_at).max();
                 match told.is_some_and(|at| at > until) {
-                    true => format!(". The cloud reports that {what} is still on this node"),
+                    true => format!("; the cloud reports that {what} is still on this node"),
                     false => format!(
                         "; {what} was on this node at the last cloud read, but may have failed over since"
                     ),
@@ -599,9 +623,9 @@ impl Node {
             }
             Some(Holder::Node(node)) => {
                 let taken = if led { ", which has taken over" } else { "" };
-                format!(". The cloud reports {what} on {}{taken}", self.s.config.name(*node))
+                format!("; the cloud reports {what} on {}{taken}", self.s.config.name(*node))
             }
-            Some(Holder::Outside(id)) => format!(". The cloud reports {what} on {id}"),
+            Some(Holder::Outside(id)) => format!("; the cloud reports {what} on {id}"),
         }
     }
 }

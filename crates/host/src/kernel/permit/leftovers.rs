@@ -85,7 +85,7 @@ pub async fn remove_unused_fence() {
     if let Err(error) = result {
         tracing::warn!(
             %error,
-            "the nftables table {DROP_TABLE} still fences announced VIPs; `vipward cleanup` removes it, but an LVS \
+            "the nftables table {DROP_TABLE} still fences announced VIPs; `sudo vipward cleanup` removes it, but an LVS \
              real server must be drained first"
         );
     }

@@ -116,7 +116,7 @@ fn a_real_server_accepts_connections_without_a_permit_but_resolves_no_address() 
     });
 }
 
-/// Whether the link `peer` learns the hardware address of `vip` within 300 ms.
+/// Whether the link `peer` learns the hardware address of `vip` before the kernel gives up.
 fn resolves(vip: IpAddr) -> bool {
     // Both links belong to this namespace, so the requests come from a local address.
     std::fs::write("/proc/sys/net/ipv4/conf/server/accept_local", "1").unwrap();
@@ -124,8 +124,14 @@ fn resolves(vip: IpAddr) -> bool {
     ip("addr replace fe80::1/64 dev peer nodad");
     ip("neigh flush dev peer");
     ip(&format!("neigh replace {vip} dev peer use"));
-    sleep(Duration::from_millis(300));
-    ip(&format!("neigh show {vip} dev peer")).contains("lladdr")
+    for _ in 0..500 {
+        let entry = ip(&format!("neigh show {vip} dev peer"));
+        if entry.contains("lladdr") || entry.contains("FAILED") {
+            return entry.contains("lladdr");
+        }
+        sleep(Duration::from_millis(20));
+    }
+    panic!("the lookup of {vip} did not end within 10 s");
 }
 
 #[test]

@@ -275,7 +275,7 @@ fn too_few(name: ServiceName, service: &LvsService) -> String {
         (None, false) => String::new(),
     };
     format!(
-        "{name} has too few usable servers (min_servers = {}){effect}; `vipward status --long` shows why",
+        "{name} has too few usable servers (min_servers = {}){effect}; `sudo vipward status --long` shows why",
         service.min_servers
     )
 }

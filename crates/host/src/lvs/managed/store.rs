@@ -61,7 +61,8 @@ impl Store {
         directory: &Path,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let path = directory.join(NAME);
-        let read = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?));
+        let read = vipward_sys::file::read(&path)
+            .and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?));
         let record = read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %path.display(), %error, "ignoring the unreadable LVS state");

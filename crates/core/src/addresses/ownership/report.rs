@@ -1,0 +1,103 @@
+//! Measures the stages of a failover on the new master, and reports the failover as complete or incomplete.
+
+use std::time::Duration;
+
+use super::{Ownership, OwnershipState};
+use crate::cluster::shared::Cx;
+use crate::protocol::event::{Event, EventKind};
+use crate::protocol::status::Failover;
+use crate::protocol::types::{Holder, NodeId};
+
+/// How long verification may take after the longest expected claim, before a failover is reported as incomplete.
+const VERIFICATION_ALLOWANCE: Duration = Duration::from_secs(5);
+
+/// A failover to this node that is not complete yet.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct PendingFailover {
+    report: Failover,
+    /// Whether this node has owned any VIP since the election.
+    has_moved: bool,
+    /// Whether the failover has been reported as incomplete.
+    is_reported: bool,
+}
+
+impl Ownership {
+    /// Starts the report of an election that this node has won. A re-election continues an unfinished failover.
+    pub(crate) fn begin_failover(&mut self, report: Failover) {
+        match &mut self.failover {
+            Some(pending) if report.from == Some(report.to) => pending.report.claim = None,
+            Some(_) | None => {
+                self.failover =
+                    Some(PendingFailover { report, has_moved: false, is_reported: false });
+            }
+        }
+    }
+
+    /// Forgets the failover without a report.
+    pub(crate) fn cancel_failover(&mut self) {
+        self.failover = None;
+    }
+
+    /// A different node has been elected. VIPs that have already moved here are still reported.
+    pub(crate) fn abandon_failover(&mut self, cx: &mut Cx<'_>) {
+        self.report_incomplete(cx);
+        self.failover = None;
+    }
+
+    /// Reports a failover that has moved a VIP, but has not been verified in the expected time.
+    pub(crate) fn report_overdue_failover(&mut self, cx: &mut Cx<'_>) {
+        let Some(PendingFailover { report, .. }) = &self.failover else { return };
+        let expected = cx.s.config.claim_takes(report.group) + VERIFICATION_ALLOWANCE;
+        if cx.now.since(report.at) >= expected {
+            self.report_incomplete(cx);
+        }
+    }
+
+    /// The node on which the cloud last reported the VIPs. If they were split, it is a node other than `me`.
+    pub(crate) fn previous_owner(&self, me: NodeId) -> Option<NodeId> {
+        let owners = self.last_holders().filter_map(|holder| match holder? {
+            Holder::Node(node) => Some(*node),
+            Holder::Outside(_) => None,
+        });
+        owners.min_by_key(|node| *node == me)
+    }
+
+    /// Ends the claim stage once every claim has been acknowledged.
+    pub(super) fn account_claim(&mut self, cx: &mut Cx<'_>) {
+        let holds_all = self.holds_all();
+        let Some(pending) = &mut self.failover else { return };
+        pending.has_moved |=
+            self.addresses.values().any(|it| matches!(it.known, OwnershipState::Owned(_)));
+        if pending.report.claim.is_none() && holds_all {
+            pending.report.claim = Some(cx.now.since(pending.report.at));
+            cx.s.beat_now = true; // A former master may be waiting for the switchover to end.
+            if self.addresses.is_empty() {
+                self.account_verification(cx);
+            }
+        }
+    }
+
+    /// Completes the failover once reads have confirmed every claim.
+    pub(super) fn account_verification(&mut self, cx: &mut Cx<'_>) {
+        let verified = self.verified();
+        let complete = self.failover.take_if(|it| verified && it.report.claim.is_some());
+        if let Some(PendingFailover { mut report, .. }) = complete {
+            report.verify = report.claim.map(|claim| cx.now.since(report.at + claim));
+            publish(cx, report, EventKind::FailoverFinished);
+        }
+    }
+
+    fn report_incomplete(&mut self, cx: &mut Cx<'_>) {
+        if let Some(pending) = self.failover.as_mut().filter(|it| it.has_moved && !it.is_reported) {
+            pending.is_reported = true;
+            publish(cx, pending.report.clone(), EventKind::FailoverIncomplete);
+        }
+    }
+}
+
+fn publish(cx: &mut Cx<'_>, report: Failover, kind: fn(Failover) -> EventKind) {
+    let mut event = Event::group(report.group, report.term, kind(report.clone()));
+    event.cause = report.cause;
+    cx.s.last_failover = Some(report);
+    cx.event(event);
+}

@@ -1,0 +1,54 @@
+//! Detects and describes peers that are reachable in only one direction, as behind a wrong security group.
+
+use std::time::Duration;
+
+use super::Node;
+use crate::protocol::types::NodeId;
+
+/// A peer that has sent no heartbeat for this many leases, although it answers, cannot connect to this node.
+const MISSING_HEARTBEAT_LEASES: u32 = 3;
+
+/// Connections from one node to the other fail, while those in the opposite direction work.
+pub(super) struct OneWay {
+    pub(super) problem: String,
+    pub(super) remedy: String,
+}
+
+impl OneWay {
+    /// The problem and its remedy as one message.
+    pub(super) fn message(&self) -> String {
+        format!("{}; {}", self.problem, self.remedy)
+    }
+}
+
+impl Node {
+    /// The blocked direction between this node and `node`, if the other direction works.
+    pub(super) fn one_way(&self, node: NodeId) -> Option<OneWay> {
+        let s = &self.s;
+        let refuses = s.refusals(Duration::ZERO).any(|(it, _)| it == node);
+        let peer = s.peer(node).filter(|_| s.is_live(s.now, node) && !refuses)?;
+        let beat_at = peer.beat.as_ref().map_or(peer.boot_since, |(_, at, _)| *at);
+        let is_beating =
+            s.now.since(beat_at.max(peer.boot_since)) <= s.lease() * MISSING_HEARTBEAT_LEASES;
+        let (from, to) = match (s.is_deaf(node), is_beating) {
+            (true, true) => (s.config.me, node),
+            (false, false) => (node, s.config.me),
+            (true, false) | (false, true) => return None,
+        };
+        let (from, at, to) = (s.config.name(from), s.config.at(to), s.config.name(to));
+        Some(OneWay {
+            problem: format!(
+                "{from} cannot connect to {to} at {at}, but {to} can connect to {from}"
+            ),
+            remedy: format!(
+                "on {to}: allow TCP connections from {from} to {at} in the firewall and the security group, or \
+                 correct that address in [[nodes]]"
+            ),
+        })
+    }
+
+    /// The blocked directions to all peers.
+    pub(super) fn one_way_peers(&self) -> impl Iterator<Item = OneWay> + '_ {
+        self.s.config.peers().filter_map(|node| self.one_way(node))
+    }
+}

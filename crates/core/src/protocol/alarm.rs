@@ -1,0 +1,371 @@
+//! Alarms and their severities. Their names are a stable interface that other programs read.
+
+use crate::protocol::input::ProblemSource;
+use crate::protocol::types::{AddressId, GroupId, NodeId};
+
+/// The kind of an alarm, with its subject.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub enum AlarmName {
+    /// There is no quorum, so no failover is possible.
+    NoMajority(GroupId),
+    /// A voter is unreachable. After one more failure, no failover is possible.
+    RedundancyLost,
+    /// The preflight fails.
+    Preflight,
+    /// Calls for an address keep failing.
+    ClaimFailing(GroupId, AddressId),
+    /// Something repeatedly takes an address away.
+    AddressFight(GroupId, AddressId),
+    /// A different host announces a layer 2 VIP that this node serves.
+    AddressConflict,
+    /// An address was taken away and reclaimed several times within an hour.
+    AddressTaken(GroupId, AddressId),
+    /// An address cannot be added to or removed from the kernel.
+    KernelAddress(GroupId, AddressId),
+    /// The group moved as often as `moves_per_hour` allows.
+    MovesExhausted(GroupId),
+    /// Terms cannot be written to disk.
+    StateNotWritable,
+    /// The configuration of a node in service differs from the reference.
+    ConfigDrift(NodeId),
+    /// This node's configuration differs from the reference, so it is not eligible to become master.
+    Quarantined,
+    /// No load balancer is eligible to become master of the group.
+    NoCandidate(GroupId),
+    /// This node could not repair its configuration.
+    PullFailed,
+    /// This node is running files that it recently fetched from a peer.
+    ConfigPulled,
+    /// This node's load balancer is not running the configuration that is on disk.
+    ConfigUnapplied,
+    /// A part of this node's configuration cannot be read.
+    ConfigUnreadable,
+    /// Two processes use the same node name.
+    DuplicateNode(NodeId),
+    /// A peer sends numbers that no election can have reached, and is ignored.
+    ImplausibleNode(NodeId),
+    /// A link's certificate is not accepted, or soon will not be.
+    Certificate,
+    /// A membership change is not completing.
+    VotersChanging,
+    /// An added address or group has been waiting for other nodes.
+    AddressPending,
+    /// The arbiter's storage is too slow to replace a lost standby's vote before the lease ends.
+    ArbiterSlow,
+    /// This node is missing from its peers' memberships.
+    Unlisted,
+    /// Clients are not served: the owner of the addresses is failing, or an outage has persisted for any other reason.
+    NotServing(GroupId),
+    /// No standby can take over from this master. It does not page if all standbys are in maintenance.
+    NoStandby(GroupId, Severity),
+    /// This node and a peer reject each other's messages.
+    Refused(NodeId),
+    /// The configuration file on disk was rejected, and is not the active one.
+    ReloadRefused,
+    /// A peer's clock differs from this node's.
+    Clock(NodeId),
+    /// The read-only port has reached its connection limit.
+    AdminCrowded,
+    /// A peer is reachable, but not on every link.
+    LinkDown(NodeId),
+    /// This machine lacks an address on which it should listen.
+    LinkAddress,
+    /// Connections through LVS would not survive a failover.
+    Lvs,
+    /// The cloud has announced that this machine is going away.
+    InstanceEvent(Severity),
+    /// This machine is degraded in a way that would not affect a different one.
+    Declining(Severity),
+    /// The load is too high, whichever machine owns the addresses.
+    Capacity,
+    /// The servers in LVS differ from those in its configuration file.
+    LvsServers,
+    /// A managed LVS service has fewer usable servers than its minimum.
+    LvsTooFew,
+    /// vipward cannot keep the managed LVS services as they should be.
+    LvsTable,
+    /// The directors have long disagreed about which real servers are usable.
+    LvsDisagreement,
+    /// The bridge is configured but unusable, so a planned move would break connections.
+    Seamless,
+    /// The load balancer keeps failing, and the bridge hides that from clients and checks.
+    CrashLoop,
+    /// This node's end-to-end probe of the group's VIP keeps failing.
+    VipUnreachable(GroupId),
+    /// This node cannot send its probe, or has never had a response from the group's VIP.
+    ProbeUnanswered(GroupId),
+    /// The load balancer's certificate has expired, or is about to.
+    ServiceCertificate,
+    /// A health check connects to a VIP, and so may test a different node.
+    CheckTarget,
+    /// A hook or webhook cannot run, or has failed.
+    HookFailed,
+}
+
+/// The urgency of an alarm. Sorts most urgent first.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub enum Severity {
+    /// Needs attention immediately: clients are not served, or a failover would fail.
+    Page,
+    /// Needs attention within a day.
+    Ticket,
+    /// Needs attention only if it persists.
+    Note,
+}
+
+impl Severity {
+    /// Every severity, most urgent first.
+    pub const ALL: [Self; 3] = [Self::Page, Self::Ticket, Self::Note];
+
+    /// The name used in JSON documents, metrics and hooks.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Page => "page",
+            Self::Ticket => "ticket",
+            Self::Note => "note",
+        }
+    }
+}
+
+impl ProblemSource {
+    /// The alarm that reports problems in this area.
+    pub(crate) fn alarm(self) -> AlarmName {
+        match self {
+            Self::Certificates => AlarmName::Certificate,
+            Self::LinkAddresses => AlarmName::LinkAddress,
+            Self::File => AlarmName::ReloadRefused,
+            Self::ReadOnlyPort => AlarmName::AdminCrowded,
+            Self::Announcements => AlarmName::AddressConflict,
+            Self::Servers => AlarmName::LvsServers,
+            Self::LvsTooFew => AlarmName::LvsTooFew,
+            Self::LvsTable => AlarmName::LvsTable,
+            Self::LvsDisagreement => AlarmName::LvsDisagreement,
+            Self::Bridge => AlarmName::Seamless,
+            Self::CrashLoop => AlarmName::CrashLoop,
+            Self::Probe(group) => AlarmName::VipUnreachable(group),
+            Self::ProbePath(group) => AlarmName::ProbeUnanswered(group),
+            Self::ServiceCertificates => AlarmName::ServiceCertificate,
+            Self::CheckTargets => AlarmName::CheckTarget,
+            Self::Hooks => AlarmName::HookFailed,
+        }
+    }
+}
+
+impl AlarmName {
+    /// One alarm of each kind, with the first group, address or node as its subject, and with its initial severity.
+    pub const ALL: [Self; 47] = {
+        let (group, address, node) = (GroupId(0), AddressId(0), NodeId(0));
+        [
+            Self::NotServing(group),
+            Self::VipUnreachable(group),
+            Self::NoCandidate(group),
+            Self::ClaimFailing(group, address),
+            Self::AddressFight(group, address),
+            Self::AddressConflict,
+            Self::LvsTooFew,
+            Self::NoMajority(group),
+            Self::NoStandby(group, Severity::Page),
+            Self::RedundancyLost,
+            Self::LinkAddress,
+            Self::LinkDown(node),
+            Self::AddressTaken(group, address),
+            Self::Refused(node),
+            Self::Unlisted,
+            Self::Preflight,
+            Self::Quarantined,
+            Self::MovesExhausted(group),
+            Self::KernelAddress(group, address),
+            Self::StateNotWritable,
+            Self::AddressPending,
+            Self::ArbiterSlow,
+            Self::ReloadRefused,
+            Self::ConfigDrift(node),
+            Self::ConfigUnreadable,
+            Self::PullFailed,
+            Self::DuplicateNode(node),
+            Self::ImplausibleNode(node),
+            Self::Certificate,
+            Self::ServiceCertificate,
+            Self::CheckTarget,
+            Self::HookFailed,
+            Self::ProbeUnanswered(group),
+            Self::Lvs,
+            Self::LvsTable,
+            Self::LvsDisagreement,
+            Self::Seamless,
+            Self::CrashLoop,
+            Self::InstanceEvent(Severity::Ticket),
+            Self::Declining(Severity::Ticket),
+            Self::Capacity,
+            Self::ConfigPulled,
+            Self::ConfigUnapplied,
+            Self::VotersChanging,
+            Self::Clock(node),
+            Self::AdminCrowded,
+            Self::LvsServers,
+        ]
+    };
+
+    /// The alarm's severity.
+    #[must_use]
+    pub fn severity(self) -> Severity {
+        match self {
+            Self::NotServing(_)
+            | Self::VipUnreachable(_)
+            | Self::NoCandidate(_)
+            | Self::ClaimFailing(..)
+            | Self::AddressFight(..)
+            | Self::AddressConflict
+            | Self::LvsTooFew
+            | Self::NoMajority(_) => Severity::Page,
+            Self::RedundancyLost
+            | Self::LinkAddress
+            | Self::LinkDown(_)
+            | Self::AddressTaken(..)
+            | Self::Refused(_)
+            | Self::Unlisted
+            | Self::Preflight
+            | Self::Quarantined
+            | Self::MovesExhausted(_)
+            | Self::KernelAddress(..)
+            | Self::StateNotWritable
+            | Self::ReloadRefused
+            | Self::AddressPending
+            | Self::ArbiterSlow
+            | Self::ConfigDrift(_)
+            | Self::ConfigUnreadable
+            | Self::PullFailed
+            | Self::DuplicateNode(_)
+            | Self::ImplausibleNode(_)
+            | Self::Certificate
+            | Self::ServiceCertificate
+            | Self::CheckTarget
+            | Self::HookFailed
+            | Self::ProbeUnanswered(_)
+            | Self::Lvs
+            | Self::LvsTable
+            | Self::LvsDisagreement
+            | Self::Seamless
+            | Self::CrashLoop
+            | Self::Capacity => Severity::Ticket,
+            Self::NoStandby(_, severity)
+            | Self::InstanceEvent(severity)
+            | Self::Declining(severity) => severity,
+            Self::ConfigPulled
+            | Self::ConfigUnapplied
+            | Self::VotersChanging
+            | Self::Clock(_)
+            | Self::AdminCrowded
+            | Self::LvsServers => Severity::Note,
+        }
+    }
+
+    /// The affected group, if any.
+    #[must_use]
+    pub fn group(self) -> Option<GroupId> {
+        match self {
+            Self::NoMajority(group)
+            | Self::ClaimFailing(group, _)
+            | Self::AddressFight(group, _)
+            | Self::AddressTaken(group, _)
+            | Self::KernelAddress(group, _)
+            | Self::MovesExhausted(group)
+            | Self::NoCandidate(group)
+            | Self::NotServing(group)
+            | Self::VipUnreachable(group)
+            | Self::ProbeUnanswered(group)
+            | Self::NoStandby(group, _) => Some(group),
+            Self::RedundancyLost
+            | Self::Preflight
+            | Self::StateNotWritable
+            | Self::ConfigDrift(_)
+            | Self::Quarantined
+            | Self::PullFailed
+            | Self::ConfigPulled
+            | Self::ConfigUnapplied
+            | Self::ConfigUnreadable
+            | Self::DuplicateNode(_)
+            | Self::ImplausibleNode(_)
+            | Self::Certificate
+            | Self::ServiceCertificate
+            | Self::CheckTarget
+            | Self::HookFailed
+            | Self::VotersChanging
+            | Self::Unlisted
+            | Self::Refused(_)
+            | Self::ReloadRefused
+            | Self::AddressPending
+            | Self::ArbiterSlow
+            | Self::LinkDown(_)
+            | Self::LinkAddress
+            | Self::AddressConflict
+            | Self::AdminCrowded
+            | Self::Lvs
+            | Self::LvsTable
+            | Self::LvsDisagreement
+            | Self::Seamless
+            | Self::CrashLoop
+            | Self::LvsServers
+            | Self::LvsTooFew
+            | Self::InstanceEvent(_)
+            | Self::Declining(_)
+            | Self::Capacity
+            | Self::Clock(_) => None,
+        }
+    }
+
+    /// The name used in the status, the event log and metrics.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::NoMajority(_) => "no-majority",
+            Self::RedundancyLost => "redundancy-lost",
+            Self::Preflight => "preflight",
+            Self::ClaimFailing(..) => "claim-failing",
+            Self::AddressFight(..) => "address-fight",
+            Self::AddressConflict => "address-conflict",
+            Self::AddressTaken(..) => "address-taken",
+            Self::KernelAddress(..) => "kernel-address",
+            Self::MovesExhausted(_) => "moves-exhausted",
+            Self::StateNotWritable => "state-not-writable",
+            Self::ConfigDrift(_) => "config-drift",
+            Self::Quarantined => "quarantined",
+            Self::NoCandidate(_) => "no-candidate",
+            Self::PullFailed => "pull-failed",
+            Self::ConfigPulled => "config-pulled",
+            Self::ConfigUnapplied => "config-unapplied",
+            Self::ConfigUnreadable => "config-unreadable",
+            Self::DuplicateNode(_) => "duplicate-node",
+            Self::ImplausibleNode(_) => "implausible-node",
+            Self::Certificate => "certificate",
+            Self::ServiceCertificate => "service-certificate",
+            Self::CheckTarget => "check-target",
+            Self::HookFailed => "hook-failed",
+            Self::VipUnreachable(_) => "vip-unreachable",
+            Self::ProbeUnanswered(_) => "probe-unanswered",
+            Self::AddressPending => "address-pending",
+            Self::ArbiterSlow => "arbiter-slow",
+            Self::VotersChanging => "voters-changing",
+            Self::Unlisted => "unlisted",
+            Self::NotServing(_) => "not-serving",
+            Self::NoStandby(..) => "no-standby",
+            Self::Refused(_) => "refused",
+            Self::ReloadRefused => "reload-refused",
+            Self::Clock(_) => "clock",
+            Self::LinkDown(_) => "link-down",
+            Self::LinkAddress => "link-address",
+            Self::AdminCrowded => "admin-crowded",
+            Self::Lvs => "lvs",
+            Self::Seamless => "seamless",
+            Self::CrashLoop => "crash-loop",
+            Self::InstanceEvent(_) => "instance-event",
+            Self::Declining(_) => "declining",
+            Self::Capacity => "capacity",
+            Self::LvsServers => "lvs-servers",
+            Self::LvsTooFew => "lvs-too-few",
+            Self::LvsTable => "lvs-table",
+            Self::LvsDisagreement => "lvs-disagreement",
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! What operators are told: every change of owner, no page for a planned restart, and the direction of a blocked port.
+
+use std::time::Duration;
+
+use vipward_core::*;
+
+use crate::ability::with_two_vips;
+use crate::fixture::*;
+use crate::network::Net;
+use crate::takeover::verdict;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The reported failovers as previous owner, new owner, and whether the failover was complete.
+fn failovers(net: &Net) -> Vec<(Option<NodeId>, NodeId, bool)> {
+    let reports = net.journal.iter().filter_map(|(_, _, event)| {
+        let (EventKind::FailoverFinished(it) | EventKind::FailoverIncomplete(it)) = &event.kind
+        else {
+            return None;
+        };
+        (!it.is_first).then_some((it.from, it.to, it.verify.is_some()))
+    });
+    reports.collect()
+}
+
+fn raised(net: &Net) -> Vec<AlarmName> {
+    let names = net.journal.iter().filter_map(|(_, _, event)| {
+        if let EventKind::AlarmRaised { name, .. } = event.kind { Some(name) } else { None }
+    });
+    names.collect()
+}
+
+#[test]
+fn a_reelection_during_the_claim_does_not_hide_the_failover() {
+    let mut net = Net::settled();
+    net.write_time = LEASE * 2;
+    net.kill(A);
+    net.run(H * 2);
+    assert_eq!(net.masters(), [B]);
+    net.cut(B, W);
+    net.run(LEASE * 2);
+    assert_eq!(net.masters(), []);
+    net.heal();
+    net.run(MINUTE);
+    assert_eq!(failovers(&net), [(Some(A), B, true)]);
+}
+
+#[test]
+fn a_failover_of_only_some_vips_is_reported_as_incomplete() {
+    let mut net = Net::new([A, B, W].map(|me| with_two_vips(config(me))));
+    net.run(MINUTE);
+    net.forget();
+    net.refused.insert((B, AddressId(1)));
+    net.reads_fail = true;
+    net.kill(A);
+    net.run(MINUTE);
+    assert_eq!(failovers(&net), [(Some(A), B, false)]);
+}
+
+#[test]
+fn a_failover_that_moves_nothing_is_not_reported() {
+    let mut net = Net::settled();
+    net.denies = true;
+    net.kill(A);
+    net.run(MINUTE);
+    assert_eq!((net.masters(), failovers(&net)), (vec![B], vec![]));
+}
+
+#[test]
+fn after_a_restart_of_all_nodes_the_cloud_shows_the_previous_owner() {
+    let mut net = Net::settled();
+    [A, B, W].into_iter().for_each(|node| net.kill(node));
+    [B, W].into_iter().for_each(|node| net.start(node));
+    net.run(MINUTE);
+    assert_eq!(failovers(&net), [(Some(A), B, true)]);
+}
+
+#[test]
+fn a_stopped_node_pages_only_after_the_restart_grace() {
+    for node in [A, B, W] {
+        let mut net = Net::settled();
+        let grace = config(A).restart_grace;
+        net.give(node, Input::Stop);
+        net.run(grace - H);
+        let pages = |net: &Net| raised(net).iter().any(|it| it.severity() == Severity::Page);
+        assert!(!pages(&net), "{node:?}: {:?}", raised(&net));
+        net.run(MINUTE);
+        assert!(pages(&net), "{node:?}");
+    }
+}
+
+#[test]
+fn an_alarm_stays_raised_when_its_error_changes() {
+    let mut net = Net::settled();
+    for error in ["status 500", "status 503"] {
+        net.give(B, Input::Preflight { problems: vec![error.into()] });
+    }
+    assert_eq!(raised(&net), [AlarmName::Preflight]);
+    assert_eq!(&*net.whole(B).alarms[0].2, "status 503");
+}
+
+#[test]
+fn both_ends_name_the_direction_and_the_address_of_a_blocked_port() {
+    let mut net = Net::settled();
+    net.block_port(B);
+    net.run(LEASE * 5);
+    let at = &config(A).nodes[B.index()].at;
+    for node in [A, B] {
+        let Verdict { why, remedy, .. } = verdict(&net, node);
+        assert!(why[0].contains(&format!("cannot connect to lb-b at {at}")), "{why:?}");
+        assert!(remedy[0].starts_with("on lb-b: allow TCP connections"), "{remedy:?}");
+    }
+    net.heal();
+    net.run(LEASE);
+    assert!([A, B, W].iter().flat_map(|it| net.whole(*it).peers).all(|it| it.one_way.is_none()));
+}
+
+#[test]
+fn a_standby_that_still_reaches_the_arbiter_names_a_key_mismatch() {
+    let mut net = Net::settled_pair();
+    net.cut(A, B);
+    for _ in 0..30 {
+        net.give(B, Input::Refused { peer: A, differs: Mismatch::Key });
+        net.run(H);
+    }
+    let Verdict { remedy, .. } = verdict(&net, B);
+    assert!(remedy[0].contains("copy the correct key"), "{remedy:?}");
+}
