@@ -9,7 +9,6 @@ Each case of habits.py is followed by a restart of the standby's daemon, its reb
 
 import json
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -17,17 +16,11 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
-from typing import Any
 
+from cluster import CONFIG, Cluster, require, summarize, wait
 from habits import HARMLESS, REAL, Case
-from new_user import BALANCERS, ENVIRONMENT, NODES, connect, containers, disconnect, wait_booted
+from new_user import BALANCERS, NODES, containers
 
-TIMEOUT = 60
-VIP = "10.0.0.50"
-CONFIG = "/etc/vipward/vipward.toml"
-# The only edit of the generated file. The containers share two CPUs, and no test here measures time.
-TIMING = 's/^heartbeat_interval = .*/heartbeat_interval = "400ms"\\nprobation = "1s"/'
 HAPROXY_FRONTEND = """
 frontend web
     bind :80
@@ -36,115 +29,37 @@ frontend web
 """
 
 
-class Cluster:
-    """Two load balancers and a witness in containers, and a client on their LAN."""
-
-    def __init__(self, balancer: str, directory: str) -> None:
-        self.balancer, self.space = balancer, f"vipward-habits-{balancer}"
-        self.machines = {name: containers.Machine(directory, name) for name in NODES}
-
-    def install(self, package: Path) -> None:
-        disconnect(self.space)
-        connect(self.space)
-        for name, machine in self.machines.items():
-            shutil.copy(package, machine.root / "srv")
-            software = ["nginx-light" if self.balancer == "nginx" else "haproxy", "logrotate"] if name in BALANCERS else []
-            machine.chroot("apt-get", "install", "-yq", "--no-install-recommends", "sudo", f"/srv/{package.name}", *software)
-            (machine.root / "etc/hosts").write_text("127.0.0.1 localhost server\n")
-            self.boot(name)
-        for name in BALANCERS:
-            self.shell(name, f"mkdir -p /var/www/html; printf {name} >/var/www/html/index.html; echo notes >notes")
-            self.shell(name, "echo alice:x | install -m 600 /dev/stdin older-secret")
-            if self.balancer == "haproxy":
-                self.shell(name, f"echo 192.0.2.1 >blocked.acl; echo '{HAPROXY_FRONTEND}' >>haproxy.cfg")
-            self.shell(name, f"systemctl restart {self.balancer}; cp -a . /srv/original")
-        nodes = ",".join(NODES[name] for name in BALANCERS)
-        self.shell("lb-a", f"vipward init --nodes {nodes} --witness {NODES['witness']} --vip announced={VIP} --balancer {self.balancer}")
-        self.shell("lb-a", f"sed -i '{TIMING}' {CONFIG}; grep -q older-secret {CONFIG}")
-        token = self.shell("lb-a", "vipward init --print-token")
-        self.shell("lb-b", "install -m 600 notes unreadable")
-        output = self.shell("lb-b", f"echo '{token}' | vipward init --join", succeeds=False)
-        require(f'"!/etc/{self.balancer}/unreadable"' in output, f"init --join does not name the exclusion:\n{output}")
-        self.shell("lb-b", "mv unreadable /srv")
-        for name in ("lb-b", "witness"):
-            self.shell(name, f"echo '{token}' | vipward init --join")
-        self.shell("lb-b", "mv /srv/unreadable .")
-        output = self.shell("lb-b", "vipward check --cloud", succeeds=False)
-        require(f'"!/etc/{self.balancer}/unreadable"' in output, f"check --cloud does not name the exclusion:\n{output}")
-        self.shell("lb-b", "rm unreadable; vipward check --cloud")
-        for name in NODES:
-            self.shell(name, "systemctl enable --now vipward")
-
-    def shell(self, name: str, script: str, *, succeeds: bool = True) -> str:
-        enter = ["nsenter", "-t", self.machines[name].init(), "-m", "-u", "-i", "-n", "-p", "-r", "-w"]
-        command = [*enter, "bash", "-ec", f"cd /etc/{self.balancer} 2>/dev/null || true\n{script}"]
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=ENVIRONMENT, timeout=2 * TIMEOUT, check=False)
-        if (done.returncode == 0) != succeeds:
-            raise RuntimeError(f"`{script}` on {name} exited with {done.returncode}:\n{done.stdout}")
-        return done.stdout
-
-    def boot(self, name: str) -> None:
-        self.machines[name].start(f"--network-namespace-path=/run/netns/{self.space}-{name}")
-        wait_booted(self.machines[name])
-
-    def cut_power(self, name: str) -> None:
-        machine = self.machines[name]
-        machine.die()
-        machine.process.wait()
-        for group in machine.groups:
-            containers.run("find", group, "-depth", "-type", "d", "-delete", check=False)
-        # The network namespace outlives the container.
-        containers.run("ip", "-n", f"{self.space}-{name}", "address", "flush", "to", VIP)
-
-    def reboot(self, name: str) -> None:
-        self.shell(name, "systemctl stop vipward")
-        self.cut_power(name)
-        self.boot(name)
-
-    def status(self, name: str) -> dict[str, Any]:
-        output = self.machines[name].inside("vipward", "status", "--json")
-        return dict(json.loads(output)) if output.startswith("{") else {"standing": "joining"}
-
-    def server(self) -> str:
-        """The load balancer that serves a client, if any."""
-        return str(containers.run("ip", "netns", "exec", self.space, "curl", "-sf", "-m", "1", f"http://{VIP}/", check=False))
-
-    def settle(self) -> tuple[str, str]:
-        """Waits until both load balancers are ready and in sync. Returns the master and the standby."""
-
-        def is_settled(name: str) -> bool:
-            status = self.status(name)
-            return bool(status["standing"] == "ready" and status["muted_ms"] == 0 and status["reference"] and status["reference"]["consistent"])
-
-        wait("a healthy cluster", lambda: all(map(is_settled, BALANCERS)) and self.server() in BALANCERS)
-        self.shell("witness", "vipward wait --timeout 60s")
-        master = self.server()
-        return master, next(name for name in BALANCERS if name != master)
-
-    def restore(self) -> None:
-        for name in BALANCERS:
-            if self.machines[name].process.poll() is not None:
-                self.boot(name)
-        for name in BALANCERS:
-            self.shell(name, f"find . -mindepth 1 -delete; cp -a /srv/original/. .; systemctl reload-or-restart {self.balancer}")
-            self.shell(name, "systemctl reset-failed; systemctl start vipward")
-
-    def remove(self) -> None:
-        for machine in self.machines.values():
-            machine.remove()
-        disconnect(self.space)
+def install(cluster: Cluster) -> None:
+    """Sets up the cluster, and checks on the way how `init` and `check --cloud` treat unreadable files."""
+    cluster.install("logrotate")
+    for name in BALANCERS:
+        cluster.shell(name, "echo notes >notes; echo alice:x | install -m 600 /dev/stdin older-secret")
+        if cluster.balancer == "haproxy":
+            cluster.shell(name, f"echo 192.0.2.1 >blocked.acl; echo '{HAPROXY_FRONTEND}' >>haproxy.cfg")
+        cluster.shell(name, f"systemctl restart {cluster.balancer}; cp -a . /srv/original")
+    token = cluster.initialize()
+    cluster.shell("lb-a", f"grep -q older-secret {CONFIG}")
+    cluster.shell("lb-b", "install -m 600 notes unreadable")
+    output = cluster.shell("lb-b", f"echo '{token}' | vipward init --join", succeeds=False)
+    require(f'"!/etc/{cluster.balancer}/unreadable"' in output, f"init --join does not name the exclusion:\n{output}")
+    cluster.shell("lb-b", "mv unreadable /srv")
+    for name in ("lb-b", "witness"):
+        cluster.shell(name, f"echo '{token}' | vipward init --join")
+    cluster.shell("lb-b", "mv /srv/unreadable .")
+    output = cluster.shell("lb-b", "vipward check --cloud", succeeds=False)
+    require(f'"!/etc/{cluster.balancer}/unreadable"' in output, f"check --cloud does not name the exclusion:\n{output}")
+    cluster.shell("lb-b", "rm unreadable; vipward check --cloud")
+    for name in NODES:
+        cluster.shell(name, "systemctl enable --now vipward")
 
 
-def wait(what: str, is_done: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT
-    while not is_done():
-        require(time.monotonic() < deadline, f"{what} did not come about within {TIMEOUT} s")
-        time.sleep(0.2)
-
-
-def require(holds: object, failure: str) -> None:
-    if not holds:
-        raise RuntimeError(failure)
+def restore(cluster: Cluster) -> None:
+    for name in BALANCERS:
+        if cluster.machines[name].process.poll() is not None:
+            cluster.boot(name)
+    for name in BALANCERS:
+        cluster.shell(name, f"find . -mindepth 1 -delete; cp -a /srv/original/. .; systemctl reload-or-restart {cluster.balancer}")
+        cluster.shell(name, "systemctl reset-failed; systemctl start vipward")
 
 
 def require_standing(cluster: Cluster, name: str, *, quarantined: bool, after: str) -> None:
@@ -237,16 +152,16 @@ def pull_repair(cluster: Cluster) -> None:
     wait("the failover", lambda: cluster.server() == standby)
 
 
-def run_tests(package: Path, word: str, balancer: str) -> None:
+def run_tests(word: str, balancer: str) -> None:
     tests: dict[str, Callable[[Cluster], None]] = {case.name: partial(run_case, case) for case in HARMLESS + REAL if case.balancer == balancer}
     tests |= {"a pull repairs a node on which nginx cannot start": pull_repair} if balancer == "nginx" else {"a key that requires a restart is changed": restart_procedure}
     tests = {name: test for name, test in tests.items() if word in name}
     if not tests:
         return
     with tempfile.TemporaryDirectory(prefix="vipward-habits-") as directory:
-        cluster = Cluster(balancer, directory)
+        cluster = Cluster(f"habits-{balancer}", directory, balancer)
         try:
-            cluster.install(package)
+            install(cluster)
             for name, test in tests.items():
                 try:
                     test(cluster)
@@ -254,7 +169,7 @@ def run_tests(package: Path, word: str, balancer: str) -> None:
                 except RuntimeError as error:
                     running = [machine for machine in cluster.machines.values() if machine.process.poll() is None]
                     containers.judged(f"{balancer}: {name}", "\n".join([str(error), *(machine.inside("vipward", "status") for machine in running)]))
-                cluster.restore()
+                restore(cluster)
         except (RuntimeError, subprocess.TimeoutExpired) as error:
             containers.judged(f"{balancer}: setting up the cluster", str(error))
         finally:
@@ -262,14 +177,10 @@ def run_tests(package: Path, word: str, balancer: str) -> None:
 
 
 def main() -> int:
-    package = next((containers.TARGET / "package").glob(f"vipward_*_{containers.DEBIAN}.deb"), None)
-    if not package:
-        sys.exit("package/consistency.py: no package found: run package/build first")
     containers.root()
     with ThreadPoolExecutor() as pool:
-        list(pool.map(partial(run_tests, package, "".join(sys.argv[1:2])), ["nginx", "haproxy"]))
-    print(f"{containers.counts['ok']} passed, {containers.counts['FAILED']} failed, 0 skipped")
-    return 1 if containers.counts["FAILED"] else 0
+        list(pool.map(partial(run_tests, "".join(sys.argv[1:2])), ["nginx", "haproxy"]))
+    return summarize()
 
 
 if __name__ == "__main__":

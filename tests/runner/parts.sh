@@ -247,6 +247,17 @@ part_habits() {
     count package/consistency.py
 }
 
+part_advice() {
+    prepared package/test || return 0
+    count package/advice.py
+}
+
+part_rollout() {
+    need ansible-playbook ansible-core openssh-client || { skip "the playbook" "Ansible is missing (see above)"; return; }
+    prepared package/test || return 0
+    count package/rollout.py
+}
+
 part_acceptance() {
     need_acceptance_tools || { skip "the acceptance run" "required tools are missing (see above)"; return; }
     prepared tests/acceptance/run || return 0

@@ -1,0 +1,79 @@
+# Rolls out a change to a vipward cluster: one node at a time, the master last, stopping at the first failure.
+# The inventory group `vipward` must contain every node, including the witness. Set one or more of these variables:
+#
+#   ansible-playbook rollout.yml -e '{"balancer_files": {"/etc/nginx/nginx.conf": "new/nginx.conf"}}'
+#   ansible-playbook rollout.yml -e vipward_config=new/vipward.toml
+#   ansible-playbook rollout.yml -e vipward_package=vipward_VERSION_amd64.deb
+#
+# For HAProxy, add: -e '{"balancer": "haproxy", "balancer_test": "haproxy -c -f /etc/haproxy/haproxy.cfg"}'
+- name: Require a healthy cluster, and find its masters
+  hosts: vipward
+  become: true
+  any_errors_fatal: true
+  tasks:
+    - name: Wait for a healthy cluster
+      ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }}
+      changed_when: false
+    - name: Read the status
+      ansible.builtin.command: vipward status --json
+      changed_when: false
+      register: status
+    - name: Sort the nodes
+      ansible.builtin.group_by:
+        key: "vipward_{{ 'master' if 'master' in own_roles else 'witness' if own_roles | unique == ['none'] else 'standby' }}"
+      vars:
+        own_roles: "{{ (status.stdout | from_json).groups | map(attribute='role') | list }}"
+      changed_when: false
+
+- name: Change one node at a time
+  hosts: vipward_standby:vipward_witness:vipward_master
+  become: true
+  gather_facts: false
+  serial: 1
+  any_errors_fatal: true
+  vars:
+    files: "{{ {} if 'vipward_witness' in group_names else balancer_files | default({}) }}"
+    own_file: "{{ {'/etc/vipward/vipward.toml': vipward_config} if vipward_config is defined else {} }}"
+    reloads: >-
+      {{ ([balancer_test | default('nginx -t'), 'systemctl reload ' ~ balancer | default('nginx')] if files else [])
+         + (['vipward reload'] if own_file else []) }}
+    backup: /var/cache/vipward-rollout.tar
+  tasks:
+    - name: Install the package, which restarts the daemon
+      when: vipward_package is defined
+      vars:
+        package_file: /var/cache/{{ vipward_package | basename }}
+      block:
+        - name: Copy the package
+          ansible.builtin.copy: {src: "{{ vipward_package }}", dest: "{{ package_file }}", mode: "0644"}
+        - name: Install the deb
+          ansible.builtin.apt: {deb: "{{ package_file }}"}
+          when: ansible_facts.pkg_mgr == 'apt'
+        - name: Install the rpm
+          ansible.builtin.dnf: {name: "{{ package_file }}"}
+          when: ansible_facts.pkg_mgr != 'apt'
+
+    # Ansible's own backups would be beside the files, where the load balancer might include them.
+    - name: Save the files
+      ansible.builtin.shell: umask 077; tar -cPf {{ backup }} --ignore-failed-read {{ files | combine(own_file) | map('quote') | join(' ') }} -T /dev/null
+      changed_when: false
+
+    - name: Change the configuration, and restore it if this node fails
+      block:
+        - name: Copy the files
+          ansible.builtin.copy: {src: "{{ item.value }}", dest: "{{ item.key }}"}
+          loop: "{{ files | combine(own_file) | dict2items }}"
+        - name: Test and reload
+          ansible.builtin.shell: "{{ reloads | join(' && ') }}"
+          when: reloads | length > 0
+        - name: Wait until it is safe to continue
+          ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }}
+          changed_when: false
+      rescue:
+        - name: Restore the files
+          ansible.builtin.shell: tar -tPf {{ backup }} && rm -f {{ files | map('quote') | join(' ') }} && tar -xPf {{ backup }}
+        - name: Reload the restored files
+          ansible.builtin.shell: "{{ reloads | join(' && ') }}"
+          when: reloads | length > 0
+        - name: Stop the rollout
+          ansible.builtin.fail: {msg: "The rollout failed on {{ inventory_hostname }}, whose files have been restored."}
