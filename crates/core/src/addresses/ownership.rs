@@ -19,7 +19,7 @@ use std::time::Duration;
 use self::departure::Departure;
 use self::dispute::{Dispute, PeerClaim};
 use self::reader::Reader;
-use self::reconcile::VERIFY_READ_DELAYS;
+use self::reconcile::{Suspicion, VERIFY_READ_DELAYS};
 use self::release::Releases;
 use self::report::PendingFailover;
 use super::authority::Authority;
@@ -117,8 +117,7 @@ pub(crate) struct Address {
     seen_during_call: Option<AssociationId>,
     /// When a claim of ours was last acknowledged.
     acknowledged_at: Option<Timestamp>,
-    /// First seen then: a state that a second read must confirm.
-    suspected_at: Option<Timestamp>,
+    suspicion: Option<Suspicion>,
     departure: Departure,
     dispute: Dispute,
     /// Repairs within the last minute.
@@ -335,7 +334,7 @@ impl Ownership {
             address.prepaid = false;
             address.releases = Releases::default();
             address.retry_at = now;
-            address.suspected_at = None;
+            address.suspicion = None;
             address.departure = Departure::default();
             address.plan = match address.known {
                 OwnershipState::Owned(_) if kept => Plan::Settled,
@@ -528,7 +527,7 @@ impl Address {
             before: VecDeque::new(),
             seen_during_call: None,
             acknowledged_at: None,
-            suspected_at: None,
+            suspicion: None,
             departure: Departure::default(),
             dispute: Dispute::default(),
             repairs: VecDeque::new(),

@@ -113,3 +113,35 @@ fn an_overlay_address_leaves_the_kernel_only_when_every_route_has_moved() {
     let out = rig.beat(A, Beat::owner(TERM));
     assert_eq!(kernel_orders(&out), [(BOTH[0], Presence::Absent)]);
 }
+
+#[test]
+fn two_reads_that_disagree_do_not_prove_a_move() {
+    // The route pointed here before the claim, so a read that shows it here may be stale.
+    let ours = held_by("eni-a", A);
+    let mut rig = Rig::new(one(A));
+    rig.held = ours.clone();
+    for _ in 0..4 {
+        rig.beat(B, Beat::master(TERM));
+        rig.beat(W, Beat::idle());
+        rig.pass(H);
+    }
+    let request = stand(&mut rig);
+    rig.answering = vec![W];
+    let out = rig.vote(W, &request, Vote::Granted);
+    claim(&mut rig, &out);
+    rig.reads = false;
+    let mut answer_next_read = |delay, outcome| {
+        let call = (0..200).find_map(|_| reads(&rig.pass(millis(100))).pop()).unwrap();
+        let mut out = rig.pass(delay);
+        out.extend(rig.finish(&call, outcome));
+        (mutating(&out), rig.group().addresses[0].ownership)
+    };
+    let showing = |association| {
+        let seen = Observation { address: BOTH[0], association, ip: None };
+        CallOutcome::Ok(CallReply::Described(vec![seen]))
+    };
+    let undecided = (vec![], OwnershipName::Unknown);
+    assert_eq!(answer_next_read(millis(0), CallOutcome::Busy), undecided);
+    assert_eq!(answer_next_read(millis(0), showing(ours)), undecided);
+    assert_eq!(answer_next_read(millis(2_000), showing(held_by("eni-b", B))), undecided);
+}

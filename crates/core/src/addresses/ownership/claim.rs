@@ -291,7 +291,7 @@ impl Ownership {
                 address.acknowledged_at = Some(now);
                 address.uncertain = false;
                 address.failures = 0;
-                address.suspected_at = None;
+                address.suspicion = None;
                 cx.clear(AlarmName::ClaimFailing(of.group, id));
                 if of.lead.is_some() {
                     self.guarded_since = Some(now);

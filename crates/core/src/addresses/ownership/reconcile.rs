@@ -160,7 +160,7 @@ impl Ownership {
             ReadConclusion::Mine(association) => {
                 address.known = OwnershipState::Owned(association);
                 address.verified_at = Some(cx.now);
-                address.suspected_at = None;
+                address.suspicion = None;
                 address.inherited = false;
                 address.observed = Some((seen.association.clone(), began));
                 address.plan = Plan::Settled;
@@ -178,7 +178,8 @@ impl Ownership {
             ReadConclusion::Stale => {}
             ReadConclusion::LookAgain => {
                 // However many reads hints bring meanwhile.
-                let agreed_at = address.suspected_at.unwrap_or(cx.now) + CONFIRMATION_INTERVAL;
+                let agreed_at =
+                    address.suspicion.map_or(cx.now, |it| it.at) + CONFIRMATION_INTERVAL;
                 self.read_at = self.read_at.min(agreed_at);
             }
             ReadConclusion::Elsewhere => {
@@ -187,7 +188,7 @@ impl Ownership {
                     holder.is_none() && !matches!(address.known, OwnershipState::NotOwned(None));
                 address.known = OwnershipState::NotOwned(holder);
                 address.verified_at = Some(cx.now);
-                address.suspected_at = None;
+                address.suspicion = None;
                 address.inherited = false;
                 address.observed = Some((seen.association.clone(), began));
                 // The master may be between two steps. A takeover must not start from that state.
@@ -266,6 +267,14 @@ fn with_known_owner(s: &Shared, group: GroupId, seen: &Observation) -> Observati
     seen
 }
 
+/// The result of a read that may be stale, and that a second read must confirm.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) struct Suspicion {
+    at: Timestamp,
+    /// Whether the read showed the VIP on this node.
+    is_here: bool,
+}
+
 /// What a read shows about an address.
 enum ReadConclusion {
     Mine(AssociationId),
@@ -327,18 +336,18 @@ impl Address {
         master: bool,
     ) -> ReadConclusion {
         let known = self.before.contains(&seen.map(|association| association.id.clone()));
-        if let Some(association) = seen
-            && association.holder == Holder::Node(me)
-        {
+        let own = seen.filter(|association| association.holder == Holder::Node(me));
+        let read = Suspicion { at: now, is_here: own.is_some() };
+        if let Some(association) = own {
             // One of ours from before another held it may be shown late.
             let current = matches!(&self.known, OwnershipState::Owned(id) if *id == association.id);
-            if master && known && !current && !self.is_agreed(now) {
+            if master && known && !current && !self.is_agreed(read) {
                 return ReadConclusion::LookAgain;
             }
             return ReadConclusion::Mine(association.id.clone());
         }
         // Perhaps from before the earlier life's claim.
-        if master && self.inherited && !self.is_agreed(now) {
+        if master && self.inherited && !self.is_agreed(read) {
             return ReadConclusion::LookAgain;
         }
         // While it is being claimed, whatever is shown is what the next call is fenced by.
@@ -360,16 +369,18 @@ impl Address {
             || seen.is_some_and(|it| self.seen_during_call.as_ref() == Some(&it.id));
         match seen {
             Some(_) if ids && known && fresh => ReadConclusion::Stale,
-            Some(_) if doubtful && !self.is_agreed(now) => ReadConclusion::LookAgain,
+            Some(_) if doubtful && !self.is_agreed(read) => ReadConclusion::LookAgain,
             // Nobody held it before either.
-            None if known && !self.is_agreed(now) => ReadConclusion::LookAgain,
+            None if known && !self.is_agreed(read) => ReadConclusion::LookAgain,
             Some(_) | None => ReadConclusion::Elsewhere,
         }
     }
 
     /// Whether a second look, some time after the first, has shown the same doubtful state.
-    fn is_agreed(&mut self, now: Timestamp) -> bool {
-        let since = *self.suspected_at.get_or_insert(now);
-        now.since(since) >= CONFIRMATION_INTERVAL
+    #[fault(OppositeReadsAgree: earlier = self.suspicion)]
+    fn is_agreed(&mut self, read: Suspicion) -> bool {
+        let earlier = self.suspicion.filter(|it| it.is_here == read.is_here);
+        let first = self.suspicion.insert(earlier.unwrap_or(read));
+        read.at.since(first.at) >= CONFIRMATION_INTERVAL
     }
 }
