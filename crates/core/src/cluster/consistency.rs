@@ -55,7 +55,7 @@ pub(crate) struct Gate {
     pub(crate) skippable: bool,
     /// The configuration with which it was last equal to the reference, since it is on probation.
     pub(crate) equal_as: Option<Digest>,
-    /// The configuration with which this node last rejoined although it differed, and the reference at that time.
+    /// The configuration with which this node last rejoined under the rule *daemon restart*, and the reference at that time.
     pub(crate) tolerated: Option<(Digest, Option<Digest>)>,
     /// In service since all balancers had the same configuration, under that reference.
     pub(crate) cold_under: Option<ReferenceVersion>,

@@ -187,6 +187,7 @@ impl Node {
         }
     }
 
+    #[fault(OutdatedContentsEndProbation: is_unchanged = true)]
     fn join(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         match self.compared(now) {
             ComparisonResult::Wait(_) => {}
@@ -204,8 +205,11 @@ impl Node {
             ComparisonResult::Drift(reason) => {
                 let is_ready = self.skips_probation().is_some();
                 let to = if is_ready { Standing::Ready } else { Standing::Probation };
+                let (digest, reference) = self.digests();
+                let is_unchanged =
+                    reference.is_some_and(|it| self.is_unchanged_since_restart(digest, it));
                 self.change_standing(now, to, reason, out);
-                self.s.gate.tolerated = Some(self.digests());
+                self.s.gate.tolerated = is_unchanged.then_some((digest, reference));
             }
             ComparisonResult::Different => {
                 let reason = "its configuration differs from the reference";
@@ -281,7 +285,9 @@ impl Node {
             return;
         }
         if self.s.gate.skippable
-            && (self.s.is_as_reference() || self.s.gate.tolerated == Some(self.digests()))
+            && (self.s.is_as_reference()
+                || self.has_master_contents()
+                || self.s.gate.tolerated == Some(self.digests()))
             && let Some(reason) = self.skips_probation()
         {
             self.change_standing(now, Standing::Ready, reason, out);

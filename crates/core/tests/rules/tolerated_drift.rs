@@ -161,22 +161,40 @@ fn every_node_warns_of_a_reboot_that_would_quarantine() {
     }
 }
 
+/// A drifted node rejoins on probation, learns of the reference `later`, and then that its absence was short.
+fn standing_after_short_absence(disk: PersistentState, later: Reference) -> Standing {
+    let disk = PersistentState { addresses: Some([].into()), ..disk };
+    let mut rig = Rig::start(scanned(B), 2, Some(disk), at(100_000));
+    rig.give(scan(OTHER, OTHER, true));
+    for (known, away) in [(in_force(), H * 100_000), (later, H * 100_000), (later, H)] {
+        (rig.reference, rig.away) = (Some(known), Some(away));
+        for _ in 0..8 {
+            rig.beat(W, Beat::idle());
+            rig.run_to(rig.now + H);
+        }
+    }
+    rig.node.status(rig.now).standing
+}
+
 #[test]
 fn a_drifted_node_does_not_skip_probation_after_the_reference_has_changed() {
     for (later, expected) in
         [(in_force(), Standing::Ready), (reference(SET_IN, 1, UNLOADED), Standing::Probation)]
     {
         let in_service = Some(InService { digest: OTHER, reference: OURS });
-        let disk = PersistentState { addresses: Some([].into()), in_service, ..Default::default() };
-        let mut rig = Rig::start(scanned(B), 2, Some(disk), at(100_000));
-        rig.give(scan(OTHER, OTHER, true));
-        for (known, away) in [(in_force(), H * 100_000), (later, H * 100_000), (later, H)] {
-            (rig.reference, rig.away) = (Some(known), Some(away));
-            for _ in 0..8 {
-                rig.beat(W, Beat::idle());
-                rig.run_to(rig.now + H);
-            }
-        }
-        assert_eq!(rig.node.status(rig.now).standing, expected);
+        let disk = PersistentState { in_service, ..Default::default() };
+        assert_eq!(standing_after_short_absence(disk, later), expected);
+    }
+}
+
+#[test]
+fn a_dead_masters_contents_do_not_end_probation_after_a_new_election() {
+    for (later, expected) in
+        [(in_force(), Standing::Ready), (reference(SET_IN + 1, 0, OURS), Standing::Probation)]
+    {
+        let master_contents = Some(reference(SET_IN, 0, OTHER));
+        let disk =
+            PersistentState { master_contents, reference: Some(in_force()), ..Default::default() };
+        assert_eq!(standing_after_short_absence(disk, later), expected);
     }
 }
