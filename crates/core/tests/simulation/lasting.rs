@@ -123,8 +123,8 @@ impl World {
                 Lasting::Pair(node, other, way) => self.cut_for_good(node, other, way),
                 Lasting::Wall(node, way) => {
                     for other in (0..self.plan.voters()).filter(|other| *other != node) {
-                        self.network.walled[node][other] = way != Way::In;
-                        self.network.walled[other][node] = way != Way::Out;
+                        self.network.walled[node][other] |= way != Way::In;
+                        self.network.walled[other][node] |= way != Way::Out;
                     }
                 }
                 Lasting::Storage(None) => self.storage.down_until = Nanos::MAX,
