@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use vipward_faults::fault;
 
@@ -136,10 +137,25 @@ impl Group {
             // Otherwise each node would notice one more failing VIP than the last, and resign for it.
             problems.extend(self.ownership.retried_claims().map(|id| (id, Problem::Claim)));
         }
-        let retry_at = s.now + (s.config.longest_step(self.id) + s.lease()) * RETRY_FACTOR;
+        let retry_at = s.now + self.retry_delay(s);
         let took_vips = self.ownership.confirmed_claims().next().is_some();
         self.ability.failed_attempt =
             (!problems.is_empty()).then_some(FailedAttempt { problems, took_vips, retry_at });
+    }
+
+    fn retry_delay(&self, s: &Shared) -> Duration {
+        (s.config.longest_step(self.id) + s.lease()) * RETRY_FACTOR
+    }
+
+    /// Whether flap damping may be delaying the attempt of a third load balancer. If this node forgot its own attempt
+    /// meanwhile, it could alternate with a failing master forever.
+    #[fault(ThirdNodeNeverTried = false)]
+    fn awaits_third_node(&self, s: &Shared) -> bool {
+        let master = self.serving_peer(s);
+        s.now < self.damping.until() + self.retry_delay(s)
+            && self
+                .electable_peers(s)
+                .any(|node| Some(node) != master && self.can_serve_more(s, node))
     }
 
     /// The peer that was elected last, unless it is gone.
@@ -179,7 +195,9 @@ impl Group {
     /// Updates this node's ability, and makes the comparison with its peers part of its health.
     pub(crate) fn update_ability(&mut self, cx: &mut Cx<'_>) {
         let s = &*cx.s;
-        let is_over = |it: &FailedAttempt| it.retry_at <= s.now && self.may_retry(s, it);
+        let is_over = |it: &FailedAttempt| {
+            it.retry_at <= s.now && self.may_retry(s, it) && !self.awaits_third_node(s)
+        };
         if self.ability.failed_attempt.as_ref().is_some_and(is_over) {
             self.ability.forget_attempt();
         }

@@ -203,3 +203,24 @@ fn a_private_address_that_no_node_can_configure_moves_nothing_when_a_standby_sta
     net.run(H * 60);
     assert_eq!(elected(&net), []);
 }
+
+#[test]
+fn a_third_load_balancer_is_tried_although_flap_damping_delays_it() {
+    let mut net = running([A, B, W].map(|me| {
+        with(config(me), |it| {
+            it.nodes[W.index()].witness = false;
+            it.groups[0].priorities[W.index()] = Some(priority(1));
+            (it.moves_per_hour, it.call_timeout) = (4, millis(500));
+        })
+    }));
+    net.reads_fail = true;
+    net.refused.extend([A, B].map(|node| (node, AddressId(0))));
+    // The other two alternate until the pause between failovers has reached its maximum.
+    net.kill(W);
+    net.give(A, switchover(Some(B), true));
+    net.run(millis(600_000));
+    assert!(elected(&net).len() > 8, "{:?}", elected(&net));
+    net.start(W);
+    net.run(millis(240_000));
+    assert_eq!(net.masters(), [W]);
+}
