@@ -79,7 +79,9 @@ impl Members {
     /// were taken out of the newest, which is not in force as long as one of it is gone.
     fn is_lost(&self, known: &Membership) -> bool {
         let place = |at: &str| (0..MACHINES).find(|node| machine(*node) == at);
-        let lives = |at: &str| place(at).is_none_or(|node| !self.buried[node]); // Or the arbiter.
+        let is_retired = |node: usize| self.told[node].is_none() && !self.is_listed(node);
+        let is_gone = |node: usize| self.buried[node] || is_retired(node);
+        let lives = |at: &str| !place(at).is_some_and(is_gone); // Or the arbiter.
         let ends = known.voters.iter().all(|(_, at)| lives(at));
         let asked = |at: &str| ends || known.voters.iter().any(|(_, other)| other == at);
         known.lists().any(|list| {
