@@ -308,6 +308,8 @@ part_seeds() {
 
 part_operators() { VIPWARD_DEPTH=4 count cargo_test --test rules operator_actions; }
 
+part_noise() { VIPWARD_WEEKS=52 count cargo_test --lib weeks_of_noise; }
+
 part_upgrade() {
     prepared tests/lab/run || return 0
     if VIPWARD_PREVIOUS=${VIPWARD_PREVIOUS:-$(tests/runner/previous-release)}; then

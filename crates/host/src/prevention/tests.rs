@@ -134,8 +134,8 @@ fn moves(watch: &mut SignalEvaluator, at: u64, sample: &SignalSample) -> Option<
 
 #[test]
 fn weeks_of_noise_at_two_nodes_move_nothing() {
-    // A whole year takes over a minute.
-    let weeks = if std::env::var_os("VIPWARD_CI").is_some() { 52 } else { 4 };
+    // A whole year takes two minutes, and is a release check.
+    let weeks = std::env::var("VIPWARD_WEEKS").map_or(4, |weeks| weeks.parse().unwrap());
     for week in 0..weeks {
         for serves in [true, false] {
             let mut machine = Machine::new(week * 2 + u64::from(serves));
