@@ -56,6 +56,7 @@ def page(lab):
         demand("MASTER" in shown.card(standby) and "198.51.100" in shown.card(standby), f"the new master's card: {shown.card(standby)!r}")
         # on a phone the verdict is seen without scrolling;
         browser.resize(390, 844)
+        browser.picture(lab.directory / "page-phone.png")
         bottom = browser.run("return document.getElementById('sentence').getBoundingClientRect().bottom")
         wide = browser.run("return document.documentElement.scrollWidth")
         demand(bottom < 844 and wide <= 390, f"on a phone the verdict ends at {bottom}, and the page is {wide} wide")
