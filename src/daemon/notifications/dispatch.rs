@@ -1,17 +1,22 @@
 //! Converts the core's events to webhook notifications.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+use vipward_admin::journal;
 use vipward_admin::names::Names;
-use vipward_core::{AlarmName, Cause, Drill, Event, EventKind, Failover, GroupId, Term};
+use vipward_core::{AlarmName, Cause, Drill, Event, EventKind, Failover, GroupId, NodeId, Term};
 use vipward_host::webhooks::{Notification, Webhooks};
 
 const FEED_CAPACITY: usize = 4096;
+/// How long a notification waits for the journal to name the previous master.
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The alarms that are currently raised, with their messages.
 #[derive(Clone, Default)]
@@ -53,17 +58,37 @@ pub(super) fn spawn(
     webhooks: Arc<Webhooks>,
     alarms: ActiveAlarms,
     names: watch::Receiver<Arc<Names>>,
+    state_directory: PathBuf,
 ) -> (EventFeed, JoinHandle<()>) {
-    let (feed, mut events) = mpsc::channel(FEED_CAPACITY);
+    let (feed, mut events) = mpsc::channel::<(SystemTime, Event)>(FEED_CAPACITY);
     let mut translator = Translator { alarms, names, drill: None, reported: BTreeMap::new() };
     let task = tokio::spawn(async move {
-        while let Some((at, event)) = events.recv().await {
+        while let Some((at, mut event)) = events.recv().await {
+            if let EventKind::FailoverFinished(failover) | EventKind::FailoverIncomplete(failover) =
+                &mut event.kind
+                && failover.from.is_none()
+            {
+                let names = Arc::clone(&translator.names.borrow());
+                failover.from = recorded_predecessor(failover, &state_directory, &names).await;
+            }
             if let Some(notification) = translator.translate(at, &event) {
                 webhooks.notify(notification);
             }
         }
     });
     (EventFeed(feed), task)
+}
+
+/// The previous master according to the journal. After a restart of all nodes, the core knows it only if a cloud shows it.
+async fn recorded_predecessor(
+    failover: &Failover,
+    directory: &Path,
+    names: &Names,
+) -> Option<NodeId> {
+    let term = failover.previous_term?.0;
+    let (directory, group) = (directory.to_owned(), names.group(failover.group).to_owned());
+    let search = spawn_blocking(move || journal::master_of_term(&directory, &group, term));
+    names.node_named(&timeout(JOURNAL_TIMEOUT, search).await.ok()?.ok()??)
 }
 
 struct Translator {
@@ -126,7 +151,7 @@ fn describe_alarm(label: &str, name: AlarmName, message: &str, names: &Names) ->
 /// Only the new master emits this event, so a failover is reported once. The first election and the re-election of a
 /// master are not failovers.
 fn describe_failover(failover: &Failover, names: &Names) -> Option<(String, Value)> {
-    if failover.is_first || failover.from == Some(failover.to) {
+    if failover.previous_term.is_none() || failover.from == Some(failover.to) {
         return None;
     }
     let (group, to) = (names.group(failover.group), names.node(failover.to));
@@ -150,9 +175,7 @@ fn describe_failover(failover: &Failover, names: &Names) -> Option<(String, Valu
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use vipward_core::{BootId, NodeId, Timestamp};
+    use vipward_core::{BootId, Timestamp};
     use vipward_test_support::sample_config::VALID_CONFIG;
 
     use super::*;
@@ -161,7 +184,7 @@ mod tests {
         Failover {
             group: GroupId(0),
             term: Term(term),
-            is_first: false,
+            previous_term: Some(Term(term - 1)),
             from: None,
             to: NodeId(0),
             cause: Some(Cause::Startup),
@@ -170,6 +193,25 @@ mod tests {
             claim: None,
             verify,
             at: Timestamp::default(),
+        }
+    }
+
+    #[tokio::test]
+    async fn the_journal_names_the_previous_master_unless_this_node_missed_its_election() {
+        let config = vipward_config::parse(VALID_CONFIG, "vipward.toml").unwrap();
+        let names = crate::daemon::translate::names(&config, NodeId(0), BootId(1));
+        let line = |term: u64, event: &str, to: &str| {
+            let record = json!({"seq": term, "at": "2026-01-01T00:00:00.000Z", "boot": "1", "event": event, "to": to,
+                "node": names.node(NodeId(0)), "group": names.group(GroupId(0)), "term": term});
+            format!("{record}\n")
+        };
+        let lines =
+            line(1, "master-elected", names.node(NodeId(1))) + &line(2, "role-changed", "master");
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("journal.jsonl"), lines).unwrap();
+        for (term, expected) in [(2, Some(NodeId(1))), (3, Some(NodeId(0))), (4, None)] {
+            let found = recorded_predecessor(&failover(term, None), directory.path(), &names).await;
+            assert_eq!(found, expected, "term {term}");
         }
     }
 
@@ -183,7 +225,10 @@ mod tests {
         let verified = Some(Duration::ZERO);
         for (kind, complete) in [
             (
-                EventKind::FailoverFinished(Failover { is_first: true, ..failover(1, verified) }),
+                EventKind::FailoverFinished(Failover {
+                    previous_term: None,
+                    ..failover(1, verified)
+                }),
                 None,
             ),
             (EventKind::FailoverIncomplete(failover(2, None)), Some(false)),

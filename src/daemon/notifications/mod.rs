@@ -40,8 +40,12 @@ impl Notifications {
             failures: failures.clone(),
         });
         let webhooks = Arc::new(Webhooks::spawn(&config.webhooks, recorder, context.stop.clone()));
-        let (feed, dispatcher) =
-            dispatch::spawn(Arc::clone(&webhooks), alarms.clone(), daemon.names.subscribe());
+        let (feed, dispatcher) = dispatch::spawn(
+            Arc::clone(&webhooks),
+            alarms.clone(),
+            daemon.names.subscribe(),
+            config.state.directory.clone(),
+        );
         let (config, current) = watch::channel(Arc::new(config.clone()));
         context.spawn(failures.clone().watch_files(current, context.me));
         context.spawn(failures.clone().report(context.inputs.clone()));

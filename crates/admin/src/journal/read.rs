@@ -159,6 +159,24 @@ pub fn ends_in_maintenance(directory: &Path) -> bool {
     })
 }
 
+/// The name of the node that was master of `group` in `term`, if the journal records that election.
+#[must_use]
+pub fn master_of_term(directory: &Path, group: &str, term: u64) -> Option<String> {
+    let candidates = read(directory, None).ok()?.filter(|entry| entry.line.contains("\"master"));
+    let masters = candidates.filter_map(|entry| {
+        let fields = entry.fields();
+        let text = |name| fields.get(name).and_then(Value::as_str);
+        let master = match (text("event")?, text("to")?) {
+            ("master-elected", peer) => peer,
+            ("role-changed", "master") => text("node")?,
+            _ => return None,
+        };
+        (text("group")? == group && fields.get("term")?.as_u64()? == term)
+            .then(|| master.to_owned())
+    });
+    masters.last()
+}
+
 /// The period for which the last process in the journal ran its last `vipward.toml`: from its start or last reload, to
 /// its last record. `None` unless that process ended as `ready` or on `probation`.
 #[must_use]

@@ -26,7 +26,7 @@ fn entries(directory: &Path) -> Vec<Entry> {
 fn all_kinds() -> Vec<EventKind> {
     let failover = Failover {
         group: GroupId(0),
-        is_first: false,
+        previous_term: Some(Term(41)),
         term: Term(42),
         from: Some(NodeId(1)),
         to: NodeId(0),

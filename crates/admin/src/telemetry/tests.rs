@@ -112,7 +112,7 @@ fn observed() -> Metrics {
     let millis = Duration::from_millis;
     let failover = Failover {
         group: GroupId(0),
-        is_first: false,
+        previous_term: Some(Term(41)),
         term: Term(42),
         from: None,
         to: NodeId(0),

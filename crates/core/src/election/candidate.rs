@@ -242,7 +242,7 @@ impl Group {
         };
         let renewals = granted.iter().map(|granted| granted.then_some(renewed)).collect();
         let from = self.elected.map(|elected| elected.node);
-        let is_first = self.term() == Term::default();
+        let previous_term = Some(self.term()).filter(|it| *it != Term::default());
         self.change_role(cx, cause, "elected by a majority", |group, _| {
             group.candidacy = None;
             let since = sent.number;
@@ -257,9 +257,9 @@ impl Group {
         self.ownership.begin_failover(Failover {
             group: self.id,
             term,
-            is_first,
-            // The disk does not record the last master, so after a restart of all nodes only the cloud shows it.
-            from: from.or_else(|| self.ownership.previous_owner(me).filter(|_| !is_first)),
+            previous_term,
+            // The stored state does not name the last master, so the cloud shows it after a restart of all nodes.
+            from: from.or_else(|| previous_term.and(self.ownership.previous_owner(me))),
             to: me,
             cause: Some(cause),
             detect,

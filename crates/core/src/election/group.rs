@@ -340,7 +340,7 @@ impl Group {
                 cx.s.last_failover = Some(Failover {
                     group: self.id,
                     term: elected.term,
-                    is_first: false,
+                    previous_term: None,
                     from: before,
                     to: elected.node,
                     cause,

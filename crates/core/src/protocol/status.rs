@@ -202,8 +202,8 @@ pub struct Failover {
     pub group: GroupId,
     /// The new master's term.
     pub term: Term,
-    /// Whether this node has won the group's first election, so that there was no previous master.
-    pub is_first: bool,
+    /// The previous master's term. `None` in the group's first election, and on nodes other than the new master.
+    pub previous_term: Option<Term>,
     /// The previous master, if known.
     pub from: Option<NodeId>,
     /// The new master.

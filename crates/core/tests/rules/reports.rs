@@ -18,7 +18,7 @@ fn failovers(net: &Net) -> Vec<(Option<NodeId>, NodeId, bool)> {
         else {
             return None;
         };
-        (!it.is_first).then_some((it.from, it.to, it.verify.is_some()))
+        it.previous_term.map(|_| (it.from, it.to, it.verify.is_some()))
     });
     reports.collect()
 }

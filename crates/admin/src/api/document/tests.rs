@@ -116,7 +116,7 @@ pub(in crate::api) fn status() -> Status {
         drill: None,
         last_failover: Some(Failover {
             group: GroupId(0),
-            is_first: false,
+            previous_term: Some(Term(41)),
             term: Term(42),
             from: Some(NodeId(1)),
             to: NodeId(0),
