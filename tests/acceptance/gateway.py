@@ -19,6 +19,7 @@ from typing import Any
 
 import cbor2
 from cloud import REGION, Cloud
+from harness import metadata
 from machine import GATEWAY, PORT, Instance
 from network import AUTOMATIC, ELASTIC
 from scaling import AutoScaling
@@ -113,21 +114,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def metadata(self, instance: Instance) -> Response:
         cloud, interface = self.server.cloud, f"network/interfaces/macs/{instance.mac}"
         private = cloud.interfaces.get(instance.interface, instance.addresses)
-        keys = {"Code": "Success", "AccessKeyId": "test", "SecretAccessKey": "test", "Token": "test", "Expiration": "2099-01-01T00:00:00Z"}
         values = {
-            "/latest/api/token": "token", "instance-id": instance.id, "mac": instance.mac, "network/interfaces/macs/": f"{instance.mac}/",
-            "iam/security-credentials/": "node", "iam/security-credentials/node": json.dumps(keys),
-            f"{interface}/interface-id": instance.interface, f"{interface}/local-ipv4s": "\n".join(private),
-            f"{interface}/public-ipv4s": "\n".join(ip for ip, bound in cloud.elastic.items() if bound in private),
-            f"{interface}/subnet-ipv4-cidr-block": instance.addresses[0].rpartition(".")[0] + ".0/24", f"{interface}/vpc-ipv4-cidr-blocks": "10.0.0.0/16",
-        }  # fmt: skip
+            "network/interfaces/macs/": f"{instance.mac}/",
+            f"{interface}/subnet-ipv4-cidr-block": instance.addresses[0].rpartition(".")[0] + ".0/24",
+            f"{interface}/vpc-ipv4-cidr-blocks": "10.0.0.0/16",
+        }
         if instance.ipv6:
             values["instance-type"] = "t3.small"  # Only load balancers ask, for their limit of IPv6 addresses.
             values[f"{interface}/ipv6s"] = "\n".join(cloud.ipv6s.get(instance.interface, [instance.ipv6]))
             for name, length in (("subnet", 64), ("vpc", 56)):
                 values[f"{interface}/{name}-ipv6-cidr-blocks"] = str(ip_network((instance.ipv6, length), strict=False))
-        value = values.get(self.path.removeprefix("/latest/meta-data/"), "")
-        return 200 if value else 404, [("x-aws-ec2-metadata-token-ttl-seconds", "21600")], value.encode()
+        public = {bound: ip for ip, bound in cloud.elastic.items() if bound in private}
+        mock = metadata.Instance(instance.id, instance.interface, instance.mac, private, public, values)
+        value = mock.metadata(metadata.Request(self.client_address[0], self.command, self.path, b""))
+        return 200 if value else 404, [("x-aws-ec2-metadata-token-ttl-seconds", "21600")], value or b""
 
     def api(self, caller: Instance | None, body: bytes) -> Response:
         gateway, cloud = self.server, self.server.cloud

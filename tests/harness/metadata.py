@@ -27,6 +27,8 @@ class Instance:
     private_ips: list[str] = field(default_factory=list)
     # By private address.
     public_ips: dict[str, str] = field(default_factory=dict)
+    # Further paths below /latest/meta-data.
+    extra: dict[str, str] = field(default_factory=dict)
 
     def metadata(self, request: Request) -> bytes | None:
         interface = f"network/interfaces/macs/{self.mac}"
@@ -40,6 +42,7 @@ class Instance:
             f"{interface}/interface-id": self.interface,
             f"{interface}/local-ipv4s": "\n".join(self.private_ips),
             f"{interface}/public-ipv4s": "\n".join(self.public_ips.values()),
+            **self.extra,
         }
         return values.get(request.path.removeprefix("/latest/meta-data/"), "").encode() or None
 
