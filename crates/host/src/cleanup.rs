@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use vipward_config::{Address, Config};
 use vipward_sys::netlink::{Netlink, is_permission_denied};
 
-use crate::kernel::{LeftoverTables, recorded_addresses};
+use crate::kernel::{LeftoverTables, forget_addresses, recorded_addresses};
 use crate::nftables::Family;
 use crate::{lvs, seamless};
 
@@ -71,6 +71,10 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
     // Without the drop rules, the kernel would answer for a VIP that could not be removed.
     if report.failed.is_empty() {
         names.extend(LeftoverTables::FENCE);
+        // The next daemon would otherwise restore the recorded VIPs.
+        if let Some(Err(error)) = config.map(|it| forget_addresses(&it.state.directory)) {
+            report.failed.push(("the record of added VIPs".to_owned(), error));
+        }
     }
     for (family, name) in names {
         let object = format!("the nftables table {} {name}", family.as_str());
@@ -219,6 +223,7 @@ groups = [{ name = "web", priority = { a = 2, b = 1 } }]
             ip("addr add fd12::2/128 dev eth0"); // By an operator.
             let removed = run(Some(&config)).await.unwrap().removed;
             assert_eq!(removed, ["the address 10.0.1.50", "the address fd12::1"]);
+            assert!(recorded_addresses(state.path()).is_empty());
         });
     }
 

@@ -97,6 +97,9 @@ pub(super) struct AddressState {
     /// When that selection ends, if no interface is in the VIP's subnet.
     selected_until: Option<Instant>,
     wanted: Option<Presence>,
+    /// Whether `wanted` is the previous daemon's request. This node may no longer own such a VIP, so it neither announces
+    /// the VIP nor reports a failure to add it.
+    inherited: bool,
     /// Whether it was as wanted since it is wanted so: what changes it then is something else.
     reached: bool,
     repair_limit: RepairLimit,
@@ -124,6 +127,7 @@ impl AddressState {
             selected: None,
             selected_until: None,
             wanted: None,
+            inherited: false,
             reached: false,
             repair_limit: RepairLimit::default(),
             running: None,
@@ -160,9 +164,10 @@ impl AddressState {
         seen
     }
 
-    pub(super) fn want(&mut self, wanted: Option<Presence>) {
-        if self.wanted != wanted {
-            self.wanted = wanted;
+    pub(super) fn want(&mut self, requested: Option<Presence>, inherited: bool) {
+        let wanted = requested.or(inherited.then_some(Presence::Present));
+        if (self.wanted, self.inherited) != (wanted, inherited) {
+            (self.wanted, self.inherited) = (wanted, inherited);
             self.reached = false;
             self.retry = None;
             // The core has cleared its alarm, so a lasting failure is reported again.
@@ -183,7 +188,19 @@ impl AddressState {
 
     /// Whether the address has left both the configuration and the kernel. Another group or program may then use it.
     pub(super) fn is_retired(&self) -> bool {
-        self.removed && !self.is_wanted() && self.reported == Some(Presence::Absent)
+        self.removed && !self.is_wanted() && self.is_absent()
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.removed
+    }
+
+    pub(super) fn is_absent(&self) -> bool {
+        self.reported == Some(Presence::Absent)
+    }
+
+    pub(super) fn is_inherited(&self) -> bool {
+        self.inherited
     }
 
     pub(super) fn is_wanted(&self) -> bool {
@@ -192,7 +209,7 @@ impl AddressState {
 
     /// Whether the kernel was as wanted when it was last seen.
     pub(super) fn is_settled(&self) -> bool {
-        self.wanted.is_none() || self.reached || self.is_retired()
+        self.wanted.is_none() || self.inherited || self.reached || self.is_retired()
     }
 
     /// Reports a change in whether this node could serve the VIP, so that a standby knows before it is elected.
@@ -342,6 +359,9 @@ impl AddressState {
         // A place that appears is an event.
         if !self.reached && !matches!(error, AddressError::InterfaceError(_)) {
             self.retry = self.retry.filter(|retry| now < *retry).or(Some(now + RETRY_DELAY));
+        }
+        if self.inherited {
+            return None;
         }
         let what: Arc<str> = error.to_string().into();
         let failure = self.failure.replace(Arc::clone(&what));

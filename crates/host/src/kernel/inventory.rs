@@ -1,13 +1,17 @@
-//! Records the VIPs that vipward has put on this host's interfaces, so that it can remove those that left the
-//! configuration while the daemon was not running.
+//! Records the VIPs that vipward has put on this host's interfaces. The next daemon restores the cloud VIPs after a
+//! reboot, and removes the VIPs that left the configuration while no daemon was running.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use vipward_config::Config;
+use vipward_core::{NodeId, OnIsolation};
 use vipward_sys::netlink::{InterfaceAddress, NetworkSnapshot};
 
+use super::{AddressPolicy, local_addresses};
 use crate::json_file;
 
 /// The file's name in the state directory.
@@ -40,4 +44,62 @@ pub(super) fn load(path: &Path) -> Inventory {
 /// The VIPs that are recorded in the state directory `directory`. Blocks.
 pub(crate) fn recorded_addresses(directory: &Path) -> Vec<IpAddr> {
     load(&directory.join(FILE_NAME)).into_iter().map(|entry| entry.ip).collect()
+}
+
+/// The recorded VIPs that stay on their interfaces until the core decides otherwise, because the cloud may still deliver
+/// their traffic to this node (rule: departure). VIPs that only a master may have are excluded.
+pub(super) fn inherited(inventory: &Inventory, config: &Config, me: NodeId) -> BTreeSet<IpAddr> {
+    let recorded: BTreeSet<IpAddr> = inventory.iter().map(|entry| entry.ip).collect();
+    let mut addresses = local_addresses(config, me);
+    addresses.retain(|address| {
+        let group = config.groups.get(address.id.0.index());
+        address.policy == AddressPolicy::OnDemand
+            && group.is_some_and(|group| group.on_isolation != OnIsolation::Release)
+            && recorded.contains(&address.ip)
+    });
+    addresses.iter().map(|address| address.ip).collect()
+}
+
+/// Deletes the record in the state directory `directory`. Blocks.
+pub(crate) fn forget_addresses(directory: &Path) -> io::Result<()> {
+    match std::fs::remove_file(directory.join(FILE_NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_recorded_vips_that_a_standby_may_keep_are_inherited() {
+        let text = r#"cluster = "c"
+nodes = [
+  { name = "a", links = ["10.0.1.10:1"] },
+  { name = "b", links = ["10.0.1.11:1"] },
+  { name = "w", links = ["10.0.1.12:1"], role = "witness" },
+]
+[cloud]
+region = "eu-west-1"
+[[groups]]
+name = "kept"
+priority = { a = 2, b = 1 }
+addresses = [{ kind = "secondary-ip", ip = "10.0.1.50" }, { kind = "secondary-ip", ip = "10.0.1.51" }]
+[[groups]]
+name = "released"
+priority = { a = 2, b = 1 }
+on_isolation = "release"
+addresses = [{ kind = "secondary-ip", ip = "10.0.1.52" }]
+[[groups]]
+name = "announced"
+priority = { a = 2, b = 1 }
+addresses = [{ kind = "announced", ip = "10.0.1.53" }]
+"#;
+        let config = vipward_config::parse(text, "vipward.toml").unwrap();
+        let ip = |host| IpAddr::from([10, 0, 1, host]);
+        let entry = |host| Entry { ip: ip(host), interface: "eth0".to_owned() };
+        let recorded = Inventory::from([50, 52, 53, 54].map(entry));
+        assert_eq!(inherited(&recorded, &config, NodeId(0)), BTreeSet::from([ip(50)]));
+    }
 }

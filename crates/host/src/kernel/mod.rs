@@ -21,14 +21,14 @@ mod support;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 pub use conflicts::ConflictMonitor;
 pub use default_route::watch_default_routes;
 pub use egress::{EgressMismatch, egress_mismatches};
-pub(crate) use inventory::recorded_addresses;
+pub(crate) use inventory::{forget_addresses, recorded_addresses};
 pub use ipv6_support::{Ipv6Problem, ipv6_network_problem, ipv6_problems};
 pub(crate) use permit::LeftoverTables;
 pub use permit::{
@@ -45,7 +45,8 @@ use vipward_core::{AddressId, GroupId, Input, NodeId, Presence};
 
 use crate::{Context, json_file, update_if_changed};
 
-/// Whether the core wants each address present or absent. Addresses that are not listed are left unchanged.
+/// Whether the core wants each address present or absent. Addresses that are not listed stay as the previous daemon
+/// left them.
 pub type DesiredAddresses = BTreeMap<(GroupId, AddressId), Presence>;
 
 /// The MAC address of this node's cloud network interface (ENI), once it is known.
@@ -59,6 +60,8 @@ struct Settings {
     mac: MacReceiver,
     /// The VIPs that this or an earlier process has added.
     inventory: watch::Sender<inventory::Inventory>,
+    /// See [`inventory::inherited`].
+    inherited: BTreeSet<IpAddr>,
 }
 
 /// An address that vipward may configure on a local interface.
@@ -121,10 +124,13 @@ pub fn spawn(
     wanted: watch::Receiver<DesiredAddresses>,
 ) -> Handle {
     let path = config.state.directory.join(inventory::FILE_NAME);
-    let (inventory, changes) = watch::channel(inventory::load(&path));
-    context.spawn(json_file::store(path, changes));
+    let recorded = inventory::load(&path);
+    let inherited = inventory::inherited(&recorded, config, context.me);
+    let (inventory, changes) = watch::channel(recorded);
+    // This task ends after the reconciler, so that a removal during the shutdown is recorded.
+    context.tasks.spawn(json_file::store(path, changes));
     let (addresses, current) = watch::channel(local_addresses(config, context.me));
-    let settings = Settings { addresses: current, mac, inventory };
+    let settings = Settings { addresses: current, mac, inventory, inherited };
     let (inputs, permits) = (context.inputs.clone(), context.permits.clone());
     context.tasks.spawn(run(settings, wanted, inputs, permits, context.stop.clone()));
     Handle { me: context.me, addresses }

@@ -1,7 +1,9 @@
 //! The reconciliation loop: waits for an event, reads the kernel's addresses, and corrects them.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -34,6 +36,8 @@ pub(super) struct Reconciler {
     items: Vec<AddressState>,
     configured: watch::Receiver<Vec<LocalAddress>>,
     inventory: watch::Sender<Inventory>,
+    /// The VIPs of the previous daemon for which the core has made no request yet.
+    inherited: BTreeSet<IpAddr>,
     wanted: watch::Receiver<DesiredAddresses>,
     mac: MacReceiver,
     inputs: mpsc::Sender<Input>,
@@ -53,12 +57,13 @@ impl Reconciler {
         inputs: mpsc::Sender<Input>,
         permits: PermitTimes,
     ) -> Self {
-        let Settings { addresses: configured, mac, inventory } = settings;
+        let Settings { addresses: configured, mac, inventory, inherited } = settings;
         let permit_opened = permits.subscribe();
         Self {
             items: Vec::new(),
             configured,
             inventory,
+            inherited,
             wanted,
             mac,
             inputs,
@@ -145,6 +150,7 @@ impl Reconciler {
             let now = Instant::now();
             item.announcements.follow_permit(allowed(), now);
             if item.announcements.take(now)
+                && !item.is_inherited()
                 && let Ok(link) = &seen.link
             {
                 let sent = self.announcer.announce(link, ip, allowed);
@@ -177,7 +183,10 @@ impl Reconciler {
             let Some(entry) = entry else { continue };
             let ip = held.ip;
             if self.items.iter().any(|item| item.address.ip == ip) {
-                inventory.insert(entry);
+                // `view` still shows a VIP that this pass has removed.
+                if self.items.iter().any(|item| item.address.ip == ip && !item.is_absent()) {
+                    inventory.insert(entry);
+                }
                 continue;
             }
             // Another program may have added it since, for example after a reboot.
@@ -217,13 +226,20 @@ impl Reconciler {
     fn take_orders(&mut self) {
         self.take_addresses();
         let wanted = self.wanted.borrow_and_update();
+        // Several routes can share one address, so a request for any of them counts.
+        for item in &self.items {
+            if wanted.contains_key(&item.address.id) || item.is_removed() {
+                self.inherited.remove(&item.address.ip);
+            }
+        }
         for item in &mut self.items {
-            item.want(match item.address.policy {
+            let requested = match item.address.policy {
                 AddressPolicy::Always => Some(Presence::Present),
                 AddressPolicy::OnDemand | AddressPolicy::Announced => {
                     wanted.get(&item.address.id).copied()
                 }
-            });
+            };
+            item.want(requested, self.inherited.contains(&item.address.ip));
         }
     }
 

@@ -1,5 +1,7 @@
 //! Test fixture: the reconciler on a pair of interfaces, with a listening neighbour.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -56,13 +58,23 @@ impl Bench {
 
     /// Starts with what an earlier process has recorded.
     pub(super) fn restart(addresses: Vec<LocalAddress>, inventory: Inventory) -> Self {
+        Self::inherit(addresses, inventory, BTreeSet::new())
+    }
+
+    /// Like [`Self::restart`], but keeps the VIPs in `inherited` until the core makes a request.
+    pub(super) fn inherit(
+        addresses: Vec<LocalAddress>,
+        inventory: Inventory,
+        inherited: BTreeSet<IpAddr>,
+    ) -> Self {
         let (addresses, configured) = watch::channel(addresses);
         let (recorded, inventory) = watch::channel(inventory);
         let (wanted, orders) = watch::channel(DesiredAddresses::new());
         let (mac, known) = watch::channel(None);
         let (to_core, inputs) = mpsc::channel(64);
         let stop = CancellationToken::new();
-        let settings = Settings { addresses: configured, mac: known, inventory: recorded };
+        let settings =
+            Settings { addresses: configured, mac: known, inventory: recorded, inherited };
         let permits = PermitTimes::default();
         let task = tokio::spawn(run(settings, orders, to_core, permits.clone(), stop.clone()));
         Self { wanted, addresses, inventory, mac, permits, inputs, stop, task }

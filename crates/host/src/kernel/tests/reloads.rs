@@ -1,4 +1,4 @@
-//! Tests addresses that enter and leave the configuration.
+//! Tests addresses that enter and leave the configuration, and those that an earlier daemon added.
 
 use std::collections::BTreeSet;
 
@@ -58,5 +58,41 @@ isolated_test! {
         let forgotten = outdated.inventory.wait_for(BTreeSet::is_empty);
         drop(timeout(TEST_TIMEOUT, forgotten).await.unwrap().unwrap());
         until_addresses("eth0", &[OWN, foreign, "10.0.1.50/32 global"]).await;
+    }
+}
+
+fn start_after_reboot() -> Bench {
+    let inherited = BTreeSet::from([bench::IP.parse().unwrap()]);
+    Bench::inherit(vec![ordered(Some("eth0"))], BTreeSet::new(), inherited)
+}
+
+isolated_test! {
+    async fn an_inherited_vip_is_restored_until_the_core_removes_it() {
+        machine();
+        let mut bench = start_after_reboot();
+        until_addresses("eth0", &[OWN, VIP]).await;
+        ip("addr del 10.0.1.50/32 dev eth0");
+        until_addresses("eth0", &[OWN, VIP]).await;
+        let recorded = bench.inventory.wait_for(|all| !all.is_empty());
+        drop(timeout(TEST_TIMEOUT, recorded).await.unwrap().unwrap());
+
+        // A removal just before the exit is recorded, so that the next daemon does not restore the VIP.
+        bench.want(Absent);
+        let inventory = bench.inventory.clone();
+        bench.stop().await;
+        until_addresses("eth0", &[OWN]).await;
+        assert!(inventory.borrow().is_empty());
+    }
+}
+
+isolated_test! {
+    async fn an_inherited_vip_is_announced_only_when_the_core_requests_it() {
+        machine();
+        let mut frames = listen("peer").await;
+        let bench = start_after_reboot();
+        until_addresses("eth0", &[OWN, VIP]).await;
+        assert!(timeout(SETTLE_DELAY, frames.recv()).await.is_err());
+        bench.want(Present);
+        assert!(timeout(TEST_TIMEOUT, frames.recv()).await.unwrap().is_some());
     }
 }
