@@ -158,8 +158,8 @@ pub struct ProbeResults {
     pub lost: usize,
     /// Probe requests that the measuring node sent later than scheduled.
     pub late: usize,
-    /// The number of probe requests that the measuring node sent while it had the VIP itself. They do not count towards
-    /// the outage's lower bound, `at_least_ms`.
+    /// Probe requests that the measuring node sent to itself, because it had the VIP at the time. They do not count
+    /// towards the outage's lower bound, `at_least_ms`.
     #[serde(default)]
     pub local: usize,
     /// Requests whose connection was refused.

@@ -25,7 +25,7 @@ pub struct Report {
     pub fault: String,
     /// The fault's target node.
     pub node: String,
-    /// The groups that the drill covers and whose master was the target node before the fault.
+    /// The groups under test. The fault's target node was their master before the drill.
     pub groups: Vec<String>,
     /// The result: `passed`, `failed`, `refused` or `inconclusive`.
     pub verdict: String,
@@ -47,14 +47,14 @@ pub struct Report {
     pub max_outage_ms: u64,
     /// The fault's duration; null for a switchover or a crash.
     pub for_ms: Option<u64>,
-    /// Time from the fault's start until the drill paused the fault to check whether clients were being served. A drill
-    /// pauses only a fault that cuts the target node off from the node that measures the outage.
+    /// How long the fault had lasted when the drill paused it to fetch the outage measurements. A pause is needed only
+    /// if the fault makes the measuring node unreachable.
     pub interrupted_at_ms: Option<u64>,
     /// Why the drill ended early: `stopped` (on request), `rules-gone` (its firewall rules were removed) or `outage`
     /// (the client outage exceeded `drills.abort_after`).
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub ended_early: Option<EarlyEnd>,
-    /// Whether the VIPs were moved back to the target node after the drill failed.
+    /// Whether the VIPs were moved back to their original master after the drill failed.
     pub rolled_back: Option<bool>,
     /// Errors in injecting the fault or in moving the VIPs back.
     pub problems: Vec<String>,
@@ -66,10 +66,10 @@ pub struct Report {
     pub measured: Option<Observation>,
     /// Established connections on the load balancer's ports when the fault began.
     pub connections: Option<usize>,
-    /// The failovers and switchovers that followed the fault, in order. The switchovers with which the drill returned
-    /// groups to the target node are omitted.
+    /// The failovers and switchovers that followed the fault, in order. The drill's own switchovers back to the
+    /// original master are omitted.
     pub moves: Vec<GroupMove>,
-    /// Alarms on any node that the fault does not explain.
+    /// Alarms that the injected fault does not explain, from all nodes.
     pub unexpected_alarms: Vec<NodeAlarm>,
     /// Nodes whose alarms are unknown because of missing or incomplete event logs.
     pub unchecked_nodes: Vec<String>,
@@ -83,8 +83,8 @@ pub struct Report {
     pub previous_id: Option<String>,
     /// The hash of this node's previous report.
     pub previous: Option<String>,
-    /// The longest client outage, in milliseconds, of each of the last five passed drills with the same fault. The
-    /// newest is last.
+    /// The results of the last five passed drills of this kind, oldest first. Each value is that drill's longest client
+    /// outage, in milliseconds.
     pub trend: Vec<u64>,
 }
 
@@ -130,7 +130,7 @@ pub struct Expected {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Condition {
-    /// The precondition's name. Each node's approval of the drill is also a precondition, and is named after that node.
+    /// The precondition's name. A node name, such as `lb-b`, stands for that node's approval of the drill.
     pub name: String,
     /// Whether the precondition was met.
     pub ok: bool,
@@ -151,8 +151,8 @@ impl Condition {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Observation {
-    /// The node that measured the outage, or the text `another machine` if the measurement was added with `vipward
-    /// drill report --with`.
+    /// The node that measured the outage. A measurement imported with `vipward drill report --with` shows
+    /// `another machine`.
     pub by: String,
     /// The results of probing the service.
     #[serde(flatten)]

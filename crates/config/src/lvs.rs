@@ -95,7 +95,7 @@ pub enum LvsForward {
 pub enum LvsOnDown {
     /// Remove the server from the LVS table.
     Remove,
-    /// Set the server's weight to 0, which keeps its connections.
+    /// Set the server's weight to 0; established connections stay open.
     Quiesce,
 }
 

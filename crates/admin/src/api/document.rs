@@ -40,21 +40,21 @@ pub struct StatusDocument {
     pub verdict: Option<VerdictDocument>,
     /// This node's eligibility to become master: `joining`, `probation`, `ready`, `quarantined` or `maintenance`.
     pub standing: String,
-    /// Why this node cannot become master or ranks behind others in elections, and how to change that.
+    /// The reason and the fix, if this node cannot become master or ranks behind other candidates.
     pub standing_reason: Option<String>,
-    /// How much longer this node must wait after its daemon's restart before it may vote.
+    /// The time until this node may vote. A restarted daemon must wait briefly before voting.
     #[serde(default)]
     pub muted_ms: u64,
     /// This node's configuration digest.
     pub digest: String,
-    /// The reference configuration, which a node must match to become master.
+    /// The reference configuration. The master sets it, and a standby must match it to become master.
     #[serde(default)]
     pub reference: Option<ReferenceDocument>,
-    /// The load balancers that are in service now, but would be quarantined (excluded from elections) after their next
-    /// reboot.
+    /// The load balancers that may become master now, but would be quarantined (excluded from elections) after their
+    /// next reboot.
     #[serde(default)]
     pub reboot_warnings: Vec<RebootWarningDocument>,
-    /// The groups, in configuration order. Those that a reload added come last.
+    /// The groups, in configuration order. Groups added by a reload come last.
     pub groups: Vec<GroupDocument>,
     /// New groups and addresses that this node does not serve yet.
     #[serde(default)]
@@ -63,7 +63,7 @@ pub struct StatusDocument {
     pub peers: Vec<PeerDocument>,
     /// This node's health checks.
     pub checks: Vec<CheckDocument>,
-    /// This node's failing fatal checks, built-in ones included, with their reasons.
+    /// The fatal health checks that fail on this node, and why. Includes vipward's built-in checks.
     #[serde(default)]
     pub failing: Option<String>,
     /// Whether this node can make the API calls that a failover requires.
@@ -74,7 +74,7 @@ pub struct StatusDocument {
     /// not run on AWS.
     #[serde(default)]
     pub cloud: String,
-    /// Notes about `[consistency]`, such as a pattern that matches no file.
+    /// Notes about the `[consistency]` settings, such as a pattern that matches no file.
     #[serde(default)]
     pub remarks: Vec<String>,
     /// The state of LVS in this node's kernel.
@@ -83,18 +83,18 @@ pub struct StatusDocument {
     /// The active drill.
     #[serde(default)]
     pub drill: Option<ActiveDrillDocument>,
-    /// For each of this node's `seamless` groups, the state of its bridge: the tunnel that passes new connections to a
+    /// The state of each `seamless` group's bridge on this node. A bridge is a tunnel that passes new connections to a
     /// standby if the master's load balancer fails.
     #[serde(default)]
     pub bridges: Vec<BridgeDocument>,
-    /// On the master, the other nodes that still serve client connections. Each is either a former master, or a standby
-    /// to which the master passed new connections.
+    /// The standbys that still have open client connections, such as a former master after a switchover. Only the
+    /// master reports this list.
     #[serde(default)]
     pub drains: Vec<DrainingDocument>,
     /// The entry of `drains` with the most connections.
     #[serde(default)]
     pub draining: Option<DrainingDocument>,
-    /// The last failover or switchover that this node observed since it started.
+    /// The last failover or switchover that this node has observed since its daemon started.
     pub last_failover: Option<FailoverDocument>,
 }
 
@@ -116,9 +116,9 @@ pub struct ActiveDrillDocument {
 pub struct VerdictDocument {
     /// The group name.
     pub group: String,
-    /// The health level. `ok`: healthy. `down`: clients are not served. `at-risk`: a failover would be impossible or
-    /// delayed, or the master's cloud API calls are failing. `cut-off`: this node has no quorum. `refused`: the other
-    /// nodes reject this node's messages.
+    /// The health level. `ok`: healthy. `down`: clients are not served. `at-risk`: the master's cloud API calls are
+    /// failing, or no standby could take over promptly. `cut-off`: this node has no quorum. `refused`: the other nodes
+    /// reject this node's messages.
     pub level: String,
     /// The health status as text.
     pub sentence: String,
@@ -129,7 +129,7 @@ pub struct VerdictDocument {
     pub remedy: Vec<String>,
     /// Advice on what the operator should leave alone, such as "do not move the VIPs by hand".
     pub safe: Option<String>,
-    /// The group's standbys, in order of succession.
+    /// The group's standbys, in the order in which they would take over.
     pub able: Vec<SuccessorDocument>,
 }
 
@@ -142,12 +142,12 @@ pub struct SuccessorDocument {
     /// Whether the node can take over.
     pub able: bool,
     /// What prevents a takeover: `not-running`, `unreachable`, `refused` (messages are rejected), `check` (a fatal
-    /// check fails), `joining`, `quarantined`, `maintenance`, `membership-change`, `stopping`, `reserved` (the role is
-    /// kept for a restarting master), `no-quorum`, or `preflight` (the node would be elected, but may be unable to move
-    /// the VIPs).
+    /// check fails), `joining`, `quarantined`, `maintenance`, `membership-change`, `stopping`, `reserved` (the master
+    /// is restarting and keeps its role), `no-quorum`, or `preflight` (the node would be elected, but may be unable to
+    /// move the VIPs).
     #[serde(default)]
     pub obstacle: Option<String>,
-    /// Why the node cannot take over. The text is a sentence without its subject, so display it after the node's name.
+    /// Why the node cannot take over. Prefix the text with the node's name to get a full sentence.
     pub why: Option<String>,
     /// How to make the node able to take over.
     #[serde(rename = "do")]
@@ -164,14 +164,14 @@ pub struct RebootWarningDocument {
     pub message: String,
 }
 
-/// The reference configuration, which a node must match to become master.
+/// The reference configuration. The master sets it, and a standby must match it to become master.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ReferenceDocument {
     /// The reference configuration's digest.
     pub digest: String,
-    /// The reference configuration's version, which consists of an election term and a counter, such as `42.1`. If
-    /// nodes know different versions, they use the highest.
+    /// The reference configuration's version, which consists of an election term and a counter, such as `42.1`. A
+    /// higher version supersedes a lower one.
     pub version: String,
     /// Whether this node's configuration matches the reference configuration, which the master sets.
     pub consistent: Option<bool>,
@@ -199,10 +199,10 @@ pub struct GroupDocument {
     /// Whether a majority of voters is reachable.
     #[serde(default)]
     pub quorum: bool,
-    /// Set while the master role is reserved for a master whose daemon is restarting.
+    /// Set while the master's daemon is restarting and the other nodes reserve its role.
     #[serde(default)]
     pub held: Option<ReservationDocument>,
-    /// What this node does if it loses quorum as master: `hold` or `release`.
+    /// What this node does with the VIPs if it loses quorum as master: `hold` (keep) or `release`.
     #[serde(default)]
     pub on_isolation: String,
     /// The state of the arbiter, which is the tiebreaker record in S3 or DynamoDB.
@@ -211,7 +211,7 @@ pub struct GroupDocument {
     /// The group's health status.
     #[serde(default)]
     pub verdict: Option<VerdictDocument>,
-    /// The result of this node's VIP probe.
+    /// The result of this node's test requests to the VIP.
     #[serde(default)]
     pub probe: Option<ProbeDocument>,
     /// The group's VIPs and routes.
@@ -232,8 +232,8 @@ pub struct ProbeDocument {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ArbiterDocument {
-    /// Whether the arbiter's tiebreaker vote was `free` or `held` by a node when this node last read it. The vote is
-    /// not read while the load balancers can reach each other.
+    /// The last known state of the arbiter's tiebreaker vote: `free`, or `held` by a node. The value is not refreshed
+    /// while the load balancers can reach each other.
     pub vote: Option<String>,
     /// The node that holds the arbiter's vote.
     pub holder: Option<String>,
@@ -241,7 +241,7 @@ pub struct ArbiterDocument {
     pub lease_left_ms: u64,
     /// Why the arbiter is unavailable.
     pub problem: Option<String>,
-    /// A message that states which node has the arbiter's vote, and the effect on the group.
+    /// Text that explains who holds the arbiter's tiebreaker vote, and how the group is affected.
     pub reason: String,
 }
 
@@ -268,8 +268,8 @@ pub struct AddressDocument {
     pub address: Option<String>,
     /// The cloud's view: `owned` by this node, `not-owned` or `unknown`.
     pub ownership: String,
-    /// The name of the node that owns the address. For an owner outside the cluster, the value is its instance ID or
-    /// network interface ID. It is null if the address is unassigned or its owner is unknown.
+    /// The name of the node that owns the address. An owner outside the cluster is shown by its instance ID or network
+    /// interface ID. Null if the address is unassigned or its owner is unknown.
     pub holder: Option<String>,
     /// Time since the cloud last confirmed the ownership.
     pub verified_ms_ago: Option<u64>,
@@ -301,7 +301,7 @@ pub struct PeerDocument {
     /// Why the peer's preflight fails.
     #[serde(default)]
     pub preflight_reason: Option<String>,
-    /// The peer's active alarms; empty if the peer is unreachable, or runs a vipward version that does not report them.
+    /// The peer's active alarms; empty if the peer is unreachable, or if its vipward version does not report alarms.
     #[serde(default)]
     pub alarms: Vec<PeerAlarmDocument>,
     /// Set if connections between this node and the peer can be opened in only one direction. The message gives the
@@ -347,7 +347,7 @@ pub struct CheckDocument {
     /// What the check tests, such as a URL or a program. Query strings and program arguments are omitted.
     #[serde(default)]
     pub target: String,
-    /// `passing`, `failing`, or `unknown` until the check has passed once or failed `fall` times.
+    /// `passing`, `failing` or `unknown`. A new check is `unknown` until it passes once or fails `fall` times.
     pub state: String,
     /// When the check entered its current state.
     pub since: String,
@@ -385,8 +385,8 @@ pub struct PreflightDocument {
     /// Cloud write permissions that the preflight could not verify. They do not affect `preflight.ok`.
     #[serde(default)]
     pub unproven: Vec<String>,
-    /// Findings that do not make the preflight fail. They cover harmful side effects of moving a VIP to this node,
-    /// missing IPv6 connectivity, and tests that could not run.
+    /// Findings that do not make the preflight fail. A warning reports a skipped test, missing IPv6 connectivity, or a
+    /// harmful side effect of moving a VIP to this node.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -432,7 +432,7 @@ pub struct FailoverDocument {
     pub elect_ms: Option<f64>,
     /// Time from winning the election until the cloud had acknowledged the move of every VIP.
     pub claim_ms: Option<f64>,
-    /// Time from the cloud's acknowledgement of the last VIP move until a separate API read confirmed the new owner.
+    /// Time taken to confirm the new owner with an API read, after the cloud had acknowledged every VIP's move.
     pub verify_ms: Option<f64>,
     /// When the election was won.
     pub at: String,

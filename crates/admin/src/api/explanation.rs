@@ -45,7 +45,7 @@ pub struct CandidateDocument {
     pub priority: Option<u8>,
     /// Whether the node is, or may become, master.
     pub able: bool,
-    /// A message that states whether the node can become master, with the fix for any obstacle.
+    /// Text that explains whether the node can become master and, if not, what to fix.
     pub says: String,
 }
 

@@ -13,7 +13,7 @@ pub struct SignalsDocument {
     /// The response to degradation: `act` (switch over), `watch` (only report) or `off`. A witness does not monitor its
     /// host in any mode.
     pub mode: String,
-    /// All signals.
+    /// The signals (monitored host metrics).
     pub signals: Vec<SignalDocument>,
     /// Warnings about signals that should be available on this machine but are not. Each gives the reason and the fix.
     #[serde(default)]
@@ -26,8 +26,8 @@ pub struct SignalsDocument {
 pub struct SignalDocument {
     /// The signal name.
     pub name: String,
-    /// `decline` if the signal indicates a degraded host, so a switchover may help; `load` if it indicates heavy
-    /// traffic, which would follow the VIPs to a new master.
+    /// What the signal detects. `decline`: a degraded host, so a switchover may help. `load`: heavy traffic, which a
+    /// switchover would only move to the new master.
     pub kind: String,
     /// `well` (healthy), `raised` (unhealthy), `unavailable` (this machine does not provide the metric) or `off`.
     pub state: String,
@@ -42,8 +42,8 @@ pub struct SignalDocument {
     pub moves: bool,
     /// When the signal exceeded its limit.
     pub since: Option<String>,
-    /// The predicted number of seconds until memory or disk space runs out; null unless this prediction is the reason
-    /// why the signal is `raised` (unhealthy).
+    /// The predicted number of seconds until memory or disk space runs out. Set only while this prediction makes the
+    /// signal unhealthy.
     pub full_in_s: Option<u64>,
     /// The signal's value on other load balancers, by node name.
     pub peers: BTreeMap<String, f64>,

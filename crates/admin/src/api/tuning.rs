@@ -11,16 +11,15 @@ pub struct TuningDocument {
     /// The recommendation: `keep` (leave the timing unchanged), `faster` (detect failures sooner), or `steadier` (wait
     /// longer, because the current timing can mistake a running master for a failed one).
     pub advice: String,
-    /// Whether heartbeats between all nodes have been measured for at least an hour, which a recommendation requires.
-    /// Until then, `advice` is `keep`.
+    /// Whether heartbeats between all nodes have been measured for at least an hour. With less data, `advice` is always
+    /// `keep`.
     #[serde(default = "assume_enough_data")]
     pub enough_data: bool,
     /// The current timing.
     pub now: TimingDocument,
     /// The recommended timing; equal to `now` if the advice is `keep`.
     pub better: TimingDocument,
-    /// How long heartbeats have been measured. Each pair of nodes is measured separately, and this is the shortest of
-    /// those durations.
+    /// How long heartbeats have been measured. If the duration differs between pairs of nodes, the shortest is shown.
     pub seconds: u64,
     /// Heartbeat statistics for each node and each of its peers.
     pub heard: Vec<HeartbeatStatsDocument>,
@@ -43,8 +42,8 @@ pub struct TimingDocument {
     pub misses: u32,
     /// The longest time to detect an unresponsive master.
     pub silent_death_ms: u64,
-    /// The estimated number of false positives during the observation time: how often late or randomly lost heartbeats
-    /// would make one node treat a running master as failed. A needless failover occurs only if a majority of nodes
+    /// The estimated number of false positives in the measured period. In a false positive, a node treats a running
+    /// master as failed because heartbeats are late or lost. A needless failover occurs only if a majority of nodes
     /// make this mistake at the same time.
     pub wrong: f64,
 }
@@ -61,8 +60,8 @@ pub struct HeartbeatStatsDocument {
     pub seconds: u64,
     /// Heartbeats received.
     pub heartbeats: u64,
-    /// The number of isolated heartbeats that arrived on none of the links. Consecutive losses are not counted here:
-    /// they are recorded as one delay in `heard[].late`, or as an outage in `heard[].gone` if the gap is long.
+    /// How many times a single heartbeat was lost on every link. Several losses in a row count as one delay in
+    /// `heard[].late` instead. A long gap counts as an outage in `heard[].gone`.
     pub lost: u64,
     /// A histogram of heartbeat delays. Each key is a bucket's upper bound in milliseconds, and its value is the number
     /// of heartbeats.

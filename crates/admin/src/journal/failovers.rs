@@ -17,7 +17,7 @@ pub struct FailoverSummary {
     pub group: String,
     /// The term (election number) in which the new master was elected.
     pub term: u64,
-    /// When the new master was elected, according to the earliest journal event that reports the result.
+    /// When the new master's election was first recorded in an event log.
     pub at: String,
     /// The previous master.
     pub from: Option<String>,
@@ -30,7 +30,7 @@ pub struct FailoverSummary {
     /// The duration of each stage.
     #[serde(flatten)]
     pub stages: FailoverStages,
-    /// The client outage that the VIP probe measured.
+    /// The client outage, measured with test requests to the VIP.
     #[serde(default)]
     pub outage: Option<MeasuredOutage>,
     /// A human-readable account of the failover.
@@ -47,7 +47,7 @@ pub struct FailoverStages {
     pub elect_ms: Option<f64>,
     /// Time from winning the election until the cloud had acknowledged the move of every VIP.
     pub claim_ms: Option<f64>,
-    /// Time from the cloud's acknowledgement of the last VIP move until a separate API read confirmed the new owner.
+    /// Time taken to confirm the new owner with an API read, after the cloud had acknowledged every VIP's move.
     pub verify_ms: Option<f64>,
 }
 

@@ -136,7 +136,7 @@ impl Gauges {
         let seconds =
             |name, help| meter.f64_gauge(name).with_description(help).with_unit("s").build();
         Self {
-            role: per_group("vipward_role", "1 for the node's role in the group, 0 for the others."),
+            role: per_group("vipward_role", "1 for this node's current role in the group, 0 for the other roles."),
             term: per_group("vipward_term", "The term (election number) of the latest successful election that this node knows of."),
             lease_remaining: seconds_per_group(
                 "vipward_lease_remaining_seconds",
@@ -164,14 +164,14 @@ impl Gauges {
             ),
             config_drift: seconds(
                 "vipward_config_drift_seconds",
-                "How long the node in the `peer` label has differed from the reference configuration; 0 if it matches.",
+                "How long the configuration of `peer` has differed from the master's reference configuration; 0 if they match.",
             ),
             alarm: gauge("vipward_alarm", "1 while the alarm is active."),
             alarms: gauge("vipward_alarms", "Number of active alarms, by severity."),
             info: gauge("vipward_info", "Always 1. The labels give the cluster name, the node name and the vipward version."),
             verdict: per_group(
                 "vipward_verdict",
-                "1 for the group's health status as this node assesses it, 0 for the other levels.",
+                "The group's health as seen by this node: 1 for the current level, 0 for the other levels.",
             ),
             standby_able: per_group(
                 "vipward_standby_able",
@@ -213,7 +213,7 @@ impl Gauges {
             ),
             drill_outage: seconds(
                 "vipward_drill_outage_seconds",
-                "Upper bound of the longest client outage that the probe measured in the last drill of that fault.",
+                "Longest client outage (upper bound) in the most recent drill, by kind of fault.",
             ),
             signal_state: gauge("vipward_signal_state", "1 while the monitored host metric indicates degradation or high load."),
             check_certificate_expiry: seconds(

@@ -20,21 +20,21 @@ pub(crate) struct RawTiming {
     /// `misses * heartbeat_interval`.
     #[schemars(range(min = 2, max = 10))]
     pub misses: u32,
-    /// How long a rejoining node stays on probation. To complete probation, the node must have quorum and no failing
-    /// fatal check for this long. Until then, it ranks last in elections, and is not chosen for a switchover or
-    /// failback.
+    /// How long a rejoining node must stay healthy to complete its probation. Healthy means that the node has quorum
+    /// and no failing fatal check. During probation, the node ranks last in elections, and is not chosen for a
+    /// switchover or failback.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     pub probation: HumanDuration,
     /// How often VIP ownership is verified with the cloud.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
     pub reconcile_interval: HumanDuration,
-    /// If a node's daemon is down for no longer than this, the node skips `probation` when it rejoins. With `on_stop =
-    /// "hold"`, this is also how long a master keeps its VIPs while its daemon is stopped.
+    /// The time allowed for a daemon restart. A node that rejoins within this time skips `probation`. With
+    /// `on_stop = "hold"`, a stopped master keeps its VIPs for this long.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1h"))]
     pub restart_grace: HumanDuration,
     /// Whether a refused heartbeat connection is taken as proof that the master's daemon has crashed. If true, a
     /// standby takes over without waiting for the master's lease to expire. Disable this option if a proxy or firewall
-    /// refuses connections on a node's behalf.
+    /// can refuse connections to a daemon that is still running.
     pub crash_detection: bool,
     /// What a master does when its daemon stops.
     pub on_stop: RawOnStop,
@@ -119,13 +119,13 @@ pub(crate) struct RawNode {
     /// The node's role.
     #[schemars(extend("x-change" = "restart"))]
     pub role: RawRole,
-    /// The node's heartbeat addresses, one per independent network path. The first address is paired with each peer's
-    /// first address, the second with the second, and so on.
+    /// The node's heartbeat addresses, one per independent network path. List the paths in the same order for every
+    /// node, because addresses are paired by position.
     #[schemars(required, length(min = 1, max = 8), extend("x-item-kind" = Kind::Socket))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub links: Option<Vec<SocketAddr>>,
-    /// The local address to bind for each entry of `links`. Set it if the host does not have the addresses in `links`,
-    /// for example behind NAT or in a container. `0.0.0.0` binds all addresses.
+    /// The local address to bind for each entry of `links`. Set this key if the addresses in `links` are not local to
+    /// the host, for example behind NAT or in a container. `0.0.0.0` binds all addresses.
     #[schemars(length(min = 1, max = 8), extend("x-item-kind" = Kind::Socket))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub listen: Option<Vec<SocketAddr>>,
@@ -137,8 +137,8 @@ pub(crate) struct RawNode {
     #[schemars(extend("x-kind" = Kind::InterfaceId))]
     #[schemars(extend("x-change" = "reload; the node itself: restart"))]
     pub network_interface_id: Option<String>,
-    /// The cloud's ID for this node, for VIPs with `kind = "command"`. It must match the ID that the VIP's `program`
-    /// prints when this node owns the VIP.
+    /// The cloud's ID for this machine. The `program` of a VIP with `kind = "command"` must print this ID when this
+    /// node owns the VIP.
     #[schemars(extend("x-kind" = Kind::Word))]
     #[schemars(extend("x-change" = "reload"))]
     pub cloud_id: Option<String>,
@@ -170,20 +170,21 @@ pub(crate) struct RawGroup {
     /// Whether a higher-priority node takes over from a running master (failback).
     #[schemars(extend("x-change" = "reload"))]
     pub preempt: bool,
-    /// With `preempt`, how long a standby must have had a higher priority than the master before it takes over.
+    /// With `preempt`, how long a standby must have had a higher priority than the master before taking over.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub preempt_delay: HumanDuration,
     /// What the master does when it loses quorum. A group of layer 2 VIPs (`kind = "announced"`) always uses `release`.
     #[schemars(extend("x-change" = "reload"))]
     pub on_isolation: RawOnIsolation,
-    /// Whether the master forwards connections to other nodes through a tunnel (the bridge). A standby then accepts the
-    /// new connections that the master's load balancer would refuse, and established connections survive a switchover.
+    /// Whether the master forwards connections to other nodes through a tunnel (the bridge). With the bridge, a standby
+    /// serves new connections while the master's load balancer is down. Established connections also survive a
+    /// switchover.
     #[schemars(extend("x-change" = "reload"))]
     pub seamless: bool,
-    /// With `seamless`, how long the master keeps forwarding established connections to the node that accepted them.
-    /// For a former master's connections, the period starts at the failover or switchover. For connections that the
-    /// master passed to a standby, it starts when the newest one was opened.
+    /// With `seamless`, how long the master keeps forwarding client connections that are open on a different node, such
+    /// as the former master. The timer starts when the VIP moves, and restarts whenever the master passes a new
+    /// connection to that node.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub drain: HumanDuration,
@@ -259,8 +260,9 @@ pub(crate) enum RawAddress {
     /// A VPC route to the master, for an overlay address outside the VPC's CIDR range. It works across
     /// Availability Zones without a public address.
     Route {
-        /// An IPv4 or IPv6 prefix such as "192.168.255.1/32", or a managed prefix list. All prefixes of such a list
-        /// move with one API call per route table. A /32 or /128 is added to the master's loopback interface.
+        /// An IPv4 or IPv6 prefix such as "192.168.255.1/32", or a managed prefix list. A whole prefix list moves with
+        /// one API call per route table. If the destination is a single address (/32 or /128), vipward adds it to the
+        /// master's loopback interface.
         #[schemars(required, extend("x-kind" = Kind::Destination))]
         destination: Option<String>,
         /// The route tables to update. The route must already exist in each.
@@ -284,7 +286,8 @@ pub(crate) enum RawAddress {
         /// The program, run without a shell as `PROGRAM observe|claim|release|prove ID`.
         #[schemars(required)]
         program: Option<Command>,
-        /// How the cloud rejects a former master's delayed request to take the VIP (a `claim`).
+        /// The cloud's protection against a delayed `claim`: a request from a former master that arrives after a
+        /// failover.
         #[serde(default)]
         fence: RawFence,
         /// Whether the program prints an assignment ID: an ID that changes each time the VIP is assigned to a node,
@@ -295,8 +298,8 @@ pub(crate) enum RawAddress {
         /// vipward runs `release` before `claim`, and you must set `fence = "two-calls"`.
         #[serde(default = "enabled")]
         reassigns: bool,
-        /// Addresses with the same queue name are changed one at a time. Use a queue if the cloud rejects concurrent
-        /// changes, for example to the routes of one route table.
+        /// A name of your choice. vipward moves VIPs with the same `queue` one at a time. Use a queue if the cloud
+        /// rejects concurrent changes, for example to the routes of one route table.
         #[schemars(extend("x-kind" = Kind::Word))]
         queue: Option<String>,
     },
@@ -312,10 +315,9 @@ pub(crate) enum RawFence {
     /// The cloud accepts a delayed claim, and the current master then takes the VIP back.
     #[default]
     None,
-    /// The cloud supports two conditional calls: `release` succeeds only if the VIP has not been reassigned since
-    /// vipward last read its owner, and `claim` can be made to succeed only if the VIP has no owner.
+    /// The cloud rejects a `release` if the VIP was reassigned after vipward last read its owner. The cloud can also
+    /// reject a `claim` if the VIP has an owner.
     TwoCalls,
-    /// The cloud supports one conditional call: `claim` can be made to succeed only if the VIP has not been reassigned
-    /// since vipward last read its owner.
+    /// The cloud can reject a `claim` if the VIP was reassigned after vipward last read its owner.
     OneCall,
 }

@@ -21,7 +21,7 @@ pub(crate) struct RawConsistency {
     #[schemars(length(max = 16))]
     pub packages: Vec<String>,
     /// Regular expressions for lines to exclude from comparison. `{{node}}` expands to the node's name, and
-    /// `{{link:0}}` to its first link's address.
+    /// `{{link:0}}` to the first IP address in the node's `links`.
     #[schemars(length(max = 64))]
     pub ignore: Vec<String>,
     /// Verifies that the load balancer has loaded the current version of the files listed in `files`.
@@ -33,11 +33,11 @@ pub(crate) struct RawConsistency {
     /// Whether a quarantined node (one whose configuration differs from the master's) may become master when no other
     /// node can.
     pub last_resort: bool,
-    /// How a node repairs configuration drift.
+    /// What a node does when its files differ from the master's.
     pub repair: RawRepair,
-    /// With `repair = "pull"`, the command that validates the master's files once they are installed on this node. If
-    /// the command fails, the previous files are restored. Example: `systemd-run --quiet --wait --pipe --collect nginx
-    /// -t`.
+    /// With `repair = "pull"`, the command that validates the files after this node has fetched them from the master
+    /// and installed them. If the command fails, the previous files are restored. Example:
+    /// `systemd-run --quiet --wait --pipe --collect nginx -t`.
     pub pull_test: Option<Command>,
     /// With `repair = "pull"`, the command that loads the files fetched from the master. Example: `systemctl
     /// reload-or-restart nginx`.
@@ -48,8 +48,8 @@ pub(crate) struct RawConsistency {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawApplied {
-    /// The load balancer's pid file. If a file listed in `files` has changed since the load balancer last started or
-    /// reloaded, vipward treats the unloaded change as a configuration difference.
+    /// The load balancer's pid file. An edit to any of the `files` counts as a configuration difference until the load
+    /// balancer reloads or restarts.
     #[schemars(required, extend("x-kind" = Kind::Path))]
     pub pid_file: Option<PathBuf>,
 }

@@ -11,8 +11,8 @@ use crate::scalars::{HumanDuration, Kind, Window};
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawDrills {
-    /// The service's URL on its VIP. During a drill, a node other than the drill's target requests this URL every 50ms
-    /// to measure the client outage.
+    /// A URL that reaches your service through the VIP. While a drill disrupts one node, a different node requests this
+    /// URL every 50ms to measure the client outage.
     #[schemars(required)]
     pub probe: Option<super::RawHttp>,
     /// The load balancer's TCP ports. `vipward drill silence` and `vipward drill balancer` block these ports. `vipward
@@ -22,15 +22,16 @@ pub(crate) struct RawDrills {
     /// When drills may start, in UTC, such as "Mon..Thu 09:00-16:00". Default: any time.
     pub window: Option<Window>,
     /// The longest client outage with which a drill still passes. Default: 15s if a cloud API moves any address,
-    /// otherwise 5s. If `cloud.move_timeout` exceeds `cloud.call_timeout`, the time allowed for moving the VIPs is
-    /// added to the default.
+    /// otherwise 5s. On a slow cloud (`cloud.move_timeout` exceeds `cloud.call_timeout`), the default is extended by
+    /// the time allowed for moving the VIPs.
     #[schemars(extend("x-minimum" = "10ms", "x-maximum" = "10min"))]
     pub max_outage: Option<HumanDuration>,
-    /// If the client outage exceeds this duration, the drill removes the injected fault and moves the VIPs back. If
-    /// `cloud.move_timeout` exceeds `cloud.call_timeout`, the time allowed for moving the VIPs is added to the default.
+    /// If the client outage exceeds this duration, the drill removes the injected fault and moves the VIPs back. On a
+    /// slow cloud (`cloud.move_timeout` exceeds `cloud.call_timeout`), a value of exactly 30s is extended by the time
+    /// allowed for moving the VIPs. The extension applies even if you set 30s explicitly.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "10min"))]
     pub abort_after: HumanDuration,
-    /// How long a group must have kept its master before a drill may start.
+    /// The minimum time between a group's last change of master and a drill.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub settle_time: HumanDuration,
     /// The Alertmanagers that a drill queries for the cluster's alerts.

@@ -12,11 +12,11 @@ pub(crate) struct RawHooks {
     /// Runs when this node becomes master. The commands run in list order.
     #[schemars(length(max = 16))]
     pub on_master: Vec<Command>,
-    /// Runs when a different node becomes master. It is also the fallback for `on_fault` and `on_stop`: it runs if this
-    /// node stops serving as master and the hook for that event is empty.
+    /// Runs when a different node becomes master. When this node stops serving as master, `on_backup` also runs in
+    /// place of an empty `on_fault` or `on_stop` hook.
     #[schemars(length(max = 16))]
     pub on_backup: Vec<Command>,
-    /// Runs when this node has lost quorum or resigned as master, but is still serving clients.
+    /// Runs on a master that loses quorum or resigns, but keeps serving clients.
     #[schemars(length(max = 16))]
     pub on_holding: Vec<Command>,
     /// Runs instead of `on_backup` when a fatal check fails on a standby, or when a master releases its VIPs because it

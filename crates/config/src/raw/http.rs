@@ -36,7 +36,7 @@ pub(crate) struct RawRequest {
     /// The trusted CA certificates (PEM). Default: the system's trust store.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub ca_file: Option<PathBuf>,
-    /// Whether to accept any server certificate. Even if true, a health check reports the certificate's expiry date.
+    /// Whether to accept any server certificate. A health check still reports the certificate's expiry date.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure: bool,
     /// The accepted status codes. Default: any 2xx or 3xx.

@@ -16,17 +16,17 @@ pub(crate) struct RawLvs {
     /// The group whose nodes are the LVS directors. Default: the first group.
     #[schemars(extend("x-kind" = Kind::Name))]
     pub group: Option<String>,
-    /// Whether the two directors synchronize connections, which then survive failover.
+    /// Whether the two LVS directors synchronize their connection tables, so that connections survive a failover.
     pub sync: bool,
     /// The VXLAN (UDP) port for connection synchronization.
     #[schemars(range(min = 1, max = 65535))]
     pub port: u16,
-    /// The keepalived or `ipvsadm-restore` file that defines the LVS table. It is compared between nodes, and with the
-    /// kernel's table.
+    /// The keepalived or `ipvsadm-restore` file that defines the LVS table. vipward checks that this file is the same
+    /// on all directors, and that it matches the kernel's table.
     #[schemars(extend("x-kind" = Kind::Path))]
     pub file: Option<PathBuf>,
-    /// Whether to allow schedulers that may choose different real servers on different directors. With such a
-    /// scheduler, a failover can break the connections that are not yet synchronized.
+    /// Whether to allow schedulers that do not pick the same real server on every director (LVS node). With these
+    /// schedulers, a failover can break connections that are not yet synchronized to the standby.
     pub any_scheduler: bool,
     /// The virtual services that vipward manages.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -63,8 +63,8 @@ pub(crate) struct RawLvsService {
     /// The LVS scheduler that selects a real server for each new connection, as in `ipvsadm -s`.
     #[schemars(length(min = 1, max = 15))]
     pub scheduler: String,
-    /// The scheduler's flags, as in `ipvsadm -b`. With the `mh` scheduler, `mh-fallback` is always set, and `mh-port`
-    /// is set if this key is omitted. With the `sh` scheduler, the same applies to `sh-fallback` and `sh-port`.
+    /// The scheduler's flags, as in `ipvsadm -b`. Default: `mh-port` for the `mh` scheduler, and `sh-port` for `sh`.
+    /// vipward always adds `mh-fallback` for `mh`, and `sh-fallback` for `sh`.
     #[schemars(length(max = 3))]
     pub flags: Option<Vec<String>>,
     /// How long a client's new connections keep going to the same real server. Default: no persistence.
@@ -83,8 +83,8 @@ pub(crate) struct RawLvsService {
     /// The minimum number of usable real servers. With fewer, the service counts as down.
     #[schemars(range(min = 1, max = 4096))]
     pub min_servers: u16,
-    /// Whether to send traffic to failing real servers as well when the service has fewer than `min_servers` usable
-    /// servers. This applies only if there is no `sorry_server`. Drained servers stay unused.
+    /// Whether real servers that fail their checks receive traffic anyway when fewer than `min_servers` are usable.
+    /// Drained servers stay unused. A service with a `sorry_server` ignores this key.
     pub fail_open: bool,
     /// A fallback server that receives all new connections while fewer than `min_servers` real servers are usable.
     pub sorry_server: Option<RawLvsSorryServer>,
@@ -166,7 +166,7 @@ pub(crate) struct RawLvsSorryServer {
     pub weight: Option<u16>,
     /// Overrides the service's `forward` for this server.
     pub forward: Option<LvsForward>,
-    /// How the sorry server is taken out of service while it is not needed. Default: the service's `on_down`.
+    /// How the fallback server is taken out of service while it is not needed. Default: the service's `on_down`.
     pub on_down: Option<LvsOnDown>,
 }
 
@@ -189,7 +189,7 @@ pub(crate) struct RawLvsCheck {
     /// The port to check. Default: the real server's port.
     #[schemars(range(min = 1, max = 65535))]
     pub port: Option<u16>,
-    /// The Host header, and with `https` the name for SNI and certificate verification.
+    /// The Host header. An `https` check also uses this name for SNI and certificate verification.
     #[schemars(length(min = 1))]
     pub host: Option<String>,
     /// The accepted HTTP status codes or ranges of codes. Default: `"200-399"`.
@@ -206,7 +206,8 @@ pub(crate) struct RawLvsCheck {
     /// The time between runs.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1h"))]
     pub interval: HumanDuration,
-    /// The time until a failed check is retried while the real server still counts as up. Default: `interval`.
+    /// The delay before a failed check is retried. It applies only until the real server is marked down. Default:
+    /// `interval`.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "1h"))]
     pub retry_interval: Option<HumanDuration>,
     /// The timeout of one run. Default: 1s, or `interval` if that is shorter.

@@ -41,7 +41,8 @@ pub(super) struct RawConfig {
     #[schemars(required, extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "restart"))]
     pub cluster: Option<String>,
-    /// The local node's name. "auto" selects the node that matches this host's instance ID, IP address or hostname.
+    /// The local node's name. "auto" selects the `[[nodes]]` entry that matches this host's instance ID, IP address or
+    /// hostname.
     #[schemars(extend("x-kind" = Kind::Name))]
     #[schemars(extend("x-change" = "restart"))]
     pub node: String,
@@ -53,7 +54,8 @@ pub(super) struct RawConfig {
     /// The cluster's members: load balancers and witnesses.
     #[schemars(required, length(min = 1, max = 9))]
     pub nodes: Option<Vec<RawNode>>,
-    /// Groups of virtual IPs (VIPs) that move together. Groups with different masters form an active-active cluster.
+    /// Groups of virtual IPs (VIPs) that move together. For an active-active cluster, give the groups different
+    /// masters.
     #[schemars(required, length(min = 1, max = 64))]
     pub groups: Option<Vec<RawGroup>>,
     /// The cloud API that moves the VIPs.
@@ -68,8 +70,8 @@ pub(super) struct RawConfig {
     #[schemars(length(max = 64))]
     #[schemars(extend("x-change" = "reload"))]
     pub checks: Vec<RawCheck>,
-    /// The files, command output and package versions that are compared between nodes. To become master, a node must
-    /// match the current master in all of them. The master's copy is called the reference configuration.
+    /// The files, command output and package versions that are compared between nodes. On the master, these items form
+    /// the reference configuration. A standby must match the reference configuration to become master.
     #[schemars(extend("x-change" = "reload"))]
     pub consistency: Option<RawConsistency>,
     /// Monitoring and connection synchronization for Linux Virtual Server (LVS).
@@ -151,20 +153,19 @@ pub(super) struct RawCloud {
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "15s"))]
     #[schemars(extend("x-change" = "reload"))]
     pub propagation_delay: Option<HumanDuration>,
-    /// The timeout for assigning (claiming) or releasing a VIP through a `command` program or on Alibaba Cloud. If the
-    /// cloud reports an address as busy for longer than this, vipward treats its attempts to assign that address as
-    /// failed. Default: 2min on Alibaba Cloud or if an address has `reassigns = false`, and otherwise the value of
-    /// `call_timeout`.
+    /// The timeout for attaching or detaching a `command` or Alibaba Cloud VIP. A move also counts as failing if the
+    /// cloud reports the VIP as busy for longer than this. Default: `call_timeout`. On Alibaba Cloud, or if any VIP has
+    /// `reassigns = false`, the default is 2min.
     #[schemars(extend("x-minimum" = "100ms", "x-maximum" = "10min"))]
     #[schemars(extend("x-change" = "reload"))]
     pub move_timeout: Option<HumanDuration>,
     /// The time from a successful preflight to the next one. A preflight tests the API calls that a failover requires.
-    /// On AWS, its dry-run calls appear in CloudTrail.
+    /// On AWS, the preflight's dry-run calls appear in CloudTrail.
     #[schemars(extend("x-minimum" = "10s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub preflight_interval: HumanDuration,
     /// Each node's API rate limit. If you set this key, both reads and mutating calls count towards the limit. If you
-    /// omit it, the limit is 300 and applies only to mutating calls, except on Alibaba Cloud, where reads also count.
+    /// omit it, the limit is 300 mutating calls. On Alibaba Cloud, reads always count.
     #[schemars(range(min = 6, max = 60_000))]
     #[schemars(extend("x-change" = "reload"))]
     pub calls_per_minute: Option<u32>,
@@ -210,8 +211,8 @@ pub(super) enum RawProvider {
 pub(super) enum RawClaim {
     /// Use one unconditional call. If a former master's delayed request moves the VIP away, the master takes it back.
     Fast,
-    /// Release the VIP first, and then take it only if it is unassigned, so that EC2 rejects a former master's delayed
-    /// request. Routes cannot be fenced.
+    /// Detach the VIP, then request it on condition that it has no owner. A former master's delayed request has the
+    /// same condition, so it fails once the VIP has a new owner. Routes cannot be fenced.
     Fenced,
 }
 
@@ -219,15 +220,15 @@ pub(super) enum RawClaim {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RawLimits {
-    /// How many times a group may change its master within an hour. While a group is at this limit, planned moves are
-    /// refused, except `switchover --force` and `maintenance on`. Also at the limit, a standby waits ten times as long
-    /// as usual (`10 * misses * heartbeat_interval`) before it replaces an unreachable master. Failovers from unhealthy
-    /// masters are slowed down earlier: once their number in the last hour reaches a quarter of the limit, vipward
-    /// waits 1s to 60s between them (flap damping).
+    /// How many times a group may change its master within an hour. At this limit, vipward refuses planned moves,
+    /// except `switchover --force`, `maintenance on` and moves for urgent EC2 notices. A group at the limit still
+    /// replaces an unreachable master, but waits ten times as long (`10 * misses * heartbeat_interval`). Flap damping
+    /// separately counts the last hour's failovers from running but unhealthy masters. Once this count reaches
+    /// `moves_per_hour / 4`, vipward spaces those failovers 1s to 60s apart.
     #[schemars(range(min = 1, max = 1000))]
     pub moves_per_hour: u32,
-    /// How many times per minute the master may take back a VIP that something else has reassigned. Beyond this limit,
-    /// the master raises an alarm instead.
+    /// How many times per minute the master may take back a VIP that was moved away, for example by a script. Beyond
+    /// this limit, the master raises an alarm instead.
     #[schemars(range(min = 1, max = 60))]
     pub repairs: u32,
 }
@@ -258,8 +259,8 @@ pub(super) struct RawCheck {
     /// Passes while this systemd unit is active.
     #[schemars(length(min = 1))]
     pub unit: Option<String>,
-    /// Fails the check when its `process` or `unit` has been down for this long, regardless of `interval` and `fall`.
-    /// Recommended: 500ms, or 5s with `seamless`.
+    /// How long the monitored `process` or `unit` may be down before the check fails. `interval` and `fall` do not
+    /// delay this failure. Recommended: 500ms, or 5s with `seamless`.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
     pub grace: Option<HumanDuration>,
     /// Passes while this network interface is up and has a carrier.
@@ -277,7 +278,7 @@ pub(super) struct RawCheck {
     /// Consecutive failures that mark the check as failing.
     #[schemars(range(min = 1, max = 100))]
     pub fall: u32,
-    /// Subtracted from the node's priority while the check fails, down to a priority of 1.
+    /// Subtracted from the node's priority while the check fails. The priority never drops below 1.
     #[schemars(range(min = 1, max = 253))]
     pub weight: Option<u32>,
     /// Whether a failing check makes the node ineligible to be master. A master on which the check fails resigns if a

@@ -20,17 +20,18 @@ pub(crate) struct RawPrevention {
     /// such as "unix:/run/haproxy/admin.sock".
     #[schemars(extend("x-kind" = Kind::StatusPage))]
     pub balancer: Option<String>,
-    /// The maximum number of client connections that Nginx can hold. Use `worker_connections` times the number of
-    /// workers, or half of that if Nginx is a proxy. HAProxy does not need this key, because it reports its own limit.
+    /// The maximum number of client connections that Nginx can hold. Multiply `worker_connections` by the number of
+    /// workers, and halve the result if Nginx is a proxy. HAProxy does not need this key, because it reports its own
+    /// limit.
     #[schemars(range(min = 1, max = 100_000_000))]
     pub connections: Option<u32>,
-    /// The backend servers to which each load balancer opens test connections. The fraction of these servers that is
-    /// unreachable is monitored as the `backends` signal.
+    /// The backend servers to which each load balancer opens test connections. vipward monitors the fraction of
+    /// unreachable servers, and reports it as `backends` in `vipward signals`.
     #[schemars(length(max = 64), extend("x-item-kind" = Kind::Socket))]
     pub backends: Vec<SocketAddr>,
-    /// Overrides the default rule of a signal (a monitored host metric). In `{ level, hold, move }`, `level` is the
-    /// threshold, `hold` is how long the value must stay at or above it to count as unhealthy, and `move` is whether
-    /// the signal may trigger a switchover. "off" disables the signal.
+    /// Overrides the default rule of a signal (a monitored host metric). A rule has the form `{ level, hold, move }`.
+    /// The signal becomes unhealthy after staying at or above `level` for the duration `hold`. `move` sets whether the
+    /// signal may trigger a switchover. "off" disables the signal.
     pub signals: BTreeMap<String, RawSignal>,
 }
 

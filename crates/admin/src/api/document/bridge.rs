@@ -29,6 +29,6 @@ pub struct DrainingDocument {
     pub node: String,
     /// The number of connections that are still draining on the node.
     pub connections: u32,
-    /// The remaining drain time.
+    /// The time until the master stops forwarding the draining connections.
     pub left_s: u64,
 }

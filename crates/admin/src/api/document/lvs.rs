@@ -12,7 +12,7 @@ pub struct LvsDocument {
     pub synced: Option<bool>,
     /// On a standby, how many of the master's connections are synchronized.
     pub followed: Option<LvsSyncDocument>,
-    /// If the kernel's LVS table cannot be compared with the file named in `lvs.file`, the reason.
+    /// Why vipward cannot compare the kernel's LVS table with `lvs.file`.
     pub remark: Option<String>,
     /// The virtual services.
     pub services: Vec<LvsServiceDocument>,

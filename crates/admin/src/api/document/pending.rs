@@ -13,8 +13,8 @@ pub struct PendingDocument {
     pub group: String,
     /// The ID of the new address; null if the group itself is pending.
     pub address: Option<String>,
-    /// The nodes that have not yet confirmed the new group or address. An empty list means that this node is waiting
-    /// for something else: a membership change, or an update of the reference configuration.
+    /// The nodes that have not yet confirmed the new group or address. If the list is empty, this node is waiting for a
+    /// cluster membership change or for the master to publish its new configuration.
     pub waits_for: Vec<String>,
 }
 
