@@ -101,9 +101,13 @@ impl World {
                 self.observer.elections.iter().any(is_damped)
                     || places.any(|(group, address)| {
                         let address = &self.cloud.addresses[group][address];
-                        let owner = address.owner();
-                        self.master_of(group).is_some_and(|it| owner != Some(Owner::Node(it)))
-                            && address.losses_since(minute_ago) > config.repairs as usize
+                        let budget = config.repairs as usize;
+                        // The budget can delay a repair, so a recent repair may belong to a much older loss.
+                        self.master_of(group).is_some_and(|master| {
+                            address.owner() != Some(Owner::Node(master))
+                                && (address.losses_since(minute_ago) > budget
+                                    || address.reclaims_since(master, minute_ago) >= budget)
+                        })
                     })
             }
         }
