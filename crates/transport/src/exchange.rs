@@ -157,7 +157,8 @@ impl ExchangeError {
         }
     }
 
-    /// The reason that the peer gave for rejecting the request. It is unauthenticated, so it is only for diagnostics.
+    /// The reason that the peer gave for rejecting the request. It is unauthenticated, so it must never grant a vote
+    /// or a membership (docs/security.md).
     pub(super) fn rejection(&self) -> Option<Rejection> {
         match self {
             Self::Unauthenticated { body, .. } => parse_rejection(body),
