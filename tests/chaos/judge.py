@@ -11,7 +11,7 @@ from harness.waiting import eventually, require
 
 from .actions import Effect
 from .cluster import Cluster
-from .expectations import Situation, affected, must_lose_nothing, must_stay, recovery_seconds
+from .expectations import Situation, affected, must_lose_nothing, must_stay, recovery_seconds, targets
 from .layout import BALANCERS
 from .neighbours import NeighbourWatch
 from .plan import Plan
@@ -145,6 +145,9 @@ class Judge:
             if reports and must_stay(self.plan, self.first_owners[group]):
                 return f"a failover of {group} was reported, but nothing moved"
             missing = Counter(owner for at, owner in self.owners(group) if at > self.start) - Counter(it["to"] for it in reports)
+            # Without API responses, a node may own a VIP briefly and never know. The next report must then name that node.
+            blind = targets(self.plan, "lose_api_responses") - {owner for _, owner in self.owners(group)[-1:]}
+            missing -= Counter(it["from"] for it in reports if it.get("from") in blind)
             # Reports are queued in memory.
             if unreported := set(missing) - affected(self.plan, Effect.RESTART):
                 return f"a move of {group} to {unreported} was not reported"
