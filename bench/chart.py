@@ -8,7 +8,7 @@ from pathlib import Path
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 ROW = re.compile(r"^\| (.+) \| (Elastic IP|Secondary IP) \| ([\d,]+) \(.+\) \| ([\d,]+) \(.+\) \|", re.MULTILINE)
 COLOURS = {"vipward": "#0969da", "keepalived": "#8c959f"}
-WIDTH, LEFT, AXIS_WIDTH, BAR_HEIGHT = 780, 240, 500, 11
+WIDTH, LEFT, AXIS_WIDTH, BAR_HEIGHT = 800, 240, 500, 11
 
 
 def text(x: float, y: int, words: str, attributes: str = "") -> str:
@@ -32,7 +32,9 @@ def chart(rows: list[tuple[str, str, str, str]]) -> Iterator[str]:
             y, previous = y + 28, vip
         shapes.append(text(LEFT - 8, y + 16, event, ' text-anchor="end"'))
         for index, (median, colour) in enumerate(zip(pair, COLOURS.values())):
-            shapes.append(bar(LEFT, y + index * (BAR_HEIGHT + 1), max(median / 1000 / seconds * AXIS_WIDTH, 1), colour))
+            top, width = y + index * (BAR_HEIGHT + 1), max(median / 1000 / seconds * AXIS_WIDTH, 1)
+            shapes.append(bar(LEFT, top, width, colour))
+            shapes.append(text(LEFT + width + 4, top + BAR_HEIGHT - 1, f"{median:,} ms", ' font-size="11"'))
         y += 32
     yield f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{y + 26}" font-family="sans-serif" font-size="13">'
     yield '<rect width="100%" height="100%" fill="white"/>'
