@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pool_opens_a_spare_and_rotates_connections() {
+    async fn pool_opens_a_spare_connection_and_uses_connections_in_turn() {
         let (mut pool, now) = (Pool::default(), Instant::now());
         assert!(matches!(checkout(&mut pool, RequestKind::Heartbeat, now), Checkout::Dial));
         pool.checkin(1);

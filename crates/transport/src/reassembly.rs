@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn inconsistent_pages_are_rejected() {
+    fn inconsistent_pages_of_peers_file_list_are_rejected() {
         let other = Page { digest: Hash([8; 32]), ..page(2, &["/d"], false) };
         let cases = [
             other,
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_reassembled_and_invalid_ones_rejected() {
+    fn file_chunks_are_reassembled_and_invalid_ones_rejected() {
         let chunk = |offset, total, bytes: &[u8]| Chunk { offset, total, bytes: bytes.into() };
         let partial = || match ContentAssembler::default().add(chunk(0, 5, b"abc")) {
             Ok(Progress::More(contents)) => contents,

@@ -235,9 +235,9 @@ pub enum EventKind {
         /// The drill from which the cluster has recovered.
         drill: Drill,
     },
-    /// A drill was closed.
+    /// A drill is over: its initiator reported the result, or its time limit expired.
     DrillFinished {
-        /// The drill that was closed.
+        /// The drill that is over.
         drill: Drill,
         /// The drill's result; `None` if its initiator reported none.
         end: Option<DrillEnd>,

@@ -401,7 +401,7 @@ fn lone_master_renews_arbiter_record_before_reclaiming_vip() {
 }
 
 #[test]
-fn node_is_quarantined_if_arbiter_record_has_newer_reference_config() {
+fn standby_is_not_elected_if_arbiter_record_shows_that_its_config_is_outdated() {
     // The master loads a new configuration while the standby is down.
     let mut net = Net::settled_pair();
     net.kill(B);

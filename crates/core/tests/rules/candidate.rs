@@ -241,7 +241,7 @@ fn candidate_withdraws_for_higher_ranked_rival_and_votes_for_it_in_next_term() {
 }
 
 #[test]
-fn does_not_give_way_to_worse_candidate() {
+fn candidate_does_not_withdraw_for_lower_ranked_rival() {
     let mut rig = Rig::new(config(A));
     rig.beat(W, Beat::idle());
     let request = run_until_election(&mut rig);

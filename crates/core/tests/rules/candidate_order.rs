@@ -22,7 +22,7 @@ fn skew_of(mut rig: Rig) -> std::time::Duration {
 }
 
 #[test]
-fn election_skew_is_precise_enough_to_differ_for_every_priority() {
+fn election_delay_differs_for_every_priority() {
     let timing = timing(H, 3);
     let nanos =
         |priority: u8, rank| timing.skew(Priority::try_from(priority).unwrap(), rank).as_nanos();
@@ -242,7 +242,7 @@ fn second_resignation_replaces_previously_designated_successor() {
 }
 
 #[test]
-fn vip_owner_starts_first_election_without_skew() {
+fn vip_owner_starts_first_election_without_priority_based_delay() {
     // All nodes have just started, and the cloud shows the VIP on lb-b.
     let mut rig = Rig::new(config(B));
     rig.held = held_by("assoc-b", B);

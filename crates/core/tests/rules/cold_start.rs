@@ -146,7 +146,7 @@ fn node_with_reference_config_wins_election_when_both_nodes_restart() {
 }
 
 #[test]
-fn master_of_other_group_does_not_block_cold_start() {
+fn cold_start_election_succeeds_although_another_group_has_a_master() {
     // Only `A` can be master of the first group, whose master sets the reference configuration. lb-c is master of a
     // second group.
     let of = |me| {
@@ -177,7 +177,7 @@ fn master_of_other_group_does_not_block_cold_start() {
 }
 
 #[test]
-fn late_heartbeat_of_dead_incarnation_does_not_end_quarantine() {
+fn late_heartbeat_from_peers_previous_process_does_not_end_quarantine() {
     let own = Digest([8; 32]);
     let mut rig = Rig::new(with(config(A), |config| config.shared = own));
     let version = ReferenceVersion { term: Term(5), count: 0 };
@@ -203,7 +203,7 @@ fn late_heartbeat_of_dead_incarnation_does_not_end_quarantine() {
 }
 
 #[test]
-fn digest_from_before_peer_restart_does_not_end_quarantine() {
+fn config_hash_received_before_peer_restarted_does_not_end_quarantine() {
     let own = Digest([8; 32]);
     // lb-b first has a different configuration than this node, and then restarts twice. In one case, it reports this
     // node's configuration between the restarts.

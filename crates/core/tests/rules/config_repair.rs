@@ -163,7 +163,7 @@ fn hanging_repair_times_out() {
 }
 
 #[test]
-fn unexpected_repair_result_is_ignored() {
+fn result_of_unrequested_config_repair_is_ignored() {
     let mut rig = standby_node();
     let out = rig.input(failed("what?"));
     assert_eq!((events(&out), rig.alarms()), (vec![], vec![]));

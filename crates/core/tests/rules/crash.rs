@@ -205,7 +205,7 @@ fn heartbeats_from_old_process_of_restarted_peer_are_always_ignored() {
 }
 
 #[test]
-fn voter_drops_promise_to_crashed_incarnation() {
+fn voter_may_vote_again_once_process_that_it_voted_for_has_crashed() {
     // The master's heartbeat makes the witness promise its vote to the master.
     let mut rig = witness();
     rig.beat(A, Beat::master(TERM));

@@ -162,7 +162,7 @@ fn unelectable_peer_does_not_block_drifted_candidate() {
 }
 
 #[test]
-fn voter_in_sync_denies_drifted_candidate() {
+fn voter_with_current_config_denies_candidate_whose_config_differs() {
     // The voter is itself a load balancer that has the reference configuration.
     let mut rig = Rig::new(three_balancers(W));
     rig.reference = Some(reference(REFERENCE_TERM, 0, OURS));
@@ -290,7 +290,7 @@ fn drifted_node_starts_no_election_it_would_lose() {
 }
 
 #[test]
-fn digest_check_does_not_delay_candidate_in_sync() {
+fn config_comparison_does_not_delay_candidate_whose_config_matches() {
     // Returns the time at which a standby starts its election, in a cluster with or without a reference configuration.
     let election_delay = |reference: Option<Reference>| {
         let mut rig = Rig::new(config(B));

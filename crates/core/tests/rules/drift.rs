@@ -38,7 +38,7 @@ fn peer_drift_is_logged_immediately_and_alarms_when_it_persists() {
 }
 
 #[test]
-fn unreachable_peer_has_no_drift() {
+fn config_drift_is_not_reported_for_unreachable_peer() {
     let mut rig = master();
     for _ in 0..6 {
         rig.pass(H);

@@ -48,7 +48,7 @@ fn idle_cluster() -> Net {
 }
 
 #[test]
-fn open_drill_blocks_other_drills() {
+fn running_drill_blocks_other_drills() {
     let mut net = idle_cluster();
     for to in [A, B, W] {
         assert_eq!(drill_step(&mut net, A, to, DrillStep::Ask, drill(1)), Ok(Done::Accepted));
@@ -124,7 +124,7 @@ fn drill_is_refused_if_cluster_has_any_problem() {
 }
 
 #[test]
-fn real_failure_after_drill_has_opened_prevents_fault_injection() {
+fn real_failure_after_drill_has_started_prevents_fault_injection() {
     let mut net = idle_cluster();
     for to in [A, B, W] {
         assert_eq!(drill_step(&mut net, A, to, DrillStep::Open, drill(1)), Ok(Done::Accepted));
@@ -138,7 +138,7 @@ fn real_failure_after_drill_has_opened_prevents_fault_injection() {
 }
 
 #[test]
-fn open_drill_suspends_preemption() {
+fn running_drill_suspends_preemption() {
     let preempt = |me| with(config(me), |config| config.groups[0].preempt = true);
     let mut net = Net::new([preempt(A), preempt(B), preempt(W)]);
     net.run(HOUR * 2);
@@ -174,7 +174,7 @@ fn forced_switchover_overrides_probation_only_for_target_of_drill() {
 }
 
 #[test]
-fn opening_drill_again_does_not_extend_it() {
+fn repeated_start_request_does_not_extend_drill() {
     let mut net = Net::settled();
     for _ in 0..2 {
         assert_eq!(drill_step(&mut net, A, W, DrillStep::Open, drill(1)), Ok(Done::Accepted));

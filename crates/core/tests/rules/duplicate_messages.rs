@@ -125,7 +125,7 @@ fn reply_to_unknown_heartbeat_is_ignored() {
 }
 
 #[test]
-fn second_heartbeat_copy_does_not_extend_promise() {
+fn duplicate_heartbeat_does_not_extend_granted_lease() {
     // The first copy of a heartbeat makes the voter renew the master's lease.
     let mut rig = witness();
     let beat = rig.heartbeat(A, Beat::master(TERM));
@@ -154,7 +154,7 @@ fn reordered_heartbeat_renews_nothing() {
 }
 
 #[test]
-fn heartbeat_copy_does_not_revive_expired_promise() {
+fn duplicate_heartbeat_does_not_revive_expired_lease() {
     let mut rig = witness();
     let beat = rig.heartbeat(A, Beat::master(TERM));
     rig.request(A, Request::Heartbeat(beat.clone()));

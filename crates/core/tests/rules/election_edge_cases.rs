@@ -161,7 +161,7 @@ fn vote_that_arrives_after_requested_lease_has_expired_is_ignored() {
 }
 
 #[test]
-fn shorter_lease_does_not_shrink_existing_promise() {
+fn request_for_shorter_lease_does_not_shorten_lease_already_granted() {
     // The voter promises the master a lease of 3 s.
     let mut rig = witness();
     rig.beat(A, Beat::master(TERM));
@@ -240,7 +240,7 @@ fn voting_delay_counts_from_last_restart() {
 }
 
 #[test]
-fn voter_replies_without_renewing_during_voting_delay() {
+fn just_restarted_voter_answers_heartbeats_but_renews_no_lease() {
     let mut rig = witness();
     rig.restart();
     rig.pass(millis(500));

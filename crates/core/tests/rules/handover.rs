@@ -236,7 +236,7 @@ fn no_mutating_cloud_call_starts_while_master_is_about_to_resign() {
 }
 
 #[test]
-fn refused_offer_leaves_master_in_place() {
+fn master_keeps_its_role_if_successor_refuses_switchover() {
     let mut rig = master();
     let (_, request) = offer(&rig.input(switchover(Some(B), false)));
     let refusal = Refusal::Preflight(B);
@@ -298,7 +298,7 @@ fn resigned_master_reserves_its_own_vote_for_successor() {
 }
 
 #[test]
-fn successor_accepts_offer_or_gives_reason() {
+fn successor_accepts_switchover_or_gives_reason_for_refusing() {
     let offer = |rig: &mut Rig, from, term, force| {
         let command = PeerCommand::Offer { group: WEB, term: Term(term), force };
         let request = OperatorRequest { send: SendNumber(9_000), to_boot: None, command };

@@ -490,7 +490,7 @@ fn node_raises_alarm_when_peer_rejects_it_as_non_member() {
 }
 
 #[test]
-fn name_rank_is_alphabetical_regardless_of_id() {
+fn tied_candidates_are_ranked_by_name_not_by_node_id() {
     // lb-0 was added last, so it has the highest ID, but its name sorts first.
     let config = with(added(config(B)), |config| {
         config.groups[0].priorities = vec![None, Some(priority(100)), None, Some(priority(100))];

@@ -96,7 +96,7 @@ fn failed_switchover_is_retried_before_termination_despite_move_limit() {
 }
 
 #[test]
-fn degradation_does_not_override_manual_switchover() {
+fn switchover_command_is_answered_while_automatic_switchover_is_being_prepared() {
     let mut net = Net::new([A, B, W].map(three_balancers));
     net.run(H * 30);
     net.input(B, vitals(false));

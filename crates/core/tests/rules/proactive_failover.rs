@@ -137,7 +137,7 @@ fn no_switchover_to_standby_that_is_degraded_in_different_way() {
 }
 
 #[test]
-fn degradation_caused_by_traffic_moves_group_only_once_per_day() {
+fn host_overload_caused_by_traffic_moves_group_only_once_per_day() {
     let mut machines = Machines::new(true);
     let load = vec![(DegradationSignal::Steal, 200, true)];
     let mut moves = 0;

@@ -214,7 +214,7 @@ fn restart_of_all_nodes_skips_probation() {
 }
 
 #[test]
-fn long_absence_causes_probation() {
+fn node_that_was_down_for_long_rejoins_on_probation() {
     let mut net = Net::settled();
     net.kill(B);
     net.run(H * 60);

@@ -82,7 +82,7 @@ fn standby_reads_vip_owner_every_reconcile_interval() {
 }
 
 #[test]
-fn hint_of_ownership_change_triggers_immediate_cloud_read() {
+fn instance_metadata_change_triggers_immediate_cloud_read() {
     let mut rig = claimed();
     rig.pass(millis(100));
     assert_eq!(reads(&rig.input(Input::OwnershipHint { group: WEB })).len(), 1);
@@ -160,7 +160,7 @@ fn master_reclaims_vip_on_lasting_ownership_conflict_that_starts_after_claim() {
 }
 
 #[test]
-fn ownership_hint_triggers_second_cloud_read_in_case_first_is_stale() {
+fn instance_metadata_change_triggers_second_cloud_read_in_case_first_is_stale() {
     let mut rig = claimed();
     rig.pass(H * 11);
     read_showing(&mut rig, held_by("assoc-mine", A));

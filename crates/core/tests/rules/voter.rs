@@ -181,7 +181,7 @@ fn deferred_vote_is_granted_when_other_candidate_withdraws() {
 }
 
 #[test]
-fn every_copy_of_deferred_vote_request_is_answered() {
+fn voter_that_delays_its_answer_replies_to_every_copy_of_vote_request() {
     let mut rig = witness();
     rig.pass(millis(2_100));
     let request = rig.vote_request(B, 6);

@@ -49,7 +49,7 @@ fn withdrawing_candidacy_frees_vote_only_if_terms_match() {
 }
 
 #[test]
-fn only_process_that_received_vote_can_free_it() {
+fn only_process_that_received_vote_can_withdraw_candidacy() {
     // The voter votes for lb-a. Then lb-b and a restarted lb-a send withdrawals for the same term.
     let mut rig = free_witness();
     rig.ask(A, 7);

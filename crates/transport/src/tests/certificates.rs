@@ -88,7 +88,7 @@ fn unusable_tls_files_give_descriptive_errors() {
 }
 
 #[test]
-fn identity_reports_its_validity_period() {
+fn loaded_certificate_reports_its_validity_period() {
     let authority = Authority::new();
     let valid_between = |from: i32, until: i32| {
         let issued = authority.issue(&["a"], |params| {

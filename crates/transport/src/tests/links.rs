@@ -369,7 +369,7 @@ async fn bind_error_names_the_address_in_use() {
 }
 
 #[tokio::test]
-async fn connection_count_is_delivered_despite_full_queue() {
+async fn number_of_open_connections_is_reported_despite_full_event_queue() {
     let settings = pair(1);
     let (sender, mut inputs) = mpsc::channel(1);
     let stats = Arc::new(Stats::new(&settings.link_counts(), None));

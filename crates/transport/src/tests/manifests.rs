@@ -142,7 +142,7 @@ async fn manifest_is_fetched_in_pages_and_bypasses_the_core() {
 }
 
 #[tokio::test]
-async fn session_fetches_entries_of_any_length_over_one_connection() {
+async fn files_of_any_length_are_fetched_over_one_connection() {
     let (a, mut b, shared_store) = nodes(|_| {}).await;
     let mut session = a.transport.fetcher().session(B);
     let long = "/etc/nginx/".to_owned() + &"ä".repeat(2_000);

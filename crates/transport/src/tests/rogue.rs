@@ -118,7 +118,7 @@ async fn fetch(behaviour: Behaviour) -> (FetchErrorKind, usize, Duration) {
 }
 
 #[tokio::test]
-async fn invalid_pages_give_specific_errors() {
+async fn malformed_page_of_peers_file_list_gives_specific_error() {
     let cases: [(Behaviour, &str); 13] = [
         (|_, _| page(1, 0, &["/b", "/a"], false), "out of order"),
         (|_, _| page(1, 0, &["/a", "/a"], false), "out of order"),
@@ -222,7 +222,7 @@ async fn fetch_of_endless_manifest_stops_at_the_size_limits() {
 }
 
 #[tokio::test]
-async fn invalid_chunks_give_specific_errors() {
+async fn malformed_chunk_of_fetched_file_gives_specific_error() {
     fn part(offset: u64, total: u64, content: &str) -> RogueResponse {
         let body = serde_json::json!({"offset": offset, "total": total, "content": content});
         RogueResponse::Signed(200, body.to_string().into_bytes())

@@ -302,7 +302,7 @@ async fn enabling_and_disabling_tls_loses_no_heartbeats() {
 }
 
 #[tokio::test]
-async fn preferred_tls_falls_back_to_plaintext_on_invalid_certificate() {
+async fn optional_tls_falls_back_to_plaintext_on_invalid_certificate() {
     let (ours, other) = (Authority::new(), Authority::new());
     let settings = pair(1);
     let settings_b = seen_from(&settings, B, 0xb);

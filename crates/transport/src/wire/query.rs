@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn largest_chunk_fits_in_a_body() {
+    fn largest_file_chunk_fits_in_an_http_body() {
         let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(MAX_CHUNK_BYTES).collect();
         let body = Chunk::encode(u64::MAX, u64::MAX, &bytes).unwrap();
         assert!(body.len() <= crate::exchange::MAX_BODY_BYTES);
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_round_trip() {
+    fn query_refusals_survive_encoding_and_decoding() {
         for refusal in QueryRefusal::ALL {
             assert_eq!(QueryRefusal::read(refusal.status(), &refusal.body()), Some(refusal));
             assert_eq!(QueryRefusal::read(200, &refusal.body()), None);

@@ -1,4 +1,5 @@
-//! Checks how nodes return to service: absences, probation and switchovers.
+//! Checks probation: the waiting period in which a node that has been down or partitioned ranks last in elections and
+//! cannot be the target of a switchover.
 
 use vipward_core::{Cause, Event, EventKind, NodeId, Reference, Standing};
 
