@@ -1,4 +1,5 @@
-//! Validates the pages and chunks received from a peer and reassembles them. Performs no I/O.
+//! Validates and reassembles the pages of a peer's configuration manifest (its list of files and their hashes), and the
+//! chunks of a file's content. Performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +10,18 @@ use super::wire::{Chunk, Page, PeerQuery};
 
 /// Limit on a manifest's entries: the maximum number of files in a scan, plus a margin for other kinds of entry.
 const MAX_ENTRIES: usize = 20_100;
-/// Size limit of an encoded manifest.
+/// Size limit of a peer's configuration manifest, summed over its encoded pages.
 const MAX_MANIFEST_BYTES: usize = 8 << 20;
-/// Size limit of an entry's content.
+/// Size limit of content fetched from a peer in chunks, such as one configuration file.
 const MAX_CONTENT_BYTES: u64 = 16 << 20;
 
-/// A peer's complete manifest.
+/// A peer's complete manifest: the list of its configuration files and other compared items, with their hashes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FetchedManifest {
     /// The digest reported by the peer, verified against the entries. Callers can compare it with the digest in the
     /// peer's heartbeats.
     pub digest: Hash,
-    /// The manifest's entries.
+    /// The peer's configuration files and other compared items, with their hashes.
     pub manifest: Manifest,
 }
 
@@ -33,10 +34,10 @@ pub(super) enum Progress<SoFar, Whole> {
     Done(Whole),
 }
 
-/// Reassembles a manifest from pages.
+/// Reassembles a peer's configuration manifest from paginated responses.
 #[derive(Debug, Default)]
 pub(super) struct ManifestAssembler {
-    /// The manifest digest from the first page.
+    /// The hash of the whole configuration manifest, from the first page. Every later page must repeat it.
     digest: Option<Hash>,
     entries: BTreeMap<EntryName, Entry>,
     bytes: usize,
@@ -88,7 +89,7 @@ impl ManifestAssembler {
     }
 }
 
-/// Reassembles content from chunks.
+/// Reassembles content that a peer sends in chunks, such as a configuration file.
 #[derive(Debug, Default)]
 pub(super) struct ContentAssembler {
     /// The total length declared by the first chunk.
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_are_reassembled_into_a_manifest() {
+    fn pages_are_reassembled_into_the_peers_complete_file_list() {
         let (pages, whole) = (partial(), manifest(&["/b", "/c", "/d"]));
         assert_eq!(pages.next_query(), PeerQuery::Page { of: Some(whole.digest()), start: 2 });
         let Ok(Progress::Done(fetched)) = add(pages, page(2, &["/d"], false)) else { panic!() };
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn oversized_manifest_is_rejected() {
+    fn peers_file_list_is_rejected_above_the_entry_or_byte_limit() {
         let names: Vec<String> = (0..MAX_ENTRIES).map(|index| format!("/c{index:05}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let full = add(ManifestAssembler::default(), page(0, &names, true));

@@ -36,9 +36,9 @@ pub(super) type Reply = Response<Either<Full<Bytes>, UnsyncBoxBody<Bytes, Infall
 /// The destination of a request, determined by its method and path.
 #[derive(Clone, Copy, Debug)]
 enum Route {
-    /// A protocol request for the core.
+    /// A heartbeat, vote request, resignation or operator command, which the election state machine handles.
     Core(RequestKind),
-    /// A [`PeerQuery`] for the main runtime.
+    /// A [`PeerQuery`], such as for a file or the event log. The main Tokio runtime answers it.
     Query,
 }
 
@@ -186,7 +186,7 @@ impl Server {
         }
     }
 
-    /// Hands the request to the core and waits for its answer.
+    /// Passes a peer's request to the core (the election state machine) and waits for its answer.
     async fn handle_core_request(
         &self,
         kind: RequestKind,

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_older_than_the_window_are_rejected() {
+    fn sequence_numbers_older_than_the_replay_window_are_rejected() {
         let mut windows = ReplayWindows::default();
         assert!(windows.accept(BootId(1), LINK, 1_000_000));
         assert!(!windows.accept(BootId(1), LINK, 1_000_000 - WINDOW_SIZE));
@@ -162,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_number_is_ever_accepted_twice(
+        fn no_sequence_number_is_ever_accepted_twice(
             numbers in prop::collection::vec(1u64..3 * WINDOW_SIZE, 0..2_000),
         ) {
             let mut windows = ReplayWindows::default();

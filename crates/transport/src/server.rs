@@ -41,7 +41,7 @@ const MAX_ACCEPT_BATCH: u32 = 16;
 /// heartbeat thread. Handshakes from a member's address are not delayed.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Minimum interval between warnings about rejected members.
+/// Minimum interval between logged warnings about rejected connections from cluster members' addresses.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A peer's idle connection may stay open this long after its timeout. The slack avoids a new timer for every request.

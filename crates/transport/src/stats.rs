@@ -80,7 +80,8 @@ impl Rejection {
     }
 }
 
-/// Receives each measurement as it is made. Called on the heartbeat thread, so it must not block.
+/// Is notified of each heartbeat round trip, lost heartbeat and rejected message. Called on the heartbeat thread, so it
+/// must not block.
 pub trait Observer: Send + Sync {
     /// Called when a heartbeat is answered, with its round-trip time.
     fn round_trip(&self, peer: NodeId, link: LinkId, took: Duration);
@@ -153,7 +154,7 @@ impl Stats {
         tracker.map(|tracker| lock(tracker).snapshot(clock::now())).unwrap_or_default()
     }
 
-    /// Records the arrival of the first copy of a heartbeat.
+    /// Records a heartbeat's arrival from `peer`. If it arrives on several links, only the first copy counts.
     pub(super) fn record_heartbeat(
         &self,
         peer: NodeId,
@@ -199,7 +200,7 @@ impl Stats {
             .map_or(0, |(_, count)| count.load(Ordering::Relaxed))
     }
 
-    /// The number of inputs dropped because the core's queue was full.
+    /// The number of peer messages and other events dropped because the election state machine's queue was full.
     #[must_use]
     pub fn inputs_dropped(&self) -> u64 {
         self.inputs_dropped.load(Ordering::Relaxed)

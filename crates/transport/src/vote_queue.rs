@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn superseded_and_expired_requests_are_dropped() {
+    async fn queued_vote_request_is_dropped_if_it_expires_or_a_newer_one_replaces_it() {
         let now = Instant::now();
         let mut queue = VoteQueue::default();
         queue.add(GroupId(1), now, "1".into());

@@ -1,4 +1,4 @@
-//! Tests that heartbeats do not wait for a manifest fetch, and measures their latency during one.
+//! Tests that heartbeats do not wait while a peer's file list is fetched, and measures their latency meanwhile.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -75,7 +75,7 @@ fn heartbeat_thread(
 }
 
 #[tokio::test]
-async fn heartbeats_are_answered_while_a_fetch_is_pending() {
+async fn heartbeats_are_answered_while_a_request_for_the_peers_file_list_is_pending() {
     let settings = Settings { timeouts: NO_TIMEOUTS, ..pair(1) };
     let mut a = Node::start(settings.clone()).await;
     let b = Node::start(seen_from(&settings, B, 0xb)).await;

@@ -116,13 +116,13 @@ async fn nodes_with_different_keys_reject_each_other() {
     b.wait_rejections(Rejection::BadMac, 1).await;
     // The rejection response cannot be authenticated either.
     a.wait_rejections(Rejection::BadMac, 1).await;
-    // The only input to either core is the mismatch report for the operator.
+    // The election state machine of `a` receives only a report of the key mismatch, and that of `b` receives nothing.
     let refused = Input::Refused { peer: B, differs: Mismatch::Key };
     assert_eq!((a.drain_inputs(), b.drain_inputs()), (vec![refused], Vec::new()));
 }
 
 #[tokio::test]
-async fn replay_is_rejected_before_and_after_restart() {
+async fn replayed_heartbeat_is_rejected_before_and_after_the_receiver_restarts() {
     let settings = pair(1);
     let front = reserve_port();
     let mut seen_by_a = settings.clone();
@@ -142,7 +142,7 @@ async fn replay_is_rejected_before_and_after_restart() {
     let Request::Heartbeat(beat) = heartbeat(1) else { panic!() };
     b.transport.answer(id, answer_to(&beat));
     a.wait_answer().await;
-    // The first request only obtained the boot ID. The second is the one that was processed.
+    // The first recorded request only obtained the boot ID of `b`. The second is the heartbeat that `b` processed.
     let _asked = records.recv().await.unwrap();
     let applied = records.recv().await.unwrap();
     b.drain_inputs();
@@ -158,7 +158,7 @@ async fn replay_is_rejected_before_and_after_restart() {
     let response = send_raw(back, &applied).await;
     assert!(response.contains("409") && response.contains("x-vipward-mac"), "{response}");
     assert!(response.contains(&BootId(0xbb).to_string()), "{response}");
-    // The core receives nothing, not even a connection count.
+    // The replayed request sends no event to the election state machine, not even a count of open connections.
     assert_eq!(b.drain_inputs(), []);
 }
 
@@ -182,7 +182,7 @@ async fn invalid_json_is_rejected_despite_valid_mac() {
 }
 
 #[tokio::test]
-async fn duplicate_node_is_rejected_and_reported() {
+async fn sender_with_a_members_name_but_different_address_is_rejected_and_reported() {
     // The sender is named `b`, but its link address differs from the one configured for `b`.
     let settings = pair(1);
     let to = settings.listen[0];

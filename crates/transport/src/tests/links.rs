@@ -99,7 +99,7 @@ async fn queued_heartbeats_are_coalesced_to_the_newest() {
 }
 
 #[tokio::test]
-async fn withdrawals_and_commands_are_delivered() {
+async fn candidacy_withdrawal_and_switchover_command_reach_the_peer_and_are_answered() {
     let settings = pair(1);
     let mut a = Node::start(settings.clone()).await;
     let mut b = Node::start(seen_from(&settings, B, 0xb)).await;
@@ -311,7 +311,7 @@ async fn killed_peer_is_detected_by_closed_and_refused_connections() {
 }
 
 #[tokio::test]
-async fn probe_returns_boot_id_without_side_effects() {
+async fn probing_a_peer_returns_its_boot_id_and_triggers_no_events_on_the_peer() {
     let settings = pair(2);
     let mut a = Node::start(settings.clone()).await;
     let mut b = Node::start(seen_from(&settings, B, 0xb)).await;
@@ -329,7 +329,7 @@ async fn probe_returns_boot_id_without_side_effects() {
 }
 
 #[tokio::test]
-async fn link_check_tests_every_link_without_side_effects() {
+async fn connectivity_check_tests_every_link_and_triggers_no_events_on_the_peer() {
     let settings = pair(2);
     let mut b = Node::start(seen_from(&settings, B, 0xb)).await;
     let mut other_key = settings.clone();
@@ -376,7 +376,7 @@ async fn number_of_open_connections_is_reported_despite_full_event_queue() {
     let a = bind(settings.clone(), sender, stats).await.unwrap();
     let kill = spawn_peer(seen_from(&settings, B, 0xb));
     a.send(B, &heartbeat(1));
-    // The first input fills the queue, so later ones do not fit.
+    // The transport's event queue has one slot, so the first event fills it and later events do not fit.
     tokio::time::sleep(Duration::from_millis(50)).await;
     kill();
     let mut last = None;

@@ -1,4 +1,4 @@
-//! Manifest transfers between correctly behaving nodes.
+//! Transfers of configuration manifests (file lists with hashes) and files between correctly behaving nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use super::super::header::Envelope;
 use super::hostile::{forge_as, from_b};
 use super::*;
 
-/// A mock of the data that a node's main runtime serves.
+/// A mock of the configuration manifest (file list) and file contents that a node serves to its peers.
 #[derive(Default)]
 pub(super) struct Store {
     pub(super) manifest: Manifest,
@@ -118,7 +118,7 @@ pub(super) fn limits() -> FetchLimits {
 }
 
 #[tokio::test]
-async fn manifest_is_fetched_in_pages_and_bypasses_the_core() {
+async fn peers_file_list_is_fetched_in_pages_that_bypass_the_election_state_machine() {
     let (mut a, mut b, shared_store) = nodes(|_| {}).await;
     shared_store.lock().unwrap().manifest = files(3_000, 5);
     let fetcher = a.transport.fetcher();
@@ -128,7 +128,7 @@ async fn manifest_is_fetched_in_pages_and_bypasses_the_core() {
     assert_eq!(fetched.digest, store.manifest.digest());
     println!("3,000 entries came in {} pages", store.request_count);
     assert!(store.request_count > 3);
-    // The only input to the core is the peer's boot ID, which the first request obtained.
+    // The election state machine receives no pages, only the peer's boot ID, which the first request obtained.
     let inputs = a.drain_inputs();
     assert!(
         matches!(inputs[..], [Input::BootAnswered { peer: B, boot: BootId(0xb), .. }]),
@@ -167,7 +167,7 @@ async fn files_of_any_length_are_fetched_over_one_connection() {
 }
 
 #[tokio::test]
-async fn fetch_restarts_if_the_manifest_changes() {
+async fn fetch_of_peers_file_list_restarts_if_the_list_changes_between_pages() {
     let mut pages = 0;
     let change_once = move |store: &mut Store| {
         pages += 1;
@@ -193,7 +193,7 @@ async fn fetch_restarts_if_the_manifest_changes() {
 }
 
 #[tokio::test]
-async fn fetch_is_refused_if_entry_is_changed_or_missing_or_digest_only() {
+async fn peer_refuses_to_send_a_file_that_changed_is_missing_or_is_shared_only_as_a_hash() {
     let changing = file("/etc/nginx/changing");
     let (name, mut chunks) = (changing.clone(), 0);
     let before = move |store: &mut Store| {
@@ -221,13 +221,13 @@ async fn fetch_is_refused_if_entry_is_changed_or_missing_or_digest_only() {
 }
 
 #[tokio::test]
-async fn fetch_fails_if_the_peer_serves_no_queries() {
+async fn fetch_of_file_list_fails_if_no_task_on_the_peer_answers_the_request() {
     let settings = pair(1);
     let a = Node::start(settings.clone()).await;
     let b = Node::start(seen_from(&settings, B, 0xb)).await;
     let fetcher = a.transport.fetcher().with_limits(limits());
     let problem = async || fetcher.fetch_manifest(B).await.unwrap_err().problem;
-    // Three cases: there is no receiver yet, the receiver drops the query, and the receiver has been dropped.
+    // The fetch fails if the peer has not opened its query channel, drops the query, or has closed the channel.
     assert_eq!(problem().await, FetchErrorKind::Unserved);
     let mut requests = b.transport.serve_queries();
     let dropped = async { drop(requests.recv().await.unwrap()) };
@@ -242,7 +242,7 @@ async fn fetch_fails_if_the_peer_serves_no_queries() {
 }
 
 #[tokio::test]
-async fn excess_queries_are_refused_until_a_slot_is_free() {
+async fn fifth_concurrent_query_from_a_peer_is_refused_until_an_earlier_one_is_answered() {
     let settings = pair(1);
     let to = settings.listen[0];
     let a = Node::start(settings.clone()).await;
@@ -339,7 +339,7 @@ async fn unauthenticated_stale_and_replayed_queries_are_not_served() {
 }
 
 #[tokio::test]
-async fn fetch_falls_back_to_another_link_and_stops_on_shutdown() {
+async fn fetch_from_peer_skips_an_unresponsive_link_and_stops_on_local_shutdown() {
     let settings = pair(2);
     let mut seen_by_a = settings.clone();
     // Link 0 accepts connections but never responds.
@@ -374,7 +374,7 @@ async fn fetch_falls_back_to_another_link_and_stops_on_shutdown() {
 
 /// The main runtime is multi-threaded, so fetch futures must be `Send`.
 #[test]
-fn fetch_futures_are_send() {
+fn futures_that_fetch_from_peers_can_be_sent_between_threads() {
     fn assert_send<T: Send>(_: &T) {}
     fn check(fetcher: &Fetcher, name: &EntryName) {
         assert_send(&fetcher.fetch_manifest(B));

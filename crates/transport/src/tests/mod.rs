@@ -71,7 +71,7 @@ fn seen_from(settings: &Settings, me: NodeId, boot: u128) -> Settings {
     Settings { me, boot: BootId(boot), listen, ..settings.clone() }
 }
 
-/// A transport and the queue of inputs that it produces for the core.
+/// A transport and the queue of events that it produces for the election state machine.
 struct Node {
     transport: Arc<Transport>,
     inputs: mpsc::Receiver<Input>,
@@ -130,7 +130,7 @@ impl Node {
         timeout(TEST_TIMEOUT, wait).await.expect("the refusal is counted in time");
     }
 
-    /// Answers every heartbeat, as a core would, until the task is dropped.
+    /// Answers every heartbeat, as a running daemon would, until the task is dropped.
     fn answer_all(self) -> tokio::task::JoinHandle<()> {
         let Self { transport, mut inputs, .. } = self;
         tokio::spawn(async move {
@@ -143,7 +143,7 @@ impl Node {
     }
 }
 
-/// A heartbeat with the given send number.
+/// Builds a heartbeat request. `send` is the sender's message number, which the response echoes.
 fn heartbeat(send: u64) -> Request {
     Request::Heartbeat(Arc::new(Heartbeat {
         send: SendNumber(send),

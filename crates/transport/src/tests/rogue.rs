@@ -169,7 +169,7 @@ async fn peer_is_reported_unreachable_if_its_responses_cannot_be_verified() {
         |_, _| {
             RogueResponse::Raw(b"HTTP/1.1 200 OK\r\ncontent-length: 99999999999\r\n\r\n".to_vec())
         },
-        // A different boot ID in every response.
+        // The peer reports a different boot ID in every response, as if it kept restarting.
         |_, n| RogueResponse::Signed(409, format!(r#"{{"boot":"{n:032x}"}}"#).into_bytes()),
     ];
     for (index, behaviour) in cases.into_iter().enumerate() {
@@ -202,7 +202,7 @@ async fn fetches_from_slow_or_unresponsive_peers_time_out() {
 }
 
 #[tokio::test]
-async fn fetch_of_endless_manifest_stops_at_the_size_limits() {
+async fn fetch_stops_at_the_size_limits_if_a_peer_sends_an_endless_file_list() {
     // An endless series of valid pages, with 200 entries each.
     let (problem, request_count, _) = fetch(|path, _| {
         let start = start_of(path);

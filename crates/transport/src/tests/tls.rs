@@ -169,7 +169,7 @@ async fn peer_without_valid_certificate_is_rejected_and_reported() {
         wait_until("the fault", || !a.stats.tls_faults().is_empty()).await;
         let fault = a.stats.tls_faults()[&(B, LinkId(0))].to_string();
         assert!(fault.starts_with(expected), "case {index}: {fault}");
-        // Neither core receives any input: no message, connection count or refusal.
+        // Neither node's election state machine receives any event: no message, connection count or refusal.
         assert_eq!((a.drain_inputs(), b.drain_inputs()), (Vec::new(), Vec::new()), "case {index}");
         wait_until("both heartbeats are lost", || {
             a.stats.lost_heartbeats(B, LinkId(0)) + b.stats.lost_heartbeats(A, LinkId(0)) == 2

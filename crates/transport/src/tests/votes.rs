@@ -1,4 +1,4 @@
-//! Batched votes: no group's vote waits for another, and none is dropped.
+//! Tests vote requests for many VIP groups sent in one batch: no vote waits for another, and none is dropped.
 
 use std::cmp::Reverse;
 
@@ -100,7 +100,7 @@ async fn batched_votes_share_a_connection_and_are_answered_independently() {
 }
 
 #[tokio::test]
-async fn deferred_votes_do_not_block_later_requests() {
+async fn unanswered_vote_requests_do_not_block_vote_requests_for_other_vip_groups() {
     let (mut a, mut b) = candidate_and_voter((1, 1), (1, 1)).await;
     let (mut pending, mut max_open) = (Vec::new(), 0);
     for group in groups() {
@@ -143,7 +143,7 @@ async fn votes_work_between_versions_1_0_and_1_1() {
 }
 
 #[tokio::test]
-async fn implausible_term_in_batched_vote_is_reported() {
+async fn out_of_range_election_term_in_a_batched_vote_response_is_reported() {
     let (mut a, mut b) = candidate_and_voter((1, 1), (1, 1)).await;
     a.transport.send(B, &vote_request(GroupId(0)));
     let (group, id) = wait_vote_request(&mut b).await;

@@ -14,10 +14,10 @@ const CANDIDATE_INTERVALS_MS: [u64; 11] =
 /// three, as in VRRP.
 const CANDIDATE_MISSES: std::ops::RangeInclusive<u32> = 3..=Timing::MISSES.1;
 
-/// A recommendation must tolerate this multiple of the longest observed delay.
+/// The recommended timing must tolerate this multiple of the longest observed heartbeat delay without a failover.
 const DELAY_SAFETY_FACTOR: u32 = 2;
 
-/// The interval must be at least this many round trips.
+/// A recommended heartbeat interval must be at least this multiple of the slowest link's round-trip time.
 const MIN_ROUND_TRIPS_PER_INTERVAL: u32 = 4;
 
 /// One recommendation shortens the interval by at most this factor, because the measurements can miss interruptions

@@ -87,7 +87,7 @@ pub struct HeartbeatTracker {
 }
 
 impl HeartbeatTracker {
-    /// Records the arrival of the first copy of a heartbeat. A change of `interval` resets the statistics.
+    /// Records a heartbeat's arrival, ignoring duplicates. A change of `interval` resets the statistics.
     pub fn record_heartbeat(
         &mut self,
         now: Timestamp,

@@ -141,7 +141,7 @@ fn timing_advice_ignores_long_or_rare_outages() {
 }
 
 #[test]
-fn too_little_data_gives_no_advice() {
+fn no_timing_change_is_recommended_if_too_few_heartbeats_were_observed() {
     let timing = Timing::new(INTERVAL, 3, Duration::from_secs(30), true).unwrap();
     // The peer sent heartbeats for a minute, and was down for the rest of the day.
     let brief = HeartbeatStats { heartbeats: 300, ..day(400, 0) };

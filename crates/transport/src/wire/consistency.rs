@@ -7,7 +7,7 @@ use vipward_core::{Admission, Exception, Reference};
 use super::json_cache::Json;
 use super::{Names, WireError, bounds, digest};
 
-/// The version and digest of the reference configuration.
+/// The version and hash of the reference configuration, against which each node's configuration is compared.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct WireReference {
     term: u64,
@@ -45,14 +45,14 @@ impl WireReference {
     }
 }
 
-/// An operator's manual override of the consistency check.
+/// An operator's override (`vipward admit`) that lets a node be elected although its configuration differs.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct WireAdmission {
     term: u64,
     count: u64,
     node: String,
     digest: String,
-    /// The digest of the reference configuration that is overridden.
+    /// The hash of the cluster's reference configuration, from which the operator allowed `node` to differ.
     over: String,
 }
 
@@ -71,7 +71,8 @@ impl WireAdmission {
         list.iter().map(encode).collect()
     }
 
-    /// Decodes the overrides, skipping those for nodes that are not in the local membership.
+    /// Decodes manual overrides of the configuration consistency check, skipping those for nodes that are not in the
+    /// local membership.
     pub(super) fn decode_known(
         list: Vec<Self>,
         names: &Names,

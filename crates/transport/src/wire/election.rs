@@ -1,4 +1,4 @@
-//! Wire format of vote requests, votes, withdrawals and resignations.
+//! Wire format of vote requests, votes, withdrawals of a candidacy, and resignations from the master role.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -295,13 +295,13 @@ pub(super) struct WireWithdrawals {
     list: Vec<WireWithdrawal>,
 }
 
-/// The acknowledgement of withdrawals and resignations.
+/// Acknowledges a request in which a peer withdrew from elections or resigned as master.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct WireWithdrawalAck {
     pub(super) send: u64,
 }
 
-/// One withdrawn candidacy or resignation.
+/// A notice that the sender withdrew from an election or resigned as master, for one VIP group and term.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct WireWithdrawal {
     group: String,
@@ -331,7 +331,7 @@ impl WireWithdrawal {
         })
     }
 
-    /// Decodes the withdrawals, skipping those for unknown groups.
+    /// Decodes a peer's withdrawn candidacies and resignations, skipping those for VIP groups not configured here.
     pub(super) fn decode_known(
         list: Vec<Self>,
         names: &Names,

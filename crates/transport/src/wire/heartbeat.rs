@@ -48,7 +48,7 @@ pub(super) struct WireHeartbeat<'a> {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     admissions: Vec<WireAdmission>,
     preflight_ok: bool,
-    /// A human-readable reason, if the preflight failed.
+    /// A human-readable reason, if the sender's preflight (its check that it could take over the VIPs) failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     preflight_reason: Option<String>,
     /// The reachable peers that could vote for the sender.
@@ -123,7 +123,7 @@ struct WireGroup<'a> {
     seen: u64,
     #[serde(borrow)]
     elected: Option<WireElected<'a>>,
-    /// The highest term that had a winner, even if the winner is unknown.
+    /// The highest election term known to have elected a master, even if the sender does not know which node won.
     #[serde(default)]
     elected_term: u64,
     /// Asks voters to elect no other node while the master's daemon restarts. Peers with an older version ignore this
@@ -183,7 +183,7 @@ impl WireVips {
     }
 }
 
-/// The reservation of the master role for a restarting master.
+/// Reserves the master role for `node` while its daemon restarts, so that voters elect no other node.
 #[derive(Debug, Deserialize, Serialize)]
 struct WireReservation {
     node: String,
@@ -196,7 +196,7 @@ impl WireReservation {
         Ok(Self { node: names.node(hold.node)?, term: hold.term.0, left_us: micros(hold.left) })
     }
 
-    /// Decodes the reservation, or returns `None` if its node is not in the local membership.
+    /// Decodes the reservation of the master role for a restarting node. `None` if that node is not a known member.
     fn decode(self, names: &Names) -> Result<Option<RestartReservation>, WireError> {
         let Ok(node) = names.node_id(&self.node) else { return Ok(None) };
         let (term, left) = (bounds::term(self.term)?, bounds::reservation(self.left_us)?);
@@ -360,7 +360,7 @@ impl<'a> WireGroup<'a> {
 pub(super) struct WireHeartbeatAnswer<'a> {
     send: u64,
     sent_at_ns: u64,
-    /// The remainder of the responder's voting delay after a restart.
+    /// How much longer the responder refuses to vote because it recently restarted, in microseconds.
     muted_us: u64,
     ceiling: u64,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]

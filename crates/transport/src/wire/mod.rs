@@ -47,7 +47,7 @@ pub(super) enum WireError {
     /// The message requires a group that is not configured on this node.
     #[error("no group is named {0:?} here; the group lists differ")]
     UnknownGroup(String),
-    /// A value that only a later version supports, such as a new kind of drill or degradation signal.
+    /// A value that only a later version supports, such as a new kind of failover drill or host health metric.
     #[error("{0:?} is not supported by this version")]
     Unknown(String),
     /// A local node or group ID has no name in the settings.
@@ -84,7 +84,7 @@ pub(super) enum WireError {
     Content,
 }
 
-/// The kind of a request to the core, which determines its path.
+/// The kind of a request to a peer's election state machine, which determines the HTTP path.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum RequestKind {
     /// `POST /v1/heartbeat`.
@@ -138,7 +138,7 @@ pub(super) struct Names {
     pub(super) me: NodeId,
     /// Group names, indexed by [`GroupId`].
     pub(super) groups: Vec<String>,
-    /// The JSON of the digest, reference configuration and voter list that this node encoded last.
+    /// The cached JSON of the configuration hash, reference configuration and voter list that this node encoded last.
     pub(super) json_cache: JsonCache,
 }
 
@@ -409,7 +409,7 @@ macro_rules! mirror {
 }
 
 mirror!(
-    /// A node's eligibility state.
+    /// The state that determines whether a node is eligible to become master.
     WireStanding = Standing { Joining, Quarantined, Maintenance, Probation, Ready }
 );
 mirror!(

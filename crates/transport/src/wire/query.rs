@@ -15,9 +15,9 @@ use vipward_manifest::{Entry, EntryName, Hash, Manifest};
 
 use super::WireError;
 
-/// Path for manifest pages.
+/// HTTP path for the pages of a node's configuration manifest: its list of files and their hashes.
 const MANIFEST_PATH: &str = "/v1/manifest";
-/// Path for entry contents.
+/// HTTP path for the content of one manifest entry, such as a configuration file.
 const ENTRY_PATH: &str = "/v1/manifest/entry";
 /// Path for the event log.
 const JOURNAL_PATH: &str = "/v1/journal";
@@ -40,9 +40,9 @@ const MAX_PAGE_OVERHEAD: usize = 256;
 /// A request from a peer outside the election protocol.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum PeerQuery {
-    /// Requests a page of manifest entries, ordered by name.
+    /// Requests a page of the node's configuration manifest (its list of files and their hashes), ordered by name.
     Page {
-        /// The manifest digest from the first page. `None` in the first request.
+        /// The hash of the whole configuration manifest, as reported in the first page. `None` in the first request.
         of: Option<Hash>,
         /// The number of entries already read.
         start: usize,
@@ -206,7 +206,7 @@ impl PeerQuery {
     }
 }
 
-/// Consecutive entries of a manifest, ordered by name.
+/// One page of a node's configuration manifest (its list of files and their hashes), ordered by name.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Page {
     /// The digest of the whole manifest.
@@ -257,7 +257,7 @@ impl Page {
     }
 }
 
-/// A part of an entry's content.
+/// One part of the content that a peer requested, such as a configuration file.
 #[derive(Debug)]
 pub(crate) struct Chunk {
     /// The chunk's byte offset in the content.
@@ -290,9 +290,9 @@ impl Chunk {
 /// Why a node refuses a [`PeerQuery`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum QueryRefusal {
-    /// The entry does not exist, or no longer exists.
+    /// The requested file or other manifest entry does not exist, or no longer exists.
     Gone,
-    /// The manifest or entry no longer matches the digest in the query.
+    /// The requested configuration manifest or entry has changed: its hash differs from the hash in the query.
     Changed,
     /// The entry is `digest_only`, so its content is never transmitted.
     DigestOnly,
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn page_encoding_handles_out_of_range_start_and_oversized_entry() {
+    fn file_list_page_is_empty_past_the_end_and_not_encoded_if_an_entry_is_too_large() {
         let page = |manifest: &Manifest, start| Page::encode(manifest, Hash([0; 32]), start, 1_024);
         for (entries, start) in [(0, 0), (3, 3), (3, usize::MAX)] {
             let body = page(&manifest(entries), start).unwrap().unwrap();

@@ -126,7 +126,7 @@ fn decoding_accepts_names_of_replaced_nodes_and_non_members() {
 }
 
 #[test]
-fn duplicate_node_is_detected_by_its_link_addresses() {
+fn second_machine_using_a_members_name_is_detected_by_its_different_addresses() {
     let request = Request::Withdrawal(Withdrawals { send: SendNumber(1), list: Vec::new() });
     let body = encode_request(&request, &names()).unwrap();
     let read = |from, body: &[u8]| decode_request(RequestKind::Resign, from, body, &names());
