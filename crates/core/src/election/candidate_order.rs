@@ -53,7 +53,7 @@ impl ElectionWait {
 /// How long this node delays its election so that better candidates can start first.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) enum CandidateDelay {
-    /// Wait for the skew: as in VRRP, a delay that is shorter for a higher priority.
+    /// Delay the election by VRRP's skew time, which is shorter for a node with a higher priority.
     Skew,
     /// At startup, wait for the priority-based delay, but let the owner of the VIPs start its election first.
     Start,
@@ -78,7 +78,7 @@ enum StartupOwner {
         since: Timestamp,
         knows: bool,
     },
-    /// The owner is not a reachable, eligible peer, at least not yet.
+    /// At least one VIP has an owner, but no reachable peer that may become master is known to own them all.
     Unreachable,
     Nobody,
 }
@@ -217,7 +217,7 @@ impl Group {
         let due = match &self.role {
             Role::None | Role::Master(_) => return None,
             Role::Holding(holding) => self.holding_election_at(shared, *holding)?,
-            // The master role is reserved for this node, so it need not wait.
+            // The master role was reserved for this node during its restart, so it skips the election timer.
             Role::Backup if self.is_reserved_for(shared.now, me) => Timestamp::default(),
             Role::Backup => self.wait_ends_at(shared)?,
         };
@@ -229,7 +229,8 @@ impl Group {
         Some(due.max(self.retry_at).max(free.unwrap_or_default()).max(open).max(own))
     }
 
-    /// Allows candidacies again once a quorum answers. A former master that still has the VIPs goes first.
+    /// Lets this node start elections again once a quorum answers, if too few voters answered its last attempt. A
+    /// former master that still has the VIPs goes first.
     pub(crate) fn resume_with_quorum(&mut self, cx: &mut Cx<'_>) {
         let answers =
             |at: &mut Timestamp| cx.shared.answered_at() >= *at && cx.shared.expects_quorum();
@@ -257,7 +258,8 @@ impl Group {
         let timing = &shared.config.timing;
         let interval = timing.heartbeat_interval();
         let effective = shared.effective_priority(self.id)?;
-        // A node that is not fully fit waits as if it had the lowest priority (rule: lowest rank).
+        // A node that is not ready, fails its preflight, or runs on a degraded or soon interrupted machine delays its
+        // election as if it had the lowest priority (rule: lowest rank).
         let last = shared.standing != Standing::Ready
             || !shared.preflight_ok()
             || shared.is_leaving_or_degraded();

@@ -20,7 +20,7 @@ pub(crate) struct Damping {
 }
 
 impl Damping {
-    /// Records a failover. Backoff starts at a quarter of `moves_per_hour`.
+    /// Records a failover. Once the last hour's failovers reach a quarter of `moves_per_hour`, the next one is delayed.
     pub(crate) fn record(&mut self, now: Timestamp, moves_per_hour: u32) {
         let threshold = usize::try_from(moves_per_hour.div_ceil(4)).unwrap_or(usize::MAX);
         self.failovers.retain(|at| now.since(*at) < HOUR);

@@ -34,8 +34,9 @@ impl Group {
         (beat.holds && is_current).then_some(beat)
     }
 
-    /// Whether this standby may tell the master that it has lost a VIP. The master must report that it owns all of this
-    /// node's VIPs. Otherwise a newly added VIP could look lost before it was ever claimed (rule: first claim).
+    /// Whether this standby may report that a VIP was taken from the master. The master must first report that it owns
+    /// every VIP that this node knows. Otherwise a newly added VIP could look lost before it was ever claimed
+    /// (rule: first claim).
     fn may_dispute(&self, shared: &Shared) -> bool {
         let report = self.beat_of_owning_master(shared).and_then(|beat| beat.vips.as_ref());
         report.is_some_and(|it| usize::from(it.total) >= self.ownership.addresses.len())

@@ -18,13 +18,13 @@ const MIN_DURATION: std::time::Duration = std::time::Duration::from_nanos(1);
 /// Why the consistency check rejects a candidate.
 pub(crate) struct ConsistencyRejection {
     pub(crate) reason: DenialReason,
-    /// When the rejection may cease to apply.
+    /// When the candidate may pass the consistency check: the expiry of the last heartbeat from an in-sync peer.
     pub(crate) until: Option<Timestamp>,
 }
 
 impl Group {
-    /// Applies the consistency check to a candidate. If it passes without the reference configuration, returns the
-    /// exception that applies.
+    /// Checks whether a candidate's configuration and eligibility state allow it to become master. If it is accepted
+    /// with a configuration that differs from the reference, returns the reason, such as an operator's override.
     #[fault(QuarantinedPreempts if request.cause == crate::protocol::types::Cause::Preempt = Ok(None))]
     #[fault(VoterForgetsDigest if request.rank.standing.is_eligible() = Ok(None))]
     pub(crate) fn check_candidate(
@@ -87,8 +87,8 @@ impl Group {
         }
     }
 
-    /// Applies the consistency check to this node. Returns the earliest time at which it may start an election, and the
-    /// exception that it needs if it lacks the reference configuration.
+    /// Checks whether this node's configuration and eligibility state allow it to become master. Returns the earliest
+    /// time at which it may start an election, and the exception that it needs if it lacks the reference configuration.
     #[fault(QuarantinedPreempts if self.wait.cause == crate::protocol::types::Cause::Preempt = Some((Timestamp::default(), None)))]
     pub(crate) fn eligible_from(&self, shared: &Shared) -> Option<(Timestamp, Option<Exception>)> {
         let now = Timestamp::default();

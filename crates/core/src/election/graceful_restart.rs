@@ -260,8 +260,8 @@ impl Group {
         self.queue_withdrawal(cx, Withdrawal { group: self.id, term: reserved_role.term, kind });
     }
 
-    /// Forces a switchover to this node while the role is reserved for a different one. All voters then treat that node
-    /// as having resigned.
+    /// Forces a switchover to this node while the master role is reserved for a restarting peer. All voters then treat
+    /// that peer as having resigned.
     pub(crate) fn override_reservation(
         &mut self,
         cx: &mut Cx<'_>,

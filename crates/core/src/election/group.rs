@@ -48,13 +48,13 @@ pub(crate) struct Group {
     pub(crate) elected: Option<Elected>,
     /// The highest elected term known from stored state, which does not record the winner.
     pub(crate) elected_floor: Term,
-    /// The last peer that reported a valid lease.
+    /// The last peer whose heartbeat reported that it is master with a valid lease.
     pub(crate) master: Option<KnownMaster>,
     /// The election timer.
     pub(crate) wait: ElectionWait,
     /// The earliest time of the next candidacy, for example after a failed one.
     pub(crate) retry_at: Timestamp,
-    /// The number of consecutive candidacies that collided with other candidates.
+    /// How many of this node's elections in a row have failed because a different node was also a candidate.
     pub(crate) collisions: u32,
     /// Whether this node has refused to vote for a lower-ranked candidate since the group last had a master.
     pub(crate) denied_for_self: bool,
@@ -79,7 +79,7 @@ pub(crate) struct Group {
     pub(crate) ownership: Ownership,
     pub(crate) kernel: Kernel,
     pub(crate) allow_rule: AllowRule,
-    /// The role hook that was last requested.
+    /// The operator's role hook, such as `on_master`, that this node last asked the daemon to run.
     pub(crate) last_hook: Option<HookPoint>,
     /// The state of the storage arbiter's record, if an arbiter is configured.
     pub(crate) record: Record,
@@ -106,7 +106,7 @@ pub(crate) enum Role {
     Holding(Holding),
 }
 
-/// The state of a master: its term, and the voters' promises that make up its lease.
+/// The state of a master: its term, and its lease, which consists of the voters' promises to elect no other node.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Mastership {
     pub(crate) term: Term,
@@ -115,7 +115,8 @@ pub(crate) struct Mastership {
     pub(crate) since: SendNumber,
     /// Each voter's latest promise not to vote for a different node.
     pub(crate) renewals: Vec<Option<RenewedPromise>>,
-    /// The storage arbiter's vote, which the master holds only while too few nodes answer to form a quorum.
+    /// The tiebreaking vote of the storage arbiter, which the master holds only while too few nodes answer to form a
+    /// quorum.
     pub(crate) arbiter: Option<RenewedPromise>,
 }
 
@@ -150,7 +151,7 @@ pub(crate) struct Candidacy {
     pub(crate) granted: Vec<bool>,
     /// The arbiter's vote, acquired before the election if it was needed.
     pub(crate) arbiter: Option<RenewedPromise>,
-    /// For each voter, its denial and when that arrived.
+    /// For each voter that refused to vote for this node, the refusal and when it arrived.
     pub(crate) denied: Vec<Option<(Timestamp, Denial)>>,
     /// The time from the old master's last message to the start of this election.
     pub(crate) detect: Option<Duration>,
@@ -171,7 +172,7 @@ impl Candidacy {
     }
 }
 
-/// A peer that has reported a valid lease.
+/// A peer whose heartbeat reported that it is master with a valid lease.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct KnownMaster {
     pub(crate) node: NodeId,
@@ -188,7 +189,7 @@ pub(crate) struct PendingWithdrawal {
     pub(crate) withdrawal: Withdrawal,
     /// The first message that announces the resignation or withdrawn candidacy.
     pub(crate) since: SendNumber,
-    /// For each node, whether it has acknowledged the withdrawal.
+    /// For each node, whether it has acknowledged this resignation or withdrawn candidacy.
     pub(crate) acknowledged: Vec<bool>,
 }
 
@@ -291,7 +292,7 @@ impl Group {
             let kind = EventKind::RoleChanged { from, to, reason };
             let mut event = Event::group(self.id, term, kind);
             event.cause = Some(cause);
-            // The event precedes the outputs that the change caused.
+            // Insert the role change event ahead of the outputs that the role change caused.
             cx.out.insert(at, crate::protocol::output::Output::Event(event));
         }
         if mastered && !matches!(self.role, Role::Master(_)) {
@@ -358,7 +359,7 @@ impl Group {
         if elected.node == cx.shared.config.me {
             return;
         }
-        // Give the new master a full heartbeat timeout.
+        // Wait a full heartbeat timeout for the new master's heartbeats before starting another election.
         let wait = ElectionWait::for_heartbeat_timeout(cx);
         if self.candidacy.as_ref().is_some_and(|own| own.term <= elected.term) {
             self.withdraw_candidacy(cx, "a different node was elected");
@@ -372,7 +373,8 @@ impl Group {
             }
             Role::Holding(holding) => {
                 let cause = holding.cause;
-                // A master that resigned was not absent, so it need not repeat the configuration consistency check.
+                // A replaced master must pass the configuration consistency check again, unless it resigned
+                // voluntarily.
                 cx.shared.consistency.deposed |= holding.resigned_until.is_none();
                 self.withdraw_candidacy(cx, "a different node was elected");
                 (cause, "a different node was elected")

@@ -35,7 +35,7 @@ impl Group {
         self.allow_rule.follow_changes(cx, self.id);
     }
 
-    /// Whether an address that is no longer active has left the kernel and has no call in flight.
+    /// Whether a VIP that the group no longer uses is gone from this node's interface and has no cloud call in flight.
     pub(crate) fn has_cleared(&self, address: AddressId) -> bool {
         !self.ownership.awaits_abandoned(address) && !self.kernel.may_have(address)
     }

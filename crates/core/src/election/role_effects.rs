@@ -16,7 +16,7 @@ use crate::protocol::output::Presence;
 use crate::protocol::types::{AddressId, CallId, Timestamp};
 
 impl Group {
-    /// The election state that address ownership depends on.
+    /// The group's term and this node's lease, which determine whether this node may claim the VIPs.
     fn authority(&self, shared: &Shared) -> Authority {
         let lease = match &self.role {
             Role::Master(mastership) => Some(LeaseState {

@@ -18,20 +18,20 @@ use crate::protocol::types::{Cause, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::Obstacle;
 use crate::protocol::voters::Membership;
 
-/// Half the minimum number of lease periods that a master waits after resigning. If no successor is elected during the
-/// wait, the former master may be elected again.
+/// An unhealthy master that has resigned waits at least twice this many lease periods for a successor. If none is
+/// elected, the former master may be elected again.
 const SUCCESSOR_LEASES: u32 = 5;
 /// The delay before an unhealthy master resigns a second time, if its first resignation produced no successor. It
 /// applies while no standby is known to be electable.
 const RESIGNATION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The timers of a master that cannot serve.
+/// The timers that determine when a master that cannot serve its VIPs resigns.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Resignation {
     /// The time at which this unhealthy master resigns on the chance that a standby can be elected, for example one
     /// behind a network partition.
     for_possible_standby_at: Option<Timestamp>,
-    /// Since when the resignation has been due.
+    /// When this master decided to resign. It may still be waiting for a health check or a cloud call to finish.
     due_since: Option<Timestamp>,
     /// The earliest time at which a refused handover is offered again.
     retry_at: Timestamp,
@@ -221,7 +221,8 @@ impl Group {
         self.damping.until() <= shared.now && self.should_resign(shared)
     }
 
-    /// Resigns without naming a successor, so that the election is the same as after a crash.
+    /// Resigns if this master cannot serve and a standby may do better. No successor is named, so that the election is
+    /// the same as after a crash.
     #[fault(FatalIgnored = ())]
     pub(crate) fn resign_if_unable(&mut self, cx: &mut Cx<'_>) {
         let shared = &*cx.shared;
@@ -252,7 +253,8 @@ impl Group {
         self.resign(cx, None, if claims_fail { Cause::Preventive } else { Cause::CheckFailed });
     }
 
-    /// When flap damping or a running check stops delaying a resignation.
+    /// The next time at which a delayed resignation may proceed: when the flap damping backoff ends, or when the master
+    /// stops waiting for a fresh health check result.
     pub(crate) fn resignation_deadline(&self, shared: &Shared) -> Timestamp {
         let checked_by = self.resignation.due_since.map(|since| since + shared.lease());
         let times = [Some(self.damping.until()), checked_by].into_iter().flatten();

@@ -19,7 +19,8 @@ use crate::protocol::verdict::{Finding, Obstacle, Outage, Risk};
 /// How many leases a link may be down, while another works, before an alarm is raised.
 const LINK_DOWN_ALARM_LEASES: u32 = 5;
 
-/// How long an LVS problem may last before an alarm. It may be under repair, or caused by connection churn.
+/// How long an LVS problem may last before an alarm. A brief problem may already be under repair, or be a
+/// synchronization lag caused by connection churn.
 const LVS_ALARM_DELAY: Duration = Duration::from_secs(10);
 
 /// The `instance-event` alarm pages if the cloud takes this machine away within this time and no node can take over.

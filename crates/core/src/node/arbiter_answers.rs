@@ -1,4 +1,4 @@
-//! What a node learns from the storage arbiter's records, apart from the holder of the vote.
+//! Learns the reference configuration and the election terms from the storage arbiter's records.
 
 use super::Node;
 use crate::cluster::shared::{Cx, RESERVED_TERMS};

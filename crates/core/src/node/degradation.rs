@@ -11,7 +11,8 @@ use crate::protocol::output::Output;
 use crate::protocol::types::Timestamp;
 
 impl Node {
-    /// Evaluates proactive failover for one group at a time, and updates the degradation and capacity alarms.
+    /// Evaluates proactive failover for one group at a time, and updates the alarms about this machine being degraded
+    /// or overloaded.
     pub(super) fn handle_degradation(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let mut cx = Cx { now, shared: &mut self.shared, out };
         for index in 0..self.groups.len() {

@@ -43,8 +43,8 @@ impl Shared {
         Some(self.live_beat(node)?.shared)
     }
 
-    /// The expected digest of a witness's cluster-wide settings. It is taken from a load balancer that has the
-    /// reference configuration.
+    /// The hash that the cluster-wide settings in a witness's configuration should have. It is taken from a load
+    /// balancer that has the reference configuration.
     fn shared_wanted(&self, witness: NodeId) -> Option<Digest> {
         let reference = self.consistency.reference.map(|reference| reference.digest);
         let has = |node: &NodeId| {

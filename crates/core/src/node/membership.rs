@@ -49,7 +49,8 @@ impl Node {
         }
     }
 
-    /// Defers the pending membership change while it would end one of this node's leases.
+    /// Defers the pending membership change while this node is a master whose lease would end within one heartbeat
+    /// interval if votes were counted under the new membership.
     pub(super) fn defer_membership_change(&mut self) {
         let shared = &self.shared;
         let least = shared.now + shared.interval();

@@ -297,7 +297,8 @@ impl Node {
     ) {
         match answer {
             Answer::Heartbeat(answer) => {
-                // Accept only an answer that echoes the send time of a remembered message.
+                // Accept an answer only if its sequence number and send time match a message that this node sent
+                // recently.
                 let Some(sent) = self.shared.sent(answer.send).filter(|it| it.at == answer.sent_at)
                 else {
                     return;

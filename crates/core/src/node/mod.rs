@@ -197,7 +197,7 @@ impl Node {
             Input::Vitals(vitals) => {
                 let before = self.shared.is_degraded();
                 self.shared.host_health.update(now, vitals);
-                self.shared.beat_now |= self.shared.is_degraded() != before; // Degradation affects election rank.
+                self.shared.beat_now |= self.shared.is_degraded() != before; // Elections prefer healthy hosts.
             }
             Input::Implausible { peer, what } => self.on_implausible(now, peer, &what, out),
             Input::Persisted(durable) => {

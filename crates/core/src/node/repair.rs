@@ -122,8 +122,8 @@ impl Node {
         }
     }
 
-    /// The node to fetch the configuration from and the expected digest, if a repair may start. That node is the first
-    /// group's master, and must have the reference configuration.
+    /// The node to fetch the configuration from and the configuration's expected hash, if a repair may start. That node
+    /// is the first group's master, and must have the reference configuration.
     fn pullable(&self) -> Option<(NodeId, Digest)> {
         let shared = &self.shared;
         if shared.config.repair == Repair::Off
