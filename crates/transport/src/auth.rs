@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mac_covers_every_field() {
+    fn changing_any_field_of_a_request_or_response_invalidates_its_hmac() {
         let keys = Keys::parse(&Keys::generate().unwrap()).unwrap();
         let envelope = envelope();
         let signed_fields =
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn boot_id_has_the_same_format_in_mac_input_and_display() {
+    fn boot_id_text_that_is_signed_equals_the_boot_id_text_that_is_displayed() {
         for boot in [0, 0xab, u128::MAX - 1].map(BootId) {
             assert_eq!(boot_text(boot), boot.to_string().as_bytes());
         }

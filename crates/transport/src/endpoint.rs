@@ -69,11 +69,12 @@ struct Peer {
     count_unreported: bool,
     /// Until this time, new connections to the peer use plaintext, unless TLS is required.
     plaintext_until: Option<Instant>,
-    /// The peer's clock skew, as last reported to the core.
+    /// How far the peer's wall clock is ahead of or behind this node's, as last reported to the core.
     skew: Option<ClockSkew>,
 }
 
-/// Clock skew is reported when it reaches the first threshold. The report is cleared below the second.
+/// The difference between a peer's wall clock and this node's is reported when it reaches the first threshold. The
+/// report is cleared below the second.
 const SKEW_THRESHOLDS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(1));
 
 /// Locks a mutex, ignoring poisoning: no critical section can leave its data inconsistent.
@@ -121,7 +122,8 @@ impl Endpoint {
         *lock(&self.names) = Arc::new(settings.names());
         *lock(&self.link_counts) = settings.link_counts();
         *lock(&self.addresses) = settings.addresses();
-        // Removing a node clears its clock alarm. Reset the skew, so that it is reported again if the node returns.
+        // Removing a node clears its clock alarm. Forget its last reported clock offset, so that it is reported again
+        // if the node returns.
         for (state, links) in self.peers.iter().zip(settings.link_counts()) {
             if links == 0 {
                 lock(state).skew = None;

@@ -1,8 +1,8 @@
 //! Fetches a peer's configuration manifest, file contents and other query results. Runs on the main runtime.
 //!
-//! Fetches use separate connections, so a heartbeat never waits behind a page. All the work (connecting, verifying
-//! MACs, parsing JSON) runs in the caller's runtime. These connections are not reported to the core, so detecting a
-//! peer's crash depends only on the heartbeat thread, however busy the main runtime is.
+//! Fetches use separate connections, so a heartbeat never waits behind a large response. All the work (connecting,
+//! verifying MACs, parsing JSON) runs in the caller's runtime. These connections are not reported to the core, so
+//! detecting a peer's crash depends only on the heartbeat thread, however busy the main runtime is.
 //!
 //! Responses are untrusted: `reassembly.rs` limits their size and structure, and this module limits their duration.
 
@@ -44,7 +44,7 @@ pub(super) struct FetchLimits {
     pub(super) dial: Duration,
     /// Timeout for one request and its whole response: the peer's processing time plus network delay.
     pub(super) request: Duration,
-    /// Timeout for the whole fetch of a manifest or of an entry's content.
+    /// Timeout for the whole fetch of one item, such as a peer's configuration manifest or the content of a file in it.
     pub(super) total: Duration,
     /// Minimum interval between requests. Fetches share sequence numbers with heartbeats, so a faster fetch could push
     /// a delayed heartbeat out of the receiver's replay window. Pacing also leaves the peer time for other nodes.
@@ -89,7 +89,7 @@ pub enum FetchErrorKind {
     /// The fetch exceeded its total timeout.
     #[error("timed out after {0:?}; check that node's load and links")]
     TimedOut(Duration),
-    /// The peer does not serve the item: it runs an older version, or has not read its manifest yet.
+    /// The peer does not serve the item: it runs an older version, or has not scanned its configuration yet.
     #[error(
         "that node does not have it yet, or its version does not support it; try again, or upgrade that node"
     )]
@@ -97,10 +97,10 @@ pub enum FetchErrorKind {
     /// The item changed on the peer while it was being fetched.
     #[error("it keeps changing; try again when the change is complete")]
     Changed,
-    /// The manifest entry does not exist on the peer, or no longer exists.
+    /// The requested entry, such as a file, is not or no longer in the peer's configuration manifest.
     #[error("the entry no longer exists; compare again")]
     Gone,
-    /// The entry is `digest_only`, so its content is never transmitted.
+    /// The configuration entry is `digest_only`: the peer shares its hash, but never its content.
     #[error("its content never leaves that node (digest_only)")]
     DigestOnly,
     /// The item exceeds the named size limit.
@@ -138,7 +138,8 @@ impl Fetcher {
         Self { limits, ..self }
     }
 
-    /// Fetches a peer's complete manifest: at most 20,100 entries and 8 MiB, within 30 s.
+    /// Fetches a peer's complete manifest, the list of its configuration items and their hashes: at most 20,100 entries
+    /// and 8 MiB, within 30 s.
     ///
     /// # Errors
     ///
@@ -147,8 +148,8 @@ impl Fetcher {
         self.session(peer).manifest().await
     }
 
-    /// Fetches the content of the entry that has `digest` in the peer's manifest: at most 16 MiB, within 30 s. The
-    /// digest covers normalised content, so the caller must normalise the result to verify it.
+    /// Fetches the content of the entry whose hash is `digest` in the peer's configuration manifest: at most 16 MiB,
+    /// within 30 s. The digest covers normalised content, so the caller must normalise the result to verify it.
     ///
     /// # Errors
     ///
@@ -357,7 +358,8 @@ impl FetchSession {
         let since = since.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let since_ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
         for _ in 0..MAX_READ_ATTEMPTS {
-            // The peer may discard a partly read result, in which case the read starts again.
+            // The peer may discard its event log excerpt before all chunks are fetched, in which case the read starts
+            // again.
             match self
                 .read_chunks(|offset| PeerQuery::Journal { since_ms, offset, moves_only })
                 .await

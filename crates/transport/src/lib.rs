@@ -23,8 +23,8 @@
 //! * Everything runs as small tasks on the runtime in which [`bind`] was called, which should be a dedicated
 //!   current-thread runtime (the heartbeat thread). No task blocks, each has a deadline, and every queue is bounded:
 //!   a message that does not fit is dropped, as if lost on the network.
-//! * Manifests and contents bypass the core and cost the heartbeat thread no more than heartbeats do. The main runtimes
-//!   at both ends read, encode and sign them.
+//! * Configuration manifests and file contents bypass the core and cost the heartbeat thread no more than heartbeats
+//!   do. The main runtimes at both ends read, encode and sign them.
 //! * This crate makes no election decisions. It reports observations to the core: responses, refused connections,
 //!   peers' boot IDs and the number of open connections.
 

@@ -42,7 +42,7 @@ const RESEND_ROUND_TRIPS: u32 = 4;
 /// Lower bound on the delay before a heartbeat is sent again.
 const MIN_RESEND_DELAY: Duration = Duration::from_millis(2);
 
-/// Delay before a failed connection replacement is retried with the same certificate.
+/// Delay before the next attempt to replace a connection with outdated TLS settings, unless the settings change again.
 const REPLACE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Limit on concurrent probes per link. The core may request several while it determines whether a peer has crashed.
@@ -59,7 +59,7 @@ pub(super) struct Link {
     /// Vote requests that wait for a connection.
     vote_queue: Mutex<VoteQueue>,
     probes: Arc<Semaphore>,
-    /// Ensures that only one connection is replaced at a time.
+    /// Ensures that only one connection with outdated TLS settings is replaced at a time.
     replacing: Arc<Semaphore>,
     /// Whether the last heartbeat on this link was answered promptly.
     responsive: AtomicBool,
@@ -205,7 +205,7 @@ impl Link {
 
     /// Immediately opens a separate connection to find out whether the peer's process is running.
     pub(super) fn probe(self: &Arc<Self>) {
-        // Each probe in flight holds a permit.
+        // Skip this probe if `MAX_PROBES` probes are already in flight on this link.
         let Ok(permit) = Arc::clone(&self.probes).try_acquire_owned() else { return };
         let link = Arc::clone(self);
         let probe = async move {

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn full_pool_cancels_oldest_heartbeat_only_if_stuck() {
+    async fn full_connection_pool_cancels_oldest_heartbeat_only_if_its_response_is_overdue() {
         let (mut pool, now) = (Pool::<u8>::default(), Instant::now());
         let mut tokens = Vec::new();
         for kind in [RequestKind::Operator, RequestKind::Vote]
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn votes_and_commands_do_not_block_heartbeats() {
+    async fn heartbeat_gets_a_connection_while_votes_and_operator_commands_are_at_their_limit() {
         let (mut pool, now) = (Pool::<u8>::default(), Instant::now());
         let later = now + Duration::from_millis(1);
         for kind in [RequestKind::Vote, RequestKind::Operator] {

@@ -1,4 +1,5 @@
-//! Passes peers' queries, such as for the manifest or event log, from the heartbeat thread to the main runtime.
+//! Passes peers' queries, such as for the configuration manifest or event log, from the heartbeat thread to the main
+//! runtime.
 //!
 //! The heartbeat thread must never read a disk, hash a tree or encode a page of JSON. Queries therefore go through a
 //! bounded queue to the main runtime, which builds the whole response, including its MAC. The remaining work costs
@@ -23,7 +24,7 @@ use super::endpoint::{Endpoint, lock};
 use super::exchange::MAX_BODY_BYTES;
 use super::wire::{Chunk, MAX_CHUNK_BYTES, Page, PeerQuery, QueryRefusal};
 
-/// Time allowed for producing a page or chunk. Files may be on a slow disk.
+/// Time allowed for producing one response to a peer's query, such as a chunk of a file. Files may be on a slow disk.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Limit on pending queries per peer: 256 KiB at 64 KiB each.
@@ -54,8 +55,9 @@ pub(super) struct SignedResponse {
 }
 
 impl IncomingQuery {
-    /// Answers a [`PeerQuery::Page`] from `manifest`, whose digest is `digest`. If the peer started reading a
-    /// different manifest, the query is refused so that the peer starts again. Other kinds of query are refused.
+    /// Answers a [`PeerQuery::Page`] from this node's configuration `manifest`, whose hash is `digest`. If the peer
+    /// started reading a different manifest, the query is refused so that the peer starts again. Other kinds of query
+    /// are refused.
     pub fn page(self, manifest: &Manifest, digest: Hash) {
         let PeerQuery::Page { of, start } = self.query else {
             return self.refuse(QueryRefusal::Gone);

@@ -1,5 +1,6 @@
 //! The operator's interventions when a cluster cannot recover automatically: a manual bootstrap if it cannot form or
-//! has permanently lost its quorum, and an admission if no node is eligible.
+//! has permanently lost its quorum, and a manual override of quarantine (`vipward admit`) if no node is eligible to
+//! become master.
 
 use vipward_core::{Input, Standing};
 
@@ -15,7 +16,7 @@ pub(crate) struct Operator {
     obsolete_record: Option<Nanos>,
     /// Since when no node has been electable because none has the reference configuration.
     no_eligible_node: Option<Nanos>,
-    /// Since when a node has been unable to confirm the membership.
+    /// Since when a node has been unable to join, because its peers or the arbiter do not confirm the voter list.
     unconfirmed: Option<Nanos>,
     /// Since when a removed machine has been sending heartbeats to a node that waits to join.
     contested: Option<Nanos>,

@@ -26,7 +26,7 @@ pub(crate) enum PermanentFault {
     Storage(Option<usize>),
 }
 
-/// The blocked direction.
+/// The direction of the traffic that a partition or firewall blocks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Direction {
     Both,

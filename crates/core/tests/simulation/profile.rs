@@ -28,7 +28,7 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    /// The time that the profile adds to one mutating call.
+    /// The time that this cloud's slowness adds to one API call that claims or releases a VIP.
     pub(crate) fn call(self) -> Nanos {
         self.connect + self.write.max(self.step)
     }

@@ -6,7 +6,7 @@ use crate::observer::Election;
 use crate::storage::StoragePlan;
 use crate::world::World;
 
-/// A minute on the slowest clock.
+/// The real time that a minute takes on the slowest simulated clock.
 const MINUTE: Nanos = 63 * SEC;
 
 /// A condition that makes a recovery take longer than an election and a claim.
@@ -102,7 +102,8 @@ impl World {
                     || places.any(|(group, address)| {
                         let address = &self.cloud.addresses[group][address];
                         let budget = config.repairs as usize;
-                        // The budget can delay a repair, so a recent repair may belong to a much older loss.
+                        // Count recent reclaims too. The per-minute limit can delay reclaiming a VIP until long after
+                        // the master lost it.
                         self.master_of(group).is_some_and(|master| {
                             address.owner() != Some(Owner::Node(master))
                                 && (address.losses_since(minute_ago) > budget

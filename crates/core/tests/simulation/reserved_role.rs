@@ -72,7 +72,7 @@ impl Plan {
 }
 
 impl World {
-    /// A daemon is stopped and comes back: early, late, or not before the faults end.
+    /// Stops a daemon. It restarts within `restart_grace`, after it, or not before the fault phase ends.
     pub(crate) fn stop_for_a_while(&mut self, node: usize) {
         let most = 2 * self.plan.grace();
         self.hosts[node].returns = self.rng.percent(80).then(|| self.rng.spread(0, most));

@@ -220,7 +220,7 @@ pub(crate) fn output(plan: &Plan, output: &Output) -> String {
     }
 }
 
-/// Digests of the simulation are told apart by their first byte.
+/// Abbreviates a configuration hash to its first byte, which is enough to distinguish simulated configurations.
 fn short(digest: Digest) -> String {
     format!("{:x}", digest.0[0])
 }

@@ -16,7 +16,7 @@ use crate::rng::Rng;
 use crate::scenario::Watch;
 use crate::world::{Event, World};
 
-/// One seed's storage parameters.
+/// The arbiter's lease, and its storage's latency and fault rates, in one simulation run.
 #[derive(Clone)]
 pub(crate) struct StoragePlan {
     /// The arbiter's lease.
@@ -158,7 +158,7 @@ impl World {
         !self.storage.unreachable[node] && self.now >= self.storage.down_until
     }
 
-    /// The adapter sends a request, unless its deadline has passed.
+    /// Sends a node's request to the arbiter's storage, unless the request's deadline has passed.
     pub(crate) fn storage_asked(&mut self, node: usize, incarnation: u32, call: Box<ArbiterCall>) {
         let host = &mut self.hosts[node];
         if !host.runs(incarnation) {
@@ -208,7 +208,7 @@ impl World {
         self.queue.push(self.now + returns, Event::StorageReturns { id });
     }
 
-    /// Executes a request. A write fails if the record's version has changed.
+    /// Executes a request on the arbiter's storage. A write fails if the record's version has changed.
     pub(crate) fn storage_lands(&mut self, id: usize) {
         let InFlight { node, call, .. } = &self.storage.calls[id];
         let (node, group) = (*node, call.group.index());
@@ -233,7 +233,7 @@ impl World {
         self.storage.calls[id].outcome.get_or_insert(outcome);
     }
 
-    /// The adapter reports a request's outcome to the core.
+    /// Tells a node's core the outcome of its request to the arbiter's storage.
     pub(crate) fn storage_returns(&mut self, id: usize) {
         let InFlight { node, incarnation, call, started, outcome } = &self.storage.calls[id];
         let unknown = || ArbiterOutcome::Unknown { what: "no answer in time".into() };

@@ -1,8 +1,8 @@
 //! Computes leases and terms from the messages, to check invariant I1 (one master at a time) and invariant I4 (terms
 //! never decrease).
 //!
-//! A promise counts for 90 % of the requested lease, from when the request was sent (rule: lease timing). A master's
-//! lease lasts as long as a majority of the promises.
+//! A voter's promise to elect no other node counts for 90 % of the requested lease, from when the request was sent
+//! (rule: lease timing). A master's lease lasts as long as a majority of these promises.
 
 use vipward_core::{Answer, Cause, Renewal, RoleName, Vote, VoteRequest, own_lease};
 
@@ -16,7 +16,7 @@ use crate::plan::{ARBITER, VOTER_SLOTS};
 /// A voter's promise not to elect a different node, as received by a candidate or master.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamp {
-    /// The number and send time of the newest answered request.
+    /// The number and send time of the newest heartbeat or vote request that the voter granted.
     pub(crate) send: u64,
     pub(crate) sent: Nanos,
     pub(super) lease: Nanos,
@@ -24,7 +24,7 @@ pub(crate) struct Stamp {
     pub(super) shadow: Nanos,
 }
 
-/// A candidacy in progress.
+/// A node's current attempt to be elected master: its term, and the votes granted so far.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidacy {
     pub(crate) term: u64,
@@ -37,8 +37,8 @@ pub(crate) struct Mastership {
     pub(crate) term: u64,
     pub(crate) elected: Moment,
     pub(crate) stamps: [Option<Stamp>; VOTER_SLOTS],
-    /// Whether a late reply arrived from a voter process that has since restarted. The promise in that reply is valid,
-    /// but the core need not count it.
+    /// Whether a late reply arrived from a voter process that has since restarted. The reply's promise to elect no
+    /// other node is valid, but the core need not count it.
     pub(crate) has_dead_voter_reply: bool,
 }
 
@@ -50,7 +50,7 @@ impl Stamp {
 
     pub(super) fn later(old: Option<Self>, new: Self) -> Option<Self> {
         match old {
-            // After a reload to a shorter lease, the newest promise may expire before an older one.
+            // After a reload to a shorter lease, a voter's newest lease grant may expire before an older one.
             Some(old) => Some(Self {
                 send: old.send.max(new.send),
                 sent: old.sent.max(new.sent),
@@ -63,7 +63,7 @@ impl Stamp {
     }
 }
 
-/// The last instant at which a majority of each voter list has a valid promise.
+/// The last instant at which a majority of each voter list is still bound by a promise to elect no other node.
 fn until(
     lists: Lists,
     stamps: &[Option<Stamp>; VOTER_SLOTS],
@@ -78,7 +78,7 @@ impl Mastership {
         until(lists, &self.stamps, |stamp| stamp.local)
     }
 
-    /// When the lease ends on the master's shadow clock, which no freeze stops.
+    /// When the lease ends on the master's shadow clock, which keeps running even while the machine is frozen.
     fn ends_for_all(&self, lists: Lists) -> Nanos {
         until(lists, &self.stamps, |stamp| stamp.shadow)
     }
@@ -197,7 +197,7 @@ impl Observer {
         self.used[node] = self.used[node].max(term);
     }
 
-    /// Records a reply that reached the requesting node, even a duplicate or late one.
+    /// Records the vote or lease renewals in a reply that reached `node`, even if the reply is a duplicate or late.
     pub(super) fn on_answer(
         &mut self,
         node: usize,

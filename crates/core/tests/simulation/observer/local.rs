@@ -19,7 +19,7 @@ pub(crate) struct Local {
     pub(super) stopped: bool,
     /// The VIPs that have an active `KernelAddress` alarm.
     alarms: Vec<VipIndex>,
-    /// Alarms raised, and hooks run for them, in the current step.
+    /// How many alarms the core raised while handling the current input, and how many alarm hooks it ran.
     raised: u32,
     hooked: u32,
 }

@@ -110,14 +110,14 @@ pub(crate) struct Incarnation {
     asked: arbiter::Requests,
 }
 
-/// The checker of one seed.
+/// The invariant checker for one simulation run.
 #[derive(Clone)]
 pub(crate) struct Observer {
     voters: usize,
     /// Whether the cluster has an arbiter.
     arbiter: bool,
     pub(crate) incarnations: Vec<Incarnation>,
-    /// By voter and group: what it promised, and to whom.
+    /// By voter and group: the voter's latest promise to each node that it will elect no other node.
     promises: Vec<[[Option<Promise>; MACHINES]; GROUPS]>,
     /// By group: every election.
     pub(crate) elections: [Vec<Election>; GROUPS],
@@ -127,20 +127,20 @@ pub(crate) struct Observer {
     pub(crate) used: [u64; MACHINES],
     /// By node: the longest lease stored on its disk.
     pub(crate) on_disk: [Nanos; MACHINES],
-    /// False once a disk was lost, because terms may then restart.
+    /// False once stored state was lost, such as a node's disk, because election terms may then repeat.
     pub(crate) terms_preserved: bool,
-    /// The promises that voters made in the current step, which are checked at its end.
+    /// The votes and lease renewals that voters granted in the current step, which are checked at its end.
     made: Vec<promise::NewPromise>,
     started: Vec<u64>,
     stepped_down: Option<(usize, u64)>,
     due: Option<journal::ExpectedEvent>,
-    /// Every mutating call, in order.
+    /// Every cloud API call that claims or releases a VIP, in order.
     pub(crate) mutating_calls: Vec<MutatingCall>,
     consistency: consistency::ConsistencyState,
     reservations: reserved_role::Reservations,
     /// By node: its clock at its last step.
     now: [Nanos; MACHINES],
-    /// `None` unless addresses change in this run.
+    /// State for checking changes to the configured VIPs. `None` in runs without such changes.
     changes: Option<addresses::Changes>,
     pub(crate) violation: Option<Violation>,
 }
@@ -218,7 +218,7 @@ impl Observer {
         self.address_user_started(node, disk);
     }
 
-    /// A process ends, and with it every lease it had.
+    /// Records that a node's daemon has exited, which ends every lease that it held as master.
     pub(crate) fn died(&mut self, node: usize, real: Nanos) {
         self.incarnations[node].alive = false;
         self.address_user_died(node);
@@ -325,7 +325,7 @@ impl Observer {
             | Output::Pull { .. }
             | Output::Revoke { .. }
             | Output::OperatorDone { .. } => {}
-            // `announced.rs` checks the effect of allow rules.
+            // `announced.rs` checks the effect of the nftables rules that let a machine answer for layer 2 VIPs.
             Output::Permit { .. } => {}
             Output::Stopped => {
                 self.incarnations[node].local.stopped = true;

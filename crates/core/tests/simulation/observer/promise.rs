@@ -8,12 +8,12 @@ use crate::host::Host;
 use crate::observer::lease::Stamp;
 use crate::observer::{Asked, Observer, letter, nanos};
 
-/// A voter's promise, and how long its recipient may count it.
+/// A voter's promise to a candidate or master to elect no other node, and how long the recipient may rely on it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Promise {
     incarnation: u32,
     term: u64,
-    /// The send number of the request.
+    /// The sequence number of the heartbeat or vote request that the voter granted.
     send: u64,
     /// The promise's expiry on the recipient's shadow clock, which keeps running during a freeze.
     until: Nanos,
@@ -22,7 +22,7 @@ pub(crate) struct Promise {
     by: u32,
 }
 
-/// A promise made in the current step, which is checked at the end of the step.
+/// A vote or lease renewal granted in the current step, which is checked at the end of the step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewPromise {
     voter: usize,
@@ -35,7 +35,7 @@ pub(crate) struct NewPromise {
 }
 
 impl Observer {
-    /// Records the promises in a voter's reply.
+    /// Records each vote or lease renewal in a voter's reply as a promise to elect no other node.
     pub(crate) fn answered(&mut self, voter: usize, at: Moment, asked: &Asked, answer: &Answer) {
         self.consistency_answers(voter, at, asked, answer);
         if let Answer::Heartbeat(answer) = answer
@@ -88,7 +88,7 @@ impl Observer {
         }
     }
 
-    #[allow(clippy::too_many_arguments)] // The arguments together describe one voter's promise.
+    #[allow(clippy::too_many_arguments)] // The arguments together describe one vote or lease renewal.
     pub(super) fn promised(
         &mut self,
         voter: usize,
@@ -101,7 +101,7 @@ impl Observer {
         let lease = stamp.lease;
         let file = nanos(self.incarnations[voter].config.timing.lease());
         let known = file.max(self.on_disk[voter]);
-        // The reply to a late copy of a request does not extend the promise.
+        // A voter that replies to a late copy of a request does not extend its promise to elect no other node.
         let again = self.promises[voter][group][to].is_some_and(|old| {
             let covers = old.send > stamp.send && old.until >= stamp.shadow;
             old.incarnation == self.incarnations[to].number && (old.send == stamp.send || covers)
@@ -117,7 +117,7 @@ impl Observer {
     /// Checks that no voter promises its vote to a node while a different node may still rely on that vote.
     pub(super) fn check_promises(&mut self, real: Nanos, hosts: &[Host]) {
         while let Some(NewPromise { voter, group, to, promise, forgotten }) = self.made.pop() {
-            // If the request was delayed for a whole lease period, the requester can no longer rely on the promise.
+            // If the request was delayed for a whole lease period, the requester can no longer count the voter's grant.
             let counts = hosts[to].clock.at(real).shadow < promise.until;
             if let Some((lease, known)) = forgotten.filter(|_| counts) {
                 let who = letter(voter);
@@ -139,13 +139,14 @@ impl Observer {
                 }
             }
             let known = &mut self.promises[voter][group][to];
-            // A later copy of the same request does not extend the promise.
+            // A later copy of the same request does not extend the voter's promise to elect no other node.
             let older = known.is_some_and(|old| {
                 (old.incarnation, old.by) == (promise.incarnation, promise.by)
                     && old.send >= promise.send
             });
             if !older {
-                // A newer request in the same term never shortens the promise, even after a reload to a shorter lease.
+                // A newer request in the same term never shortens the voter's promise to elect no other node, even
+                // after a reload to a shorter lease.
                 let same = known.filter(|old| {
                     (old.incarnation, old.term) == (promise.incarnation, promise.term)
                 });
@@ -161,7 +162,8 @@ impl Observer {
         }
     }
 
-    /// Whether this voter has a valid promise to a different node, and so cannot vote for itself.
+    /// Whether this voter has promised its vote to a different node that still relies on it, and so cannot vote for
+    /// itself.
     pub(super) fn has_promised_other(
         &self,
         voter: usize,
@@ -179,7 +181,7 @@ impl Observer {
         })
     }
 
-    /// Whether the recipient of a promise is still candidate or master in that term.
+    /// Whether `node` is still candidate or master in the term for which a voter promised it the vote `old`.
     fn relies_on(
         &self,
         node: usize,

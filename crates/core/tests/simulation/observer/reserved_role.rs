@@ -11,13 +11,13 @@ use crate::plan::{GROUPS, MACHINES, VOTER_SLOTS};
 /// One voter's reservation of the master role for a master that is restarting.
 #[derive(Clone, Copy, Debug)]
 struct Reservation {
-    /// The run of the voter's daemon (incarnation) that made the reservation.
+    /// The run of the voter's daemon (incarnation) that reserved the master role.
     by: u32,
     node: usize,
     term: u64,
-    /// The send number of the last heartbeat that requested the reservation.
+    /// The sequence number of the last heartbeat in which the master asked the voter to reserve its role.
     send: u64,
-    /// The expiry, on the voter's clock.
+    /// When the voter stops reserving the master role, on the voter's clock.
     until: Nanos,
 }
 
@@ -28,9 +28,11 @@ pub(super) struct Reservations {
     reserved: [[Option<Reservation>; GROUPS]; MACHINES],
     /// By group: the highest term that its master resigned, or that a forced switchover ended.
     given_up: [u64; GROUPS],
-    /// By master, group and voter: the highest term for which the voter has confirmed a reservation.
+    /// By master, group and voter: the highest term for which the voter has confirmed that it reserves the master's
+    /// role during a restart.
     confirmed: [[[u64; VOTER_SLOTS]; GROUPS]; MACHINES],
-    /// By voter and sender: the incarnations of both, and the newest heartbeat that was answered.
+    /// By voter and sender: which run (incarnation) each one's daemon was in, and the number of the newest heartbeat
+    /// that the voter answered.
     answered: [[(u32, u32, u64); MACHINES]; MACHINES],
 }
 
@@ -43,7 +45,8 @@ impl Reservations {
 }
 
 impl Observer {
-    /// Records the reservations in a voter's heartbeat reply.
+    /// Records from a voter's heartbeat reply the groups in which it reserves the master role for the restarting
+    /// sender.
     pub(super) fn reservation_answered(
         &mut self,
         voter: usize,
@@ -56,7 +59,7 @@ impl Observer {
         let newest = &mut self.reservations.answered[voter][asked.asker];
         let this = (by, asked.asker_incarnation, asked.send);
         if *newest > this {
-            return; // An out-of-order heartbeat does not request a reservation.
+            return; // An out-of-order heartbeat cannot make the voter reserve the master role.
         }
         *newest = this;
         for group in &answer.groups {
@@ -77,7 +80,7 @@ impl Observer {
         }
     }
 
-    /// Checks that a voter with a valid reservation votes for no other node, including itself.
+    /// Checks that a voter that reserves the role for a restarting master votes for no other node, including itself.
     pub(super) fn check_reservation(&mut self, voter: usize, at: Moment, group: usize, to: usize) {
         let Some(reserved) = self.reservations.reserved[voter][group] else { return };
         let over = self.elections[group].iter().any(|election| election.term > reserved.term);
@@ -91,7 +94,7 @@ impl Observer {
         }
     }
 
-    /// A resignation ends the reservations for its term.
+    /// Records that the master role of `term` was given up, so voters need no longer reserve it for a restart.
     pub(super) fn reservation_ended(&mut self, group: usize, term: u64) {
         let given_up = &mut self.reservations.given_up[group];
         *given_up = term.max(*given_up);
@@ -100,7 +103,7 @@ impl Observer {
         }
     }
 
-    /// A master receives a voter's confirmation of its reservation.
+    /// Records that voter `from` has confirmed to master `node` that it reserves the master role while `node` restarts.
     pub(super) fn reservation_confirmed(&mut self, node: usize, from: usize, answer: &Answer) {
         let Answer::Heartbeat(answer) = answer else { return };
         for group in &answer.groups {
