@@ -74,7 +74,7 @@ impl AllowRule {
         self.until.is_some()
     }
 
-    /// Whether the kernel has refused the allow rule for a whole lease.
+    /// Whether installing the firewall allow rule for layer 2 VIPs has kept failing for a whole lease period.
     pub(crate) fn is_refused(&self, shared: &Shared) -> bool {
         self.refused_since.is_some_and(|since| self.retry_at > since + shared.lease())
     }
@@ -110,7 +110,7 @@ impl AllowRule {
                 Permit::Open { until }
             }
             None => return,
-            // Lease renewals arrive in bursts, one per voter, so skip small extensions.
+            // Lease renewals arrive in bursts, one per voter, so do not renew the firewall rule for a small extension.
             Some(known) if until >= known && until.left(known) < interval / 4 => return,
             Some(_) => Permit::Renew { until },
         };
@@ -120,7 +120,8 @@ impl AllowRule {
         cx.out.push(Output::Permit { group, permit });
     }
 
-    /// Removes the allow rule. This must happen before any peer learns of a resignation.
+    /// Removes the firewall allow rule for layer 2 VIPs. This must happen before any peer learns that this master
+    /// resigned.
     #[fault(PermitLeftOpen = ())]
     pub(crate) fn close(&mut self, cx: &mut Cx<'_>, group: GroupId) {
         if self.until.take().is_some() {

@@ -18,7 +18,7 @@ pub(crate) struct LeaseState {
     pub(crate) term: Term,
     pub(crate) cause: Cause,
     pub(crate) lease_until: Timestamp,
-    /// The latest message that a quorum has answered.
+    /// The sequence number of this master's latest message that a quorum has answered.
     pub(crate) confirmed: SendNumber,
     /// Whether no new cloud API call may start, because the master is about to resign or stop, or cannot serve.
     pub(crate) is_ending: bool,

@@ -124,7 +124,7 @@ impl Kernel {
         self.addresses.get(id.index())?.interface_problem.clone()
     }
 
-    /// Whether any active address belongs in the master's kernel.
+    /// Whether any active VIP is of a kind that must be configured on the master's network interface.
     pub(crate) fn is_used(&self) -> bool {
         self.active().any(|address| address.kind.is_in_kernel())
     }
@@ -134,7 +134,7 @@ impl Kernel {
         self.addresses.iter().any(|it| it.requested_presence == Some(Presence::Present))
     }
 
-    /// Whether a removal is still pending. It would be lost if the process exited.
+    /// Whether a VIP's removal from its interface is still pending. The request would be lost if the process exited.
     pub(crate) fn has_pending_removal(&self) -> bool {
         self.addresses.iter().any(KernelEntry::is_being_removed)
     }

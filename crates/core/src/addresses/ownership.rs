@@ -62,9 +62,11 @@ pub(crate) struct Ownership {
     readers: Vec<Reader>,
     /// When the master began to poll the cloud frequently, in case a delayed API request undoes its claim.
     verifying_since: Option<Timestamp>,
-    /// When the master reads the owners a second time after a hint that a VIP has moved. The first read may be stale.
+    /// When the master reads the VIPs' owners from the cloud API a second time, after learning that a VIP may have
+    /// moved. The first read may be stale.
     recheck_at: Timestamp,
-    /// Since when the current master has reported, without interruption, a confirmed claim of every VIP.
+    /// Since when the current master has reported, without interruption, that the cloud has confirmed it as the owner
+    /// of every VIP.
     claimed_by_peer_at: Option<Timestamp>,
     peer_claim: Option<PeerClaim>,
     /// The ID by which the cloud's route tables refer to this node. Known once this node has owned a route.
@@ -76,7 +78,7 @@ pub(crate) struct Ownership {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Address {
     kind: AddressKind,
-    /// The address's position in the claim order.
+    /// The address's position in the order in which a new master moves the group's VIPs to itself.
     rank: usize,
     pub(crate) ip: Option<IpAddr>,
     pub(crate) known: OwnershipState,
@@ -105,7 +107,7 @@ pub(crate) struct Address {
     busy_since: Option<Timestamp>,
     /// Whether the cloud denied permission for the last call. Retrying with the same credentials does not help.
     denied: bool,
-    /// The holder that the cloud reported last. Unlike `observed`, it survives calls with an unknown outcome.
+    /// The VIP's owner as the cloud last reported it. Unlike `observed`, it survives calls with an unknown outcome.
     last_holder: Option<Holder>,
     /// Whether the rate limiter has already been charged for the claim call that follows a release call.
     prepaid: bool,
@@ -157,7 +159,7 @@ struct PendingCall {
     call: CallId,
     operation: Operation,
     term: Term,
-    /// The send deadline: one heartbeat interval before the authorizing lease ends.
+    /// The latest time at which this cloud API call may be sent: one heartbeat interval before the master's lease ends.
     not_after: Timestamp,
     revoked: bool,
 }
@@ -174,7 +176,8 @@ enum Plan {
 /// The proof of quorum that a master needs before a cloud API call that moves a VIP (rule: confirmed call).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum CallAuthorization {
-    /// The election's votes authorize the call, but only in the `Node::step` in which this node won.
+    /// The votes that elected this node prove its quorum for the cloud API call, but only in the `Node::step` in which
+    /// it won.
     Votes,
     /// A quorum must renew the lease in answer to a message with a higher sequence number than this.
     After(SendNumber),
@@ -280,7 +283,8 @@ impl Ownership {
         self.addresses.values().filter(|it| !it.is_announced()).map(|it| it.identity).sum()
     }
 
-    /// The VIPs that may have clients: all except those that wait for their first claim (rule: first claim).
+    /// The VIPs that may have clients: all except newly added ones that the master has not moved to itself yet
+    /// (rule: first claim).
     pub(crate) fn in_service(&self) -> impl Iterator<Item = AddressId> {
         self.addresses.iter().filter(|(_, it)| !it.is_being_added()).map(|(id, _)| *id)
     }
@@ -384,7 +388,8 @@ impl Ownership {
         }
     }
 
-    /// Marks owned addresses as unknown because a different node was elected, and schedules a read for after its claim.
+    /// Marks owned addresses as unknown because a different node was elected, and schedules a cloud API read for after
+    /// that node has claimed them.
     pub(crate) fn invalidate(&mut self, now: Timestamp) {
         self.read_at = self.read_at.min(now + CONFIRMATION_INTERVAL);
         for address in self.addresses.values_mut() {

@@ -63,7 +63,7 @@ pub struct Plan {
     pub settled: Action,
     /// Set while the VIPs' traffic is moving between nodes, so that replies are sent both directly and through peers.
     pub moving: Action,
-    /// This node accepts new connections from the tunnel.
+    /// Set while this node accepts the new client connections that peers forward through the tunnel.
     pub willing: Action,
     /// Set while a fatal health check fails, so that new connections go to a peer even if a local socket is listening.
     pub divert: Action,
@@ -91,7 +91,7 @@ pub struct Drain {
     pub until: Timestamp,
     /// The number of open connections that the peer last reported.
     pub connections: u32,
-    /// The earliest time at which a connection count of zero ends the drain.
+    /// The earliest time at which the peer's report of zero open connections ends the connection draining.
     countable_at: Timestamp,
 }
 
@@ -169,7 +169,8 @@ impl Bridge {
         let group = self.groups.entry(status.group).or_default();
         group.is_failing = view.is_failing;
         let unchanged_for = now.since(group.track_ownership(now, status));
-        // Rely on direct replies only once the cloud has had time to redirect the traffic here (rule: reply path).
+        // Stop copying this node's replies to clients through peers only once the cloud has had time to redirect the
+        // VIPs' traffic here (rule: reply path).
         let is_settled = view.is_owner && unchanged_for >= status.propagation_delay;
         let is_moving = view.may_receive && !is_settled && unchanged_for < MOVE_PERIOD;
         // Connections that this node cannot accept go to the best peer with a working tunnel (rule: bridge).
@@ -205,7 +206,7 @@ impl Bridge {
         }
     }
 
-    /// The peers that may have connections of a group.
+    /// The peers that may still have open client connections to a group's VIPs, each with its draining state.
     pub fn drains(&self, group: GroupId) -> impl Iterator<Item = (NodeId, Drain)> {
         let drains = self.groups.get(&group).into_iter().flat_map(|it| &it.drains);
         drains.map(|(node, drain)| (*node, *drain))
@@ -244,7 +245,7 @@ impl Bridge {
 }
 
 impl Group {
-    /// Returns when the term or this node's ownership last changed.
+    /// Returns when the election term, or this node's ownership of the VIPs, last changed.
     fn track_ownership(&mut self, now: Timestamp, status: &GroupStatus) -> Timestamp {
         let current = (status.term, status.bridge.is_owner);
         let unchanged = self.ownership.filter(|(term, is_owner, _)| (*term, *is_owner) == current);

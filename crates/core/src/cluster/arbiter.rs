@@ -88,7 +88,8 @@ impl Shared {
         self.has_arbiter() && !self.electorate.is_majority(answers, false)
     }
 
-    /// Whether the arbiter substitutes for unresponsive peers, and every record has been read or written after `since`.
+    /// Whether the arbiter substitutes for unresponsive peers, and every group's arbiter record has been read or
+    /// written after `since`.
     pub(crate) fn has_arbiter_answered_since(&self, since: Timestamp) -> bool {
         self.now >= since + self.arbiter_delay()
             && self.relies_on_arbiter(self.now)

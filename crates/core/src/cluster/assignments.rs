@@ -46,7 +46,8 @@ struct Question {
     /// Whether the VIP is used without confirmation until a peer reports it in a different group
     /// (rule: first addresses). Otherwise the VIP is not used until it is confirmed.
     presumed: bool,
-    /// The last message sent before this VIP was configured. Only replies to later messages count.
+    /// The sequence number of this node's last message before the VIP was configured. Only replies to later messages
+    /// count.
     since: SendNumber,
     replies: BTreeMap<NodeId, AssignmentReply>,
 }
@@ -193,7 +194,8 @@ impl Shared {
             && !self.assignments.is_pending((group, address))
     }
 
-    /// Whether an address has no clients yet, so that its claim may wait (rule: harmless first claim).
+    /// Whether this is an Elastic IP that was never seen on a cluster member. It has no clients yet, so associating it
+    /// may wait (rule: harmless first claim).
     #[fault(FirstClaimDisplaces = false)]
     pub(crate) fn was_never_served(&self, slot: Slot) -> bool {
         address_name(&self.config, slot)
@@ -218,7 +220,8 @@ impl Shared {
     fn awaited_for(&self, question: &Question) -> Vec<NodeId> {
         let address = &question.assignment.address;
         let retiring = self.assignments.retiring.iter().any(|(it, _)| it.address == *address);
-        // A peer that has become unreachable may have lost its state since it replied.
+        // An unreachable peer's confirmation of the VIP's group does not count: it may have lost its stored state
+        // since.
         let unconfirmed = |node: &NodeId| {
             question.replies.get(node) != Some(&AssignmentReply::Confirmed)
                 || !self.is_reachable(self.now, *node)

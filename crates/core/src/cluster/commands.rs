@@ -13,7 +13,7 @@ pub(crate) enum ReplyTarget {
     Operator(OperatorId),
     /// A peer that forwarded the command.
     Peer(RequestId, SendNumber),
-    /// This node, which is switching over in order to enter maintenance mode.
+    /// The result goes to this node's pending maintenance command, which started the switchover.
     Leaving,
 }
 

@@ -17,7 +17,8 @@ use crate::protocol::message::Heartbeat;
 use crate::protocol::reference::{Admission, InService, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, NodeId, Timestamp};
 
-/// The kind of absence from which a node is returning. After any absence, it must pass the consistency check again.
+/// Why a rejoining node was away from the cluster. In either case, it must pass the configuration consistency check
+/// again.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) enum Absence {
     /// The daemon has just started. Only its peers know how long it was down.
@@ -55,7 +56,8 @@ pub(crate) struct Consistency {
     /// Whether the probation period after rejoining may be skipped. False if this node was quarantined, or entered
     /// service through an operator's override or a cold start of the cluster.
     pub(crate) may_skip_probation: bool,
-    /// The digest with which this node last matched the reference configuration during its probation.
+    /// The hash of this node's configuration when it last matched the cluster's reference configuration, during the
+    /// probation period after rejoining.
     pub(crate) matched_digest: Option<Digest>,
     /// The digests of this node's configuration and of the reference configuration. Set when the node rejoins after a
     /// daemon restart during which neither digest changed.
@@ -69,11 +71,11 @@ pub(crate) struct Consistency {
     pub(crate) drift_since: Option<Timestamp>,
     /// When the load balancer stopped running the configuration that is on disk.
     pub(crate) unapplied_since: Option<Timestamp>,
-    /// The configuration for which an early run of the health checks was requested.
+    /// The hash of the configuration for which this node has requested a run of the health checks ahead of schedule.
     pub(crate) checking: Option<Digest>,
     pub(crate) comparison: Option<Comparison>,
     pub(crate) pull: Pull,
-    /// The `admit` commands that a quorum has not recorded yet.
+    /// The operator overrides of the consistency check (`vipward admit`) that a quorum has not recorded yet.
     pub(crate) pending_admissions: Vec<PendingAdmission>,
     pub(crate) pending_maintenance: Option<PendingMaintenance>,
     /// The maintenance commands that await a write to disk, each with the requested state.
@@ -113,7 +115,7 @@ pub(crate) struct FailedPull {
     pub(crate) applied: bool,
 }
 
-/// An `admit` command that a quorum has not recorded yet.
+/// An operator override of the consistency check (`vipward admit`) that a quorum has not recorded yet.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct PendingAdmission {
     pub(crate) reply: ReplyTarget,
@@ -224,7 +226,8 @@ impl Shared {
             || self.consistency.last_scan.as_ref().is_some_and(ConfigScan::is_applied)
     }
 
-    /// Whether a quarantined node may become master when no other candidate remains (rule: last resort).
+    /// Whether a node quarantined by the configuration consistency check may become master when no other candidate
+    /// remains (rule: last resort).
     #[fault(LastResortUnasked = true)]
     pub(crate) fn is_last_resort(&self) -> bool {
         self.config.last_resort
@@ -260,8 +263,8 @@ impl Shared {
         self.electorate.is_majority(has_answered, self.has_arbiter_answered_since(since))
     }
 
-    /// A reachable peer's latest heartbeat, unless it is older than one lease. Answers show that a peer is running, but
-    /// do not report its state.
+    /// A reachable peer's latest heartbeat, unless it is older than one lease. The peer's answers to this node's
+    /// requests show that it is running, but do not report its state.
     pub(crate) fn live_beat(&self, node: NodeId) -> Option<&Heartbeat> {
         let timeout = self.lease();
         let peer = self.peer(node).filter(|peer| peer.is_reachable(self.now, timeout))?;
@@ -328,8 +331,8 @@ impl Shared {
         admission
     }
 
-    /// Whether this node's absence was within the grace period. After a restart, the shortest downtime reported by a
-    /// peer counts.
+    /// Whether this node was down or out of service for no longer than the grace period. After a restart, the shortest
+    /// downtime reported by a peer counts.
     pub(crate) fn was_away_briefly(&self) -> bool {
         let grace = self.config.restart_grace;
         match self.consistency.absence {

@@ -1,4 +1,5 @@
-//! This machine's degradation signals, and what the node reports about them to its peers (rule: proactive failover).
+//! The host metrics that show whether this machine is degraded, and what the node reports about them to its peers
+//! (rule: proactive failover).
 
 use std::time::Duration;
 
@@ -48,13 +49,13 @@ impl HostHealth {
         }
     }
 
-    /// The current degradations that are attributed to client load, and therefore cause no switchover.
+    /// The host metrics that are degraded now, but cause no switchover because client load is taken to be the cause.
     pub(crate) fn attributed_to_load(&self, now: Timestamp) -> impl Iterator<Item = &Degradation> {
         let declines = self.current(now).map_or(&[][..], |it| &it.declines);
         declines.iter().filter(|it| self.is_suppressed(it.signal))
     }
 
-    /// The worst degradation that justifies a switchover.
+    /// The most degraded host metric that justifies a switchover away from this machine.
     pub(crate) fn reason_to_leave(&self, now: Timestamp) -> Option<&Degradation> {
         let mut declines = self.current(now)?.declines.iter();
         declines.find(|it| it.moves && !self.is_suppressed(it.signal))
@@ -86,7 +87,8 @@ impl Shared {
             .is_some_and(|beat| beat.leaves_in.is_none() && beat.declining != Some(true))
     }
 
-    /// Answers a degraded master by comparing its value of `signal` with this node's latest measurement.
+    /// Answers a degraded master by comparing its value of the host metric `signal` with this node's latest
+    /// measurement.
     pub(crate) fn compare(&self, signal: DegradationSignal, theirs: Permille) -> OperatorResult {
         let me = self.config.me;
         let Some(vitals) = self.host_health.current(self.now) else {

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_is_capped_at_configurable_maximum() {
+    fn remembered_lease_length_is_capped_at_longest_lease_that_can_be_configured() {
         let mut leases = Leases::new(Timestamp::default(), Duration::MAX, SECOND);
         leases.record_request(Duration::MAX);
         assert_eq!(leases.longest(), Timing::longest_lease());

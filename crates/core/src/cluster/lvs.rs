@@ -11,7 +11,7 @@ use crate::protocol::message::{DirectorBeat, LvsReport};
 use crate::protocol::status::LvsSyncProgress;
 use crate::protocol::types::{GroupId, NodeId, Timestamp};
 
-/// Maximum time for which a node synchronizes connections before it preempts.
+/// How long preemption may be delayed while the standby synchronizes the master's LVS connection table.
 pub(crate) const LVS_SYNC_TIMEOUT: Duration = Duration::from_secs(600);
 /// The master must have this many connections before a standby's connection count is compared with the master's.
 /// Smaller counts fluctuate too much.
@@ -61,7 +61,7 @@ impl Shared {
         reports.is_some_and(|(peer, own)| peer.working > own.working && peer.failing < own.failing)
     }
 
-    /// Whether a peer has a failing service, or has not shown that it forwards as many as this node.
+    /// Whether a peer reports a failing LVS service, or fewer working LVS services than this node has.
     #[fault(FailbackIgnoresLvs = false)]
     pub(crate) fn may_forward_less(&self, node: NodeId, group: GroupId) -> bool {
         let [peer, own] =

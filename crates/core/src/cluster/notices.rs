@@ -6,7 +6,7 @@ use crate::cluster::shared::Shared;
 use crate::protocol::input::{Notice, NoticeKind};
 use crate::protocol::types::{NodeId, Timestamp};
 
-/// How long before a scheduled restart the machine's groups move.
+/// How long before a restart scheduled by the cloud this machine switches its VIP groups over to a peer.
 const RESTART_LEAD_TIME: Duration = Duration::from_secs(15 * 60);
 /// How much longer than this machine a peer must be expected to stay up to justify a switchover to it.
 const MIN_LIFETIME_GAIN: Duration = Duration::from_secs(3600);
@@ -14,7 +14,7 @@ const MIN_LIFETIME_GAIN: Duration = Duration::from_secs(3600);
 const MAX_NOTICE_HORIZON: Duration = Duration::from_secs(366 * 86_400);
 
 impl Notice {
-    /// When the groups should leave this machine; `None` if the notice requires no move.
+    /// When this cloud event requires the VIP groups to switch over to a peer; `None` if it requires no switchover.
     fn moves_at(&self) -> Option<Timestamp> {
         match self.kind {
             NoticeKind::Ends => Some(Timestamp::default()),
@@ -42,7 +42,8 @@ impl Shared {
         self.notices.iter().any(due)
     }
 
-    /// Whether `node` will outlast this machine by enough to justify a switchover.
+    /// Whether, given the cloud's scheduled stops and restarts, `node` will outlast this machine by enough to justify a
+    /// switchover.
     pub(crate) fn outlasts_this(&self, node: NodeId) -> bool {
         let other = self.live_beat(node).and_then(|beat| beat.leaves_in);
         other.is_none_or(|other| {

@@ -41,7 +41,7 @@ pub(crate) struct Ability {
     is_routed: bool,
     /// The state of this node's LVS services.
     lvs: Option<LvsReport>,
-    /// Since when a peer that can take over has forwarded an LVS service that fails here.
+    /// Since when a peer that can take over has had more working and fewer failing LVS services than this node.
     peer_forwards_since: Option<Timestamp>,
 }
 
@@ -54,7 +54,7 @@ enum Problem {
     Claim,
 }
 
-/// The problems for which this node last resigned (rule: failed attempt).
+/// The problems with serving VIPs that last made this node resign as master (rule: failed attempt).
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct FailedAttempt {
     problems: BTreeMap<AddressId, Problem>,
@@ -308,7 +308,7 @@ impl Group {
         let serves_more = shared.vip_report(node, self.id).is_none_or(|peer| {
             peer.able > own.able && peer.total.saturating_sub(peer.able) < own.total - own.able
         });
-        // During an outage of the whole API, only the node that still has the VIPs can serve.
+        // If the cloud API is down for all nodes, only the node that still has the VIPs can serve.
         let can_claim = shared.live_beat(node).is_some_and(|it| it.preflight_ok)
             || self.ownership.was_last_seen_at(node);
         serves_more && (can_claim || !self.ability.claims_fail())

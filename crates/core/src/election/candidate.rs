@@ -340,7 +340,7 @@ impl Group {
             cx.out.push(Output::Probe { peer: evidence.node });
         }
         let until = cx.now + cx.shared.interval();
-        // A newer request from the same node replaces the deferred one.
+        // A candidate's newer vote request replaces its earlier one, whose answer this node had deferred.
         self.deny_deferred(cx, node, None);
         self.voter.waiting.push(DeferredVote { from: node, boot, request, ids: vec![id], until });
         self.answer_deferred(cx);
@@ -450,7 +450,7 @@ impl Group {
         }
         let exception = match self.check_candidate(shared, *from, request) {
             Ok(exception) => exception,
-            // The reason for the rejection may be about to expire.
+            // Defer the vote, because the consistency check's reason to reject the candidate may be about to expire.
             Err(ConsistencyRejection { reason, until: Some(until) }) => {
                 return Decision::Wait(reason, until);
             }
@@ -547,7 +547,8 @@ impl Group {
     ) {
         let (node, boot) = from;
         let term = withdrawal.term;
-        // A withdrawal may overtake its vote request. Recording the term ensures that the request is then denied.
+        // The message that withdraws a candidacy may arrive before that candidacy's vote request. Recording the term
+        // ensures that the request is then denied.
         self.deny_deferred(cx, node, Some(term));
         self.voter.seen = self.voter.seen.max(term);
         match withdrawal.kind {

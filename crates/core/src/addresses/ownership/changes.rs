@@ -12,7 +12,8 @@ use crate::protocol::types::{AddressId, GroupId};
 const ADDED: &str = "added";
 
 impl Address {
-    /// Whether the address awaits its first claim, and so has no clients to lose (rule: first claim).
+    /// Whether the VIP was just added and the master has not moved it to itself yet, so that it has no clients to lose
+    /// (rule: first claim).
     pub(super) fn is_being_added(&self) -> bool {
         matches!(self.plan, Plan::Claim { why: ADDED, .. })
     }
@@ -76,7 +77,7 @@ impl Ownership {
         self.addresses.iter().find(|(_, it)| it.is_being_added()).map(|(id, _)| *id)
     }
 
-    /// Whether a call for a removed address is still in flight.
+    /// Whether a cloud API call is still in flight for an address that was removed from the group.
     pub(crate) fn awaits_abandoned(&self, id: AddressId) -> bool {
         self.abandoned.iter().any(|(address, _, _)| *address == id)
     }

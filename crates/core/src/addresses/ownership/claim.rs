@@ -58,7 +58,7 @@ impl Ownership {
         self.addresses.iter().filter(move |(_, it)| is_retried(it)).map(|(id, _)| *id)
     }
 
-    /// Records `node` as the last known owner of every VIP, after it has reported that as master.
+    /// Records `node` as the last known owner of every VIP, because it has reported as master that it owns them.
     pub(crate) fn note_holder(&mut self, node: NodeId) {
         self.addresses
             .values_mut()
@@ -346,7 +346,8 @@ impl Ownership {
                 address.retry_at = address.retry_at.max(now + outcome.retry_after());
             }
         }
-        // The call belongs to an earlier term, but the current master must still claim the address.
+        // The finished cloud API call is from an earlier term. This node is master again, and must still claim the
+        // address.
         if authority.lease.is_some_and(|lease| lease.term != calling.term)
             && matches!(address.plan, Plan::Settled)
         {
@@ -365,7 +366,8 @@ impl Ownership {
         failures: u32,
         last: &CallOutcome,
     ) {
-        // A former master makes no further claim that could clear the alarm.
+        // Only a master raises the alarm. A former master no longer tries to claim the VIP, so no success would clear
+        // it.
         if authority.lease.is_some() && failures >= FAILURES_BEFORE_ALARM {
             let what = last.detail().unwrap_or_else(|| last.as_str().into());
             cx.raise(AlarmName::ClaimFailing(authority.group, id), || {
@@ -400,7 +402,8 @@ impl Address {
     fn next_operation(&self, address: AddressId, fenced: bool, me: NodeId) -> Option<Operation> {
         let kind = self.kind;
         let claim = |only| Some(Operation::Claim { kind, address, only });
-        // If an unconditional claim takes effect late, the reconciliation loop repairs that (rule: fenced claim).
+        // If a delayed unconditional call takes the VIP from a later master, that master's reconciliation loop moves it
+        // back (rule: fenced claim).
         if !fenced || kind.fencing() == Fencing::None {
             return claim(Condition::Always);
         }
@@ -433,7 +436,7 @@ impl Address {
         refused_release.is_some_and(|(id, times)| id == held && *times >= MAX_RELEASE_REFUSALS)
     }
 
-    /// Schedules the next attempt after a refused call.
+    /// Schedules the next attempt to claim the VIP after the cloud API has refused a call.
     fn on_refused(&mut self, cx: &mut Cx<'_>, expected: Option<ExpectedRefusal>) {
         if let Some(ExpectedRefusal::TooEarly(retry_at)) = expected {
             self.retry_at = retry_at;

@@ -37,7 +37,7 @@ pub(super) struct Reader {
     demand: Option<Demand>,
     /// The earliest time of the next cloud API read, even an urgent one, for example after a failure.
     not_before: Timestamp,
-    /// When a failed read is repeated if nothing demands it sooner.
+    /// When a failed cloud API read is retried, unless a new read is requested sooner.
     retry_at: Timestamp,
     /// Until this time, the rate limit allows only urgent cloud API reads.
     paced_until: Timestamp,
@@ -50,7 +50,7 @@ pub(super) struct Reader {
 pub(super) enum Demand {
     /// The periodic ownership check is due.
     Routine,
-    /// A claim or its verification waits for the result.
+    /// The master needs to know the owner in order to move the VIP to itself, or to verify such a move.
     Urgent,
 }
 
@@ -69,7 +69,8 @@ impl Reader {
         }
         batches.sort_by_key(|(kind, _)| kind.rank());
         let reader = |(kind, ids): (AddressKind, Vec<AddressId>)| {
-            // Use one canonical kind for the batch, because the read does not depend on per-address details.
+            // Use one canonical address kind for the batch, because the cloud API read does not depend on per-address
+            // details.
             let kind = AddressKind::ALL.into_iter().find(|it| it.is_read_as(kind)).unwrap_or(kind);
             let same = |it: &&Self| it.addresses.iter().any(|id| ids.contains(id));
             let known = before.iter().find(same).cloned().unwrap_or_else(|| Self::new(kind));
@@ -132,7 +133,7 @@ impl Reader {
         }
     }
 
-    /// Issues the read, or postpones it until the rate limit allows it.
+    /// Issues the cloud API call that reads the VIPs' owners, or postpones it until the rate limit allows it.
     pub(super) fn start(&mut self, cx: &mut Cx<'_>, authority: &Authority) {
         if cx.shared.config.throttle.counts_reads && !self.take_token(cx) {
             return;

@@ -62,7 +62,8 @@ impl Ownership {
     /// Issues the cloud API calls that are due to read who owns the addresses.
     pub(crate) fn read_if_due(&mut self, cx: &mut Cx<'_>, authority: &Authority) {
         if self.read_at <= cx.now {
-            // Schedule the next periodic read. A suspicious result, or a hint that a VIP moved, may make it earlier.
+            // Schedule the next periodic read of the VIPs' owners. It may be brought forward if a result looks stale or
+            // a VIP may have moved.
             self.read_at = self.next_read(cx.now, &cx.shared.config);
             self.readers.iter_mut().for_each(|reader| reader.request(Demand::Routine));
         }
@@ -230,7 +231,8 @@ impl Ownership {
         }
     }
 
-    /// Reclaims an address that the master has lost, unless too many repairs were needed (rule: repair budget).
+    /// Reclaims an address that the master has lost, unless the per-minute limit on reclaiming it is reached
+    /// (rule: repair budget).
     #[fault(UnboundedRepairs: spent = false)]
     fn repair(&mut self, cx: &mut Cx<'_>, authority: &Authority, id: AddressId) {
         let now = cx.now;
@@ -302,7 +304,7 @@ pub(super) struct Suspicion {
 /// What a cloud API read shows about the owner of an address.
 enum ReadConclusion {
     Mine(AssociationId),
-    /// The read shows the state from before this node's claim.
+    /// The cloud API still shows the owner from before this node moved the VIP to itself.
     Stale,
     /// The read may be stale, so a second one must confirm it.
     ReadAgain,
@@ -374,7 +376,8 @@ impl Address {
         if master && self.inherited && !self.confirm_read(read) {
             return ReadConclusion::ReadAgain;
         }
-        // During a claim, even a stale read is accepted: it only sets the precondition of the next cloud API call.
+        // While this node is claiming the VIP, even a stale read of its owner is accepted: the read only sets the
+        // precondition of the next cloud API call.
         let claiming = self.uncertain || matches!(self.plan, Plan::Claim { .. });
         let certain = !master || !self.claimed || claiming;
         if certain {

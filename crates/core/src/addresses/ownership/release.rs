@@ -15,7 +15,7 @@ use crate::protocol::types::{AddressId, AssociationId, GroupId, Holder, NodeId, 
 
 /// How long a claim waits for an unanswered cloud API read before it proceeds without knowing the owner.
 const MAX_READ_WAIT: Duration = Duration::from_secs(1);
-/// How long after an acknowledged release the cloud may still refuse the claim.
+/// How long after unassigning a VIP from its old owner the cloud may still refuse to assign it to this node.
 const PROPAGATION_PERIOD: Duration = Duration::from_secs(5);
 /// The first and the longest pause between claim attempts while an acknowledged release is still propagating.
 const RETRY_INTERVAL: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(1));
@@ -23,9 +23,10 @@ const RETRY_INTERVAL: (Duration, Duration) = (Duration::from_millis(200), Durati
 /// The results of the release (unassign) calls made during the current attempt to claim an address.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(super) struct Releases {
-    /// The holders that have released the address, or for which the release was refused.
+    /// The machines from which this node has tried to unassign the address, whether the cloud accepted or refused the
+    /// call.
     tried: Vec<Holder>,
-    /// When a release was last acknowledged.
+    /// When the cloud last acknowledged a call that unassigns the address.
     acknowledged_at: Option<Timestamp>,
 }
 
@@ -34,7 +35,8 @@ pub(super) struct Releases {
 pub(super) enum ExpectedRefusal {
     /// The release was refused, probably because the machine that it named no longer has the address.
     NotThere,
-    /// The release may not have propagated. The claim is repeated at this time (rule: release propagation).
+    /// The cloud refused to assign the VIP, perhaps because unassigning it has not taken effect yet. The call is
+    /// retried at this time (rule: release propagation).
     TooEarly(Timestamp),
 }
 

@@ -8,7 +8,8 @@ use crate::protocol::event::{Event, EventKind};
 use crate::protocol::status::Failover;
 use crate::protocol::types::{Holder, NodeId};
 
-/// How long verification may take after the longest expected claim, before a failover is reported as incomplete.
+/// The time allowed for verifying the VIPs' new owner, on top of the longest expected time to move them. After that,
+/// the failover is reported as incomplete.
 const VERIFICATION_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// A failover to this node that is not complete yet.

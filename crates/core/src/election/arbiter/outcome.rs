@@ -44,7 +44,7 @@ impl Group {
             return;
         };
         let PendingRequest { sent_at, until, write, .. } = calling;
-        // A response after the deadline counts as an unknown outcome, which a read resolves.
+        // A response after the deadline counts as an unknown outcome. Reading the arbiter record resolves that.
         let late = || ArbiterOutcome::Unknown { what: "the request timed out".into() };
         let outcome = if until <= cx.now { late() } else { outcome };
         let acquired = write.as_ref().and_then(|(record, promise)| {
@@ -179,7 +179,7 @@ impl Group {
         }
     }
 
-    /// Records a successful read or write, which counts like a voter's answer.
+    /// Records a successful read or write of the arbiter record, which counts like a voter's answer to a heartbeat.
     fn record_success(&mut self, cx: &mut Cx<'_>, sent_at: crate::protocol::types::Timestamp) {
         self.record.failures = 0;
         cx.shared.arbiter_problem = None;
