@@ -256,7 +256,7 @@ fn status_shows_vip_as_unverified_after_claim_until_next_cloud_read() {
 }
 
 #[test]
-fn one_failed_link_raises_link_down() {
+fn link_down_alarm_is_raised_if_peer_replies_on_only_one_of_two_network_links() {
     // Each peer has two network links, but replies only on the first.
     let config = with(config(B), |config| {
         config.nodes.iter_mut().for_each(|node| node.links = 2);

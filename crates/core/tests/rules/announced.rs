@@ -89,7 +89,7 @@ fn master_relying_on_arbiter_renews_firewall_allow_rule_before_it_expires() {
 }
 
 #[test]
-fn allow_rule_is_removed_before_resignation_is_sent() {
+fn master_removes_firewall_allow_rule_for_vip_before_announcing_its_resignation() {
     let (mut rig, _) = new_master();
     rig.input(kernel_reports(Present));
     rig.pass(H * 3);
@@ -138,7 +138,7 @@ fn vip_is_removed_from_kernel_without_quorum() {
 }
 
 #[test]
-fn election_waits_quarter_interval_after_crash() {
+fn election_waits_quarter_of_heartbeat_interval_after_master_crashes() {
     // The standby detects that the master has crashed: its connection closes, and a new one is refused.
     let mut rig = Rig::new(announced(B));
     follow_master_until(&mut rig, at(10_000));

@@ -130,7 +130,7 @@ fn partition_between_nodes_keeps_master() {
 }
 
 #[test]
-fn timeout_failover_is_almost_as_fast_as_with_witness() {
+fn unreachable_master_is_replaced_almost_as_fast_with_arbiter_as_with_witness() {
     let vanish = |net: &mut Net| {
         net.isolate(A);
         net.storage.unreachable.insert(A);
@@ -141,7 +141,7 @@ fn timeout_failover_is_almost_as_fast_as_with_witness() {
 }
 
 #[test]
-fn crash_failover_is_almost_as_fast_as_with_witness() {
+fn crashed_master_is_replaced_almost_as_fast_with_arbiter_as_with_witness() {
     let kill = |net: &mut Net| net.kill(A);
     let witness = longest_gap(Net::settled, kill);
     let arbiter = longest_gap(Net::settled_pair, kill);
@@ -177,7 +177,7 @@ fn failover_writes_arbiter_record_without_reading_it_first() {
 }
 
 #[test]
-fn storage_outage_raises_alarm_and_moves_nothing() {
+fn outage_of_arbiter_storage_raises_alarm_but_causes_no_failover() {
     let mut net = Net::settled_pair();
     net.storage.unreachable.extend([A, B]);
     // No node is using the arbiter record, so only the periodic preflight test detects the storage outage.
@@ -251,7 +251,7 @@ fn standby_acquires_arbiter_record_that_master_has_not_renewed_for_a_lease() {
 }
 
 #[test]
-fn restarted_master_reacquires_own_record_while_peer_is_down() {
+fn restarted_master_is_reelected_with_arbiter_vote_while_peer_is_down() {
     let mut net = Net::settled_pair();
     net.isolate(B);
     net.storage.unreachable.insert(B);
@@ -263,7 +263,8 @@ fn restarted_master_reacquires_own_record_while_peer_is_down() {
     net.run(LEASE * 4);
     let (node, elected) = net.elected_at().expect("a master");
     assert_eq!(node, A);
-    // As after any restart of all nodes, the election waits for the voting delay and for the priority-based skew.
+    // The restarted node starts its election only after one lease, in which it may not vote, plus a delay that depends
+    // on its priority.
     assert!(elected.since(started) <= LEASE + H * 2, "{:?}", elected.since(started));
 }
 
@@ -333,7 +334,7 @@ fn stopping_master_votes_for_successor_before_exit() {
 }
 
 #[test]
-fn partitioned_master_releases_record_before_exit() {
+fn partitioned_master_releases_its_arbiter_lease_before_exit() {
     let mut net = Net::settled_pair();
     net.cut(A, B);
     net.run(H * 20);
@@ -512,7 +513,7 @@ fn standby_honours_lease_duration_that_master_wrote_to_arbiter_record() {
 }
 
 #[test]
-fn master_that_receives_nothing_is_replaced() {
+fn standby_takes_over_if_master_can_send_but_not_receive_messages() {
     let brief = |me| with(pair(me), |config| config.restart_grace = LEASE);
     let mut net = Net::new([brief(A), brief(B)]);
     net.run(H * 20);

@@ -55,7 +55,7 @@ fn joining_reason(net: &Net, id: NodeId) -> String {
 }
 
 #[test]
-fn no_bootstrap_while_listed_node_belongs_to_other_cluster() {
+fn new_nodes_do_not_bootstrap_while_configured_peer_belongs_to_different_cluster() {
     // Two new machines have lb-a in their configuration, but lb-a belongs to a cluster with different members.
     for order in ["while it runs", "while it restarts", "before it stops", "after it stopped"] {
         let mut net = old_cluster(NEW);
@@ -150,7 +150,7 @@ fn bootstrap_stays_blocked_after_other_clusters_node_is_removed_from_config() {
 }
 
 #[test]
-fn no_bootstrap_while_unlisted_machine_owns_vip() {
+fn new_nodes_do_not_bootstrap_while_machine_missing_from_their_config_owns_vip() {
     // New machines start next to a serving cluster. They are configured with its VIP, but with none of its nodes.
     let mut net = old_cluster(ALL_NEW);
     net.start(B2);
@@ -199,7 +199,7 @@ fn manual_bootstrap_forms_cluster_from_surviving_node_and_new_machines() {
 }
 
 #[test]
-fn manual_bootstrap_is_refused_while_old_machine_sends_heartbeats() {
+fn manual_bootstrap_is_refused_while_node_of_previous_cluster_sends_heartbeats() {
     let mut net = old_cluster(NEW);
     net.start(B2);
     net.start(W2);
@@ -405,7 +405,7 @@ fn tiers(me: NodeId) -> Config {
 }
 
 #[test]
-fn cluster_with_disjoint_groups_bootstraps() {
+fn cluster_bootstraps_even_if_its_vip_groups_have_no_node_in_common() {
     let mut net = Net::new((0..4).map(NodeId).map(tiers));
     net.run(Duration::from_secs(10));
     for id in (0..4).map(NodeId) {

@@ -91,7 +91,8 @@ fn master_picks_exactly_one_standby_as_tunnel_target_for_new_connections() {
     let plan = Bench::settled().plan();
     assert_eq!((plan.settled, plan.moving, plan.divert), (Renew, Remove, Remove));
     assert_eq!((next(&plan), holds(&plan)), ([Renew, Remove], [Leave, Leave]));
-    // Replies can be sent through every peer, because any peer may get the traffic if the master daemon dies.
+    // The master keeps the nftables elements that let every peer relay its replies to clients, because the VIP's
+    // traffic may move to any peer if the master's daemon dies.
     assert!(plan.peers.values().all(|peer| peer.mirror == Renew));
 }
 
@@ -130,7 +131,7 @@ fn no_connection_is_forwarded_to_peer_without_bridge_rules_for_group() {
 }
 
 #[test]
-fn standby_forwards_existing_connections_to_all_peers_but_no_new_ones() {
+fn standby_keeps_rules_to_tunnel_established_but_not_new_connections_to_peers() {
     let mut bench = Bench::new();
     (bench.status.bridge.is_owner, bench.status.bridge.may_receive) = (false, false);
     let plan = bench.pass(100);
@@ -139,7 +140,7 @@ fn standby_forwards_existing_connections_to_all_peers_but_no_new_ones() {
 }
 
 #[test]
-fn replies_go_both_directly_and_through_tunnel_for_limited_time_during_move() {
+fn replies_to_clients_are_also_sent_via_peers_for_limited_time_while_vip_moves() {
     let mut bench = Bench::settled();
     bench.status.bridge.is_owner = false;
     assert_eq!((bench.plan().settled, bench.plan().moving), (Remove, Renew));
@@ -185,7 +186,7 @@ fn stale_report_of_zero_connections_does_not_end_drain() {
 }
 
 #[test]
-fn repeated_tunnelling_while_health_checks_pass_counts_as_crash_loop() {
+fn load_balancer_is_in_crash_loop_if_checks_pass_but_clients_keep_being_tunnelled() {
     for is_failing in [false, true] {
         let mut bench = Bench::settled();
         bench.status.bridge.is_failing = is_failing;
@@ -220,7 +221,7 @@ fn shutdown_waits_for_drain_only_if_new_master_can_tunnel_to_this_node() {
 }
 
 #[test]
-fn only_eligible_and_healthy_peer_is_successor() {
+fn only_eligible_and_healthy_peer_may_receive_new_tunnelled_connections() {
     let cases = [
         (Beat::idle(), true),
         (Beat { standing: Standing::Probation, ..Beat::idle() }, true),

@@ -105,7 +105,7 @@ fn large_takeover_leaves_part_of_api_rate_limit_for_other_groups() {
 }
 
 #[test]
-fn small_takeover_is_never_delayed() {
+fn takeover_of_up_to_40_vips_is_not_delayed_by_api_rate_limit() {
     for count in [1, 10, 40] {
         let few = with(config(A), |config| {
             config.groups[0].addresses = vec![AddressKind::ElasticIp; count];
@@ -117,7 +117,8 @@ fn small_takeover_is_never_delayed() {
 
 #[test]
 fn fenced_claim_starts_only_if_rate_limit_allows_both_release_and_claim() {
-    // A fenced claim takes two API calls, so 30 of them exceed the burst allowance.
+    // A fenced claim takes two API calls, to release and then assign the VIP, so 30 VIPs exceed the rate limiter's
+    // burst allowance.
     let fenced = with(config(A), |config| {
         config.claim = ClaimMode::Fenced;
         config.groups[0].addresses = vec![AddressKind::ElasticIp; 30];
@@ -141,7 +142,7 @@ fn fenced_claim_starts_only_if_rate_limit_allows_both_release_and_claim() {
 }
 
 #[test]
-fn failing_addresses_do_not_starve_others() {
+fn retries_for_throttled_vips_do_not_starve_takeover_of_other_vips() {
     // The cloud throttles every claim of the first ten Elastic IPs in a takeover of 125 addresses.
     let (mut rig, out) = elected_of(large(A));
     rig.reads = false;

@@ -14,7 +14,8 @@ fn denied(reason: DenialReason, seen: u64, left: std::time::Duration) -> Vote {
 fn election_starts_exactly_at_heartbeat_timeout() {
     // The standby received the master's last heartbeat at 10 s.
     let mut rig = standby_node();
-    // The standby requests no votes until one lease plus its election skew has passed since the last heartbeat.
+    // The standby requests no votes until one lease plus its priority-based election delay has passed since the
+    // master's last heartbeat.
     rig.run_to(at(12_500));
     rig.beat(W, Beat::idle());
     let out = rig.run_to(at(10_000) + LEASE + SKEW_B - TICK);
@@ -32,7 +33,7 @@ fn election_starts_exactly_at_heartbeat_timeout() {
 }
 
 #[test]
-fn vote_request_carries_term_lease_digest_and_rank() {
+fn vote_request_carries_term_lease_duration_config_digest_and_candidate_rank() {
     let (_, request) = candidate();
     assert!(request.term > Term(TERM));
     assert_eq!(request.lease, LEASE);
@@ -58,7 +59,7 @@ fn standby_extends_heartbeat_timeout_if_master_uses_longer_lease() {
 }
 
 #[test]
-fn only_heartbeats_with_lease_reset_election_timer() {
+fn only_heartbeats_that_request_master_lease_reset_election_timer() {
     // The former master still has the VIPs and sends heartbeats, but no longer requests a lease.
     let mut rig = standby_node();
     let mut out = Vec::new();
@@ -174,7 +175,7 @@ fn retries_immediately_if_term_was_too_low() {
 }
 
 #[test]
-fn immediate_retry_still_withdraws_previous_candidacy() {
+fn candidate_that_retries_in_higher_term_tells_voters_its_last_election_is_over() {
     let (mut rig, request) = candidate();
     let out = rig.vote(W, &request, denied(DenialReason::TermTooLow, 900, millis(0)));
     assert_eq!(candidacy(&out).term, Term(901));
@@ -194,7 +195,7 @@ fn colliding_candidate_backs_off_randomly_up_to_one_lease() {
         rig.vote(A, &request, denied(rival, seen, millis(100)));
         let failed_at = rig.now;
         request = run_until_election(&mut rig);
-        // The candidate retries within one lease after the voters' promises to the rival have expired.
+        // The candidate starts a new election within one lease after the votes granted to its rival have expired.
         let waited = rig.now.since(failed_at);
         assert!(waited >= millis(100), "{waited:?}");
         assert!(waited <= millis(200) + LEASE, "{waited:?}");

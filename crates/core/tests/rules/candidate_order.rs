@@ -1,4 +1,5 @@
-//! Candidate ranking, election skew and timing arithmetic (rule: order of candidates).
+//! How candidates for master are ranked, and how long each waits before it starts an election
+//! (rule: order of candidates).
 
 use vipward_core::*;
 
@@ -31,7 +32,7 @@ fn election_delay_differs_for_every_priority() {
     assert_eq!(nanos(1, 0), 996_093_750);
     assert_eq!(nanos(100, 2), 609_375_000 + 125_000_000);
     assert_eq!(timing.master_down_interval(priority(100), 0).as_nanos(), 3_609_375_000);
-    // All priorities have distinct skews even at the shortest interval.
+    // Each priority has a different election delay, even at the shortest heartbeat interval.
     let shortest = self::timing(millis(10), 2);
     for priority in 1..254 {
         let skew = |value| shortest.skew(self::priority(value), 0);
@@ -151,7 +152,7 @@ fn election_delay(rig: &mut Rig, out: &[Output]) -> std::time::Duration {
 }
 
 #[test]
-fn candidates_start_quarter_interval_apart_after_resignation() {
+fn standbys_start_elections_quarter_heartbeat_interval_apart_after_master_resigns() {
     let mut rig = standby_of_three(B);
     let out = rig.withdrawing(A, resignation(TERM, None));
     let request = candidacy(&out);
@@ -193,7 +194,7 @@ fn standby_does_not_delay_election_for_unhealthy_or_unreachable_peer() {
 }
 
 #[test]
-fn named_successor_starts_immediately_regardless_of_rank() {
+fn successor_named_by_resigning_master_starts_election_first_despite_low_priority() {
     let mut rig = standby_of_three(W);
     let out = rig.withdrawing(A, resignation(TERM, Some(W)));
     assert_eq!(election_delay(&mut rig, &out), millis(0));

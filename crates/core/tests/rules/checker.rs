@@ -346,7 +346,8 @@ impl Checker {
         }
         let now = self.rig.now;
         let out = self.rig.node.step(now, input);
-        // Withdrawals are recorded first, because one step may both free the node's vote and promise it again.
+        // Messages in which the node gives up its candidacy or master role are recorded first, because one step may
+        // both free the node's vote and grant it again.
         let me = (self.rig.config.me, self.rig.me());
         for (_, list) in crate::outputs::withdrawals(&out) {
             list.iter().for_each(|it| self.record_withdrawal(me.0, me.1, *it));
@@ -396,8 +397,8 @@ impl Checker {
             }
             Output::Persist(durable) => {
                 assert!(durable.ceiling >= self.written.ceiling);
-                // The saved lease length determines how long a restarted node does not vote, so it must cover the rest
-                // of the current promise.
+                // A restarted node does not vote for the lease duration saved on disk, so that duration must cover the
+                // remainder of the lease that the node has granted.
                 let promised = self.promise.map(|promise| promise.until.left(self.rig.now));
                 assert!(durable.longest_promise >= promised.unwrap_or_default());
                 assert!(durable.reference >= self.written.reference);
@@ -444,7 +445,7 @@ impl Checker {
         match (&request, answer) {
             (Request::Vote(request), Answer::Vote(answer)) => {
                 let copy = (from, boot, request.send);
-                // The reply to a duplicate vote request repeats the vote, but does not extend the voter's promise.
+                // The reply to a duplicate vote request repeats the vote, but does not extend the candidate's lease.
                 if self.decided.insert(copy) && answer.vote == Vote::Granted {
                     self.check_grant(request);
                     self.record_promise((from, boot), request.term, request.lease);

@@ -48,7 +48,7 @@ fn identical_new_config_on_all_nodes_becomes_reference_config() {
 }
 
 #[test]
-fn node_waits_briefly_for_peer_before_quarantine() {
+fn restarted_node_avoids_quarantine_if_peer_soon_starts_with_same_changed_config() {
     let mut net = Net::settled();
     for id in [A, B] {
         net.kill(id);
@@ -68,7 +68,7 @@ fn node_waits_briefly_for_peer_before_quarantine() {
 }
 
 #[test]
-fn operator_must_admit_a_node_if_all_restart_with_different_configs() {
+fn operator_must_choose_master_if_all_nodes_restart_with_different_new_configs() {
     // The load balancers restart with configurations that differ from each other and from the reference configuration.
     let mut net = Net::settled();
     for (id, digest) in [(A, OTHER), (B, THIRD)] {
@@ -228,7 +228,8 @@ fn config_hash_received_before_peer_restarted_does_not_end_quarantine() {
         // After its second restart, lb-b replies, but has not reported its configuration digest yet.
         rig.new_incarnation_answers(B, 3, LINK);
         rig.pass(H / 2);
-        // Digests from before lb-b's latest restart are ignored, so this node stays quarantined.
+        // This node ignores the configuration digests that lb-b sent before its latest restart, and so stays
+        // quarantined.
         assert_eq!(rig.node.status(rig.now).standing, Standing::Quarantined);
         // The quarantine ends once lb-b's current process reports the same configuration as this node's.
         rig.beat_without_reply(B, Beat { digest, ..Beat::idle() });

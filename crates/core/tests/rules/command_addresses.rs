@@ -38,7 +38,7 @@ fn takeover(fencing: Fencing, claim: ClaimMode) -> Vec<Operation> {
 }
 
 #[test]
-fn fenced_claim_uses_configured_fencing_mode() {
+fn fencing_setting_makes_vip_claim_unconditional_conditional_or_release_first() {
     let claim =
         |fencing, only| Operation::Claim { kind: command(fencing, false), address: FIRST, only };
     let theirs = || AssociationId("eni-b".into());

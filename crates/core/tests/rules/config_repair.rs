@@ -66,7 +66,7 @@ fn repair_runs_only_if_configured() {
 }
 
 #[test]
-fn repair_waits_until_master_has_reference_config() {
+fn config_files_are_not_fetched_from_master_while_masters_own_config_has_drifted() {
     // The master's configuration differs from the reference configuration, so its files must not be fetched.
     let mut rig = rejoining(pulling(), OTHER);
     rig.input(scan_result(OURS));

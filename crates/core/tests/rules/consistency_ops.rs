@@ -34,7 +34,8 @@ pub(crate) enum ConsistencyOp {
     },
     /// Sets how long this node was unreachable, according to its peers.
     Away(Option<u64>),
-    /// Peers report that an operator admitted a node with this configuration.
+    /// Peers report that an operator ran `vipward admit`, which exempts `node` from the configuration consistency
+    /// check. `usual` selects the exempted configuration digest: `OURS` if true, otherwise `OTHER`.
     PeersReportAdmission {
         node: u8,
         usual: bool,
@@ -103,8 +104,8 @@ pub(crate) struct ConsistencyState {
     /// The eligibility state according to the node's events.
     standing: Standing,
     reference: Option<Reference>,
-    /// The number of reference configurations and admissions that the test has created, which keeps their versions
-    /// unique.
+    /// A counter that gives a unique version to each reference configuration and each `vipward admit` override that the
+    /// test creates.
     set: u64,
 }
 
@@ -115,7 +116,8 @@ impl ConsistencyState {
         Self { peer_state: [peer_state; 3], admissions: Vec::new(), standing, reference, set: 0 }
     }
 
-    /// Adds the peer's eligibility state and configuration digest, and the operator's admissions, to a heartbeat.
+    /// Adds the peer's eligibility state and configuration digest to a heartbeat, along with the operator's overrides
+    /// of the configuration consistency check (`vipward admit`).
     pub(crate) fn fill_heartbeat(&self, node: NodeId, beat: Beat) -> Beat {
         let PeerState { standing, digest, .. } = self.peer_state[node.index()];
         Beat { standing, digest, admissions: self.admissions.clone(), ..beat }

@@ -69,12 +69,13 @@ fn refused_connections_do_not_prove_crash_while_one_connection_is_open() {
 }
 
 #[test]
-fn voter_keeps_its_promise_to_master_while_connection_to_master_is_open() {
+fn voter_does_not_treat_master_as_crashed_while_connection_to_master_is_open() {
     // The witness has promised its vote to the master, and has an open connection to the master.
     let mut rig = witness();
     rig.beat(A, Beat::master(TERM));
     rig.input(Input::Connections { peer: A, open: 1 });
-    // The witness keeps its promise to the master although a new connection is refused, which a firewall may cause.
+    // The witness still votes for no other node after a new connection to the master is refused, because a firewall may
+    // have caused the refusal.
     rig.connection_refused(A, LINK);
     assert_eq!(denial(&rig.ask(B, TERM + 1)).reason, DenialReason::PromisedToMaster(A));
     // The witness is free to vote once its connection to the master has closed and a new attempt is refused.
@@ -105,7 +106,7 @@ fn lack_of_response_does_not_prove_crash() {
 }
 
 #[test]
-fn reply_from_new_incarnation_proves_old_one_dead() {
+fn replies_from_restarted_peer_prove_that_its_previous_process_is_dead() {
     // The master has restarted, and at first its new process replies on only one of two links.
     let mut rig = two_links();
     rig.input(Input::Connections { peer: A, open: 0 });
@@ -159,7 +160,7 @@ fn repeatedly_seeing_same_new_boot_id_triggers_only_one_extra_heartbeat() {
 }
 
 #[test]
-fn late_reply_does_not_restore_old_incarnation() {
+fn late_reply_from_before_peer_restarted_does_not_restore_its_old_boot_id() {
     // This node sends a heartbeat to lb-a. lb-a restarts, and its new process answers a later heartbeat.
     let mut rig = standby_node();
     let old = next_beat(&mut rig, A);
@@ -172,7 +173,7 @@ fn late_reply_does_not_restore_old_incarnation() {
 }
 
 #[test]
-fn late_reply_from_unknown_incarnation_does_not_replace_current_one() {
+fn late_reply_with_previously_unseen_boot_id_does_not_replace_peers_current_one() {
     // lb-a restarts after this node has sent it a heartbeat. The first message to arrive is from lb-a's new process.
     let mut rig = Rig::new(config(B));
     let old = next_beat(&mut rig, A);
@@ -215,7 +216,7 @@ fn voter_may_vote_again_once_process_that_it_voted_for_has_crashed() {
 }
 
 #[test]
-fn restarted_master_keeps_vote_although_its_previous_process_crashed() {
+fn voter_honours_restarted_masters_new_lease_although_its_old_process_crashed() {
     // lb-a restarts, so the witness knows that lb-a's old process is dead. The witness then promises its vote to the
     // new process.
     let mut rig = Rig::new(config(W));
@@ -223,12 +224,12 @@ fn restarted_master_keeps_vote_although_its_previous_process_crashed() {
     rig.beat(A, Beat::idle());
     rig.new_incarnation_answers(A, 2, LINK);
     rig.beat(A, Beat::master(TERM));
-    // The witness keeps its promise to lb-a's new process, and denies lb-b's vote request.
+    // The witness denies lb-b's vote request, because the lease that it granted to lb-a's new process is still valid.
     assert_eq!(denial(&rig.ask(B, TERM + 1)).reason, DenialReason::PromisedToMaster(A));
 }
 
 #[test]
-fn candidates_start_quarter_interval_apart_after_crash() {
+fn standbys_start_elections_quarter_heartbeat_interval_apart_after_master_crashes() {
     let election_delay = |me: NodeId| {
         let mut rig = Rig::new(three_balancers(me));
         let other = if me == B { W } else { B };
@@ -272,7 +273,7 @@ fn vote_is_denied_after_one_interval_if_voter_cannot_confirm_reported_crash() {
     let mut request = rig.vote_request(B, TERM + 1);
     request.evidence = Some(CrashEvidence { node: A, boot: boot(A, 1) });
     rig.request(B, Request::Vote(request.clone()));
-    // The probe gets no response, so the vote is denied after exactly one `H`.
+    // The witness's probe of the master gets no response, so the witness denies the vote after one heartbeat interval.
     assert_eq!(votes(&rig.pass(H - TICK)), []);
     let denied = denial(&rig.pass(TICK));
     assert_eq!(denied.reason, DenialReason::PromisedToMaster(A));
@@ -325,7 +326,7 @@ fn refused_connections_are_ignored_if_crash_detection_is_disabled() {
 }
 
 #[test]
-fn crash_of_standby_moves_nothing() {
+fn crash_of_standby_or_witness_causes_no_failover() {
     let mut rig = master();
     let out = rig.connection_refused(B, LINK);
     assert_eq!(rig.role(), RoleName::Master);

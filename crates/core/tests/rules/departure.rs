@@ -67,7 +67,7 @@ fn stopping_master_does_not_wait_for_dead_successor() {
 }
 
 #[test]
-fn kernel_keeps_address_until_traffic_has_left() {
+fn former_master_keeps_vip_on_interface_until_cloud_has_redirected_traffic() {
     let mut rig = resigned(secondary(A));
     rig.held = held_by("eni-b", B);
     let out = run_with_heartbeats(&mut rig, &Beat::owner(900), DELAY - millis(1));

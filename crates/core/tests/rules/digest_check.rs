@@ -137,7 +137,7 @@ fn drifted_candidate_is_denied_while_node_in_sync_is_reachable() {
 }
 
 #[test]
-fn unelectable_peer_does_not_block_drifted_candidate() {
+fn candidate_with_config_drift_gets_vote_if_no_peer_is_both_in_sync_and_electable() {
     let cannot: [(&str, Beat); 5] = [
         ("a fatal check", Beat { healthy: false, ..Beat::idle() }),
         ("quarantined", Beat { standing: Standing::Quarantined, ..Beat::idle() }),
@@ -189,7 +189,7 @@ fn last_resort_option_allows_vote_for_quarantined_node_if_no_node_is_in_sync() {
 }
 
 #[test]
-fn admitted_candidate_gets_vote_only_with_config_that_operator_admitted() {
+fn operator_override_of_config_check_applies_only_to_config_that_was_approved() {
     let admitted = |digest| Admission {
         version: ReferenceVersion { term: Term(REFERENCE_TERM), count: 1 },
         node: B,
@@ -205,13 +205,15 @@ fn admitted_candidate_gets_vote_only_with_config_that_operator_admitted() {
     let of_b = request(&mut rig, Standing::Probation, OTHER, Some(Exception::Admitted));
     let (vote, out) = vote(&mut rig, of_b);
     assert_eq!((vote, granted(&out)), (Vote::Granted, Some(Exception::Admitted)));
-    // The candidate's configuration has changed since its admission.
+    // The vote is denied if the candidate's configuration has changed since an operator approved it with
+    // `vipward admit`.
     let mut rig = voter(config(W));
     knows(&mut rig, admitted(OTHER));
     let changed = Digest([9; 32]);
     let of_b = request(&mut rig, Standing::Probation, changed, Some(Exception::Admitted));
     assert_eq!(denied(&mut rig, of_b), DenialReason::ReferenceHeard(A));
-    // The candidate claims that an operator admitted it, but the voter has not received that admission.
+    // The vote is denied if the candidate claims an operator's override (`vipward admit`) that the voter has not
+    // received.
     let mut rig = voter(config(W));
     rig.beat(A, Beat::idle());
     let of_b = request(&mut rig, Standing::Probation, OTHER, Some(Exception::Admitted));
@@ -256,7 +258,8 @@ fn voter_ignores_config_digest_from_peer_process_that_may_be_dead() {
         // The vote is denied, because the voter still treats lb-a as having the reference configuration.
         assert_eq!(denied(&mut rig, of_b), DenialReason::ReferenceHeard(A), "{exception:?}");
     }
-    // A reply proves that lb-a's third incarnation is the running one, so only its configuration digest counts.
+    // A heartbeat reply proves that lb-a's newest process is the running one, so the voter uses only that process's
+    // configuration digest.
     rig.new_incarnation_answers(A, 3, LINK);
     let cold = request(&mut rig, Standing::Ready, OTHER, Some(Exception::ColdStart));
     let (vote, out) = vote(&mut rig, cold);

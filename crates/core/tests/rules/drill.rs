@@ -72,7 +72,7 @@ fn running_drill_blocks_other_drills() {
     // A node may replace its own open drill. Its new request implies that the earlier drill process was killed.
     let again = Drill { node: B, ..drill(3) };
     assert_eq!(drill_step(&mut net, B, W, DrillStep::Open, again), Ok(Done::Accepted));
-    // A drill that is never closed expires.
+    // A drill whose result is never reported expires after its time limit.
     net.run(Duration::from_secs(300));
     assert_eq!(net.node_status(W).drill, None);
     let last = net.journal.last().unwrap();

@@ -66,7 +66,7 @@ fn duplicate_renewal_counts_once() {
 }
 
 #[test]
-fn vote_for_earlier_incarnation_is_ignored() {
+fn candidate_ignores_vote_addressed_to_its_previous_boot_id() {
     let (mut rig, request) = candidate();
     let answer =
         VoteAnswer { send: request.send, group: WEB, term: request.term, vote: Vote::Granted };
@@ -79,7 +79,7 @@ fn vote_for_earlier_incarnation_is_ignored() {
 }
 
 #[test]
-fn renewal_for_earlier_incarnation_is_ignored() {
+fn master_ignores_lease_renewal_addressed_to_its_previous_boot_id() {
     let mut rig = master();
     rig.answering.clear();
     let beat = next_beat(&mut rig, W);
@@ -96,7 +96,7 @@ fn renewal_for_earlier_incarnation_is_ignored() {
 }
 
 #[test]
-fn renewal_from_replaced_voter_incarnation_is_ignored() {
+fn master_ignores_late_lease_renewal_from_old_process_of_restarted_voter() {
     // The witness restarts, and its new process replies to the master before the old process's reply arrives.
     let mut rig = master();
     rig.answering.clear();
@@ -135,14 +135,15 @@ fn duplicate_heartbeat_does_not_extend_granted_lease() {
     rig.pass(millis(900));
     let out = rig.request(A, Request::Heartbeat(beat));
     assert_eq!(beat_answer(&out).renewal, Renewal::Renewed { had_run_out: false });
-    // The voter's promise to the master still ends one lease after the first copy of the heartbeat.
+    // The voter may vote for a different node one lease after the first copy of the master's heartbeat, regardless of
+    // the second copy.
     rig.run_to(renewed_at + LEASE - TICK);
     assert_eq!(votes(&rig.ask(B, 9)), []);
     assert_eq!(votes(&rig.pass(TICK)), [Vote::Granted]);
 }
 
 #[test]
-fn reordered_heartbeat_renews_nothing() {
+fn heartbeat_that_arrives_after_newer_one_does_not_renew_masters_lease() {
     let mut rig = witness();
     let older = rig.heartbeat(A, Beat::master(TERM));
     rig.beat(A, Beat::master(TERM));
@@ -185,7 +186,7 @@ fn voter_measures_lease_from_receipt_of_heartbeat_on_its_own_clock() {
     let beat = Heartbeat { sent_at: at(86_400_000), ..(*beat).clone() };
     rig.pass(millis(600));
     rig.request(A, Request::Heartbeat(std::sync::Arc::new(beat)));
-    // The voter's promise to the master lasts one lease from the receipt of the heartbeat.
+    // The voter votes for no other node until one lease after it received the master's heartbeat.
     let received_at = rig.now;
     rig.run_to(received_at + LEASE - TICK);
     assert_eq!(votes(&rig.ask(B, 9)), []);

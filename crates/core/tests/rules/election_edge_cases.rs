@@ -52,7 +52,7 @@ fn vote_needs_term_above_all_seen_terms() {
 }
 
 #[test]
-fn voter_never_votes_twice_in_one_term_even_after_its_promise_expires() {
+fn voter_never_votes_twice_in_one_term_even_after_lease_it_granted_expires() {
     let mut rig = free_witness();
     rig.ask(A, 9);
     rig.pass(LEASE);
@@ -123,7 +123,7 @@ fn timed_out_candidate_ignores_late_grants() {
 }
 
 #[test]
-fn withdrawn_candidate_ignores_late_grants() {
+fn candidate_ignores_votes_that_arrive_after_it_abandoned_its_election() {
     // The candidate withdraws when a higher-ranked candidate requests its vote.
     let (mut rig, request) = candidate();
     let out = rig.ask(A, request.term.0 + 1);
@@ -212,7 +212,7 @@ fn restarted_voter_denies_votes_during_voting_delay() {
     let denied = denial(&rig.ask(B, 2_000));
     assert_eq!(denied.reason, DenialReason::Muted);
     assert_eq!(denied.left, LEASE);
-    // The voter votes again once any promise from before its restart must have expired.
+    // The voter votes again once any lease that it granted before its restart must have expired.
     let restarted_at = rig.now;
     assert!(restarted_at + LEASE > granted_at + LEASE);
     rig.run_to(restarted_at + LEASE - H);
@@ -258,7 +258,7 @@ fn just_restarted_voter_answers_heartbeats_but_renews_no_lease() {
 }
 
 #[test]
-fn voting_delay_covers_longest_stored_or_requested_lease() {
+fn restarted_node_waits_out_longest_saved_or_requested_lease_before_voting() {
     // The voter restarts with saved state showing that it has promised leases of up to 5 s.
     let disk = PersistentState { longest_promise: millis(5_000), ..PersistentState::default() };
     let mut rig = Rig::start(config(W), 2, Some(disk), at(0));
@@ -272,14 +272,14 @@ fn voting_delay_covers_longest_stored_or_requested_lease() {
     request.lease = millis(8_000);
     rig.request(B, Request::Vote(request));
     assert_eq!(rig.node.status(rig.now).muted, millis(7_000));
-    // A voting delay that has ended is not restarted.
+    // Once the restarted node has resumed voting, a request for a longer lease does not suspend its voting again.
     rig.run_to(at(8_000));
     rig.beat(A, Beat::master(TERM).lease(millis(9_000)));
     assert_eq!(rig.node.status(rig.now).muted, millis(0));
 }
 
 #[test]
-fn unelectable_better_node_does_not_block_candidate() {
+fn higher_priority_node_that_cannot_take_over_votes_for_lower_priority_candidate() {
     // The preferred load balancer is asked for its vote just before its own timeout.
     let fatal = with(config(A), |config| {
         let name = "nginx".into();

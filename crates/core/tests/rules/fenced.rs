@@ -64,7 +64,7 @@ fn timed_out_claim_that_succeeded_is_not_repeated() {
 }
 
 #[test]
-fn first_claim_of_next_term_is_unconditional_again() {
+fn reelected_master_claims_vip_without_fencing_despite_timeout_in_previous_term() {
     // A claim times out, and the master loses its lease before it can retry.
     let (mut rig, out) = elected();
     rig.reads = false;
@@ -103,7 +103,7 @@ fn fenced_claim_releases_observed_association_then_claims_if_free() {
 }
 
 #[test]
-fn fenced_claim_rereads_after_losing_race() {
+fn master_queries_vip_owner_again_if_release_fails_because_owner_changed() {
     let fenced = with(config(A), |config| config.claim = ClaimMode::Fenced);
     let (mut rig, out) = elected_of(fenced);
     // A different node has taken the VIP since the master's last cloud API read, so the release fails.
@@ -181,7 +181,7 @@ fn failed_cloud_reads_are_retried_with_backoff() {
 }
 
 #[test]
-fn claim_is_unconditional_after_two_refused_releases() {
+fn master_forcibly_reassigns_vip_after_cloud_twice_refuses_to_disassociate_it() {
     // The master is configured to release the VIP before claiming it, but EC2 refuses every release.
     let fenced = with(config(A), |config| config.claim = ClaimMode::Fenced);
     let (mut rig, mut out) = elected_of(fenced);

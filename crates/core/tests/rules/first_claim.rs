@@ -1,4 +1,5 @@
-//! A claim may be delayed by a safety check only if no node has served the VIP yet (rule: harmless first claim).
+//! Before a master claims an Elastic IP that no node has served yet, it checks that the claim would not displace its
+//! own public IP. These tests cover when a VIP counts as never served (rule: harmless first claim).
 
 use crate::fixture::*;
 use crate::network::Net;
@@ -8,7 +9,7 @@ fn new_cluster() -> Net {
     Net::new([A, B, W].map(named))
 }
 
-/// A new cluster whose claims have all been denied.
+/// A new cluster whose VIP has never been served, because the cloud has denied every API call to assign it.
 fn unserved() -> Net {
     let mut net = new_cluster();
     net.denies = true;
@@ -38,7 +39,7 @@ fn vip_whose_claims_all_failed_still_counts_as_never_served_after_restart() {
 }
 
 #[test]
-fn previously_served_vip_is_claimed_without_safety_check_after_restart() {
+fn previously_served_vip_is_not_treated_as_new_after_all_nodes_restart() {
     let mut net = new_cluster();
     net.run(H * 40);
     assert_eq!(net.holder(), Some(A));

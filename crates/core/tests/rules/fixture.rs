@@ -56,7 +56,7 @@ pub(crate) fn priority(value: u8) -> Priority {
     Priority::try_from(value).unwrap()
 }
 
-/// The boot ID of a node's n-th incarnation.
+/// The boot ID that identifies the n-th run of a node's daemon.
 pub(crate) fn boot(node: NodeId, incarnation: u128) -> BootId {
     BootId(u128::from(node.0) * 1_000 + incarnation)
 }
@@ -78,18 +78,20 @@ pub(crate) struct Rig {
     pub(crate) disk: Option<PersistentState>,
     /// Whether disk writes complete. If not, they get no result.
     pub(crate) writes: bool,
-    /// Peers that answer every heartbeat and withdrawal immediately.
+    /// The scripted peers that immediately answer this node's heartbeats, and its notices that it has resigned as
+    /// master or abandoned an election.
     pub(crate) answering: Vec<NodeId>,
     /// Whether cloud API reads are answered immediately. They show `held` as each VIP's association.
     pub(crate) reads: bool,
     pub(crate) held: Option<Association>,
     /// The associations that cloud API reads show for individual addresses, instead of `held`.
     pub(crate) held_overrides: BTreeMap<AddressId, Option<Association>>,
-    /// The current incarnation number of each node.
+    /// Which run of its daemon each node is in, indexed by node ID. The number increases with each restart.
     pub(crate) incarnations: Vec<u128>,
     /// The reference configuration that the peers report.
     pub(crate) reference: Option<Reference>,
-    /// Whether the peers' replies confirm the admissions (`vipward admit`) in this node's heartbeats.
+    /// Whether the peers acknowledge the operator's overrides of the configuration consistency check (`vipward admit`)
+    /// that this node sends in its heartbeats.
     pub(crate) stores_admissions: bool,
     /// How long this node was unreachable, according to the peers.
     pub(crate) away: Option<Duration>,
@@ -293,7 +295,7 @@ impl Rig {
         Input::Answer { from, boot: self.boot(from), to_boot: self.me(), link: LINK, answer }
     }
 
-    /// A new incarnation of `peer` answers this node's next heartbeat over `link`.
+    /// Simulates a restart of `peer`: it answers this node's next heartbeat over `link` with a new boot ID.
     pub(crate) fn new_incarnation_answers(
         &mut self,
         peer: NodeId,

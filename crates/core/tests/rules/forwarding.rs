@@ -54,7 +54,7 @@ fn director_with_more_working_services_stays_master_until_peer_recovers() {
 }
 
 #[test]
-fn failure_on_every_director_reports_outage_without_move() {
+fn forwarding_failure_on_all_lvs_directors_reports_outage_but_causes_no_failover() {
     let mut net = directors();
     let term = net.node_status(A).groups[0].term;
     // The real servers fail for both directors. The master notices the failure first, and the recovery last.

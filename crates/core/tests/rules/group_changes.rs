@@ -158,7 +158,7 @@ fn added_vip_is_not_claimed_while_removed_node_may_hold_arbiter_lease() {
     assert!(claims(&net).contains(&(A, WEB, SECOND)));
 }
 
-/// Adds an address that nobody owns, and lets lb-b confirm it.
+/// Adds an unassigned VIP to the master's configuration, and has lb-b confirm that it has the VIP in the same group.
 fn with_unowned_address(rig: &mut Rig) -> Vec<Output> {
     rig.held_overrides.insert(SECOND, None);
     let mut out = rig.input(Input::Reload(Arc::new(two(config(A)))));
@@ -376,7 +376,7 @@ fn node_is_quarantined_if_it_loses_saved_vip_list_while_vip_changes_group() {
 }
 
 #[test]
-fn address_stays_pending_while_reference_config_has_it_in_different_group() {
+fn vip_is_not_used_in_new_group_while_reference_config_has_it_in_old_group() {
     // Only lb-a may be master of `web`, and it will be in maintenance, so no node updates the reference configuration.
     let base = |node| with(config(node), |config| config.groups[0].priorities[B.index()] = None);
     let file = |mut config: Config| {
@@ -432,7 +432,7 @@ fn of_kind(kind: AddressKind, address: &str) -> Config {
 }
 
 #[test]
-fn removed_address_counts_as_in_use_until_claim_ends_and_kernel_drops_it() {
+fn removed_vip_is_reported_in_use_until_its_cloud_call_ends_and_it_leaves_interface() {
     let (mut rig, out) = elected_of(of_kind(AddressKind::SecondaryIp, "x"));
     let call = mutation(&out);
     let is =

@@ -80,7 +80,7 @@ fn seamless_switchover_waits_until_tunnel_to_standby_is_prepared() {
 }
 
 #[test]
-fn seamless_switchover_waits_at_most_one_second() {
+fn seamless_switchover_waits_at_most_one_second_for_tunnel_to_standby() {
     let (mut rig, _) = preparing();
     let began = rig.now;
     while rig.role() == RoleName::Master && rig.now.since(began) < millis(5_000) {
@@ -171,7 +171,7 @@ fn switchover_fails_if_node_other_than_its_target_is_elected() {
 }
 
 #[test]
-fn successor_that_never_claims_is_reported_after_timeout() {
+fn switchover_command_times_out_if_new_master_never_takes_over_vips() {
     let (mut rig, _) = handing_over();
     let mut out = Vec::new();
     for _ in 0..200 {

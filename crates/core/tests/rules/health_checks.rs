@@ -201,7 +201,7 @@ fn unhealthy_node_starts_no_election() {
 }
 
 #[test]
-fn preflight_result_is_broadcast_and_drives_alarm() {
+fn preflight_check_result_is_sent_to_peers_and_raises_or_clears_alarm() {
     let mut rig = standby_node();
     let problems = vec!["AssociateAddress is not permitted; add it to the role".into()];
     let out = rig.input(Input::Preflight { problems });

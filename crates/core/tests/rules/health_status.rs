@@ -47,7 +47,7 @@ fn status_line(net: &Net, node: NodeId) -> String {
 }
 
 #[test]
-fn failing_probe_reports_outage_but_moves_nothing() {
+fn failing_end_to_end_probe_of_vip_reports_outage_but_causes_no_failover() {
     let mut net = settled([A, B, W].map(checked));
     let with = ProblemSource::Probe(GroupId(0));
     for node in [B, W] {
@@ -226,7 +226,8 @@ fn each_failure_has_expected_message_on_each_node() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// A fault of the standby, the obstacle that the master reports, and the command in its advice.
+/// A fault to inject on the standby, the master's expected reason why the standby cannot take over, and text that the
+/// master's suggested fix must contain.
 type Standby = (fn(&mut Net), Obstacle, &'static str);
 
 const STANDBYS: &[Standby] = &[
@@ -264,7 +265,7 @@ fn master_reports_why_standby_cannot_take_over_and_how_to_fix_it() {
 }
 
 #[test]
-fn healthy_standby_is_unelectable_without_witness() {
+fn status_reports_that_standby_would_lack_quorum_to_take_over_while_witness_is_down() {
     let mut net = settled([A, B, W].map(checked));
     net.kill(W);
     net.run(H * 12);
@@ -519,7 +520,7 @@ fn partitioned_master_reports_ownership_only_after_cloud_read() {
 }
 
 #[test]
-fn claim_alarm_ends_when_other_node_becomes_master() {
+fn alarm_about_failing_vip_takeover_clears_when_different_node_becomes_master() {
     let mut net = settled([A, B, W].map(checked));
     net.denies = true;
     net.kill(A);
