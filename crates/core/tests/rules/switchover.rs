@@ -19,7 +19,7 @@ fn switchover_to_current_master_succeeds_immediately() {
 }
 
 #[test]
-fn default_target_is_best_candidate() {
+fn switchover_without_target_picks_highest_ranked_standby_that_passes_preflight() {
     let mut rig = master_of(three_balancers(A));
     assert_eq!(offer(&rig.input(switchover(None, false))).0, B);
     // A standby is skipped if it fails its preflight, the periodic test that it could claim the VIPs.
@@ -178,7 +178,7 @@ fn witness_forwards_command_to_master() {
 }
 
 #[test]
-fn forwarded_command_times_out() {
+fn switchover_requested_on_standby_times_out_if_master_never_answers() {
     let mut rig = standby_node();
     rig.input(switchover(Some(B), false));
     let mut out = Vec::new();
@@ -213,7 +213,7 @@ fn unknown_group_is_refused() {
 }
 
 #[test]
-fn forwarded_command_is_not_forwarded_again() {
+fn standby_refuses_switchover_forwarded_by_peer_instead_of_forwarding_it_again() {
     let mut rig = standby_node();
     let switchover = Switchover { group: WEB, to: Some(B), force: false };
     let command = PeerCommand::Switchover(switchover);
@@ -253,7 +253,7 @@ fn switchover_beyond_hourly_move_limit_is_refused_unless_forced() {
 }
 
 #[test]
-fn hourly_move_limit_delays_failover_after_timeout_but_not_after_crash() {
+fn used_up_moves_per_hour_delays_failover_if_master_is_unreachable_but_not_crashed() {
     let few = |me| with(config(me), |config| config.moves_per_hour = 2);
     let mut net = Net::new([few(A), few(B), few(W)]);
     net.run(H * 20);

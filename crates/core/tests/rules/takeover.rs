@@ -64,7 +64,7 @@ fn denied() -> CallOutcome {
 }
 
 #[test]
-fn failed_check_and_dead_master_have_same_outcome() {
+fn vip_ends_up_on_same_node_whether_master_fails_health_check_or_crashes() {
     type Condition = fn(&mut Net);
     let conditions: [(&str, Condition, NodeId); 8] = [
         ("the master changed", |net| net.reload(A, NEW), B),
@@ -141,7 +141,7 @@ fn restarted_standby_does_not_take_over_if_its_first_health_check_fails() {
 }
 
 #[test]
-fn failing_claims_cause_failover_even_to_standby_with_config_drift() {
+fn standby_with_config_drift_takes_over_if_cloud_calls_of_new_master_keep_failing() {
     for outcome in [denied(), CallOutcome::Timeout, CallOutcome::THROTTLED] {
         let mut net = running([A, B, W].map(three_balancers));
         net.reload(W, NEW);
@@ -159,7 +159,7 @@ fn failing_claims_cause_failover_even_to_standby_with_config_drift() {
 }
 
 #[test]
-fn node_whose_claim_failed_earlier_takes_over_if_no_other_node_can() {
+fn standby_that_earlier_failed_to_claim_vip_takes_over_if_no_other_node_can() {
     let mut net = cluster();
     net.failing.insert(B, denied());
     net.input(A, switchover(Some(B), false));
@@ -270,7 +270,7 @@ fn explain_predicts_layer_2_vip_outage_if_witness_and_standby_both_fail() {
 }
 
 #[test]
-fn config_becomes_reference_only_if_load_balancer_is_running_and_healthy() {
+fn master_config_becomes_cluster_reference_only_if_its_load_balancer_is_healthy() {
     let scan = |digest, stopped| {
         Input::Manifest(ConfigScan {
             digest,
@@ -315,7 +315,7 @@ fn restarted_standby_replaces_unhealthy_master_if_both_have_same_new_config() {
 }
 
 #[test]
-fn vip_that_no_kernel_accepts_causes_only_one_failover() {
+fn vip_that_no_node_can_add_to_its_interface_causes_only_one_failover() {
     let two =
         |me| with(announced(config(me)), |it| it.groups[0].addresses.push(AddressKind::Announced));
     let mut net = running([A, B, W].map(two));
@@ -391,7 +391,7 @@ fn recovered_master_does_not_resign_because_of_outdated_health_check() {
 }
 
 #[test]
-fn master_resigns_only_if_its_last_check_failed() {
+fn unhealthy_master_does_not_resign_if_its_latest_health_check_passed() {
     let slow_rise = |me| with(checked(config(me)), |it| it.checks[0].rise = 3);
     let mut net = Net::new([A, B, W].map(slow_rise));
     net.run(H * 40);
@@ -470,7 +470,7 @@ fn status_advises_fixing_old_master_if_new_master_cannot_claim_vip() {
 }
 
 #[test]
-fn standby_with_config_drift_is_preferred_to_one_whose_preflight_fails() {
+fn failover_prefers_standby_with_config_drift_to_one_that_lacks_cloud_permission() {
     let three = |me| {
         with(config(me), |config| {
             config.nodes[W.index()].witness = false;

@@ -79,7 +79,7 @@ fn unwritable_disk_does_not_prevent_candidacy() {
 }
 
 #[test]
-fn heartbeats_report_preallocated_election_terms_only_after_disk_write() {
+fn heartbeats_report_raised_limit_on_election_terms_only_once_it_is_on_disk() {
     // The node is raising the saved upper bound for its election terms, but the disk write is still pending.
     let mut rig = Rig::start(config(B), 2, Some(durable(1_000)), at(0));
     rig.writes = false;
@@ -93,14 +93,14 @@ fn heartbeats_report_preallocated_election_terms_only_after_disk_write() {
 }
 
 #[test]
-fn node_preallocates_at_least_as_many_election_terms_as_its_peer() {
+fn node_raises_its_saved_limit_on_election_terms_to_at_least_that_of_its_peer() {
     let mut rig = standby_node();
     rig.beat(W, Beat { ceiling: Term(50_000), ..Beat::idle() });
     assert!(rig.disk.unwrap().ceiling >= Term(50_000));
 }
 
 #[test]
-fn highest_elected_term_survives_restart() {
+fn restarted_voter_still_refuses_to_renew_lease_of_master_from_older_term() {
     // The voter has stored that a master was elected in term 5.
     let mut rig = witness();
     assert_eq!(rig.disk.clone().unwrap().elected, [Term(TERM)]);

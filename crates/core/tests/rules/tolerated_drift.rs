@@ -45,7 +45,7 @@ fn current_reference() -> Reference {
 }
 
 #[test]
-fn daemon_restart_keeps_drifted_node_in_service_only_if_nothing_changed() {
+fn node_with_config_drift_stays_eligible_after_daemon_restart_if_no_config_changed() {
     let cases = [
         ("nothing changed", Some((OTHER, OURS)), Standing::Ready),
         ("an upgrade that changed nothing", Some((Digest::UNKNOWN, OURS)), Standing::Ready),
@@ -114,7 +114,7 @@ fn rejoining_node_is_quarantined_if_it_matches_only_old_config_of_master() {
 }
 
 #[test]
-fn node_may_rejoin_with_last_known_config_files_of_dead_master() {
+fn restarted_node_is_eligible_if_its_config_matches_last_config_of_dead_master() {
     let master_contents = Some(reference(REFERENCE_TERM, 0, OTHER));
     for (known, rejoins) in
         [(current_reference(), true), (reference(REFERENCE_TERM, 1, UNLOADED), false)]

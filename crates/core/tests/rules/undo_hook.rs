@@ -35,7 +35,7 @@ fn until_stopped(rig: &mut Rig, mut out: Vec<Output>) -> Vec<Output> {
 }
 
 #[test]
-fn failed_check_runs_undo_hook_once_successor_is_elected() {
+fn unhealthy_master_runs_on_fault_or_on_backup_hook_once_successor_is_elected() {
     for (hooks, undo, recovery) in
         [(NONE, "on_backup", vec![]), (FAULT_AND_STOP, "on_fault", vec!["on_backup"])]
     {
@@ -56,7 +56,7 @@ fn on_master_hook_is_not_undone_while_former_master_still_serves_vip() {
 }
 
 #[test]
-fn lost_lease_runs_undo_hook_only_when_new_master_is_known() {
+fn master_that_lost_its_lease_runs_on_backup_hook_only_when_new_master_is_known() {
     for hooks in [NONE, FAULT_AND_STOP] {
         let mut rig = master_of(configured(A, hooks));
         rig.answering.clear();
@@ -66,7 +66,7 @@ fn lost_lease_runs_undo_hook_only_when_new_master_is_known() {
 }
 
 #[test]
-fn releasing_vips_runs_undo_hook_immediately_and_once() {
+fn isolated_master_runs_on_fault_or_on_backup_hook_as_soon_as_it_releases_vips() {
     for (hooks, undo, later) in
         [(NONE, "on_backup", vec![]), (FAULT_AND_STOP, "on_fault", vec!["on_backup"])]
     {
@@ -81,7 +81,7 @@ fn releasing_vips_runs_undo_hook_immediately_and_once() {
 }
 
 #[test]
-fn stopping_master_runs_undo_hook_even_without_successor() {
+fn stopping_master_runs_on_stop_or_on_backup_hook_even_without_successor() {
     for (hooks, undo) in [(NONE, "on_backup"), (FAULT_AND_STOP, "on_stop")] {
         let mut rig = master_of(configured(A, hooks));
         let out = rig.input(Input::Stop);

@@ -25,7 +25,7 @@ fn assert_promise_lasts(rig: &Rig, other: NodeId, term: u64, from: Timestamp, le
 }
 
 #[test]
-fn granted_vote_binds_voter_for_requested_lease() {
+fn voter_votes_for_no_other_node_until_lease_requested_by_its_candidate_ends() {
     // The voter is free to vote, and the request names a shorter lease than the voter's own configuration.
     let mut rig = free_witness();
     let mut request = rig.vote_request(B, 6);
@@ -146,7 +146,7 @@ fn vote_is_deferred_if_lease_of_master_ends_within_one_interval() {
 }
 
 #[test]
-fn vote_is_deferred_for_at_most_one_interval() {
+fn voter_delays_its_answer_to_vote_request_by_at_most_one_heartbeat_interval() {
     let mut rig = witness();
     rig.pass(millis(2_000));
     assert_eq!(votes(&rig.ask(B, 6)), [], "one interval left: the vote is deferred");
@@ -204,7 +204,7 @@ fn duplicate_of_granted_vote_request_does_not_extend_lease() {
 }
 
 #[test]
-fn late_copy_of_older_request_does_not_displace_newer_one() {
+fn late_copy_of_older_vote_request_does_not_cancel_pending_newer_one() {
     // A candidate sends two vote requests, and the newer one is waiting for the master's lease to end.
     let mut rig = witness();
     rig.pass(millis(2_100));
@@ -226,7 +226,7 @@ fn late_copy_of_older_request_does_not_displace_newer_one() {
 }
 
 #[test]
-fn both_copies_of_request_are_denied_for_same_reason() {
+fn duplicate_of_denied_vote_request_is_denied_for_same_reason() {
     // The voter has the highest priority, and will start its own election within one heartbeat interval.
     let mut rig = Rig::new(config(A));
     rig.beat(W, Beat::idle());

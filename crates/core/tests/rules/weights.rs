@@ -27,7 +27,7 @@ fn cluster() -> Net {
 }
 
 #[test]
-fn weighted_failover_ignores_preempt_delay_and_hourly_move_limit() {
+fn failover_after_check_lowers_master_priority_ignores_preempt_delay_and_move_limit() {
     let mut net = cluster();
     for holder in [A, B] {
         set_health(&mut net, A, false);
@@ -57,7 +57,7 @@ fn standby_on_probation_takes_over_when_failed_check_lowers_master_priority() {
 }
 
 #[test]
-fn standby_whose_check_has_not_passed_is_not_chosen() {
+fn master_with_lowered_priority_keeps_role_if_standby_has_passed_no_health_check() {
     let mut net = cluster();
     net.kill(B);
     net.run(H);
@@ -70,7 +70,7 @@ fn standby_whose_check_has_not_passed_is_not_chosen() {
 }
 
 #[test]
-fn standby_with_termination_notice_is_not_chosen() {
+fn master_with_lowered_priority_keeps_role_if_standby_has_cloud_termination_notice() {
     let mut net = cluster();
     net.input(B, crate::notices::announced(&net, NoticeKind::Ends, Duration::from_secs(600)));
     net.run(H);

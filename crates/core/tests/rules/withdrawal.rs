@@ -50,7 +50,8 @@ fn withdrawing_candidacy_frees_vote_only_if_terms_match() {
 
 #[test]
 fn only_process_that_received_vote_can_withdraw_candidacy() {
-    // The voter votes for lb-a. Then lb-b and a restarted lb-a send withdrawals for the same term.
+    // The voter votes for lb-a. Then lb-b and a restarted lb-a each try to cancel that vote, by withdrawing a candidacy
+    // and resigning in the same election term.
     let mut rig = free_witness();
     rig.ask(A, 7);
     rig.withdrawing(B, release(7));
@@ -63,7 +64,7 @@ fn only_process_that_received_vote_can_withdraw_candidacy() {
 }
 
 #[test]
-fn withdrawal_is_repeated_in_heartbeats_until_acknowledged() {
+fn node_repeats_withdrawal_of_its_candidacy_in_heartbeats_until_all_peers_reply() {
     // A candidate gives up its election, and the message that withdraws its candidacy is lost.
     let (mut rig, request) = candidate();
     let released = release(request.term.0);
@@ -73,7 +74,8 @@ fn withdrawal_is_repeated_in_heartbeats_until_acknowledged() {
     for _ in 0..2 {
         assert_eq!(next_beat(&mut rig, W).withdrawals, [released]);
     }
-    // The withdrawal is repeated until every peer has answered a heartbeat that carries it. The witness answers first.
+    // The node repeats that it has withdrawn its candidacy until every peer has answered a heartbeat with that notice.
+    // The witness answers first.
     let beat = next_beat(&mut rig, W);
     let input = rig.renewing(W, &beat);
     rig.input(input);
@@ -85,18 +87,19 @@ fn withdrawal_is_repeated_in_heartbeats_until_acknowledged() {
 }
 
 #[test]
-fn withdrawal_is_still_repeated_after_other_node_is_elected() {
+fn node_keeps_sending_withdrawal_of_its_candidacy_after_other_node_is_elected() {
     // A candidate gives up its election, and the witness does not acknowledge the withdrawal.
     let (mut rig, request) = candidate();
     let released = release(request.term.0);
     rig.pass(H * 2);
-    // lb-a is elected in a higher term, and acknowledges the withdrawal.
+    // lb-a is elected in a higher term, and acknowledges that this node has withdrawn its candidacy.
     let term = request.term.0 + 1;
     rig.beat(A, Beat::master(term));
     let beat = next_beat(&mut rig, A);
     let input = rig.renewing(A, &beat);
     rig.input(input);
-    // The withdrawal is still sent: a witness that has voted for this node cannot renew the new master's lease.
+    // This node keeps telling the witness that it has withdrawn its candidacy, because a witness that has voted for
+    // this node cannot renew the new master's lease.
     assert!(next_beat(&mut rig, W).withdrawals.contains(&released));
 }
 
@@ -119,7 +122,7 @@ fn vote_request_arriving_after_its_withdrawal_is_denied() {
 }
 
 #[test]
-fn withdrawal_cancels_deferred_vote() {
+fn pending_vote_request_is_denied_when_its_candidate_withdraws_from_election() {
     let mut rig = witness();
     rig.pass(millis(2_500));
     assert_eq!(votes(&rig.ask(B, 7)), []);

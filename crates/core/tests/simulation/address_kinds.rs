@@ -38,7 +38,8 @@ impl Plan {
                 let kind = match self.kind(group, address) {
                     AddressKind::SecondaryIp if rng.percent(40) => AddressKind::SecondaryIpv6,
                     AddressKind::Route { in_kernel } if declares => {
-                        // Single-failure scenarios require every claim to start immediately, so they get no queue.
+                        // Single-failure scenarios require every cloud call that claims a VIP to start immediately, so
+                        // their calls do not wait for each other in a queue.
                         let queue = swarm.then_some(1);
                         AddressKind::Declared { properties: &ROUTE, in_kernel, queue }
                     }

@@ -76,7 +76,7 @@ fn trimmed(config: &Config, before: Option<&Config>) -> Arc<Config> {
     Arc::new(config)
 }
 
-/// Replaces the groups by two copies of the first, with the same named addresses.
+/// Replaces the configured VIP groups by two copies of the first group. Both list the same VIPs (`vip0` and so on).
 fn name_addresses(config: &mut Config) {
     let mut first = config.groups[0].clone();
     let kind = first.addresses.first().copied().unwrap_or(AddressKind::ElasticIp);
@@ -90,7 +90,7 @@ fn name_addresses(config: &mut Config) {
 }
 
 impl World {
-    /// Draws whether the seed runs a second time, with address changes.
+    /// Randomly decides whether this seed gets a second simulation run, in which VIPs are added, removed or regrouped.
     pub(crate) fn has_address_run(&self, rng: &mut Rng) -> bool {
         rng.percent(SAMPLED_PERCENT) || self.plan.changes_voters && self.plan.storage.is_some()
     }

@@ -13,8 +13,8 @@ pub(crate) const MILLION: u64 = 1_000_000;
 
 /// A host's boot-time clock, which has an offset and a rate, and can be stopped by a freeze.
 ///
-/// Its *shadow* runs at the same rate, but is neither stopped by a freeze nor reset by a reboot. The checker times
-/// promises by the shadow: a frozen machine may consider its lease valid, although it has expired for all others.
+/// Its *shadow* runs at the same rate, but is neither stopped by a freeze nor reset by a reboot. The invariant checker
+/// times leases by the shadow: a frozen machine may consider its lease valid, although it has expired for all others.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     real: Nanos,
@@ -24,7 +24,8 @@ pub(crate) struct Clock {
     stopped: bool,
 }
 
-/// One instant, on all three clocks of a host.
+/// One instant in true simulation time (`real`), on a host's drifting clock (`local`), and on a copy of that clock that
+/// freezes and reboots do not affect (`shadow`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Moment {
     pub(crate) real: Nanos,

@@ -60,7 +60,8 @@ impl Files {
     }
 }
 
-/// The configuration with this digest, or `None` if the digest denotes unloaded files.
+/// The number of the simulated configuration whose hash is `digest`. `None` if the hash is of files that the load
+/// balancer has not loaded yet.
 fn configuration(digest: Digest) -> Option<u8> {
     (0..CONFIGURATIONS).find(|one| Files::applied(*one).digest() == digest)
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::clock::{Nanos, SEC};
 use crate::plan::Plan;
 
-/// The part of a seed that is being simulated.
+/// A phase of the simulation run for one random seed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Period {
     RandomFaults,
@@ -44,7 +44,7 @@ const INVARIANTS: [(&str, &[Period]); 11] = [
     ("I13", &PERIODS),
 ];
 
-/// What one seed has simulated.
+/// The simulated time that one seed's run spent in each phase, and how long service took to recover.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coverage {
     /// By period: the simulated time.
@@ -68,7 +68,7 @@ impl Coverage {
 pub(crate) struct Report {
     seeds: u64,
     seconds: f64,
-    /// By invariant: the seeds and the seconds that it checked.
+    /// For each invariant: in how many seeds, and for how many simulated seconds, it was checked.
     judged: [(u64, f64); INVARIANTS.len()],
     recoveries: Vec<(Nanos, Nanos)>,
 }

@@ -26,7 +26,7 @@ pub(crate) struct Host {
     pub(crate) incarnation: u32,
     /// The delay from a stopping daemon's exit to its restart.
     pub(crate) returns: Option<Nanos>,
-    /// The current freeze, which may or may not stop the clock.
+    /// Set while the whole machine is paused, like a suspended VM. Its clock may or may not stop as well.
     pub(crate) frozen: Option<Freeze>,
     /// Events deferred until the freeze ends.
     pub(crate) backlog: Vec<Event>,

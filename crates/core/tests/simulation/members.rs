@@ -359,8 +359,8 @@ impl World {
             .then_some(list)
     }
 
-    /// Whether the list keeps a node with a stored membership, from which others can join. Recently added nodes may
-    /// have none yet.
+    /// Whether the voter list keeps at least one node that has the cluster membership on disk, so that new nodes can
+    /// join through it. Recently added nodes may not have stored the membership yet.
     fn keeps_member_with_state(&self, list: &List) -> bool {
         let has_list = |node: &usize| {
             let disk = self.hosts[*node].disk.as_ref();
@@ -524,7 +524,8 @@ impl World {
         }
     }
 
-    /// The operator abandons the changes that no member accepts, and continues from the last accepted one.
+    /// The simulated operator abandons the planned voter lists that no member accepts, and continues from the last
+    /// accepted list.
     fn abandon_changes(&mut self) {
         self.members.refused = None;
         let has_list = |node: &usize| {

@@ -1,4 +1,5 @@
-//! The network: HTTP exchanges that may be lost, delayed, duplicated, refused, or addressed to a dead incarnation.
+//! The network: HTTP exchanges that may be lost, delayed, duplicated, refused, or addressed to a daemon process that
+//! has exited.
 
 use vipward_core::{Answer, Input, LinkId, Mismatch, NodeId, Request, RequestId, Timestamp};
 
@@ -114,7 +115,8 @@ impl World {
     pub(crate) fn request_arrives(&mut self, route: Route, request: Option<Request>) {
         let Route { from, to, link, from_incarnation, to_incarnation, .. } = route;
         let (incarnation, open) = (self.hosts[to].incarnation, self.hosts[from].connections[to]);
-        // Refuse only while a connection is open. The refusals would otherwise falsely prove that the daemon crashed.
+        // The injected fault refuses new connections only while an existing one is open. Otherwise the sender would
+        // wrongly conclude that the receiving daemon has crashed.
         let refuses_new = self.network.refuses_new[from][to] > 0
             && (open.incarnation == incarnation && open.open != 0)
             && (request.is_none() || to_incarnation != Some(incarnation));

@@ -81,7 +81,8 @@ impl Observer {
         let (name, listed) =
             (of_group.address_names[address.index()].clone(), of_group.has(address));
         let is_exempt = |node: usize| changes.is_new[node] && changes.is_check_bypassed;
-        // A removed machine takes no part in address changes, so it counts as a user only while it has a lease.
+        // A machine removed from the cluster takes no part in regrouping VIPs, so it counts as using a VIP only while
+        // its master lease is valid.
         let counts = |it: &User| {
             config.is_member(NodeId(it.node as u8))
                 || self.is_master(it.node, it.group.index(), hosts[it.node].clock.at(at.real))

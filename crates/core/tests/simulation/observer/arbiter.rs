@@ -94,7 +94,8 @@ impl Observer {
         }
     }
 
-    /// Notes that a node has learned an arbiter record's contents, which counts like a voter's heartbeat reply.
+    /// Notes that a node has read or written a group's record in the arbiter's storage. Once it has done so for every
+    /// group, the arbiter counts as reachable, like a voter that has answered a heartbeat.
     fn record_contents_known(&mut self, node: usize, call: &Call) {
         let incarnation = &mut self.incarnations[node];
         let read_at = &mut incarnation.asked.read_at[call.group];

@@ -45,7 +45,7 @@ pub(crate) struct AddressState {
     refused_release: Option<(AssociationId, u32)>,
     repairs: VecDeque<Nanos>,
     orders: VecDeque<Nanos>,
-    /// The ownership according to the node's events.
+    /// Whether the node owns this VIP, according to the last `OwnershipChanged` event that it logged.
     pub(crate) ownership: OwnershipName,
 }
 
@@ -218,7 +218,7 @@ impl Observer {
         let over = match &call.operation {
             // Allow an unconditional claim if this kind of address supports no conditional claim.
             Operation::Claim { kind, .. } if kind.fencing() == Fencing::None => false,
-            // An unconditional claim is also allowed after EC2 has refused two releases.
+            // The node may also take the VIP whoever owns it, after EC2 has twice refused to detach it from its owner.
             Operation::Claim {
                 kind: AddressKind::ElasticIp | AddressKind::SecondaryIp, ..
             } if address_state.refused_release.as_ref().is_some_and(|it| it.1 >= 2) => false,

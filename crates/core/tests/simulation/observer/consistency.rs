@@ -18,7 +18,7 @@ use crate::plan::{ARBITER, GROUPS, MACHINES, VOTER_SLOTS};
 /// The checker's cluster-wide state for invariant I5 (configuration consistency).
 #[derive(Clone, Default)]
 pub(crate) struct ConsistencyState {
-    /// By node: the boot ID of each incarnation, starting with incarnation 1.
+    /// By node: the boot ID of each run of its daemon, oldest first. Runs (incarnations) are numbered from 1.
     boots: [Vec<BootId>; MACHINES],
     /// By node: the newest reference configuration stored on its disk since the disk was last lost.
     on_disk: [Option<Reference>; VOTER_SLOTS],
@@ -49,7 +49,8 @@ pub(crate) struct ConsistencyState {
     /// By node: the configurations with which the node has been eligible since its machine booted. Each entry is (the
     /// node's digest, the reference configuration's digest at that time).
     in_service: [Vec<(Digest, Digest)>; MACHINES],
-    /// The entries of `in_service` from before the node's daemon last started.
+    /// By node: the configurations with which the node was eligible to become master before its daemon last started (a
+    /// snapshot of `in_service`).
     before_restart: [Vec<(Digest, Digest)>; MACHINES],
     /// Every configuration that a master of the first group has had.
     of_masters: Vec<MasterFiles>,
@@ -83,8 +84,8 @@ pub(crate) struct Eligibility {
     /// The newest reference configuration that the node has sent, and the newest that it has received.
     sent_reference: Option<Reference>,
     received_reference: Option<Reference>,
-    /// The reference configuration that a majority had when the node last had to rejoin. The node must match this one
-    /// or a newer one.
+    /// The oldest version of the cluster's reference configuration that the node's own may match in order to rejoin. It
+    /// is the version that a majority had when the node began rejoining, for example after a restart.
     floor: Option<Reference>,
     /// The real time since which a majority has had a reference configuration newer than `floor`.
     newer_since: Option<Nanos>,
@@ -228,7 +229,7 @@ impl PeerReport {
         }
     }
 
-    /// Whether the node is in service with this digest, and could be master of the group.
+    /// Whether the heartbeat's sender has the configuration hash `digest`, and is eligible to be the group's master.
     fn serves(&self, digest: Digest, group: usize) -> bool {
         self.standing.is_eligible() && self.digest == digest && self.able[group]
     }

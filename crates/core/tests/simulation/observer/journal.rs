@@ -8,7 +8,7 @@ use crate::clock::{Moment, SEC};
 use crate::host::Host;
 use crate::observer::{Election, Observer, letter};
 
-/// The window of the move budget and of flap damping.
+/// The period over which changes of master are counted, for `moves_per_hour` and for flap damping.
 const HOUR: u64 = 3_600 * SEC;
 
 /// A `CallFinished` event that the current step must log.

@@ -167,7 +167,8 @@ impl Observer {
         (0..self.voters).find(seen)
     }
 
-    /// Whether every load balancer has this digest, as far as `voter` knows (rule: cold start).
+    /// Whether every load balancer has the candidate's configuration hash `digest`, as far as `voter` knows
+    /// (rule: cold start).
     pub(super) fn is_cold_start(&self, voter: usize, candidate: usize, digest: Digest) -> bool {
         let incarnation = &self.incarnations[voter];
         let own = |node: usize| {

@@ -9,7 +9,8 @@ use crate::observer::consistency::{Absence, Handover};
 use crate::observer::{Observer, letter, nanos};
 
 impl Observer {
-    /// Requires a new rejoin check from a node that has had no quorum for too long.
+    /// If a node has had no quorum for too long, requires its configuration to be compared with the cluster's reference
+    /// configuration again.
     pub(super) fn check_absence(&mut self, node: usize, at: Moment) {
         let incarnation = &self.incarnations[node];
         let of = |voter| {
