@@ -12,7 +12,7 @@ use crate::starting_states::*;
 const ABSURD: [u64; 3] = [u64::MAX, 1 << 53, 1 << 40];
 
 #[test]
-fn implausible_term_is_ignored() {
+fn implausibly_high_election_term_from_peer_is_ignored_and_raises_alarm() {
     for term in ABSURD.map(Term) {
         // A peer reports an implausibly high term.
         let mut rig = standby_node();
@@ -21,7 +21,8 @@ fn implausible_term_is_ignored() {
         // This node ignores the peer's implausible term, so its next election still uses a low term.
         let request = run_until_election(&mut rig);
         assert!(request.term < Term(100), "{:?}", request.term);
-        // The alarm outlasts the peer's next plausible message, and ends some time after the last implausible message.
+        // The alarm about a peer's implausibly high election term survives the peer's next valid heartbeat, and ends
+        // some time after the last implausible one.
         rig.beat(W, Beat { seen: term, ..Beat::idle() });
         rig.beat(W, Beat::idle());
         assert!(rig.alarms().contains(&AlarmName::ImplausibleNode(W)));
@@ -42,7 +43,7 @@ fn implausible_term_is_ignored() {
 }
 
 #[test]
-fn node_without_state_accepts_high_cluster_term() {
+fn node_with_empty_disk_raises_no_alarm_about_very_high_election_term_from_peer() {
     let mut rig = Rig::start(config(W), 1, None, at(0));
     rig.beat_without_reply(A, Beat { seen: Term(1 << 40), ..Beat::idle() });
     assert!(!rig.alarms().contains(&AlarmName::ImplausibleNode(A)));
@@ -73,7 +74,7 @@ fn implausible_arbiter_record_is_reported_and_ignored() {
 }
 
 #[test]
-fn exhausted_terms_stop_elections_and_raise_alarm() {
+fn node_stops_starting_elections_and_raises_alarm_at_maximum_term_number() {
     // The standby has the second-highest valid term on disk, which is possible because an older version accepted any
     // term.
     let mut rig = standby_node();
@@ -84,7 +85,7 @@ fn exhausted_terms_stop_elections_and_raise_alarm() {
     rig.answering = vec![W];
     // The node's next election uses the highest valid term.
     assert_eq!(run_until_election(&mut rig).term, last);
-    // With no terms left, the node starts no more elections and does not busy-loop.
+    // Having used the highest valid election term, the node starts no more elections and does not busy-loop.
     let mut steps = 0;
     let end = rig.now + Duration::from_secs(60);
     while rig.now < end {

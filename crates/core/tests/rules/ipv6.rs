@@ -60,7 +60,7 @@ fn without_reads(
 }
 
 #[test]
-fn claim_configures_kernel_then_unassigns_then_assigns() {
+fn new_master_adds_vip_to_kernel_then_unassigns_it_from_peer_then_assigns_it() {
     for mode in [ClaimMode::Fast, ClaimMode::Fenced] {
         let (mut rig, out) = elected_of(with(ipv6(config(A)), |it| it.claim = mode));
         let kernel = out.iter().position(|it| matches!(it, Output::Kernel { .. }));
@@ -158,7 +158,7 @@ fn new_master_tries_unassigning_vip_from_each_peer_while_cloud_reads_fail() {
 }
 
 #[test]
-fn first_claim_attempt_skips_slow_cloud_read_but_retry_waits_for_it() {
+fn master_tries_moving_vip_once_before_waiting_for_slow_lookup_of_its_owner() {
     let (mut rig, out) = elected_of(ipv6(three_balancers(A)));
     rig.reads = false;
     rig.pass(millis(300)); // Keeps the cloud read's timeout from coinciding with a heartbeat.
@@ -169,8 +169,8 @@ fn first_claim_attempt_skips_slow_cloud_read_but_retry_waits_for_it() {
     let assign = next(&mut rig, &release, refused());
     assert_eq!(assign.operation, ASSIGN);
 
-    // The master now waits for the slow cloud API read. More mutating calls would invalidate its result, and so hide a
-    // VIP owner outside the cluster.
+    // The master now waits for its slow lookup of the VIP's owner. Further assign or unassign calls would invalidate
+    // the lookup's result, so the master would not learn that a machine outside the cluster has the VIP.
     let mut out = rig.finish(&assign, refused());
     out.extend(rig.pass(H * 2));
     assert!(mutating(&out).is_empty());

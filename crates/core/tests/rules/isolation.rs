@@ -66,7 +66,7 @@ fn node_that_starts_isolated_removes_leftover_vip_after_one_lease() {
 }
 
 #[test]
-fn standby_with_quorum_leaves_kernel_unchanged() {
+fn newly_started_standby_with_quorum_keeps_leftover_vip_on_interface() {
     let mut rig = Rig::new(releasing(B));
     rig.input(kernel_reports(Present));
     let mut out = Vec::new();
@@ -78,7 +78,7 @@ fn standby_with_quorum_leaves_kernel_unchanged() {
 }
 
 #[test]
-fn stopping_master_switches_over_even_if_on_stop_is_hold() {
+fn release_on_isolation_makes_stopping_master_switch_over_instead_of_keeping_role() {
     // `on_stop = "hold"` is ignored, because nothing would remove the VIP from the kernel if the daemon never
     // restarted.
     let config = with(releasing(A), |config| config.on_stop = OnStop::Hold);

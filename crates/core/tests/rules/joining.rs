@@ -86,7 +86,7 @@ fn two_nodes_with_outdated_config_do_not_join_until_reload_corrects_it() {
 }
 
 #[test]
-fn node_cannot_join_using_record_of_removed_arbiter() {
+fn wiped_node_does_not_adopt_membership_from_arbiter_that_cluster_no_longer_uses() {
     let mut net = serving(&[A, B]);
     start_empty(&mut net, file(W, ALL));
     for node in [B, A] {
@@ -118,7 +118,7 @@ fn joining_node_rewrites_arbiter_record_to_invalidate_delayed_writes() {
 }
 
 #[test]
-fn storage_problem_clears_after_storage_has_recovered() {
+fn standby_health_status_is_ok_once_arbiter_storage_is_reachable_again() {
     let mut net = serving(&[A, B]);
     net.storage.unreachable.insert(B);
     net.cut(A, B);
@@ -162,8 +162,8 @@ fn wiped_node_does_not_adopt_outdated_membership_from_two_removed_nodes() {
 
 #[test]
 fn three_retired_machines_do_not_form_second_cluster_when_two_are_rebuilt() {
-    // The retired machines must notice that new ones have replaced them. In the first case, lb-b has recorded its own
-    // removal. In the second, the cloud shows the VIP on a machine that they do not know.
+    // The three old machines must detect that they have been replaced. With `saw_removal`, the old lb-b has recorded
+    // its own removal. Without it, the cloud API shows the VIP on a machine that is not in their node list.
     for saw_removal in [true, false] {
         let mut net = serving(ALL);
         if !saw_removal {
@@ -239,8 +239,8 @@ fn membership_change_begun_by_removed_node_is_not_adopted() {
     net.run(H * 10);
     replace(&mut net, A2, &[A2, B, W]);
     assert_eq!(net.masters(), [B]);
-    // The VIP's owner is also in the outdated configuration, so the cloud shows no sign of a newer cluster. Only the
-    // heartbeats from `A2` do.
+    // Two wiped nodes start with an outdated node list. That list includes the VIP's owner, lb-b, so only heartbeats
+    // from lb-a's replacement (`A2`), and not the cloud API, reveal that the membership has changed.
     let outdated = [A, B, W2];
     [B, W2].into_iter().for_each(|node| start_empty(&mut net, file(node, &outdated)));
     net.failing.insert(A2, CallOutcome::Timeout);
@@ -252,7 +252,7 @@ fn membership_change_begun_by_removed_node_is_not_adopted() {
 }
 
 #[test]
-fn reachable_non_voter_does_not_prevent_arbiter_use() {
+fn node_is_elected_with_arbiter_vote_if_its_only_reachable_peer_is_not_yet_voter() {
     let mut net = serving(&[A, B]);
     [A, B].into_iter().for_each(|node| net.kill(node));
     // `A` cannot save the membership change to disk, so `B2` never becomes a voter.
@@ -265,7 +265,7 @@ fn reachable_non_voter_does_not_prevent_arbiter_use() {
 }
 
 #[test]
-fn standby_predicts_that_master_needs_arbiter_during_membership_change() {
+fn explain_warns_that_arbiter_outage_would_lose_quorum_during_membership_change() {
     let mut net = serving(&[A, B]);
     net.kill(B);
     start_empty(&mut net, file(B2, &[A, B2]));
@@ -323,7 +323,7 @@ fn heartbeats_from_current_cluster_stop_wiped_nodes_from_joining_old_cluster() {
 }
 
 #[test]
-fn half_of_voters_suffice_for_added_node_to_join_but_not_for_wiped_node() {
+fn with_two_of_four_voters_available_new_node_can_join_but_wiped_member_cannot() {
     // Of four voters, one is joining and one witness is down, so only half of the voters can confirm the membership.
     for (joiner, list, joins) in [(B2, [A, B2, W, W2], true), (B, [A, B, W, W2], false)] {
         let mut net = stopped_cluster();

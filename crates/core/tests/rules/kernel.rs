@@ -51,7 +51,7 @@ fn elected_elsewhere(term: u64) -> Beat {
 }
 
 #[test]
-fn vip_is_configured_before_cloud_call() {
+fn new_master_adds_vip_to_its_interface_before_moving_it_with_cloud_api() {
     for claim in [ClaimMode::Fast, ClaimMode::Fenced] {
         let (_, out) = elected_of(with(secondary(A), |config| config.claim = claim));
         // The step that wins the election configures the kernel first, and then calls the cloud.
@@ -85,7 +85,7 @@ fn master_asks_kernel_to_add_vip_only_once() {
 }
 
 #[test]
-fn candidate_leaves_kernel_unchanged() {
+fn election_candidate_neither_adds_nor_removes_vip_on_its_interface() {
     let mut rig = Rig::new(secondary(B));
     rig.held = held_by("eni-b", B);
     let mut out = rig.beat(W, Beat::idle());
@@ -111,7 +111,7 @@ fn master_that_lost_quorum_keeps_vip_in_kernel() {
 }
 
 #[test]
-fn regained_quorum_leaves_kernel_unchanged() {
+fn master_reelected_after_quorum_loss_does_not_add_vip_to_interface_again() {
     let mut rig = holding_node();
     rig.answering = vec![B, W];
     let request = run_until_election(&mut rig);
@@ -255,7 +255,7 @@ fn restarted_master_configures_vip_on_reelection() {
 }
 
 #[test]
-fn witness_leaves_kernel_unchanged() {
+fn witness_neither_adds_nor_removes_vip_on_its_interface() {
     let mut rig = Rig::new(secondary(W));
     let mut out = Vec::new();
     for _ in 0..10 {
@@ -266,7 +266,7 @@ fn witness_leaves_kernel_unchanged() {
 }
 
 #[test]
-fn kernel_failure_raises_alarm_until_change_succeeds() {
+fn failure_to_add_or_remove_vip_on_interface_raises_alarm_until_it_succeeds() {
     let alarm = AlarmName::KernelAddress(WEB, SIP);
     let (mut rig, out) = elected_of(secondary(A));
     claim(&mut rig, &out);
@@ -275,7 +275,7 @@ fn kernel_failure_raises_alarm_until_change_succeeds() {
     let status = rig.node.status(rig.now);
     let (_, _, message) = status.alarms.iter().find(|(name, _, _)| *name == alarm).unwrap();
     assert!(message.contains("CAP_NET_ADMIN"), "{message}");
-    // The alarm lasts until the kernel has the requested state.
+    // The alarm about the failure to add the VIP lasts until the kernel reports that the VIP is on the interface.
     rig.input(kernel_reports(Absent));
     assert!(rig.alarms().contains(&alarm));
     rig.input(kernel_reports(Present));
@@ -289,7 +289,7 @@ fn kernel_failure_raises_alarm_until_change_succeeds() {
 }
 
 #[test]
-fn kernel_alarm_ends_when_vip_is_no_longer_wanted() {
+fn alarm_about_failure_to_add_vip_to_interface_ends_when_peer_takes_over_vip() {
     // Adding the VIP to the master's kernel fails.
     let (mut rig, out) = elected_of(secondary(A));
     claim(&mut rig, &out);
@@ -303,7 +303,7 @@ fn kernel_alarm_ends_when_vip_is_no_longer_wanted() {
 }
 
 #[test]
-fn external_kernel_changes_are_logged() {
+fn vip_changes_on_interface_are_logged_even_if_other_process_made_them() {
     let (mut rig, out) = elected_of(secondary(A));
     claim(&mut rig, &out);
     // The kernel's first report, that the VIP is absent, is not logged as a change.
@@ -431,7 +431,7 @@ fn stop_without_successor_or_quorum_keeps_vip() {
 }
 
 #[test]
-fn stop_does_not_wait_if_kernel_has_no_vip() {
+fn stopping_standby_exits_immediately_if_vip_is_not_on_its_interface() {
     let mut rig = Rig::new(secondary(B));
     rig.beat(A, Beat::master(TERM));
     rig.input(kernel_reports(Absent));

@@ -47,14 +47,15 @@ fn director_preempts_once_connections_are_synchronized() {
         net.node_status(A).followed,
         Some(LvsSyncProgress { known: 10, of: 200, master: B })
     );
-    // The standby needs only most of the master's 200 connections, because connections change between samples.
+    // Failback requires only most of the master's 200 LVS connections to be synchronized to the standby, because
+    // connections change between samples.
     net.input(A, reports_connections(170));
     net.run(Duration::from_secs(1));
     assert_eq!(net.masters(), [A]);
 }
 
 #[test]
-fn unsynchronized_director_preempts_after_ten_more_minutes() {
+fn broken_lvs_connection_sync_delays_failback_to_preferred_node_by_ten_minutes() {
     let mut net = returned();
     net.input(A, reports_missing("net.ipv4.vs.sloppy_tcp is 0"));
     net.run(Duration::from_secs(655));

@@ -76,7 +76,7 @@ fn maintenance_command_completes_when_new_mode_is_on_disk() {
 }
 
 #[test]
-fn short_maintenance_skips_probation() {
+fn standby_is_fully_eligible_for_master_role_right_after_short_maintenance() {
     let mut rig = standby_node();
     rig.reference = Some(reference(TERM, 0, OURS));
     rig.beat(A, Beat::master(TERM));

@@ -35,7 +35,7 @@ fn lease_runs_from_latest_heartbeat_renewed_by_quorum() {
 }
 
 #[test]
-fn reply_without_renewal_does_not_extend_lease() {
+fn heartbeat_reply_does_not_extend_master_lease_unless_voter_renews_its_vote() {
     let mut rig = master();
     rig.answering.clear();
     let before = lease_end(&rig);
@@ -132,7 +132,8 @@ fn master_steps_down_when_peer_has_stored_election_in_higher_term() {
 #[test]
 fn higher_term_without_winner_does_not_depose_master() {
     let mut rig = master();
-    // The master sees higher terms in a vote request, a withdrawn candidacy, and a voter's promise to a different node.
+    // The master sees higher election terms in three messages: lb-b requests a vote, lb-b abandons an election, and the
+    // witness reports that it has voted for lb-b.
     rig.ask(B, 900);
     rig.withdrawing(B, release(901));
     rig.answering.clear();
@@ -146,7 +147,7 @@ fn higher_term_without_winner_does_not_depose_master() {
 }
 
 #[test]
-fn fast_heartbeats_keep_lease_after_one_lost_round() {
+fn master_sends_heartbeats_faster_to_keep_its_lease_after_one_goes_unanswered() {
     // One round of the master's heartbeats is lost.
     let mut rig = master();
     let last = next_beat(&mut rig, W).sent_at;
@@ -181,7 +182,7 @@ fn heartbeats_go_out_each_interval_to_every_peer_with_rising_numbers() {
 }
 
 #[test]
-fn peer_heartbeat_triggers_own_heartbeat_after_half_interval() {
+fn node_sends_heartbeat_early_on_receiving_one_if_half_its_interval_has_passed() {
     // `after` is the time since the node sent its last heartbeat.
     for (after, sent) in [(H / 2 - TICK, 0), (H / 2, 1), (H - TICK, 1)] {
         let mut rig = standby_node();

@@ -8,7 +8,7 @@ use crate::fixture::*;
 use crate::outputs::*;
 use crate::starting_states::*;
 
-/// The added node, which gets the last ID whatever its name.
+/// The node that the tests add to the three-node cluster. It gets the highest node ID, whatever its name.
 const D: NodeId = NodeId(3);
 
 fn node(name: &str, at: &str, witness: bool) -> NodeConfig {
@@ -68,7 +68,7 @@ fn all_report(rig: &mut Rig) {
 }
 
 #[test]
-fn master_role_reservation_also_needs_quorum_of_new_voter_list() {
+fn restarting_master_waits_for_quorum_of_new_voter_list_to_reserve_its_role() {
     let mut rig = master_of(with(config(A), |config| config.on_stop = OnStop::Hold));
     rig.answering.clear();
     let beat = last_beat(&rig.input(Input::Stop)).unwrap();
@@ -189,7 +189,8 @@ fn existing_voter_can_confirm_end_of_membership_change_but_added_node_cannot() {
         rig.lists = [(B, still.clone()), (from, over.clone())].into();
         rig.answering = vec![B, from];
         let out = rig.pass(H * 3);
-        // A report from the added node is ignored, because it may describe the end of an earlier, identical change.
+        // Only an existing voter can confirm that the membership change is complete. The added node's confirmation is
+        // ignored, because it may refer to an earlier, identical change.
         assert_eq!(changes(&out).len(), usize::from(ends), "{from:?}");
     }
 }
@@ -384,7 +385,7 @@ fn membership_change_completes_if_peer_has_already_moved_on_to_next_change() {
 }
 
 #[test]
-fn oldest_voter_list_is_dropped_when_peer_that_is_in_every_list_drops_it() {
+fn first_of_two_pending_voter_changes_ends_when_original_voter_reports_it_done() {
     let lists = [config(A), replaced(config(A)), added(replaced(config(A)))].map(|it| it.voters());
     let [first, second, third] = lists.clone();
     let settled = Membership::settled(second.clone());
@@ -443,9 +444,9 @@ fn node_catches_up_on_missed_membership_changes_from_peer() {
     // The node missed the end of one membership change, and its configuration file is two further changes ahead.
     let own = Membership { voters: second.clone(), former: vec![first.clone()] };
     for (former, taken) in [
-        // If the peer's voter lists include this node's newest list, this node activates the lists of both nodes.
+        // The peer still uses this node's newest voter list (`second`), so this node adds the peer's lists to its own.
         (vec![third.clone(), second.clone()], Some(vec![third.clone(), second, first])),
-        // If the peer's voter lists do not include this node's list, none of them is adopted.
+        // The peer and this node have no stored voter list in common, so this node does not adopt the peer's lists.
         (vec![third], None),
     ] {
         let of = |former| Membership { voters: file.voters(), former };

@@ -47,7 +47,7 @@ fn half_added() -> Net {
 }
 
 #[test]
-fn master_does_not_resign_for_unelectable_node() {
+fn switchover_skips_preferred_standby_that_is_still_being_added_to_cluster() {
     let mut net = half_added();
     net.input(A, ends_in(&net, H * 120));
     let mut without_master = 0;

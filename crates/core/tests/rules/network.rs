@@ -28,7 +28,7 @@ struct Host {
 /// An entry in the queue of things that happen at a later virtual time.
 #[derive(Clone)]
 enum Event {
-    /// An input, dropped if the node has restarted since.
+    /// An input for the node `to`. It is dropped if that node has restarted since the input was queued.
     Input { to: NodeId, incarnation: BootId, input: Input },
     /// A request, delivered only if the sender knows the receiver's current boot ID.
     Request { from: NodeId, incarnation: BootId, to: NodeId, request: Request },
@@ -65,7 +65,7 @@ pub(crate) struct Net {
     pub(crate) write_time: Duration,
     /// Nodes whose cloud calls all have the given outcome.
     pub(crate) failing: BTreeMap<NodeId, CallOutcome>,
-    /// Addresses that a node cannot claim.
+    /// Pairs of node and VIP for which the mock cloud denies the node's calls to move the VIP.
     pub(crate) refused: BTreeSet<(NodeId, AddressId)>,
     /// Whether every cloud API read times out.
     pub(crate) reads_fail: bool,
@@ -452,7 +452,7 @@ impl Net {
                     }
                 }
             }
-            // Only an election can add a master, and every election is logged.
+            // Check for split brain only when the event log has grown, because a node that becomes master logs it.
             if self.journal.len() != journaled {
                 journaled = self.journal.len();
                 assert!(self.masters().len() <= 1, "two masters at {:?}", self.now);

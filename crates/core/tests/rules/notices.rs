@@ -73,7 +73,7 @@ fn instance_at_risk_notice_lowers_election_rank_but_moves_nothing() {
 }
 
 #[test]
-fn if_both_nodes_will_terminate_standby_must_last_hour_longer_to_take_over() {
+fn terminating_master_hands_over_only_if_standby_instance_outlives_it_by_an_hour() {
     for (later, expected) in [(MINUTE * 50, A), (MINUTE * 70, B)] {
         let mut net = Net::settled();
         net.input(B, announced(&net, NoticeKind::Ends, MINUTE * 10 + later));
@@ -114,7 +114,7 @@ fn switchover_to_node_that_terminates_next_week_is_allowed() {
 }
 
 #[test]
-fn hourly_move_limit_applies_to_instance_that_retires_next_week() {
+fn hourly_move_limit_delays_switchover_from_instance_that_ec2_retires_next_week() {
     let few = |me| with(config(me), |config| config.moves_per_hour = 1);
     let mut net = Net::new([few(A), few(B), few(W)]);
     net.run(MINUTE * 70);

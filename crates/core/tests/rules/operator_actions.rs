@@ -9,7 +9,7 @@ use crate::fixture::*;
 use crate::network::Net;
 use crate::split_brain::{A2, B2, W2, file, serving, start_empty};
 
-/// The two machines that can have each node name.
+/// For each of lb-a, lb-b and the witness: the original machine, and a replacement machine with the same node name.
 const TWINS: [[NodeId; 2]; 3] = [[A, A2], [B, B2], [W, W2]];
 
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vipward_core::*;
 
-/// The votes given in answer to requests.
+/// The node's replies (granted or denied) to its peers' vote requests.
 pub(crate) fn votes(out: &[Output]) -> Vec<Vote> {
     let votes = out.iter().filter_map(|output| match output {
         Output::Answer { answer: Answer::Vote(answer), .. } => Some(answer.vote),

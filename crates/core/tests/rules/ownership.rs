@@ -139,7 +139,7 @@ fn claim_retry_waits_for_quorum_confirmation() {
 }
 
 #[test]
-fn claim_retry_needs_reply_to_heartbeat_sent_after_failure() {
+fn master_retries_failed_vip_move_only_after_quorum_answers_new_heartbeat() {
     // The heartbeat `older` is sent before the claim fails, and so before the master decides to retry.
     let (mut rig, out) = elected();
     let older = beats(&out, W).pop().unwrap();
@@ -174,7 +174,7 @@ fn master_whose_clock_was_frozen_asks_quorum_before_reclaiming_vip() {
 }
 
 #[test]
-fn claim_known_to_have_failed_is_retried_without_precondition() {
+fn rejected_or_unsent_elastic_ip_move_is_retried_with_reassociation_allowed() {
     for outcome in [
         CallOutcome::THROTTLED,
         CallOutcome::NotStarted,
@@ -223,7 +223,7 @@ fn address_has_at_most_one_mutating_call_in_flight() {
     let mut out = rig.input(Input::OwnershipHint { group: WEB });
     out.extend(rig.pass(H * 4));
     assert_eq!(mutating(&out), []);
-    // A second outcome of the same call is ignored.
+    // If the same cloud API call is reported as finished twice, the master ignores the second result.
     rig.held = held_by("assoc-mine", A);
     rig.finish(&call, associated("assoc-mine"));
     let out = rig.finish(&call, CallOutcome::Timeout);

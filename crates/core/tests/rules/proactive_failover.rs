@@ -14,7 +14,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 struct Machines {
     net: Net,
     acts: bool,
-    /// For each node: the signal, its value, and whether it counts as degraded.
+    /// For each load balancer: its host metrics (such as memory use), as metric, per mille value and degraded flag.
     signals: [Vec<(DegradationSignal, u16, bool)>; 2],
 }
 
@@ -81,7 +81,7 @@ fn degraded_master_switches_over_to_healthier_standby() {
     let (severity, reported) = machines.alarm(A, "declining").unwrap();
     assert_eq!(severity, Severity::Ticket);
     assert!(reported.contains("memory 91 %"), "{reported}");
-    // There is no automatic failback, and the alarm ends with its cause.
+    // When lb-a's memory use returns to normal, its alarm ends, but the VIP does not fail back automatically.
     machines.signals[0].clear();
     machines.run(HOUR);
     assert_eq!((machines.net.masters(), machines.alarm(A, "declining")), (vec![B], None));
@@ -202,7 +202,7 @@ fn no_proactive_move_while_voter_is_missing_or_soon_after_move() {
 }
 
 #[test]
-fn no_switchover_to_unmonitored_standby() {
+fn degraded_master_does_not_switch_over_to_standby_that_reports_no_host_metrics() {
     let mut machines = Machines::new(true);
     machines.signals[0] = vec![(DegradationSignal::Memory, 990, true)];
     for _ in 0..60 {

@@ -10,7 +10,7 @@ use crate::rejoin_fixture::*;
 use crate::starting_states::*;
 
 #[test]
-fn return_within_restart_grace_skips_probation() {
+fn node_that_restarts_within_grace_period_is_immediately_eligible_for_master_role() {
     for (away, expected) in [
         (Some(millis(15_000)), Standing::Ready),
         (Some(millis(15_001)), Standing::Probation),
@@ -24,7 +24,7 @@ fn return_within_restart_grace_skips_probation() {
 }
 
 #[test]
-fn probation_ends_when_peer_reports_that_absence_was_short() {
+fn restarted_node_leaves_probation_when_peer_reports_its_downtime_was_short() {
     let mut rig = rejoining(config(B), OURS);
     rig.beat(W, Beat::idle());
     assert_eq!(standing(&rig), Standing::Probation);
@@ -237,7 +237,7 @@ fn quick_restart_skips_probation() {
 }
 
 #[test]
-fn former_master_skips_probation_after_full_partition() {
+fn former_master_is_reelected_without_probation_after_all_nodes_were_isolated() {
     let mut net = Net::settled();
     for (a, b) in [(A, B), (A, W), (B, W)] {
         net.cut(a, b);

@@ -36,7 +36,7 @@ fn read_showing(rig: &mut Rig, seen: Option<Association>) -> Vec<Output> {
 }
 
 #[test]
-fn claim_is_verified_immediately() {
+fn master_verifies_vip_owner_with_cloud_api_immediately_after_moving_vip() {
     let (mut rig, out) = elected();
     let call = mutation(&out);
     rig.held = held_by("assoc-mine", A);
@@ -86,11 +86,11 @@ fn instance_metadata_change_triggers_immediate_cloud_read() {
     let mut rig = claimed();
     rig.pass(millis(100));
     assert_eq!(reads(&rig.input(Input::OwnershipHint { group: WEB })).len(), 1);
-    // An `OwnershipHint` starts no second cloud API read while one is in flight.
+    // A notification that the VIP's owner may have changed starts no second cloud API read while one is in flight.
     rig.reads = false;
     assert_eq!(reads(&rig.input(Input::OwnershipHint { group: WEB })).len(), 1);
     assert_eq!(reads(&rig.input(Input::OwnershipHint { group: WEB })).len(), 0);
-    // A hint about an unknown group is ignored.
+    // A notification that a VIP's owner may have changed is ignored if it names an unknown group.
     assert_eq!(rig.input(Input::OwnershipHint { group: GroupId(9) }).len(), 0);
 }
 
@@ -106,7 +106,8 @@ fn cloud_read_showing_previous_owner_just_after_claim_is_ignored() {
     assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
 }
 
-/// A master that first sees the association `assoc-unseen` while its claim is in flight, and again after the claim.
+/// A new master whose cloud API reads, during and after its move of the Elastic IP, show the address on `lb-b` under an
+/// association ID that the master has not seen before.
 fn saw_another_association_during_and_after_its_claim() -> (Rig, Vec<Output>) {
     let (mut rig, out) = elected();
     let call = mutation(&out);
@@ -117,7 +118,7 @@ fn saw_another_association_during_and_after_its_claim() -> (Rig, Vec<Output>) {
 }
 
 #[test]
-fn master_ignores_brief_ownership_conflict_that_starts_during_claim() {
+fn master_does_not_reclaim_vip_if_cloud_briefly_shows_other_owner_during_move() {
     let (mut rig, mut out) = saw_another_association_during_and_after_its_claim();
     assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
     out.extend(rig.pass(millis(1_500)));
@@ -143,7 +144,7 @@ fn saw_another_association_before_its_own() -> Rig {
 }
 
 #[test]
-fn master_ignores_brief_ownership_conflict_that_starts_after_claim() {
+fn master_does_not_reclaim_vip_if_cloud_briefly_shows_other_owner_after_move() {
     let mut rig = saw_another_association_before_its_own();
     assert_eq!(rig.group().addresses[0].ownership, OwnershipName::Owned);
     let mut out = rig.pass(millis(1_500));
@@ -180,7 +181,7 @@ fn vip_is_reclaimed_if_cloud_shows_previous_owner_long_after_claim() {
 }
 
 #[test]
-fn own_association_from_earlier_term_does_not_prove_ownership() {
+fn reelected_master_does_not_trust_cloud_read_showing_its_old_eip_association() {
     // The master is replaced and then re-elected, and its new claim of the VIP times out.
     let mut rig = claimed();
     let elected = Some(Elected { term: Term(900), node: B });
@@ -220,7 +221,8 @@ fn vip_newly_associated_with_other_node_is_reclaimed() {
     let out = read_showing(&mut rig, held_by("assoc-late", B));
     assert_eq!(rig.group().addresses[0].ownership, OwnershipName::NotOwned);
     assert_eq!(rig.group().addresses[0].holder, Some(Holder::Node(B)));
-    // Only the first claim after an election is exempt from quorum confirmation, so reclaiming waits for a reply.
+    // Before it moves the VIP back, the master waits for a quorum to answer a new heartbeat. Only the first VIP move
+    // after an election skips this check.
     assert_eq!(mutating(&out), []);
     let beat = beats(&out, W).pop().expect("an immediate heartbeat");
     let input = rig.renewing(W, &beat);
@@ -291,7 +293,7 @@ fn read_showing_vip_unassigned_is_discarded_if_next_read_shows_it_owned() {
 }
 
 #[test]
-fn cloud_read_that_overlaps_claim_is_ignored() {
+fn vip_owner_lookup_is_ignored_if_it_started_while_master_was_moving_vip() {
     // A cloud API read starts while the master is reclaiming the VIP.
     let mut rig = claimed();
     rig.pass(millis(500));
@@ -354,7 +356,7 @@ fn reclaiming_vip_too_often_raises_alarm() {
 }
 
 #[test]
-fn occasional_address_loss_raises_alarm_for_one_hour() {
+fn vip_taken_from_master_every_ten_minutes_raises_alarm_until_one_quiet_hour() {
     // Some other system takes the VIP every ten minutes, too rarely to reach the limit on reclaims per minute.
     let mut rig = claimed();
     let reported = |rig: &Rig| {

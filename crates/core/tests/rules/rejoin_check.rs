@@ -15,7 +15,8 @@ fn rejoining_needs_reply_from_peer_not_just_incoming_heartbeats() {
     rig.beat_without_reply(W, Beat::idle());
     rig.beat_without_reply(A, master_beat(OURS));
     assert_eq!(standing(&rig), Standing::Joining);
-    // A peer's reply to this process cannot be outdated, so the node now has current information from a quorum.
+    // The witness answers a heartbeat that this node sent after starting. That reply is known to be recent, and the two
+    // nodes form a quorum, so this node can rejoin.
     rig.beat(W, Beat::idle());
     assert_eq!(standing(&rig), Standing::Probation);
 }
@@ -202,7 +203,7 @@ fn short_quorum_loss_keeps_node_ready() {
 }
 
 #[test]
-fn master_replaced_during_partition_must_rejoin() {
+fn master_replaced_during_partition_must_pass_config_check_to_be_eligible_again() {
     for (digest, expected) in [(OURS, Standing::Ready), (OTHER, Standing::Quarantined)] {
         // The master lost its quorum a moment ago.
         let mut rig = holding();
@@ -212,14 +213,15 @@ fn master_replaced_during_partition_must_rejoin() {
         let beat = Beat { digest, ..Beat::master(term.0 + 1) };
         let out = rig.beat_without_reply(B, beat.clone());
         assert_eq!(standings(&out)[0].1, Standing::Joining);
-        // The former master's configuration is compared with lb-b's. A match skips probation, as the absence was short.
+        // The former master's configuration is compared with lb-b's. If they match, the node is immediately eligible to
+        // become master again (no probation), because the partition was short.
         rig.beat(B, beat);
         assert_eq!(standing(&rig), expected);
     }
 }
 
 #[test]
-fn former_master_need_not_rejoin_after_switchover() {
+fn former_master_stays_eligible_after_switchover_without_new_config_check() {
     let mut rig = master();
     let (_, request) = offer(&rig.input(switchover(Some(B), false)));
     answer_offer(&mut rig, B, request.send, Ok(Done::Accepted));

@@ -7,7 +7,7 @@ use crate::starting_states::*;
 
 /// The default configuration digest of all nodes.
 pub(crate) const OURS: Digest = Digest([7; 32]);
-/// A different configuration digest.
+/// A configuration hash that differs from the default `OURS`, to simulate configuration drift.
 pub(crate) const OTHER: Digest = Digest([8; 32]);
 /// The election term in which the tests' reference configuration was set.
 pub(crate) const REFERENCE_TERM: u64 = 5;

@@ -32,7 +32,7 @@ fn refuses_changes_to_node_identity_role_or_order() {
 }
 
 #[test]
-fn refuses_groups_and_addresses_that_do_not_keep_their_ids() {
+fn reload_is_refused_if_internal_ids_of_groups_or_vips_would_change() {
     type Change = fn(&mut Config);
     let changes: [Change; 3] = [
         |config| config.groups[0].name = "mail".into(),
@@ -47,7 +47,7 @@ fn refuses_groups_and_addresses_that_do_not_keep_their_ids() {
 }
 
 #[test]
-fn reports_all_refusals_together() {
+fn refused_reload_lists_every_disallowed_config_change() {
     let new = with(config(A), |config| {
         config.nodes.pop();
         config.groups.clear();
@@ -83,7 +83,7 @@ fn refused_reload_changes_nothing() {
 }
 
 #[test]
-fn reload_is_broadcast_immediately() {
+fn node_sends_heartbeat_with_new_settings_immediately_after_reload() {
     let mut rig = master();
     let new = with(config(A), |config| {
         config.timing = timing(H, 5);
@@ -131,7 +131,7 @@ fn witness_given_priority_can_start_election() {
 }
 
 #[test]
-fn unchanged_checks_keep_their_state() {
+fn reload_keeps_results_of_health_checks_whose_config_is_unchanged() {
     let checked = |fall| {
         with(config(A), |config| {
             let (name, effect) = ("nginx".into(), CheckEffect::Weight(50));
@@ -142,7 +142,7 @@ fn unchanged_checks_keep_their_state() {
     rig.input(Input::CheckResult { check: CheckId(0), passed: false });
     rig.input(reload(with(checked(1), |config| config.repairs = 9)));
     assert_eq!(rig.node.status(rig.now).checks[0].0, CheckState::Failing);
-    // Changed checks lose their state, and the result of a removed check is ignored.
+    // A reload resets a health check to `Unknown` if its settings changed. A late result of a removed check is ignored.
     rig.input(reload(checked(2)));
     assert_eq!(rig.node.status(rig.now).checks[0].0, CheckState::Unknown);
     rig.input(reload(config(A)));

@@ -58,7 +58,7 @@ fn failover_of_only_some_vips_is_reported_as_incomplete() {
 }
 
 #[test]
-fn claim_that_completes_after_resignation_is_reported() {
+fn failover_is_reported_even_if_new_master_resigns_before_vip_move_completes() {
     let mut net = running([A, B, W].map(config));
     net.write_time = LEASE * 2;
     set_health(&mut net, A, false);

@@ -74,7 +74,7 @@ fn master_exits_when_all_reachable_voters_reserve_its_role() {
 }
 
 #[test]
-fn stopping_master_with_quorum_waits_only_one_interval_for_remaining_voter() {
+fn restarting_master_waits_only_one_heartbeat_for_last_voter_to_reserve_its_role() {
     let mut rig = master_of(reserving_config(A));
     rig.answering.clear();
     let beat = last_beat(&rig.input(Input::Stop)).unwrap();
@@ -141,7 +141,7 @@ fn unhealthy_master_resigns_on_stop_instead_of_reserving_its_role() {
 }
 
 #[test]
-fn stop_waits_for_claim_in_flight() {
+fn stopping_master_exits_only_after_its_cloud_call_to_move_vip_completes() {
     // The master is asked to stop while its claim of the VIP is in progress.
     let (mut rig, out) = elected_of(reserving_config(A));
     let call = mutation(&out);
@@ -254,7 +254,7 @@ fn restarted_voter_learns_role_reservation_from_peers() {
     // When lb-b reports that the master role is reserved, the witness reserves it too for the remaining time.
     let out = rig.beat(B, Beat { hold: Some(reservation(TERM, H * 5)), ..Beat::idle() });
     assert_eq!(beat_answer(&out).hold, Some(reservation(TERM, H * 5)));
-    // Further heartbeats that report the same role reservation do not extend it.
+    // Repeated reports from lb-b do not extend the time for which the witness reserves the master role for lb-a.
     rig.pass(H * 3);
     let out = rig.beat(B, Beat { hold: Some(reservation(TERM, H * 5)), ..Beat::idle() });
     assert_eq!(beat_answer(&out).hold, Some(reservation(TERM, H * 2)));
@@ -322,7 +322,7 @@ fn absent_master_is_replaced_after_restart_grace() {
 }
 
 #[test]
-fn second_stop_does_not_extend_role_reservation() {
+fn stopping_restarted_master_again_does_not_extend_time_its_role_is_reserved() {
     let mut net = settled();
     net.input(A, Input::Stop);
     net.run(H * 10);
@@ -366,7 +366,7 @@ fn voter_restart_while_master_role_is_reserved_moves_no_vip() {
 }
 
 #[test]
-fn without_witness_restarted_master_is_reelected_only_after_one_lease() {
+fn restarted_master_is_reelected_only_after_one_lease_period_if_witness_is_down() {
     let mut net = settled();
     net.kill(W);
     net.run(H * 5);
@@ -384,7 +384,7 @@ fn without_witness_restarted_master_is_reelected_only_after_one_lease() {
 }
 
 #[test]
-fn master_resumes_with_config_that_peers_already_have() {
+fn master_restarted_with_new_config_keeps_role_if_peers_already_have_that_config() {
     for restarts in [false, true] {
         // The peers get a new configuration first, by a reload or a restart, and the master gets it last.
         let mut net = settled();
@@ -436,7 +436,7 @@ fn vip_that_moved_during_restart_is_reclaimed_when_two_cloud_reads_agree() {
 }
 
 #[test]
-fn only_forced_switchover_overrides_role_reservation() {
+fn switchover_needs_force_while_master_role_is_reserved_for_restarting_master() {
     for (asked, to) in [(B, None), (B, Some(B)), (W, None), (W, Some(B))] {
         let mut net = settled();
         net.input(A, Input::Stop);

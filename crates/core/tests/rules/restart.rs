@@ -205,7 +205,7 @@ fn terms_keep_increasing_across_restarts() {
 }
 
 #[test]
-fn first_election_waits_briefly_for_cloud_read() {
+fn first_election_after_start_waits_briefly_for_cloud_api_to_report_vip_owner() {
     // All nodes have restarted, and the preferred node's first cloud API read does not complete.
     let mut rig = Rig::new(config(A));
     rig.reads = false;
@@ -227,7 +227,7 @@ fn first_election_waits_briefly_for_cloud_read() {
 }
 
 #[test]
-fn stored_lease_length_shrinks_once_long_lease_is_no_longer_used() {
+fn voter_lowers_longest_granted_lease_on_disk_after_day_of_shorter_leases() {
     // The voter's disk records a long lease from the past, but the master now requests a short one.
     let long = Duration::from_secs(100);
     let disk = PersistentState { longest_promise: long, ..PersistentState::default() };

@@ -39,7 +39,7 @@ fn each_route_table_is_updated_by_one_independent_call() {
         let made: Vec<_> = calls.iter().map(|call| call.operation.clone()).collect();
         assert_eq!(made, BOTH.map(replace));
         assert_eq!(made[0].as_str(), "ReplaceRoute");
-        // A refusal for a deleted table does not block the other route.
+        // EC2 rejects `ReplaceRoute` for a deleted route table, but the route in the second table still moves.
         let code = "InvalidRouteTableID.NotFound".into();
         rig.finish(&calls[0], CallOutcome::Refused { code });
         rig.finish(&calls[1], associated("eni-a"));

@@ -71,7 +71,7 @@ fn until_reads(rig: &mut Rig, mut out: Vec<Output>) -> Vec<CloudCall> {
 }
 
 #[test]
-fn fast_claim_is_one_unconditional_assignment() {
+fn fast_claim_mode_moves_vip_with_one_assign_call_whichever_node_owns_it() {
     let (mut rig, out) = elected_of(secondary(A));
     let call = mutation(&out);
     assert_eq!(call.operation, assign(SIP, Condition::Always));
@@ -103,7 +103,7 @@ fn fenced_claim_unassigns_then_assigns_if_free() {
 }
 
 #[test]
-fn fenced_claim_of_unassigned_address_is_one_call() {
+fn fenced_claim_mode_skips_unassign_call_if_vip_has_no_owner() {
     let (_, out) = elected_over(fenced(), None);
     assert_eq!(mutation(&out).operation, assign(SIP, Condition::Free));
 }
@@ -243,7 +243,7 @@ fn moved_vip_is_reclaimed_after_two_cloud_reads_two_seconds_apart() {
             out.extend(read_showing(&mut rig, held.clone()));
         }
         assert_eq!(mutating(&out), []);
-        // After two seconds, the master reclaims the VIP without needing a further `OwnershipHint`.
+        // After two seconds, the master reads the VIP's owner again without an external trigger, and reclaims the VIP.
         let (call, _) = until_call(&mut rig, H);
         assert_eq!(call.operation, assign(SIP, Condition::Always));
         assert!(rig.now.since(seen_at) >= Duration::from_secs(2));

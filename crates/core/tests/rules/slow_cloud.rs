@@ -181,7 +181,7 @@ fn throttled_call_honours_retry_after() {
 }
 
 #[test]
-fn rate_limited_cloud_reads_cover_all_vips_and_leave_room_for_claim() {
+fn owner_polling_covers_all_vips_and_leaves_enough_api_rate_limit_to_move_one() {
     // Five addresses would normally take ten cloud API reads a minute, but the rate limit allows only six calls.
     let mut rig = master_with(5, Throttle { burst: 10, per_minute: 6, counts_reads: true });
     let made = answer_calls(&mut rig, &[], H * 600, Rig::read_of);

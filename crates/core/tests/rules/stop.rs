@@ -15,7 +15,7 @@ fn standby_stops_immediately() {
 }
 
 #[test]
-fn candidate_exits_after_quorum_acknowledges_withdrawal() {
+fn stopping_candidate_exits_after_quorum_acknowledges_that_it_left_election() {
     let (mut rig, request) = candidate();
     let out = rig.input(Input::Stop);
     assert!(!stopped(&out));

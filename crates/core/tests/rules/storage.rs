@@ -29,7 +29,7 @@ pub(crate) struct Storage {
     pub(crate) requests: Vec<(Timestamp, NodeId, ArbiterOperation)>,
     /// The nodes that cannot reach the storage.
     pub(crate) unreachable: BTreeSet<NodeId>,
-    /// The number of upcoming write replies to drop.
+    /// The number of upcoming writes that the mock storage applies, but reports to the writing node as timed out.
     pub(crate) answers_lost: u32,
 }
 
