@@ -1,4 +1,4 @@
-//! The core's modules are layered: a file may use its own module and the ones before it.
+//! The core's modules are layered: a file may import only from its own module and from lower layers.
 
 #![allow(clippy::expect_used)] // A panic is how a test fails.
 

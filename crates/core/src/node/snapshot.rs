@@ -90,7 +90,7 @@ impl Node {
         followed.max_by_key(|it| it.of.saturating_sub(it.known))
     }
 
-    /// Whether the alarm only repeats what the health assessments in `verdicts` report.
+    /// Whether the alarm `name` only repeats a problem that the groups' health statuses (`verdicts`) already report.
     fn is_explained(&self, name: AlarmName, verdicts: &[Verdict]) -> bool {
         // A witness does not know what keeps the load balancers from bootstrapping a new cluster.
         let knows_blocker = self.shared.members.agreed || !self.shared.is_witness();
@@ -109,7 +109,8 @@ fn group_status(group: &Group, shared: &Shared, now: Timestamp) -> GroupStatus {
     GroupStatus {
         group: group.id,
         role: match (&group.role, lease_left.is_zero()) {
-            // The lease has expired, although only the next step will change the role.
+            // The lease has expired, so report this node as a former master, although the stored role changes only when
+            // the state machine next runs.
             (Role::Master(_), true) => crate::protocol::event::RoleName::Holding,
             (Role::None | Role::Backup | Role::Master(_) | Role::Holding(_), _) => {
                 group.role_name()

@@ -32,10 +32,11 @@ pub(super) enum ComparisonResult {
     Equal,
     /// The configuration differs, but an operator has overridden the consistency check for it.
     Admitted,
-    /// The configuration differs, but all load balancers have it and there is no master.
+    /// This node's configuration differs from the reference configuration, but all load balancers have the same new
+    /// configuration and there is no master.
     ColdStart,
-    /// The configuration differs, but not because the node missed an update while it was away. Contains
-    /// the reason to log.
+    /// This node's configuration differs from the reference configuration, but not because the node missed an update
+    /// while it was away. Contains the reason to log.
     Drift(&'static str),
     Different,
 }
@@ -52,8 +53,9 @@ pub(super) enum MissingInput {
 }
 
 impl Node {
-    /// Makes this node rejoin if it has had no quorum for longer than `restart_grace`. Runs before each input is
-    /// applied, so that a late message cannot hide the time without quorum.
+    /// Makes this node rejoin, and so repeat the configuration consistency check, if it has had no quorum for longer
+    /// than `restart_grace`. Runs before each input is applied, so that a late message cannot hide the time without
+    /// quorum.
     #[fault(ThawUnnoticed = ())]
     pub(super) fn rejoin_if_isolated(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let applies = match self.shared.standing {
@@ -69,7 +71,8 @@ impl Node {
         }
     }
 
-    /// When [`Node::rejoin_if_isolated`] makes this node rejoin, unless a quorum answers first.
+    /// The time at which this node will have had no quorum for too long, unless a quorum answers first.
+    /// [`Node::rejoin_if_isolated`] then makes the node repeat the configuration consistency check.
     #[fault(ThawUnnoticed = Timestamp::NEVER)]
     pub(super) fn rejoin_deadline(&self) -> Timestamp {
         match self.shared.standing {
@@ -134,7 +137,7 @@ impl Node {
             }
         }
         if to == Standing::Ready && !self.groups.iter().any(is_holding) {
-            // The node is fully back in service, so reset the recorded length of its absence.
+            // The node is fully back in service, so reset the record of how long it was down or without quorum.
             cx.shared.consistency.absence = Absence::Gap(Duration::ZERO);
         }
         if to.is_eligible()
@@ -325,11 +328,12 @@ impl Node {
         self.shared.consistency.healthy_since + self.shared.config.probation
     }
 
-    /// Whether this node, which is on probation, counts as having missed a change of the reference configuration during
-    /// its absence.
+    /// Whether this node, which is on probation, counts as having missed a change of the reference configuration while
+    /// it was down or without quorum.
     ///
-    /// A difference counts if it appears just after the node's return, because a master's reload is detected with a
-    /// delay. A later difference may be a rollout in progress, so it counts only if automatic repair is enabled.
+    /// A configuration difference counts as a missed change if it appears just after the node's return, because a
+    /// master's reload is detected with a delay. A later difference may be a rollout in progress, so it counts only if
+    /// automatic repair is enabled.
     fn missed_change(&self, now: Timestamp) -> bool {
         let digest = self.shared.digest();
         let just_back = now.since(self.shared.consistency.since)
@@ -455,7 +459,7 @@ impl Node {
     }
 }
 
-/// Whether this node lost the group's lease without resigning, and keeps serving.
+/// Whether this node is a former master that lost the group's lease without resigning, and keeps serving the VIPs.
 fn is_holding(group: &Group) -> bool {
     matches!(&group.role, Role::Holding(holding) if holding.resigned_until.is_none())
 }

@@ -1,5 +1,5 @@
-//! The ordered tables of tasks that a node runs in each step, with their deadlines. Both [`Node::step`] and
-//! [`Node::next_deadline`] are driven by these tables.
+//! The ordered tables of tasks that a node runs each time it processes an input, with their deadlines. Both
+//! [`Node::step`] and [`Node::next_deadline`] are driven by these tables.
 
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ impl StepTask {
     }
 }
 
-/// Tasks that run before an input is applied, so that whatever has expired stays expired (rule: lease expiry).
+/// Tasks that run before an input is applied, so that a late message cannot revive an expired lease or hide a loss of
+/// quorum (rule: lease expiry).
 const TASKS_BEFORE_INPUT: &[StepTask] = &[
     StepTask::at(Node::leases_end_at, Node::end_leases),
     StepTask::at(Node::rejoin_deadline, Node::rejoin_if_isolated),
@@ -118,7 +119,7 @@ impl Node {
         soonest(probed.filter_map(|peer| peer.probe_at))
     }
 
-    /// When the next link times out.
+    /// The earliest time at which a link to a peer will count as down, unless a message arrives on it first.
     fn silent_at(&self) -> Timestamp {
         let timeout = self.shared.lease() + Duration::from_nanos(1);
         let links = self.shared.peers.iter().flat_map(|peer| &peer.links).filter(|link| link.up);

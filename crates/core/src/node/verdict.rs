@@ -41,7 +41,7 @@ impl Node {
         Verdict { group: group.id, finding, sentence, why, remedy, safe, able }
     }
 
-    /// Assesses a group's health, given that `next` would take over.
+    /// Assesses a group's health, given that `next` is the standby that would take over if the master failed.
     pub(super) fn assess(&self, group: &Group, next: Option<NodeId>, now: Timestamp) -> Finding {
         if self.is_cut_off(group, now) {
             let refusals = || self.shared.refusals(Duration::ZERO);
@@ -57,7 +57,7 @@ impl Node {
         }
     }
 
-    /// The master, if it is reachable. Its lease may outlast its reachability.
+    /// The group's master; `None` if there is none, or if it is unreachable, even while its lease is still valid.
     pub(super) fn master(&self, group: &Group, now: Timestamp) -> Option<NodeId> {
         let shared = &self.shared;
         group
@@ -305,7 +305,7 @@ impl Node {
         self.shared.electorate_of(master).is_majority(votes, self.shared.has_arbiter())
     }
 
-    /// Whether the master's preflight or claims are failing.
+    /// Whether the master's cloud API calls are failing, either in its preflight test or when it claims a VIP.
     pub(super) fn are_calls_failing(&self, group: &Group, master: NodeId) -> bool {
         if master == self.shared.config.me {
             return !self.shared.preflight_ok() || self.claims_failing(group).next().is_some();

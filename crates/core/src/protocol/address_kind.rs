@@ -25,7 +25,7 @@ pub enum AddressKind {
         marked: bool,
         /// Whether one call can take the address from its current owner.
         reassigns: bool,
-        /// Addresses with the same queue, in any group, are changed one at a time.
+        /// The ID of a queue for claims and releases. Addresses with the same queue, in any group, move one at a time.
         queue: Option<u16>,
     },
     /// An address of a built-in cloud provider that declares its own [`KindProperties`]. The provider's list of owners
@@ -35,7 +35,7 @@ pub enum AddressKind {
         properties: &'static KindProperties,
         /// Whether the address is also configured in the owner's kernel, like a route's destination.
         in_kernel: bool,
-        /// Addresses with the same queue, in any group, are changed one at a time.
+        /// The ID of a queue for claims and releases. Addresses with the same queue, in any group, move one at a time.
         queue: Option<u16>,
     },
     /// A layer 2 VIP, which the owner configures in its kernel and announces to its neighbours. No cloud is
@@ -72,7 +72,8 @@ pub struct KindProperties {
     /// Whether one call can take the address from its current owner. If not, `fencing` must be
     /// [`Fencing::TwoCalls`].
     pub reassigns: bool,
-    /// Whether a claim or release may take `move_timeout` instead of `call_timeout`.
+    /// Whether calls that assign or unassign the address are slow, and so time out after `move_timeout` instead of
+    /// `call_timeout`.
     pub slow: bool,
 }
 
@@ -209,7 +210,8 @@ impl AddressKind {
         self.properties().changes_have_ids
     }
 
-    /// How a claim is made so that it is rejected if delayed (rule: fenced claim).
+    /// How the cloud rejects a delayed claim of the address that would take effect after a different node's claim
+    /// (rule: fenced claim).
     #[must_use]
     pub fn fencing(self) -> Fencing {
         self.properties().fencing
@@ -222,7 +224,8 @@ impl AddressKind {
         self.properties().reassigns
     }
 
-    /// Whether a claim or release may take `move_timeout` instead of `call_timeout`.
+    /// Whether calls that assign or unassign the address are slow, and so time out after `move_timeout` instead of
+    /// `call_timeout`.
     #[must_use]
     pub fn is_slow(self) -> bool {
         self.properties().slow
@@ -235,7 +238,8 @@ impl AddressKind {
         self == Self::SecondaryIpv6
     }
 
-    /// The queue in which changes of this address wait for each other (rule: change queue).
+    /// The ID of this address's queue, if any. Addresses that share a queue are claimed or released one at a time
+    /// (rule: change queue).
     #[must_use]
     pub fn queue(self) -> Option<u16> {
         if let Self::Command { queue, .. } | Self::Declared { queue, .. } = self {
@@ -251,7 +255,7 @@ impl AddressKind {
         matches!(self, Self::Command { .. })
     }
 
-    /// Whether the address is a route, whose association is identified by its target.
+    /// Whether the address is a route. The ID of a route's target serves as its association ID.
     pub(crate) fn is_route(self) -> bool {
         self.rank() == Self::Route { in_kernel: false }.rank()
     }

@@ -18,11 +18,11 @@ pub enum AlarmName {
     AddressFight(GroupId, AddressId),
     /// A different host announces a layer 2 VIP that this node serves.
     AddressConflict,
-    /// An address was taken away and reclaimed several times within an hour.
+    /// A VIP was reassigned away from the master, and claimed back, several times within an hour.
     AddressTaken(GroupId, AddressId),
     /// An address cannot be added to or removed from the kernel.
     KernelAddress(GroupId, AddressId),
-    /// The group moved as often as `moves_per_hour` allows.
+    /// The group has changed its master as often as `moves_per_hour` allows.
     MovesExhausted(GroupId),
     /// The node's state, such as its election terms, cannot be written to disk.
     StateNotWritable,
@@ -50,7 +50,8 @@ pub enum AlarmName {
     VotersChanging,
     /// An address or group that was added to the configuration is still not served, usually because peers lack it.
     AddressPending,
-    /// The arbiter's storage is too slow to replace a lost standby's vote before the lease ends.
+    /// The arbiter's storage is so slow that, if the standby failed, the master's lease would expire before the master
+    /// could get the arbiter's vote.
     ArbiterSlow,
     /// Peers do not list this node as a cluster member.
     Unlisted,
@@ -64,19 +65,19 @@ pub enum AlarmName {
     ReloadRefused,
     /// A peer's clock differs from this node's.
     Clock(NodeId),
-    /// The read-only port has reached its connection limit.
+    /// The read-only admin port has reached its connection limit.
     AdminCrowded,
     /// A peer is reachable, but not on every link.
     LinkDown(NodeId),
-    /// This machine lacks an address on which it should listen.
+    /// An IP address on which this node should listen for its peers is not configured on this machine.
     LinkAddress,
     /// Connections through LVS would not survive a failover.
     Lvs,
-    /// The cloud has announced that this machine is going away.
+    /// The cloud has announced that this machine will or may be interrupted.
     InstanceEvent(Severity),
     /// This machine is degraded by a local problem, such as disk errors, rather than by load.
     Declining(Severity),
-    /// The load is too high, whichever machine owns the addresses.
+    /// This machine is overloaded. A switchover would not help, because the load follows the VIPs.
     Capacity,
     /// The servers in LVS differ from those in its configuration file.
     LvsServers,
@@ -94,7 +95,7 @@ pub enum AlarmName {
     CrashLoop,
     /// This node's end-to-end probe of the group's VIP keeps failing.
     VipUnreachable(GroupId),
-    /// This node cannot send its probe, or has never had a response from the group's VIP.
+    /// This node cannot send its end-to-end probe to the group's VIP, or the VIP has never responded to the probe.
     ProbeUnanswered(GroupId),
     /// The load balancer's certificate has expired, or is about to.
     ServiceCertificate,

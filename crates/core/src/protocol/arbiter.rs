@@ -63,7 +63,7 @@ pub struct ArbiterRecord {
     pub vote: ArbiterVote,
     /// The highest term that the writer had seen; the writer's own term if it holds the record.
     pub term: Term,
-    /// How long the vote excludes all other nodes, counted from the write.
+    /// How long after this record was written no other node may take the arbiter's vote.
     pub lease: Duration,
     /// The newest reference configuration known to the node that wrote the record.
     pub reference: Option<Reference>,
@@ -78,7 +78,7 @@ pub struct ArbiterRecord {
 /// The holder of the arbiter's vote.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum ArbiterVote {
-    /// The vote is free for any node that needs it.
+    /// No node holds the arbiter's vote, so any node that needs it may take it.
     Free,
     /// A load balancer holds the vote.
     Held {
@@ -157,7 +157,7 @@ pub struct ArbiterStatus {
     pub counts: Duration,
     /// Why the arbiter is unavailable, in one sentence; `None` if there is no problem.
     pub problem: Option<Arc<str>>,
-    /// The holder of the vote and the consequences, in one sentence.
+    /// One sentence for the status output: which node holds the arbiter's vote, or why the arbiter cannot be used.
     pub reason: Arc<str>,
 }
 

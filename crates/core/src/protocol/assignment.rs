@@ -22,6 +22,6 @@ pub enum AssignmentReply {
     Confirmed,
     /// The replying node's configuration does not have the address in the requested group.
     Missing,
-    /// The node may still use the address in a different group.
+    /// The replying node may still be using the address in a different group.
     Conflict,
 }

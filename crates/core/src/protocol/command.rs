@@ -30,7 +30,7 @@ pub enum PeerCommand {
         group: GroupId,
         /// The master's term.
         term: Term,
-        /// Whether to ignore configuration drift and a failed preflight.
+        /// Whether the successor should accept even if it has configuration drift or a failing preflight.
         force: bool,
     },
     /// An operator enables or disables maintenance mode on the receiver.
@@ -104,7 +104,7 @@ pub enum Refusal {
     NoMaster,
     /// This node is no longer master in the term that the command refers to.
     NotMaster,
-    /// The node cannot own the group.
+    /// The given node cannot become master of the group, because it has no priority configured in that group.
     NotAMember(NodeId),
     /// No node is able to take over.
     NoSuccessor,
@@ -118,17 +118,17 @@ pub enum Refusal {
     Drift(NodeId),
     /// The successor's preflight fails.
     Preflight(NodeId),
-    /// The group has moved as often as `moves_per_hour` allows.
+    /// The group has changed its master as often as `moves_per_hour` allows.
     MovesExhausted,
     /// A switchover of the group is already in progress.
     Busy,
     /// The daemon is stopping.
     Stopping,
-    /// The master's cloud calls did not finish in time.
+    /// The switchover failed because the master's pending cloud API calls did not finish within `call_timeout`.
     CallsPending,
     /// The successor was not elected in time.
     NotElected(NodeId),
-    /// A node other than this successor was elected.
+    /// The switchover's target, given here, did not become master because a different node was elected.
     OtherElected(NodeId),
     /// The successor is master, but the cloud has not assigned it the addresses yet.
     NotClaimed(NodeId),
@@ -144,7 +144,7 @@ pub enum Refusal {
     Held(NodeId),
     /// No quorum of voters answered in time.
     NoMajority,
-    /// The node's daemon has just restarted.
+    /// The command failed because the given node's daemon has just restarted. The operator can try again.
     Restarted(NodeId),
     /// `vipward bootstrap` is refused because the cluster has quorum. The membership must be changed by
     /// reloads instead.

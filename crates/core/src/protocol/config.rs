@@ -30,7 +30,8 @@ pub struct Config {
     pub scanned: bool,
     /// How long a rejoining node must be healthy before it stops ranking last in elections.
     pub probation: Duration,
-    /// How long a node may be absent before it must pass the consistency check again and go on probation.
+    /// How long a node may be down or without quorum before it must pass the consistency check again and go on
+    /// probation.
     pub restart_grace: Duration,
     /// Whether a quarantined node may become master when no other candidate remains.
     pub last_resort: bool,
@@ -58,7 +59,8 @@ pub struct Config {
     /// How many times per minute the master may reclaim an address that was taken away, before it raises
     /// an alarm instead.
     pub repairs: u32,
-    /// How long a group must not have moved before a drill; `None` if drills are disabled.
+    /// The minimum time between a group's last change of master and the start of a drill; `None` if drills are
+    /// disabled.
     pub drills: Option<Duration>,
 }
 
@@ -148,7 +150,7 @@ impl Config {
         (0..).map(GroupId).take(self.groups.len())
     }
 
-    /// The timeout of one claim or release.
+    /// The timeout of one cloud call that assigns or unassigns an address of the given kind.
     #[must_use]
     pub fn step_timeout(&self, kind: AddressKind) -> Duration {
         if kind.is_slow() { self.move_timeout } else { self.call_timeout }
@@ -235,7 +237,7 @@ pub struct NodeConfig {
     /// The node's listen addresses, as written in the configuration file. The same name at different addresses is a
     /// different voter.
     pub at: String,
-    /// Whether the node only votes.
+    /// Whether the node is a witness, which votes in elections but never becomes master.
     pub witness: bool,
     /// The number of links from this node to that node; at least one.
     pub links: u8,
@@ -294,7 +296,8 @@ impl GroupConfig {
     }
 }
 
-/// Which keys of `[hooks]` have commands. This determines the hook that undoes `on_master` (rule: undo hook).
+/// Which keys of `[hooks]` have commands. A former master runs `on_backup` in place of an `on_fault` or `on_stop` hook
+/// that has none (rule: undo hook).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct ConfiguredHooks {
     /// Whether `on_fault` has commands.
@@ -308,7 +311,8 @@ pub struct ConfiguredHooks {
 pub enum OnStop {
     /// Switch over to a different node immediately.
     Handover,
-    /// Reserve the groups for this node until `restart_grace` ends (rule: reserved role).
+    /// Reserve the master role for this node, so that no other node is elected until `restart_grace` ends
+    /// (rule: reserved role).
     Hold,
 }
 
@@ -383,7 +387,7 @@ pub enum CheckEffect {
 pub enum Repair {
     /// No automatic repair. An operator must synchronize the configuration.
     Off,
-    /// Fetch the differing entries from the master.
+    /// Fetch from the master the configuration entries that differ on this node.
     Pull,
 }
 

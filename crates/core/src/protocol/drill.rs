@@ -74,15 +74,15 @@ pub struct Drill {
 /// A step of a drill.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum DrillStep {
-    /// Check whether the drill would be refused.
+    /// Check whether the voter would refuse the drill, without starting it.
     Ask,
-    /// Start the drill. No other can start until it is closed.
+    /// Start the drill. No other drill can start until this one has finished.
     Open,
     /// The cluster has been stable so far; the fault is injected now.
     Strike,
-    /// The cluster is back in its previous state; the effect on clients is summarized.
+    /// The cluster has recovered from the injected fault, so the fault's effect on clients can be summarized.
     End,
-    /// Close the drill with its result.
+    /// Finish the drill and record its result, whether or not it passed.
     Close(DrillEnd),
 }
 
@@ -100,9 +100,9 @@ pub struct DrillEnd {
 /// The overall outcome of a drill.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum DrillVerdict {
-    /// Exactly the expected behaviour occurred.
+    /// The cluster reacted to the injected fault exactly as expected.
     Passed,
-    /// The behaviour differed from the expectation.
+    /// The cluster did not react to the injected fault as expected.
     Failed,
     /// The drill was not started.
     Refused,

@@ -176,7 +176,7 @@ pub enum EventKind {
     Admitted {
         /// The node for which the consistency check was overridden.
         node: NodeId,
-        /// The digest of the admitted configuration.
+        /// The hash of the node's configuration that the operator accepted with `vipward admit`.
         digest: Digest,
     },
     /// An attempt to fetch and apply the master's configuration finished.
@@ -186,15 +186,16 @@ pub enum EventKind {
         /// Whether the fetched configuration was applied.
         outcome: PullOutcome,
     },
-    /// The master role is reserved for a master whose daemon is restarting. A voter logs its own reservation; the
-    /// master logs the event once a quorum has reserved the role.
+    /// The master role is reserved for a master whose daemon is restarting. A voter logs this event when it reserves
+    /// the role; the master logs the event once a quorum has reserved the role.
     PlaceKept {
         /// The restarting master.
         node: NodeId,
         /// How much longer the master role stays reserved.
         left: Duration,
     },
-    /// A stopping master switches over, although it was configured to reserve its role.
+    /// A master whose daemon is stopping switches over to a standby, although it was configured to keep the master role
+    /// during a restart.
     HoldRefused {
         /// The reason, in one sentence.
         reason: &'static str,
@@ -254,7 +255,8 @@ pub enum EventKind {
         /// The alarm that was cleared.
         name: AlarmName,
     },
-    /// An address was claimed and verified for the first time in a term. Contains the failover report.
+    /// A failover is complete: the new master has claimed the VIPs and verified that it owns them. Contains the
+    /// failover report.
     FailoverFinished(crate::protocol::status::Failover),
     /// VIPs have moved to this node, but some were still unverified when time ran out or a different node was elected.
     FailoverIncomplete(crate::protocol::status::Failover),
@@ -276,7 +278,7 @@ pub enum RoleName {
     Backup,
     /// A candidate that is requesting votes.
     Candidate,
-    /// A former master without quorum. It continues to serve, but changes nothing.
+    /// A former master without quorum. It continues to serve its VIPs, but changes nothing in the cloud.
     Holding,
     /// The node is a witness, or has no priority in the group.
     None,

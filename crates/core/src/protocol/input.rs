@@ -162,12 +162,13 @@ pub enum Input {
         /// The group whose nftables allow rule expired or could not be installed.
         group: GroupId,
     },
-    /// A [`crate::Output::Prepare`] action finished, successfully or not. The switchover continues.
+    /// The preparation of a `seamless` group's tunnel ([`crate::Output::Prepare`]) finished, successfully or not. The
+    /// switchover continues.
     Prepared {
         /// The group being switched over.
         group: GroupId,
     },
-    /// A group's addresses may have moved, so their ownership should be read now.
+    /// A group's addresses may have moved, so their owners should be read from the cloud API now.
     OwnershipHint {
         /// The group whose addresses may have moved.
         group: GroupId,
@@ -214,15 +215,15 @@ pub enum Input {
     },
     /// A scan found that this node's configuration changed.
     Manifest(ConfigScan),
-    /// The result of a [`crate::Output::Compare`] action.
+    /// The result of comparing this node's configuration with a peer's, as requested by [`crate::Output::Compare`].
     Compared {
         /// The peer whose configuration was compared.
         with: NodeId,
         /// The configuration entries that differ between this node and the peer.
         differences: Differences,
     },
-    /// A [`crate::Output::Pull`] action finished. If it changed anything, an [`Input::Manifest`] preceded this
-    /// input.
+    /// An attempt to fetch and apply a peer's configuration ([`crate::Output::Pull`]) finished. If it changed anything,
+    /// a new scan of the local configuration ([`Input::Manifest`]) preceded this input.
     PullFinished(PullOutcome),
     /// A local operator overrides the consistency check for a node's current configuration.
     Admit {
@@ -258,7 +259,7 @@ pub enum Input {
     /// The configuration was reloaded. The caller has already rejected changes that a reload cannot make
     /// ([`crate::reload_refusals`]).
     Reload(Arc<Config>),
-    /// The machine is shutting down, so a stop causes a switchover regardless of [`crate::OnStop`].
+    /// The machine is shutting down, so stopping the daemon causes a switchover regardless of [`crate::OnStop`].
     ShutsDown,
     /// The daemon is asked to stop. The node gives up its groups according to [`crate::OnStop`], then emits
     /// [`crate::Output::Stopped`].
@@ -291,13 +292,13 @@ pub enum ProblemSource {
     LinkAddresses,
     /// The configuration file on disk. While it is rejected, the previous configuration stays active.
     File,
-    /// The connections to the read-only port.
+    /// The number of connections to the read-only admin port.
     ReadOnlyPort,
     /// The real servers in the kernel's LVS table, compared with those in the LVS configuration file.
     Servers,
     /// The number of usable servers of the managed LVS services.
     LvsTooFew,
-    /// Checking and writing the managed LVS services.
+    /// Keeping the kernel's LVS table in line with the services that vipward manages.
     LvsTable,
     /// The usable real servers, compared with those of the other directors.
     LvsDisagreement,
@@ -346,7 +347,7 @@ pub struct Forwarding {
     pub failures: Vec<Arc<str>>,
     /// Whether a failing service has no real server left that clients could reach.
     pub is_down: bool,
-    /// The time within which every director has tested the failing services again.
+    /// The duration of one round of real server checks, within which every director retests the failing services.
     pub check_round: Duration,
 }
 
@@ -404,7 +405,7 @@ pub struct ConfigScan {
     pub unapplied: Vec<Arc<str>>,
     /// Whether the scan found no running load balancer. Detected only if the configuration key `applied` is set.
     pub stopped: bool,
-    /// What could not be read or run, one sentence each.
+    /// One sentence for each file that the configuration scan could not read, or command that it could not run.
     pub problems: Vec<Arc<str>>,
 }
 
@@ -419,7 +420,7 @@ impl ConfigScan {
 /// The differences between two configurations. Used only in messages, never for decisions.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Differences {
-    /// At most five differing entries, each with the reason.
+    /// At most five of the configuration entries that differ, each with a description of the difference.
     pub named: Vec<Arc<str>>,
     /// The total number of differing entries.
     pub total: u32,
@@ -443,14 +444,14 @@ pub enum PullOutcome {
 /// The state of an address in this machine's kernel.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum KernelState {
-    /// The address is present or absent, as given.
+    /// Reports whether the address is currently configured in the kernel.
     Is(Presence),
     /// The state of a VIP's interface changed. Reported on every load balancer, whatever its role.
     Interface {
         /// Why the interface cannot carry traffic, or the VIP could not be added to it; `None` if there is no problem.
         problem: Option<Arc<str>>,
     },
-    /// The requested state could not be applied. The adapter keeps retrying.
+    /// The address could not be added to or removed from the kernel. The adapter keeps retrying.
     Failed {
         /// The kernel's error, in one line with the remedy.
         what: Arc<str>,
@@ -473,7 +474,8 @@ pub struct PersistentState {
     /// The last known [digest of the configuration files](ConfigScan::contents) on the first group's master. It is
     /// paired with the version that the reference configuration had at that time.
     pub master_contents: Option<Reference>,
-    /// The configuration with which this node is in service. The adapter discards it when the machine has rebooted.
+    /// The hashes of this node's configuration and of the reference configuration, saved while the node is eligible to
+    /// become master. The adapter discards them when the machine has rebooted.
     pub in_service: Option<InService>,
     /// The last known operator overrides of the consistency check.
     pub admissions: Vec<Admission>,
@@ -499,7 +501,7 @@ pub struct PersistentState {
 pub enum CallOutcome {
     /// The call took effect.
     Ok(CallReply),
-    /// The call was not sent, because its `not_after` had passed. It had no effect.
+    /// The call was not sent, because its deadline (`not_after`) had passed. It had no effect.
     NotStarted,
     /// The cloud rejected the call's content. It had no effect.
     Refused {

@@ -203,7 +203,7 @@ pub struct VipReport {
     /// If the sender is a standby: whether the cloud API has shown it a VIP that is not on the master
     /// (rule: disputed claim).
     pub disputes: bool,
-    /// The cloud's ID for this node as the target of a route, if known.
+    /// The target ID that the cloud shows for a route that points to the sender, if known.
     pub route_target: Option<AssociationId>,
     /// From an LVS director of this group: the state of its services.
     pub lvs: Option<LvsReport>,
@@ -212,9 +212,9 @@ pub struct VipReport {
 /// How many LVS services a director can and cannot forward (rule: forwarding).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct LvsReport {
-    /// The services that have enough usable real servers.
+    /// The number of LVS services that have enough usable real servers.
     pub working: u16,
-    /// The services that cannot be forwarded.
+    /// The number of LVS services that the director cannot forward.
     pub failing: u16,
     /// Whether a failing service has no real server left that clients could reach.
     pub is_down: bool,
@@ -248,7 +248,7 @@ pub struct HeartbeatAnswer {
     pub send: SendNumber,
     /// Echo of the heartbeat's `sent_at`.
     pub sent_at: Timestamp,
-    /// The remainder of the voter's voting delay after a restart; zero if it is over.
+    /// How much longer the voter must wait after its restart before it may vote; zero if that wait is over.
     pub muted: Duration,
     /// The voter's term ceiling: an upper bound on election terms, saved to disk in advance.
     pub ceiling: Term,
@@ -285,9 +285,10 @@ pub struct HeartbeatAnswer {
 pub struct GroupBeatAnswer {
     /// The group that this part of the answer describes.
     pub group: GroupId,
-    /// Whether this heartbeat renewed the voter's promise to the sender.
+    /// Whether this heartbeat renewed the voter's promise to vote for no node except the heartbeat's sender.
     pub renewal: Renewal,
-    /// The voter's unexpired promise to a node other than the sender.
+    /// Set if the voter has promised its vote to a node other than the heartbeat's sender, and that promise has not
+    /// expired.
     pub promised: Option<Promised>,
     /// The latest election that the voter knows to have been won: its term and winner.
     pub elected: Option<Elected>,
@@ -300,10 +301,10 @@ pub struct GroupBeatAnswer {
 pub enum Renewal {
     /// No renewal was requested, or it was denied.
     None,
-    /// The promise was renewed.
+    /// The voter renewed its promise to vote for no node except this master.
     Renewed {
-        /// Whether the promise had already expired. If the master still relied on it, the master's clock must have
-        /// stopped (rule: stopped clock).
+        /// Whether the voter's previous promise to vote for no other node had already expired. If the master's lease
+        /// still relied on that promise, the master's clock must have stopped (rule: stopped clock).
         had_run_out: bool,
     },
 }
@@ -315,7 +316,7 @@ pub struct Promised {
     pub node: NodeId,
     /// The election term for which the vote was promised.
     pub term: Term,
-    /// The time until the promise expires, on the voter's clock.
+    /// The time until the voter is free to vote for a different node, on the voter's clock.
     pub left: Duration,
 }
 
@@ -340,7 +341,7 @@ pub struct VoteRequest {
     pub exception: Option<Exception>,
     /// The cause of the election.
     pub cause: Cause,
-    /// The crash that lets the candidate start the election early, if any.
+    /// The daemon process whose crash lets the candidate start the election before the heartbeat timeout, if any.
     pub evidence: Option<CrashEvidence>,
 }
 
@@ -400,14 +401,15 @@ pub struct Denial {
     pub reason: DenialReason,
     /// The highest term that the voter has seen.
     pub seen: Term,
-    /// The remaining time of the promise, voting delay or reservation that prevents the vote.
+    /// How much longer the voter cannot grant its vote, because the vote is promised to or reserved for a different
+    /// node, or because the voter has just restarted.
     pub left: Duration,
 }
 
 /// Why a voter denies its vote.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum DenialReason {
-    /// The voter has just restarted, and a promise that it made to a master before the restart may still be valid.
+    /// The voter has just restarted, and a lease that it granted to a master before the restart may still be valid.
     Muted,
     /// The voter has promised its vote to a different node, which is known to have been elected.
     PromisedToMaster(NodeId),
@@ -429,7 +431,8 @@ pub enum DenialReason {
     /// The candidate is not in the group or is missing from an active voter list, or the voter itself has not joined
     /// the cluster yet (rule: members only).
     NotAMember,
-    /// The requested lease is longer than the voter could honour across a restart.
+    /// The requested lease is longer than the voter would wait after a restart before voting again, so a restart could
+    /// let it vote for a different node during that lease.
     LeaseNotDurable,
     /// The candidate has already withdrawn this vote request.
     Withdrawn,
@@ -470,9 +473,9 @@ pub struct Withdrawals {
 pub struct Withdrawal {
     /// The group in which the sender resigns or withdraws its candidacy.
     pub group: GroupId,
-    /// The term that is given up.
+    /// The election term in which the sender was the master or a candidate.
     pub term: Term,
-    /// The role that is given up.
+    /// Whether the sender resigns as master or withdraws its candidacy.
     pub kind: WithdrawalKind,
 }
 

@@ -74,7 +74,7 @@ pub enum Output {
         group: GroupId,
         /// The address to add to or remove from the kernel.
         address: AddressId,
-        /// The state to maintain until the next `Output::Kernel` for this address.
+        /// Whether to keep the address in the kernel or out of it, until the next `Output::Kernel` for this address.
         wanted: Presence,
     },
     /// Control whether the kernel answers for a group's layer 2 VIPs. Later actions must wait until a `Permit::Close`
@@ -92,15 +92,15 @@ pub enum Output {
         /// The peer to compare with.
         with: NodeId,
     },
-    /// If a peer's manifest has the given digest, fetch the differing entries, then test, apply and load them; on
-    /// failure, change nothing. The result comes back as `Input::PullFinished`.
+    /// If a peer's configuration has the hash `digest`, fetch the configuration entries that differ on this node, then
+    /// test, apply and load them; on failure, change nothing. The result comes back as `Input::PullFinished`.
     Pull {
         /// The peer to fetch from.
         from: NodeId,
         /// The digest that this node's configuration must have once the fetched entries are applied.
         digest: Digest,
     },
-    /// Run the operator's hooks, after those requested earlier.
+    /// Run the operator's hooks, after any hooks that were requested earlier.
     Hook(Hook),
     /// Write this state to disk in the background. Only the newest state matters.
     Persist(PersistentState),

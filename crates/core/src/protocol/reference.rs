@@ -40,14 +40,14 @@ pub struct Admission {
     pub version: ReferenceVersion,
     /// The node that may become master despite its different configuration.
     pub node: NodeId,
-    /// The digest of the admitted configuration.
+    /// The hash of the node's configuration that the operator accepted. The override applies to no other configuration.
     pub digest: Digest,
     /// The digest of the reference configuration when the override was issued. The override is void once
     /// that digest changes.
     pub over: Digest,
 }
 
-/// Why a candidate may run although its configuration differs from the reference configuration.
+/// Why a candidate may be elected although its configuration differs from the reference configuration.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Exception {
     /// The candidate was already in service when its configuration began to differ, and no other candidate remains.

@@ -32,7 +32,7 @@ pub struct Status {
     pub standing: Standing,
     /// Why the node is ineligible or ranks behind others, and what would change that, in one sentence.
     pub standing_reason: Option<Arc<str>>,
-    /// The remainder of the voting delay after a restart.
+    /// How much longer this node must wait after its restart before it may vote.
     pub muted: Duration,
     /// The digest of the node's configuration. Until the files have been scanned, it covers only vipward's own
     /// settings.
@@ -81,7 +81,7 @@ pub struct Status {
 pub struct Pending {
     /// The added group, or the group of the added address.
     pub group: GroupId,
-    /// The address; `None` if the group itself has not started.
+    /// The added address that awaits confirmation; `None` if the whole group is not in use yet.
     pub address: Option<AddressId>,
     /// The nodes that have yet to confirm the new group or address. This node lists itself while an earlier removal of
     /// the same address is unfinished. Empty if the only wait is for a membership change or a new reference
@@ -92,7 +92,7 @@ pub struct Pending {
 /// How many of the connections through a master's LVS have been synchronized to a standby.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct LvsSyncProgress {
-    /// The number of connections that the standby knows.
+    /// The number of connections in the standby's LVS connection table.
     pub known: u32,
     /// The number of connections on the master.
     pub of: u32,
@@ -115,13 +115,14 @@ pub struct GroupStatus {
     pub lease_left: Duration,
     /// This node's configured priority.
     pub priority: Option<Priority>,
-    /// This node's priority after applying its checks.
+    /// This node's priority after subtracting the weights of its failing health checks.
     pub effective_priority: Option<Priority>,
     /// Whether a majority of voters is reachable, counting this node.
     pub quorum: bool,
     /// The state of the storage arbiter, if one is configured.
     pub arbiter: Option<ArbiterStatus>,
-    /// The restarting master that the group is reserved for, if known, and the remaining time.
+    /// The master whose role is reserved while its daemon restarts, if any, and how much longer the role stays
+    /// reserved.
     pub held: Option<(NodeId, Duration)>,
     /// What this node does with the addresses if it loses quorum as master.
     pub on_isolation: OnIsolation,

@@ -72,9 +72,10 @@ impl Timing {
         self.heartbeat_interval * self.misses
     }
 
-    /// A candidate's delay according to its priority and rank: `(256 - priority)/256 * H + rank * H/16`.
+    /// The extra delay before a standby starts an election, which lets the preferred standby start first. With `H` as
+    /// the heartbeat interval, the delay is `(256 - priority)/256 * H + rank * H/16`.
     ///
-    /// Source: RFC 9568 section 6.1, Skew_Time. The rank separates equal priorities.
+    /// Source: RFC 9568 section 6.1, Skew_Time. The rank gives different delays to nodes of equal priority.
     #[must_use]
     pub fn skew(&self, priority: Priority, rank: u32) -> Duration {
         let priority = u32::from(u8::from(priority));

@@ -58,7 +58,7 @@ macro_rules! index {
 }
 index!(NodeId, GroupId, AddressId, LinkId, CheckId);
 
-/// Identifies one incarnation of a process: 128 random bits chosen at startup.
+/// Identifies one run of the daemon, from its start to its exit: 128 random bits chosen at startup.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct BootId(pub u128);
 
@@ -75,8 +75,8 @@ impl fmt::Debug for BootId {
     }
 }
 
-/// The sequence number of a group's elections, and the fencing token for everything done under one. At most one
-/// node is ever elected in a term.
+/// The sequence number of a group's elections, and the fencing token for the elected master's actions. At most one node
+/// is ever elected in a term.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Term(pub u64);
 
@@ -88,7 +88,7 @@ impl Term {
     }
 }
 
-/// The sequence number of a message within one boot. Strictly increasing, and the same on all links.
+/// The sequence number of a message within one run of the daemon. Strictly increasing, and the same on all links.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SendNumber(pub u64);
 
@@ -100,7 +100,7 @@ pub struct RequestId(pub u64);
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct OperatorId(pub u64);
 
-/// Identifies a cloud call within one boot.
+/// Identifies a cloud call within one run of the daemon.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct CallId(pub u64);
 
@@ -273,7 +273,7 @@ impl AssociationId {
         Self(format!("{}{}", Self::NODE_PREFIX, node.0).into())
     }
 
-    /// The node of an ID made by [`Self::on_node`].
+    /// The node that a placeholder ID from [`Self::on_node`] refers to; `None` for an ID issued by the cloud.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
         self.0.strip_prefix(Self::NODE_PREFIX)?.parse().ok().map(NodeId)
@@ -368,7 +368,7 @@ pub enum Standing {
     Quarantined,
     /// An operator has enabled maintenance mode.
     Maintenance,
-    /// The node has returned recently. It is eligible, but ranks last.
+    /// The node has recently rejoined the cluster. It is eligible to become master, but ranks last in elections.
     Probation,
     /// The node is fully eligible to become master.
     Ready,

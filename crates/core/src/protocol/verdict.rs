@@ -80,7 +80,7 @@ pub enum Finding {
         holder: NodeId,
         /// The health of the owner's load balancer.
         service: ServiceHealth,
-        /// Why no failover would happen.
+        /// Why the next failure would cause an outage.
         risk: Risk,
     },
     /// This node has no quorum, but its peers may have one.
@@ -175,7 +175,7 @@ pub enum Risk {
     Damped,
     /// The master's cloud calls fail, so it would not notice or repair the loss of a VIP.
     Unverified,
-    /// The master's claims fail, but the last known owner of the VIPs still serves them.
+    /// The master's cloud calls to claim the VIPs fail, but the last known owner of the VIPs still serves them.
     ClaimsFail {
         /// The master.
         master: NodeId,
@@ -297,7 +297,7 @@ pub enum Obstacle {
     MembershipChange,
     /// The node's daemon is stopping.
     Stops,
-    /// The node's vote is reserved for this restarting master.
+    /// The node is reserving the master role for the given master, whose daemon is restarting.
     Keeps(NodeId),
     /// The node's preflight fails: it could be elected, but could not move the addresses.
     Preflight,

@@ -99,13 +99,13 @@ impl std::fmt::Display for Permille {
 /// A machine's resource measurements.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Vitals {
-    /// The degraded signals, worst first.
+    /// The host metrics, such as memory or disk errors, that show this machine to be degraded, worst first.
     pub declines: Vec<Degradation>,
-    /// The latest value of every available signal.
+    /// The latest value of every host metric that can be measured on this machine.
     pub values: Vec<(DegradationSignal, Permille)>,
     /// One message for each sign of overload. Overload follows the VIPs, so a switchover would not help.
     pub overload: Vec<Arc<str>>,
-    /// Whether degradation triggers a switchover, as opposed to only being reported.
+    /// Whether a degraded host metric triggers a switchover, as opposed to only being reported.
     pub acts: bool,
 }
 
@@ -116,9 +116,9 @@ pub struct Degradation {
     pub signal: DegradationSignal,
     /// The metric's measured value.
     pub value: Permille,
-    /// A short description of the degradation, for messages.
+    /// A short description of the problem that the host metric shows, for messages.
     pub what: Arc<str>,
-    /// Whether the degradation justifies a switchover.
+    /// Whether this host problem justifies switching the VIPs over to a different machine.
     pub moves: bool,
 }
 

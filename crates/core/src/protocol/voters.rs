@@ -2,8 +2,8 @@
 //!
 //! Voters are added, removed or replaced one at a time, by giving each node its new configuration file. A voter list
 //! becomes active on a node once it is on disk. The node then needs a majority of that list *and* of every earlier one,
-//! until every voter of the newest list has reported it and all earlier promises have expired; the majorities of two
-//! lists may have no voter in common. A dead voter therefore does not prevent the replacement of another.
+//! until every voter of the newest list has reported it and all leases granted earlier have expired; the majorities of
+//! two lists may have no voter in common. A dead voter therefore does not prevent the replacement of another.
 
 use vipward_faults::fault;
 
@@ -103,13 +103,13 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A membership with one list and no change in progress.
+    /// A membership with a single voter list and no change in progress.
     #[must_use]
     pub fn settled(voters: Voters) -> Self {
         Self { voters, former: Vec::new() }
     }
 
-    /// Whether no change is in progress.
+    /// Whether no membership change is in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.former.is_empty()

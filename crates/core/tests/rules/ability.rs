@@ -149,7 +149,7 @@ fn switchover_succeeds_if_both_nodes_have_same_interface_problem() {
 }
 
 #[test]
-fn master_does_not_resign_for_standby_that_has_just_started() {
+fn master_with_interface_down_does_not_fail_over_to_just_started_standby() {
     let mut net = running([A, B, W].map(secondary).map(with_two_vips));
     [B, A].into_iter().for_each(|node| set_second_carrier(&mut net, node, false));
     net.kill(B);
@@ -178,7 +178,7 @@ fn master_without_api_access_resigns_only_after_losing_vip() {
 }
 
 #[test]
-fn standby_causes_no_failover_if_unidentified_vip_owner_could_be_master() {
+fn no_failover_if_standby_sees_vip_on_unknown_eni_that_may_belong_to_master() {
     let mut net = running([A, B, W].map(config));
     net.failing.insert(A, CallOutcome::Timeout);
     net.held = outside();
@@ -232,7 +232,7 @@ fn default_route(state: DefaultRoute) -> Input {
 }
 
 #[test]
-fn standby_needs_default_route_at_startup_only_if_peer_has_default_route() {
+fn standby_started_without_default_route_is_unhealthy_only_if_master_has_one() {
     let mut net = running([A, B, W].map(config));
     net.input(B, default_route(DefaultRoute::Absent));
     for (on_master, level) in

@@ -20,11 +20,11 @@ fn admitted(out: &[Output]) -> usize {
 }
 
 #[test]
-fn admit_command_is_saved_and_broadcast_and_succeeds_once_quorum_has_it() {
+fn consistency_check_override_is_broadcast_and_succeeds_once_quorum_stores_it() {
     // This node rejoins with a different configuration than the master's, so it is quarantined.
     let mut rig = rejoined(config(B), OTHER);
     let out = rig.input(admit(B));
-    // The operator's admission is logged, saved and sent to the peers, and the node goes on probation.
+    // The `vipward admit` override is logged, saved and sent to the peers, and the node goes on probation.
     assert_eq!(admitted(&out), 1);
     let reported = beats(&out, W)[0].admissions.clone();
     assert_eq!((reported[0].node, reported[0].digest, reported[0].over), (B, OURS, OTHER));
@@ -32,14 +32,14 @@ fn admit_command_is_saved_and_broadcast_and_succeeds_once_quorum_has_it() {
     assert!(persists(&out).iter().any(|durable| durable.admissions == reported));
     assert_eq!(standing(&rig), Standing::Probation);
     assert_eq!(outcomes(&out), []);
-    // The admit command completes when a quorum has stored the admission.
+    // The admit command completes when a quorum has stored the override of the consistency check.
     let beat = next_beat(&mut rig, W);
     let answer = rig.answering_beat(W, &beat, Renewal::None, None);
     assert_eq!(outcomes(&rig.input(answer)), [Ok(Done::Admitted(B))]);
 }
 
 #[test]
-fn admit_command_times_out_without_quorum() {
+fn consistency_check_override_times_out_unless_quorum_stores_it() {
     let mut rig = rejoined(config(B), OTHER);
     rig.stores_admissions = false;
     rig.input(admit(B));
@@ -50,7 +50,7 @@ fn admit_command_times_out_without_quorum() {
 }
 
 #[test]
-fn refused_admit_command_reports_reason() {
+fn refused_consistency_check_override_reports_reason() {
     let mut rig = rejoined(config(B), OTHER);
     assert_eq!(outcomes(&rig.input(admit(W))), [Err(Refusal::NotABalancer(W))]);
     let nobody = NodeId(9);
@@ -62,7 +62,7 @@ fn refused_admit_command_reports_reason() {
 }
 
 #[test]
-fn admit_command_is_unnecessary_for_node_with_reference_config() {
+fn consistency_check_override_is_unnecessary_for_node_with_reference_config() {
     let mut rig = rejoined(config(B), OURS);
     let out = rig.input(admit(B));
     assert_eq!(
@@ -88,11 +88,11 @@ fn consistency_check_override_ends_when_node_config_changes() {
 fn consistency_check_override_ends_when_reference_config_changes() {
     let mut rig = rejoined(config(B), OTHER);
     rig.input(admit(B));
-    // The admission stays valid if the reference configuration gets a new term but keeps its digest.
+    // The `vipward admit` override stays valid if the reference configuration gets a new term but keeps its content.
     rig.reference = Some(reference(REFERENCE_TERM + 1, 0, OTHER));
     rig.beat(A, master_beat(OTHER));
     assert_eq!(standing(&rig), Standing::Probation);
-    // The admission ends when the reference configuration gets a different digest.
+    // The `vipward admit` override ends when the content of the reference configuration changes.
     rig.reference = Some(reference(REFERENCE_TERM + 1, 1, THIRD));
     rig.beat(A, master_beat(THIRD));
     assert_eq!(standing(&rig), Standing::Quarantined);
@@ -143,7 +143,7 @@ fn admit_command_run_on_peer_lets_quarantined_node_take_over() {
 }
 
 #[test]
-fn forced_switchover_rolls_out_new_config() {
+fn forced_switchover_makes_standbys_new_config_the_reference_config() {
     // The standby and the witness load a new configuration, while the master keeps the old one.
     let mut net = Net::settled();
     net.reload(B, OTHER);

@@ -87,7 +87,8 @@ impl Shared {
         }
     }
 
-    /// Describes the unavailable votes, given the names of the unreachable nodes. `None` without an arbiter.
+    /// Describes the unavailable voters: the unreachable nodes in `silent`, and the arbiter if it is unusable. `None`
+    /// if no arbiter is configured, or if every voter is available.
     pub(super) fn missing_votes(&self, silent: &[String]) -> Option<String> {
         self.config.arbiter?;
         let nodes = match silent {

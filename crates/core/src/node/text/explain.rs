@@ -138,8 +138,8 @@ impl Node {
                 let plural = if calls == 1 { "" } else { "s" };
                 let step = shared.config.longest_step(group.id);
                 let took = match shared.call_took {
-                    // The last call was probably a quick read, which does not predict a slow move, so
-                    // show the timeout instead.
+                    // The last cloud API call was probably a quick read, whose duration does not predict how long a
+                    // slow VIP move takes. Show the move's timeout instead.
                     _ if step > shared.config.call_timeout => {
                         format!(" (cloud.move_timeout allows {} per call)", seconds(step))
                     }

@@ -10,7 +10,7 @@ use crate::node::standing::{ComparisonResult, MissingInput};
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{Holder, NodeId, Standing, Timestamp};
 
-/// What a node is waiting for, and the remedy if an operator can help.
+/// What a node is waiting for before it can join the cluster, and the remedy if an operator can help.
 pub(super) struct PendingCondition {
     pub(super) why: String,
     pub(super) remedy: Option<String>,
@@ -21,7 +21,8 @@ impl PendingCondition {
         Self { why: why.into(), remedy: Some(remedy.into()) }
     }
 
-    /// A condition without a separate remedy: it resolves automatically, or `why` includes the remedy.
+    /// A reason for waiting that has no separate remedy: either the wait ends automatically, or `why` includes the
+    /// remedy.
     fn transient(why: impl Into<String>) -> Self {
         Self { why: why.into(), remedy: None }
     }
@@ -124,7 +125,7 @@ impl Node {
         }
     }
 
-    /// Why this node has no membership yet, with the remedy.
+    /// Why this node has not joined or bootstrapped a cluster yet, with the remedy.
     fn why_no_membership(&self, blocker: &BootstrapBlocker) -> PendingCondition {
         let shared = &self.shared;
         let names = |nodes: &[NodeId]| {

@@ -1,7 +1,7 @@
 //! The sentences that a node composes for operators. This module only reads the node's state.
 //!
-//! Short reasons in events stay with the transitions that they label. The lower layers, which cannot use this module,
-//! word their own alarms and refusals.
+//! The short reason in an event is defined next to the state transition that logs it. Modules in lower layers cannot
+//! import this module, so they define the text of their own alarms and refusals.
 
 pub(super) mod alarms;
 mod arbiter;
@@ -29,7 +29,7 @@ fn clause(sentence: &str) -> &str {
     sentence.trim_end_matches('.')
 }
 
-/// Formats the number of differing entries, and lists those that are named.
+/// Formats the number of configuration entries that differ between two nodes, followed by the names that are known.
 fn entries(differences: &Differences) -> String {
     let Differences { named, total } = differences;
     let shown = u32::try_from(named.len()).unwrap_or(u32::MAX);

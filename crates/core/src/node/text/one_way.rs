@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::node::Node;
 use crate::protocol::types::NodeId;
 
-/// A peer that has sent no heartbeat for this many leases, although it answers, cannot connect to this node.
+/// If a peer answers requests, but no heartbeat has arrived from it for this many lease periods, the peer is assumed to
+/// be unable to connect to this node.
 const MISSING_HEARTBEAT_LEASES: u32 = 3;
 
 /// Connections from one node to the other fail, while those in the opposite direction work.

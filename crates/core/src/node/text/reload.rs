@@ -1,4 +1,4 @@
-//! The reasons for refusing a reload, each with the safe procedure.
+//! The reasons for refusing a configuration reload. Each message explains how to make the change safely.
 
 use crate::protocol::config::GroupConfig;
 

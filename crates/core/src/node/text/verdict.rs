@@ -105,7 +105,7 @@ impl Node {
                     Mismatch::List => {
                         format!("{me} is rejected by {peers}: it is missing from [[nodes]] there")
                     }
-                    // With a single peer, either side may be wrong.
+                    // If only one peer rejects this node, either of the two may be misconfigured.
                     Mismatch::Key | Mismatch::Cluster | Mismatch::Version if by.len() == 1 => {
                         format!("{me} and {peers} reject each other: {}", differs.describe())
                     }
@@ -321,8 +321,8 @@ impl Node {
                 }
             }
         }
-        // A blocked port makes running nodes appear stopped, so list it first, unless a fatal check fails
-        // on the VIPs' owner.
+        // A blocked port makes running nodes appear stopped, so list one-way connectivity problems first, unless a
+        // fatal check fails on the VIPs' owner.
         let is_urgent = !matches!(finding, Finding::Down(Outage::Failing { .. }));
         for OneWay { problem, remedy } in self.one_way_peers() {
             advice.why.insert(if is_urgent { 0 } else { advice.why.len() }, problem.into());
@@ -444,8 +444,8 @@ impl Node {
         }
     }
 
-    /// Advises to fix the failing node that still receives the traffic. While the new master's claim is pending, that
-    /// ends the outage soonest.
+    /// Advises to fix the failing node that still receives the traffic. Until the cloud has moved the VIPs to the new
+    /// master, that fix is the quickest way to end the outage.
     fn on_failing_holder(&self, group: &Group, holder: NodeId, advice: &mut Advice) {
         let failing = self.failing(group.id, holder).filter(|it| built_in_remedy(it).is_none());
         let Some(failing) = failing else { return };
@@ -562,7 +562,7 @@ impl Node {
         self.name_vips(group, |_| true).unwrap_or_else(|| self.group_name(group).into())
     }
 
-    /// Names the selected VIPs by the first known IP address.
+    /// Formats the selected VIPs for a message: the first known IP address, and how many more are known.
     fn name_vips(&self, group: &Group, is_selected: impl Fn(&Address) -> bool) -> Option<String> {
         let names = self.shared.config.group(group.id).map_or(&[][..], |it| &it.address_names);
         let selected = group.ownership.addresses.iter().filter(|(_, it)| is_selected(it));
