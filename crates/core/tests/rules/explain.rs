@@ -15,7 +15,7 @@ fn outcome(explanation: &Explanation, failure: Failure) -> Prediction {
 }
 
 #[test]
-fn healthy_cluster_predicts_failover_only_for_master_failure() {
+fn explain_command_lists_only_master_failure_as_cause_of_failover() {
     let net = Net::settled();
     let reported = explain(&net, A);
     for (failure, expected) in [

@@ -29,7 +29,7 @@ fn first_master_broadcasts_its_config_as_reference_config() {
 }
 
 #[test]
-fn reference_config_changes_when_master_reloads() {
+fn config_that_nodes_must_match_changes_when_master_reloads() {
     let mut rig = master();
     let term = rig.group().term.0;
     reload(&mut rig, OTHER);

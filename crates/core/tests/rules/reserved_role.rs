@@ -411,7 +411,7 @@ fn master_restarted_with_new_config_keeps_role_if_peers_already_have_that_config
 }
 
 #[test]
-fn master_returning_with_different_config_loses_reserved_role() {
+fn master_whose_daemon_restarts_with_different_config_does_not_keep_its_role() {
     let mut net = settled();
     net.input(A, Input::Stop);
     net.run(millis(100));
