@@ -64,6 +64,11 @@ impl Electorate {
         Self { lists: lists.map(|voters| List::new(config, voters)).collect() }
     }
 
+    /// Whether a membership change is in progress.
+    pub(crate) fn is_joint(&self) -> bool {
+        self.lists.len() > 1
+    }
+
     /// Whether a single voter forms a quorum.
     pub(crate) fn is_single(&self) -> bool {
         self.lists.iter().all(|list| list.quorum() <= 1)

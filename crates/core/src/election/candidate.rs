@@ -585,7 +585,7 @@ impl Group {
             Some(successor) => {
                 let until = cx.now + lease;
                 self.voter.reserved = Some(Reservation { successor, until });
-                (lease, CandidateDelay::Skew)
+                (lease, CandidateDelay::AfterSuccessor { former: from })
             }
             None => (Duration::ZERO, CandidateDelay::Position { without: from }),
         };

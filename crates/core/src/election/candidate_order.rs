@@ -62,6 +62,12 @@ pub(crate) enum CandidateDelay {
         /// The former master, which does not count as a candidate.
         without: NodeId,
     },
+    /// The successor that a resigning master named has not been elected. The former master goes first if it can still
+    /// serve. Otherwise this is a failover, and the delay is that of `Position`.
+    AfterSuccessor {
+        /// The former master.
+        former: NodeId,
+    },
     /// Do not wait, because this node is the named successor.
     First,
 }
@@ -252,6 +258,13 @@ impl Group {
         }
     }
 
+    /// Whether a former master is eligible, and no failing check has lowered its priority below this node's.
+    fn is_fit_to_resume(&self, shared: &Shared, former: NodeId) -> bool {
+        let required =
+            shared.config.priority(self.id, former).min(shared.effective_priority(self.id));
+        self.peer_rank(shared, former).is_some_and(|rank| Some(rank.priority) >= required)
+    }
+
     #[fault(StandsWithoutNeed = Some(self.wait.from + shared.interval()))]
     #[fault(SilenceIgnored if self.wait.cause == Cause::MasterSilent = None)]
     fn wait_ends_at(&self, shared: &Shared) -> Option<Timestamp> {
@@ -287,7 +300,11 @@ impl Group {
                 // The VIPs' owner may become known or reachable shortly, because daemons do not start simultaneously.
                 StartupOwner::Unread | StartupOwner::Unreachable => skew(None) + owner_timeout,
             },
-            CandidateDelay::Position { without } => {
+            CandidateDelay::AfterSuccessor { former } if self.is_fit_to_resume(shared, former) => {
+                skew(lost)
+            }
+            CandidateDelay::Position { without }
+            | CandidateDelay::AfterSuccessor { former: without } => {
                 interval * self.position(shared, Some(without), false) / 4
             }
             CandidateDelay::First => Duration::ZERO,

@@ -83,6 +83,14 @@ impl Group {
         })
     }
 
+    /// The reservation that a resignation has cancelled, with no time left. Answers to heartbeats report it, because a
+    /// standby that the resignation did not reach would otherwise wait until the reservation expires.
+    pub(crate) fn cancelled_reservation(&self) -> Option<RestartReservation> {
+        let ReservedRole { node, term, .. } = self.voter.reserved_role?;
+        let is_cancelled = term >= self.term() && term <= self.voter.resigned;
+        is_cancelled.then_some(RestartReservation { node, term, left: Duration::ZERO })
+    }
+
     /// Handles a message that reserves the master role for a restarting node. The master itself may create or extend
     /// the reservation. A copy relayed by any other peer is accepted only if this node does not know the reservation
     /// yet.
@@ -95,6 +103,13 @@ impl Group {
         hold: RestartReservation,
     ) {
         let RestartReservation { node, term, left } = hold;
+        if left.is_zero() {
+            if let Some(known) = self.voter.reserved_role.as_mut().filter(|it| it.term == term) {
+                known.until = Timestamp::default();
+            }
+            return;
+        }
+
         let known = self.voter.reserved_role.filter(|known| known.term >= term);
         let asks = from == node && mastered.is_some_and(|mastered| mastered.term == term);
         let follows = || {
@@ -125,7 +140,9 @@ impl Group {
         hold: Option<RestartReservation>,
     ) {
         let Role::Master(mastership) = &self.role else { return };
-        let confirmed = hold.is_some_and(|hold| (hold.node, hold.term) == (me, mastership.term));
+        let confirmed = hold.is_some_and(|hold| {
+            (hold.node, hold.term) == (me, mastership.term) && !hold.left.is_zero()
+        });
         if let Some(restart) = &mut self.restart
             && let Some(confirmed_by) = restart.confirmed_by.get_mut(from.index())
         {
@@ -139,11 +156,8 @@ impl Group {
         if cx.shared.config.on_stop != OnStop::Hold {
             return false;
         }
-        let reason = if cx.shared.shuts_down {
-            "the machine is shutting down"
-        } else if !cx.shared.is_healthy(self.id) || cx.shared.effective_priority(self.id).is_none()
-        {
-            "this node is not eligible to be master"
+        let reason = if let Some(reason) = self.reason_to_leave(cx.shared) {
+            reason
         } else if self.releases(cx.shared) && self.kernel.is_used() {
             // Without its daemon, this machine could not release the VIPs.
             "its VIPs could be active on two nodes"
@@ -152,11 +166,27 @@ impl Group {
         } else {
             let confirmed_by = vec![false; cx.shared.config.nodes.len()];
             self.restart = Some(PendingRestart { since: cx.now, confirmed_by, is_logged: false });
+            // The reservation does not bind this process, which records it only in order to report its cancellation.
+            let (node, term) = (cx.shared.config.me, self.term());
+            self.voter.reserved_role =
+                Some(ReservedRole { node, term, until: Timestamp::default() });
             cx.shared.beat_now = true;
             return true;
         };
         self.hold_refused(cx, reason);
         false
+    }
+
+    /// Why the group must not stay on this node during the restart (rule: failover first).
+    fn reason_to_leave(&self, shared: &Shared) -> Option<&'static str> {
+        if shared.shuts_down {
+            Some("the machine is shutting down")
+        } else if !shared.is_healthy(self.id) || shared.effective_priority(self.id).is_none() {
+            Some("this node is not eligible to be master")
+        } else {
+            self.weighted_successor(shared)
+                .map(|_| "a failing check has lowered this node's priority")
+        }
     }
 
     fn hold_refused(&self, cx: &mut Cx<'_>, reason: &'static str) {
@@ -174,8 +204,8 @@ impl Group {
             self.restart = None;
             return;
         }
-        let reason = if cx.shared.shuts_down {
-            "the machine is shutting down"
+        let reason = if let Some(reason) = self.reason_to_leave(cx.shared) {
+            reason
         } else if self.is_reservation_confirmed(cx.shared) && !self.ownership.is_claiming() {
             if !is_logged {
                 let (node, left) = (cx.shared.config.me, cx.shared.config.restart_grace);

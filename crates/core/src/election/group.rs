@@ -18,6 +18,7 @@ use crate::election::candidate_order::ElectionWait;
 use crate::election::damping::Damping;
 use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
+use crate::election::move_backoff::FailedMoves;
 use crate::election::prevention::Prevention;
 use crate::election::takeover::Resignation;
 use crate::election::voter::Voter;
@@ -69,6 +70,7 @@ pub(crate) struct Group {
     /// The node that would preempt this master, and since when it has qualified.
     pub(crate) better: Option<(NodeId, Timestamp)>,
     pub(crate) evacuation: Evacuation,
+    pub(crate) failed_moves: FailedMoves,
     pub(crate) damping: Damping,
     pub(crate) ability: Ability,
     pub(crate) resignation: Resignation,
@@ -218,6 +220,7 @@ impl Group {
             restart: None,
             better: None,
             evacuation: Evacuation::default(),
+            failed_moves: FailedMoves::default(),
             damping: Damping::default(),
             ability: Ability::default(),
             resignation: Resignation::default(),
@@ -427,6 +430,11 @@ impl Group {
             || self.moves.len() > most
         {
             self.moves.pop_front();
+        }
+
+        self.failed_moves.expire(cx.now);
+        if matches!(self.role, Role::Backup) && self.handover.is_none() {
+            self.failed_moves.clear(); // The group has left this node.
         }
     }
 

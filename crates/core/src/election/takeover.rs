@@ -33,8 +33,6 @@ pub(crate) struct Resignation {
     for_possible_standby_at: Option<Timestamp>,
     /// When this master decided to resign. It may still be waiting for a health check or a cloud call to finish.
     due_since: Option<Timestamp>,
-    /// The earliest time at which a refused handover is offered again.
-    retry_at: Timestamp,
 }
 
 impl Group {
@@ -188,7 +186,7 @@ impl Group {
     #[fault(EmergencyAsSwitchover if self.best_successor(shared, false).is_none() = false)]
     #[fault(BudgetBlocksFailover if self.moves_exhausted(shared, shared.now) = false)]
     fn should_resign(&self, shared: &Shared) -> bool {
-        if !matches!(self.role, Role::Master(_)) || self.handover.is_some() {
+        if !matches!(self.role, Role::Master(_)) {
             return false;
         }
         let has_vip_failure = shared.vip_failure(self.id).is_some();
@@ -250,6 +248,7 @@ impl Group {
         }
         self.resignation.due_since = None;
         self.remember_attempt(shared);
+        self.await_election(shared);
         self.resign(cx, None, if claims_fail { Cause::Preventive } else { Cause::CheckFailed });
     }
 
@@ -279,59 +278,6 @@ impl Group {
         self.update_ability(cx);
         if !cx.shared.is_healthy(self.id) {
             self.resignation.for_possible_standby_at = Some(cx.now + RESIGNATION_RETRY_INTERVAL);
-        }
-    }
-
-    /// With `preempt`: the best standby that outranks this master and passes a weighted check that fails here.
-    #[fault(WeightIsFailback = None)]
-    pub(crate) fn weighted_successor(&self, shared: &Shared) -> Option<NodeId> {
-        let own = shared.effective_priority(self.id)?;
-        let penalty = |node, effective| {
-            shared
-                .config
-                .priority(self.id, node)
-                .map_or(0, u8::from)
-                .saturating_sub(u8::from(effective))
-        };
-        let own_penalty = penalty(shared.config.me, own);
-        let standbys = self.standbys(shared, Some(shared.config.me)).filter(|_| own_penalty > 0);
-        let ranked = standbys.filter_map(|node| Some((self.peer_rank(shared, node)?, node)));
-        let failing_services = |node| shared.lvs_report(node, self.id).unwrap_or_default().failing;
-        let better = ranked.filter(|(rank, node)| {
-            rank.priority > own
-                && penalty(*node, rank.priority) < own_penalty
-                && self.obstacle(shared, *node, None).is_none()
-                // A node that is degraded, or that the cloud will interrupt, would hand the group back.
-                && shared.is_host_healthy(*node)
-                && failing_services(*node) <= failing_services(shared.config.me)
-                // Skip older vipward versions, which report full priority while their checks are still undecided.
-                && shared.vip_report(*node, self.id).is_some()
-                // Voters reject a differing configuration while a node with the reference configuration can serve.
-                && rank.reference
-        });
-        better.max().map(|(_, node)| node)
-    }
-
-    /// Fails over because a failing check has lowered this master's priority. Unlike a failback, this ignores
-    /// `preempt_delay`, probation and the hourly limit on moves (rule: weighted failover).
-    pub(crate) fn fail_over_to(&mut self, cx: &mut Cx<'_>, successor: NodeId) {
-        let shared = &*cx.shared;
-        let mut checks = shared.config.checks.iter().zip(&shared.checks);
-        let still_fails = checks.any(|(config, check)| {
-            config.concerns(self.id)
-                && check.state == CheckState::Failing
-                && check.last_run_failed()
-        });
-        if !still_fails || shared.now < self.damping.until().max(self.resignation.retry_at) {
-            return;
-        }
-        self.resignation.retry_at = shared.now + shared.lease();
-        // Prefer a switchover, which keeps connections. Resign if the successor would refuse it, as on probation.
-        if self.best_of(shared, false, |node| node == successor).is_some() {
-            self.hand_over(cx, successor, Cause::CheckFailed, false, None);
-            self.advance_handover(cx);
-        } else {
-            self.resign(cx, Some(successor), Cause::CheckFailed);
         }
     }
 }

@@ -35,7 +35,7 @@ const TASKS: &[StepTask] = &[
         |group, shared| group.election_starts_at(shared).unwrap_or(Timestamp::NEVER),
         Group::start_election_if_due,
     ),
-    at(Group::resignation_deadline, Group::resign_if_unable),
+    at(Group::resignation_deadline, Group::fail_over_if_due),
     at(Group::preempt_deadline, Group::preempt_if_due),
     at(Group::restart_deadline, Group::advance_restart),
     at(

@@ -62,7 +62,7 @@ impl Node {
                 Some(Refusal::NoMajority)
             }
             Role::Holding(_) => Some(Refusal::Busy),
-            Role::Master(_) if group.handover.is_some() => Some(Refusal::Busy),
+            Role::Master(_) if group.is_moving(&self.shared) => Some(Refusal::Busy),
             Role::Master(_) => {
                 let has_no_successor = group.best_successor(&self.shared, false).is_none();
                 has_no_successor.then_some(Refusal::NoSuccessor)

@@ -120,7 +120,7 @@ pub enum Refusal {
     Preflight(NodeId),
     /// The group has changed its master as often as `moves_per_hour` allows.
     MovesExhausted,
-    /// A switchover of the group is already in progress.
+    /// A failover or switchover of the group is already in progress.
     Busy,
     /// The daemon is stopping.
     Stopping,
@@ -188,7 +188,7 @@ impl Refusal {
             ),
             Self::MovesExhausted => "the group has reached moves_per_hour; wait, or use --force"
                 .into(),
-            Self::Busy => "a switchover of this group is already in progress".into(),
+            Self::Busy => "a failover or switchover of this group is already in progress".into(),
             Self::Stopping => "the daemon is stopping".into(),
             Self::CallsPending => {
                 "the master's cloud calls did not finish within call_timeout; try again".into()

@@ -228,7 +228,7 @@ pub struct RestartReservation {
     pub node: NodeId,
     /// The term in which the restarting node was master.
     pub term: Term,
-    /// How much longer the master role stays reserved, on the sender's clock.
+    /// How much longer the master role stays reserved, on the sender's clock. Zero if the reservation was cancelled.
     pub left: Duration,
 }
 

@@ -265,6 +265,8 @@ pub enum Prediction {
     Outage,
     /// The failure has already happened.
     AlreadyFailed,
+    /// The outcome depends on voters that this node may be unable to observe.
+    Unknown,
 }
 
 /// A load balancer of a group, as listed by `vipward explain`.

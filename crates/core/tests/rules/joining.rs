@@ -470,3 +470,35 @@ fn failing_master_hands_over_to_standby_with_outdated_voter_list() {
     net.run(H * 90);
     assert!(net.role_changes().iter().any(|it| (it.0, it.2) == (B, RoleName::Master)));
 }
+
+#[test]
+fn explain_does_not_rule_out_failover_while_standby_uses_previous_membership() {
+    // Five voters are required, so that the standby can be elected without the lost voter.
+    let five = |me, listed: &[NodeId]| {
+        with(four(me, listed), |it| it.nodes[A2.index()].name = "lb-c".into())
+    };
+    let (old, new) = ([A, B, W, W2, A2], [A, B2, W, W2, A2]);
+    let mut net = stopped_cluster();
+    old.iter().for_each(|node| start_empty(&mut net, five(*node, &old)));
+    net.run(H * 60);
+
+    // The replacement of lb-b reaches only the master and one witness, and the other witness dies.
+    for node in [A, W] {
+        assert_eq!(net.try_reload(node, five(node, &new)), Vec::<String>::new());
+    }
+    net.run(H * 10);
+    net.kill(W2);
+    start_empty(&mut net, five(B2, &new));
+    net.run(H * 10);
+    assert_eq!((net.masters(), net.standing(B2)), (vec![A], Standing::Joining));
+
+    for node in [A, B2] {
+        let cases = net.explain(node, WEB).unwrap().cases;
+        let loss = cases.iter().find(|it| it.failure == Failure::Node(W)).unwrap();
+        assert_eq!(loss.outcome, Prediction::Unknown, "{}", loss.then);
+    }
+
+    net.kill(W);
+    net.run(H * 30);
+    assert_eq!(net.masters(), [A2]);
+}

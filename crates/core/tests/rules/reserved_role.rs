@@ -227,14 +227,15 @@ fn restarted_master_gets_vote_immediately_if_master_role_is_reserved_for_it() {
 
 #[test]
 fn resignation_or_new_election_ends_role_reservation() {
-    for ends in [
-        Beat::idle().withdrawing(crate::peer_messages::resignation(TERM, None)),
-        Beat { elected: Some(Elected { term: Term(TERM + 1), node: A }), ..Beat::idle() },
+    let cancelled = Some(reservation(TERM, Duration::ZERO));
+    for (ends, reported) in [
+        (Beat::idle().withdrawing(crate::peer_messages::resignation(TERM, None)), cancelled),
+        (Beat { elected: Some(Elected { term: Term(TERM + 1), node: A }), ..Beat::idle() }, None),
     ] {
         let mut rig = witness();
         rig.beat(A, Beat { hold: Some(reservation(TERM, GRACE)), ..Beat::master(TERM) });
         let out = rig.beat(A, ends);
-        assert_eq!(beat_answer(&out).hold, None);
+        assert_eq!(beat_answer(&out).hold, reported);
     }
 }
 

@@ -216,11 +216,21 @@ impl Node {
     }
 
     fn after_quorum_loss(&self, group: &Group, master: NodeId) -> (Prediction, String) {
+        // A node that has missed the change needs a majority of only its own list, in which removed machines still vote.
+        let is_changing = self.shared.electorate_of(master).is_joint();
         let master = self.shared.config.name(master);
+
         match group.releases(&self.shared) {
             true => (
                 Prediction::Outage,
                 format!("OUTAGE expected: quorum is lost, and {master} releases the VIPs"),
+            ),
+            false if is_changing => (
+                Prediction::Unknown,
+                format!(
+                    "quorum is lost, and the outcome is unknown: a node that has missed the membership change \
+                     may take over from {master}"
+                ),
             ),
             false => (
                 Prediction::Stays,

@@ -7,6 +7,7 @@ pub(super) mod alarms;
 mod arbiter;
 pub(super) mod drill;
 mod explain;
+mod failed_moves;
 mod ineligibility;
 mod obstacles;
 mod one_way;

@@ -321,6 +321,10 @@ impl Node {
                 }
             }
         }
+
+        let failed_moves = able.iter().filter_map(|it| self.describe_failed_move(group, it.node));
+        advice.why.extend(failed_moves.map(Arc::from));
+
         // A blocked port makes running nodes appear stopped, so list one-way connectivity problems first, unless a
         // fatal check fails on the VIPs' owner.
         let is_urgent = !matches!(finding, Finding::Down(Outage::Failing { .. }));

@@ -107,7 +107,9 @@ impl Observer {
     pub(super) fn reservation_confirmed(&mut self, node: usize, from: usize, answer: &Answer) {
         let Answer::Heartbeat(answer) = answer else { return };
         for group in &answer.groups {
-            if let Some(hold) = group.hold.filter(|hold| hold.node.index() == node) {
+            if let Some(hold) =
+                group.hold.filter(|hold| hold.node.index() == node && !hold.left.is_zero())
+            {
                 let confirmed = &mut self.reservations.confirmed[node][group.group.index()][from];
                 *confirmed = hold.term.0.max(*confirmed);
             }
