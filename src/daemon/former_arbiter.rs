@@ -64,9 +64,7 @@ impl Location {
     }
 
     async fn save(&self, path: &Path) -> io::Result<()> {
-        let temporary = path.with_extension("json.new");
-        tokio::fs::write(&temporary, serde_json::to_vec(self)?).await?;
-        tokio::fs::rename(&temporary, path).await
+        vipward_sys::file::replace_async(path.to_owned(), serde_json::to_vec(self)?).await
     }
 }
 

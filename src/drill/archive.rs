@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 use vipward_admin::journal;
 use vipward_config::drill_id;
 use vipward_core::{Digest, DrillKind};
+use vipward_sys::file;
 
 use super::probe::ProbeResults;
 use super::report::Report;
@@ -170,11 +171,7 @@ impl OwnedDirectory {
 
     /// Writes a file atomically.
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let new = self.path(&format!("{name}.new"));
-        let mut file = fs::File::create(&new)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(new, self.path(name))
+        file::replace(&self.path(name), bytes, file::DEFAULT_MODE)
     }
 }
 

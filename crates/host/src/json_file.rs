@@ -1,4 +1,4 @@
-//! Small JSON files in the state directory whose loss after a power failure is harmless.
+//! Small JSON files in the state directory that are written in the background, and that the daemon can start without.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,15 +19,11 @@ pub(crate) fn load<T: Default + DeserializeOwned>(path: &Path, consequence: &str
     })
 }
 
-/// Replaces the file whenever the value changes, without `fsync`.
+/// Replaces the file whenever the value changes. The sender never waits for the disk.
 pub(crate) async fn store<T: Serialize>(path: PathBuf, mut value: watch::Receiver<T>) {
-    let temporary = path.with_extension("json.new");
     while value.changed().await.is_ok() {
         let bytes = serde_json::to_vec(&*value.borrow_and_update());
-        let written = async {
-            tokio::fs::write(&temporary, bytes?).await?;
-            tokio::fs::rename(&temporary, &path).await
-        };
+        let written = async { vipward_sys::file::replace_async(path.clone(), bytes?).await };
         if let Err(error) = written.await {
             tracing::warn!(%error, "cannot write {}", path.display());
         }

@@ -1,9 +1,7 @@
 //! The format of `state.json`. Terms are keyed by group name, so reordering groups is safe.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -19,7 +17,6 @@ use super::{MachineId, StateOwner};
 
 /// The file's name.
 pub(super) const NAME: &str = "state.json";
-const TEMPORARY_NAME: &str = "state.json.new";
 
 /// The version written, and the newest one read.
 const VERSION: u32 = 1;
@@ -360,14 +357,8 @@ impl StateFile {
 
     /// Replaces the file as a whole: after a power cut there is the old one or the new one.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
-        let new = directory.join(TEMPORARY_NAME);
-        let mut options = OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o640).open(&new)?;
         let mut bytes = serde_json::to_vec_pretty(self)?;
         bytes.push(b'\n');
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, directory.join(NAME))?;
-        File::open(directory)?.sync_all()
+        vipward_sys::file::replace(&directory.join(NAME), &bytes, 0o640)
     }
 }

@@ -4,8 +4,7 @@
 //! is written to disk in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use vipward_sys::file;
 
 use crate::lvs::ServiceName;
 
 const NAME: &str = "lvs.json";
-const TEMPORARY_NAME: &str = "lvs.json.new";
 /// How long [`Store::flush`] waits for the disk.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a failed write.
@@ -61,8 +60,8 @@ impl Store {
         directory: &Path,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let path = directory.join(NAME);
-        let read = vipward_sys::file::read(&path)
-            .and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?));
+        let read =
+            file::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?));
         let record = read.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %path.display(), %error, "ignoring the unreadable LVS state");
@@ -164,10 +163,5 @@ async fn save_changes(
 }
 
 fn write(directory: &Path, record: &Record) -> io::Result<()> {
-    let temporary = directory.join(TEMPORARY_NAME);
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec(record)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, directory.join(NAME))?;
-    File::open(directory)?.sync_all()
+    file::replace(&directory.join(NAME), &serde_json::to_vec(record)?, file::DEFAULT_MODE)
 }
