@@ -33,6 +33,9 @@ struct Form {
     /// Each voter's name, and where it listens; absent where no list was told yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     voters: Option<BTreeMap<String, String>>,
+    /// Whether the holder resigns if a standby asks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    yields: bool,
     nonce: String,
 }
 
@@ -83,6 +86,7 @@ pub(super) fn write(record: &ArbiterRecord, cluster: &str, group: &str) -> Encod
             digest: reference.digest.to_string(),
         }),
         voters: record.voters.as_ref().map(Voters::to_map),
+        yields: record.yields,
         nonce: nonce.clone(),
     };
     // Text and numbers always serialise; an empty text would be refused by every reader.
@@ -128,7 +132,15 @@ pub(super) fn read(text: &str, cluster: &str, group: &str) -> Result<ArbiterReco
     };
     let nonce = u64::from_str_radix(&form.nonce, 16).map_err(|error| malformed(&error))?;
     let voters = form.voters.map(Voters::from_iter);
-    Ok(ArbiterRecord { vote, term: term(form.term)?, lease, reference, voters, nonce })
+    Ok(ArbiterRecord {
+        vote,
+        term: term(form.term)?,
+        lease,
+        reference,
+        voters,
+        yields: form.yields,
+        nonce,
+    })
 }
 
 #[cfg(test)]
@@ -150,6 +162,7 @@ mod tests {
             voters: Some(
                 ["lb-a", "lb-b", "#arbiter"].map(|it| (it.into(), at(it))).into_iter().collect(),
             ),
+            yields: false,
             nonce: u64::MAX,
         }
     }
@@ -162,7 +175,7 @@ mod tests {
     fn what_was_written_is_read_again() {
         let free =
             ArbiterRecord { vote: ArbiterVote::Free, reference: None, voters: None, ..held() };
-        for record in [held(), free] {
+        for record in [held(), free, ArbiterRecord { yields: true, ..held() }] {
             let draft = write(&record, "web-prod", "web");
             assert_eq!(read(&draft.text, "web-prod", "web"), Ok(record), "{}", draft.text);
             assert!(draft.text.contains(&draft.nonce) && draft.text.len() < MAX_RECORD_BYTES / 4);

@@ -9,8 +9,8 @@ use crate::protocol::arbiter::arbiter_delay;
 use crate::protocol::types::{GroupId, NodeId, Timestamp};
 use crate::protocol::voters::Voters;
 
-/// The timeout of a request to the arbiter's storage is the arbiter lease divided by this.
-const TIMEOUTS_PER_LEASE: u32 = 5;
+/// How many times per arbiter lease a node reads a record that it is watching.
+const READS_PER_LEASE: u32 = 5;
 
 impl Shared {
     pub(crate) fn my_name(&self) -> &str {
@@ -57,9 +57,9 @@ impl Shared {
     /// wait starts at the last membership change. It also starts again when this node restarts, because the time of
     /// that change is then unknown.
     pub(crate) fn removed_votes_expire_at(&self) -> Timestamp {
-        // A removed machine learns of its removal within 0.6 arbiter leases: two storage reads and the pause between
+        // A removed machine learns of its removal within one arbiter lease: two storage reads and the pause between
         // them. The last vote that it acquired stays valid for another 0.9 arbiter leases.
-        self.members.since_time + self.arbiter_lease() * 3 / 2
+        self.members.since_time + self.arbiter_lease() * 2
     }
 
     /// Whether a removed machine may still be master of some group with the arbiter's vote.
@@ -111,8 +111,15 @@ impl Shared {
         self.is_reachable_within(voter, self.arbiter_delay())
     }
 
-    /// The timeout of one request to the arbiter's storage.
+    /// The pause between two reads of a record that this node is watching.
+    pub(crate) fn arbiter_poll_interval(&self) -> Duration {
+        self.arbiter_lease() / READS_PER_LEASE
+    }
+
+    /// The timeout of one request to the arbiter's storage. The write that acquires the vote and the write that renews it
+    /// must both complete in the 90 % of the lease for which the vote counts, so slower storage is of no use.
+    #[fault(SlowStorageTimesOut = self.arbiter_lease() / 5)]
     pub(crate) fn arbiter_timeout(&self) -> Duration {
-        self.arbiter_lease() / TIMEOUTS_PER_LEASE
+        self.arbiter_lease() * 2 / 5
     }
 }

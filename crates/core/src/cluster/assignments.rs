@@ -203,8 +203,17 @@ impl Shared {
     }
 
     /// Records that a cluster member owns an address. The address may now have clients, so claiming it must not wait.
+    ///
+    /// The address stays new while a weighted check of the owner has not passed. Fatal checks need no such test, because
+    /// a node claims nothing until they pass.
     #[fault(FailoverWaitsLikeFirstClaim = ())]
-    pub(crate) fn note_served(&mut self, slot: Slot) {
+    pub(crate) fn note_served(&mut self, slot: Slot, owner: NodeId) {
+        let (group, _) = slot;
+        let reported = self.reported_priority(group, owner);
+        if reported.is_some() && reported < self.config.priority(group, owner) {
+            return;
+        }
+
         let name = address_name(&self.config, slot);
         self.assignments.never_served.retain(|it| Some(it) != name);
     }

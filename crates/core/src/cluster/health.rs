@@ -73,40 +73,52 @@ impl Check {
     }
 }
 
-/// This node's priority in `group` after its checks; `None` if it cannot hold the group.
+/// This node's priority in `group` after its failing checks; `None` if it cannot hold the group.
 pub(crate) fn effective_priority(
     config: &Config,
     checks: &[Check],
     group: GroupId,
 ) -> Option<Priority> {
-    let configured = config.priority(group, config.me)?;
-    let penalty = failing(config, checks, group)
-        .filter_map(|check| match check.effect {
-            CheckEffect::Weight(weight) => Some(weight),
-            CheckEffect::Fatal => None,
-        })
-        .fold(0_u32, u32::saturating_add);
-    Some(configured.less(penalty))
+    Some(config.priority(group, config.me)?.less(weight(
+        config,
+        checks,
+        group,
+        CheckState::Failing,
+    )))
 }
 
-/// The total weight of the health checks whose state is still unknown: they have neither passed nor failed `fall`
-/// times.
-pub(crate) fn unproven_weight(config: &Config, checks: &[Check], group: GroupId) -> u32 {
-    let unproven = config
-        .checks
-        .iter()
-        .zip(checks)
-        .filter(|(config, check)| config.concerns(group) && check.state == CheckState::Unknown);
-    let weights = unproven.map(|(config, _)| match config.effect {
+/// The total weight of the group's checks that are in `state`.
+pub(crate) fn weight(config: &Config, checks: &[Check], group: GroupId, state: CheckState) -> u32 {
+    let weights = in_state(config, checks, group, state).map(|check| match check.effect {
         CheckEffect::Weight(weight) => weight,
         CheckEffect::Fatal => 0,
     });
     weights.fold(0, u32::saturating_add)
 }
 
-/// Whether no fatal check fails for `group`.
-pub(crate) fn is_healthy(config: &Config, checks: &[Check], group: GroupId) -> bool {
-    failing(config, checks, group).all(|check| check.effect != CheckEffect::Fatal)
+/// The worst state among the group's fatal checks (rule: unknown health).
+pub(crate) fn fatal_state(config: &Config, checks: &[Check], group: GroupId) -> CheckState {
+    let occurs = |state: &CheckState| {
+        in_state(config, checks, group, *state).any(|check| check.effect == CheckEffect::Fatal)
+    };
+    [CheckState::Failing, CheckState::Unknown]
+        .into_iter()
+        .find(occurs)
+        .unwrap_or(CheckState::Passing)
+}
+
+/// The states of the checks of `new` after a reload. Only added and changed checks become unknown.
+pub(crate) fn after_reload(
+    old: &Config,
+    checks: &[Check],
+    new: &Config,
+    now: Timestamp,
+) -> Vec<Check> {
+    let previous = |config| old.checks.iter().zip(checks).find(|(it, _)| *it == config);
+    new.checks
+        .iter()
+        .map(|it| previous(it).map_or_else(|| Check::new(now), |(_, check)| check.clone()))
+        .collect()
 }
 
 /// A short description of the group's failing fatal checks and their reasons, for peers.
@@ -144,13 +156,14 @@ pub(crate) fn brief(text: &str) -> Arc<str> {
     }
 }
 
-fn failing<'a>(
+fn in_state<'a>(
     config: &'a Config,
     checks: &'a [Check],
     group: GroupId,
+    state: CheckState,
 ) -> impl Iterator<Item = &'a CheckConfig> + 'a {
     let states = config.checks.iter().zip(checks);
     states
-        .filter(move |(config, check)| check.state == CheckState::Failing && config.concerns(group))
+        .filter(move |(config, check)| check.state == state && config.concerns(group))
         .map(|(config, _)| config)
 }

@@ -18,8 +18,10 @@ impl Group {
                 let owner = self.elected.filter(|_| self.may_dispute(cx.shared));
                 self.ownership.track_peer_claim(cx.now, owner);
                 let is_claimed = self.is_claimed_by_master(cx.shared);
-                if is_claimed {
-                    self.ownership.in_service().for_each(|id| cx.shared.note_served((self.id, id)));
+                if let Some(master) = self.elected.filter(|_| is_claimed) {
+                    self.ownership
+                        .in_service()
+                        .for_each(|id| cx.shared.note_served((self.id, id), master.node));
                 }
                 self.ownership.track_departure(cx.shared, is_claimed);
                 self.expects_traffic &= !self.ownership.have_all_left(cx.shared);

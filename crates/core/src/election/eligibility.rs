@@ -146,7 +146,7 @@ impl Group {
         let able = shared.standing.is_eligible()
             && goes_first(shared.preflight_ok())
             && shared.digest() == reference.digest
-            && shared.is_healthy(self.id)
+            && self.is_fit_to_serve(shared)
             && shared.stopping.is_none()
             && shared.can_be_elected(me, &shared.reported_peers)
             && shared.config.priority(self.id, me).is_some();

@@ -20,6 +20,7 @@ use crate::election::graceful_restart::PendingRestart;
 use crate::election::handover::{Evacuation, Handover};
 use crate::election::move_backoff::FailedMoves;
 use crate::election::prevention::Prevention;
+use crate::election::resumption::Resumption;
 use crate::election::takeover::Resignation;
 use crate::election::voter::Voter;
 use crate::protocol::alarm::AlarmName;
@@ -49,6 +50,8 @@ pub(crate) struct Group {
     pub(crate) elected: Option<Elected>,
     /// The highest elected term known from stored state, which does not record the winner.
     pub(crate) elected_floor: Term,
+    /// The last term in which this node was elected, possibly before a restart.
+    pub(crate) won: Option<Term>,
     /// The last peer whose heartbeat reported that it is master with a valid lease.
     pub(crate) master: Option<KnownMaster>,
     /// The election timer.
@@ -74,6 +77,7 @@ pub(crate) struct Group {
     pub(crate) damping: Damping,
     pub(crate) ability: Ability,
     pub(crate) resignation: Resignation,
+    pub(crate) resumption: Resumption,
     /// The start time of the last candidacy, if it failed because too few voters answered.
     pub(crate) unanswered_at: Option<Timestamp>,
     /// The state of proactive failover.
@@ -208,6 +212,7 @@ impl Group {
             candidacy: None,
             elected: None,
             elected_floor: shared.disk.elected.get(id.index()).copied().unwrap_or_default(),
+            won: shared.disk.won.get(&id).copied(),
             master: None,
             wait: ElectionWait::for_start(shared),
             retry_at: shared.now,
@@ -224,6 +229,7 @@ impl Group {
             damping: Damping::default(),
             ability: Ability::default(),
             resignation: Resignation::default(),
+            resumption: Resumption::default(),
             unanswered_at: None,
             prevention: Prevention::default(),
             ownership: Ownership::new(shared, id),
@@ -360,6 +366,7 @@ impl Group {
             }
         }
         if elected.node == cx.shared.config.me {
+            self.won = Some(elected.term);
             return;
         }
         // Wait a full heartbeat timeout for the new master's heartbeats before starting another election.
@@ -399,7 +406,7 @@ impl Group {
         !matches!(self.role, Role::None)
             && shared.stopping.is_none()
             && self.eligible_from(shared).is_some()
-            && (shared.is_healthy(self.id) || self.may_undo_resignation(shared))
+            && (self.is_fit_to_serve(shared) || self.may_resume(shared))
             && shared.effective_priority(self.id).is_some()
             && shared.is_reserved(self.next_term())
             && !self.are_terms_exhausted()

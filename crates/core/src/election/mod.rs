@@ -17,6 +17,7 @@ pub(crate) mod mastership;
 pub(crate) mod move_backoff;
 mod precedence;
 pub(crate) mod prevention;
+pub(crate) mod resumption;
 pub(crate) mod role_effects;
 pub(crate) mod takeover;
 pub(crate) mod timers;

@@ -11,6 +11,7 @@ use crate::addresses::authority::{Authority, LeaseState};
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::protocol::config::OnIsolation;
+use crate::protocol::event::CheckState;
 use crate::protocol::input::{CallOutcome, KernelState};
 use crate::protocol::output::Presence;
 use crate::protocol::types::{AddressId, CallId, Timestamp};
@@ -34,11 +35,12 @@ impl Group {
         Authority { group: self.id, elected: self.term(), lease }
     }
 
-    /// Whether this node's load balancer is down. A claim could then take a VIP away from a node that still serves it
-    /// (rule: takeover).
+    /// Whether this node's load balancer is down or has not been checked yet. A claim could then take a VIP away from a
+    /// node that still serves it (rule: takeover).
     #[fault(FailingMasterClaims = false)]
     fn would_claim_in_vain(&self, shared: &Shared) -> bool {
         self.last_failure(shared).is_some()
+            || shared.fatal_checks(self.id).any(|it| it.state == CheckState::Unknown)
     }
 
     /// Issues the kernel changes and cloud calls that are due.

@@ -18,13 +18,6 @@ use crate::protocol::types::{Cause, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::Obstacle;
 use crate::protocol::voters::Membership;
 
-/// An unhealthy master that has resigned waits at least twice this many lease periods for a successor. If none is
-/// elected, the former master may be elected again.
-const SUCCESSOR_LEASES: u32 = 5;
-/// The delay before an unhealthy master resigns a second time, if its first resignation produced no successor. It
-/// applies while no standby is known to be electable.
-const RESIGNATION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-
 /// The timers that determine when a master that cannot serve its VIPs resigns.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Resignation {
@@ -36,11 +29,27 @@ pub(crate) struct Resignation {
 }
 
 impl Group {
+    /// Whether this node's fatal checks allow it to be master. An unknown result is no reason to move a VIP, either to
+    /// this node or away from it (rule: unknown health).
+    #[fault(UnknownCountsAsPassing = shared.is_healthy(self.id))]
+    pub(crate) fn is_fit_to_serve(&self, shared: &Shared) -> bool {
+        let me = shared.config.me;
+        match shared.health(self.id) {
+            CheckState::Passing => true,
+            CheckState::Failing => false,
+            CheckState::Unknown => {
+                matches!(self.role, Role::Master(_) | Role::Holding(_))
+                    || self.is_reserved_for(shared.now, me)
+                    || self.master.is_none() && self.ownership.holder() == Some(me)
+            }
+        }
+    }
+
     /// What prevents `node` from becoming master, regardless of quorum.
     pub(crate) fn ineligibility(&self, shared: &Shared, node: NodeId) -> Option<Obstacle> {
         let restarted = shared.peer(node).is_some_and(Peer::beat_predates_crash);
         let (healthy, standing) = if node == shared.config.me {
-            (shared.is_healthy(self.id), shared.standing)
+            (self.is_fit_to_serve(shared), shared.standing)
         } else if let Some(beat) = shared.live_beat(node).filter(|_| !restarted) {
             let group = beat.groups.iter().find(|it| it.group == self.id);
             (group.is_some_and(|it| it.healthy && it.priority.is_some()), beat.standing)
@@ -144,44 +153,6 @@ impl Group {
             && matches!(self.obstacle(shared, node, None), Some(Obstacle::NoMajority { .. }))
     }
 
-    /// Whether a standby that does not look electable from here may be elected once this master has resigned.
-    fn has_possible_standby(&self, shared: &Shared) -> bool {
-        // If a voter answers but its heartbeats are blocked by a firewall, assume that it can reach the standby.
-        let reaches = |voter, node| {
-            shared.is_reachable(shared.now, voter)
-                && shared.live_beat(voter).is_none_or(|it| it.hears.contains(&node))
-        };
-        // A running machine that this node has removed may still be elected by voters that have not removed it yet.
-        let removed = !shared.members.is_settled()
-            && shared.other_cluster().unlisted_senders().next().is_some();
-        removed
-            || self.standbys(shared, Some(shared.config.me)).any(|node| {
-                match self.obstacle(shared, node, None) {
-                    Some(Obstacle::Dead)
-                        if shared.peer(node).is_some_and(|it| {
-                            shared.now.since(it.connect_refused_at) <= shared.lease()
-                        }) =>
-                    {
-                        false
-                    }
-                    // An unreachable standby may be running behind a partition, even if it was seen dead earlier.
-                    Some(Obstacle::Dead | Obstacle::Silent | Obstacle::Refuses(_)) => {
-                        shared.has_arbiter()
-                            || shared.config.peers().any(|voter| reaches(voter, node))
-                    }
-                    // If all load balancers have the same configuration, the quarantined standby becomes eligible once
-                    // there is no master, although it differs from the reference configuration (rule: cold start).
-                    Some(Obstacle::Standing(Standing::Quarantined)) => {
-                        self.id.index() == 0
-                            && shared
-                                .other_balancers()
-                                .all(|it| shared.digest_of(it) == Some(shared.digest()))
-                    }
-                    Some(_) | None => self.may_have_quorum(shared, node),
-                }
-            })
-    }
-
     /// Whether this node is a master that cannot serve, and another node may do better.
     #[fault(EmergencyAsSwitchover if self.best_successor(shared, false).is_none() = false)]
     #[fault(BudgetBlocksFailover if self.moves_exhausted(shared, shared.now) = false)]
@@ -226,7 +197,7 @@ impl Group {
         let shared = &*cx.shared;
         // Wait one lease before resigning for a standby that may be behind a partition. The standby may instead be
         // starting, or may have just died.
-        let possible = !shared.is_healthy(self.id) && self.has_possible_standby(shared);
+        let possible = !shared.is_healthy(self.id) && self.is_resignation_worth_trying(shared);
         let at = self.resignation.for_possible_standby_at.or(Some(shared.now + shared.lease()));
         self.resignation.for_possible_standby_at = at.filter(|_| possible);
         if !self.is_resigning(shared) {
@@ -260,25 +231,12 @@ impl Group {
         times.filter(|at| *at > shared.now).min().unwrap_or(Timestamp::NEVER)
     }
 
-    /// Whether an unhealthy former master may be elected again because no successor was elected
-    /// (rule: failed resignation). This applies only to groups with layer 2 VIPs, which are down without a master.
-    #[fault(ResignationIsFinal = false)]
-    pub(crate) fn may_undo_resignation(&self, shared: &Shared) -> bool {
-        let timeout = shared.arbiter_lease().max(shared.lease() * SUCCESSOR_LEASES) * 2;
-        matches!(self.role, Role::Holding(_))
-            && shared.now.since(self.wait.from) >= timeout
-            && self.allow_rule.is_used()
-            && self.vip_report().able > 0
-            && self.electable_peers(shared).next().is_none()
-    }
-
     /// Re-evaluates which VIPs this node can serve after it is elected, forgetting the failures of its last mastership.
     pub(crate) fn begin_attempt(&mut self, cx: &mut Cx<'_>) {
         self.ability.forget_attempt();
         self.update_ability(cx);
-        if !cx.shared.is_healthy(self.id) {
-            self.resignation.for_possible_standby_at = Some(cx.now + RESIGNATION_RETRY_INTERVAL);
-        }
+        self.resignation = Resignation::default();
+        self.note_resumption(cx.shared);
     }
 }
 

@@ -24,6 +24,7 @@ const fn after_each_step(act: fn(&mut Group, &mut Cx<'_>)) -> StepTask {
 const TASKS: &[StepTask] = &[
     after_each_step(Group::forget_old_moves),
     after_each_step(Group::update_ability),
+    after_each_step(Group::track_resumption),
     after_each_step(Group::cancel_own_reservation),
     at(Group::deferred_deadline, Group::answer_deferred),
     at(

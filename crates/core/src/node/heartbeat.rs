@@ -72,7 +72,9 @@ impl Node {
                 *term = group.term().max(*term);
             }
         }
-        if let Some(durable) = self.shared.next_write(seen, &elected) {
+
+        let won = self.groups.iter().filter_map(|group| Some((group.id, group.won?))).collect();
+        if let Some(durable) = self.shared.next_write(seen, &elected, won) {
             out.push(Output::Persist(durable));
         }
     }

@@ -27,7 +27,7 @@ use vipward_faults::fault;
 
 use crate::cluster::commands::Forward;
 use crate::cluster::commands::ReplyTarget;
-use crate::cluster::health::{Check, brief};
+use crate::cluster::health::{after_reload, brief};
 use crate::cluster::peer::ContactKind;
 use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
@@ -274,7 +274,8 @@ impl Node {
             self.apply_node_list(now, &config, out);
         }
         if self.shared.config.checks != config.checks {
-            self.shared.checks = config.checks.iter().map(|_| Check::new(now)).collect();
+            self.shared.checks =
+                after_reload(&self.shared.config, &self.shared.checks, &config, now);
         }
         let before = std::mem::replace(&mut self.shared.config, config);
         self.reload_groups(now, &before, out);

@@ -70,6 +70,9 @@ pub struct ArbiterRecord {
     /// The nodes for which the arbiter may vote. `None` in a record from a release that did not store this list: the
     /// arbiter then votes for any node.
     pub voters: Option<Voters>,
+    /// Whether the holder is unhealthy, and resigns if a standby asks. The standby asks by clearing this flag and raising
+    /// `term` (rule: failed resignation).
+    pub yields: bool,
     /// Unique to each write. The `ETag` of S3 is a hash of the content, so equal records would otherwise have equal
     /// versions.
     pub nonce: u64,

@@ -178,7 +178,7 @@ impl Refusal {
             Self::Standing(n, standing) => {
                 format!("{} is not ready: its state is {}", name(*n), standing.as_str())
             }
-            Self::Unhealthy(n) => format!("a fatal check is failing on {}", name(*n)),
+            Self::Unhealthy(n) => format!("a fatal check is failing on {}, or has not passed yet", name(*n)),
             Self::Drift(n) => {
                 format!("{} has a different configuration; fix the differences, or use --force", name(*n))
             }

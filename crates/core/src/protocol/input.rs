@@ -466,6 +466,8 @@ pub struct PersistentState {
     pub ceiling: Term,
     /// For each group, the highest term in which a master is known to have been elected.
     pub elected: Vec<Term>,
+    /// For each group that this node has been master of, the last term in which it was elected.
+    pub won: BTreeMap<GroupId, Term>,
     /// The longest lease that this node may have granted and that may still be valid. It determines how long the node
     /// must not vote after a restart.
     pub longest_promise: Duration,

@@ -34,8 +34,18 @@ fn with_obsolete_record() -> Net {
     [A, W].into_iter().for_each(|node| net.kill(node));
     let (vote, voters) = (ArbiterVote::Free, Some(old_voters));
     let lease = Duration::from_secs(5);
-    net.storage
-        .put(API, ArbiterRecord { vote, term: Term(1), lease, reference: None, voters, nonce: 1 });
+    net.storage.put(
+        API,
+        ArbiterRecord {
+            vote,
+            term: Term(1),
+            lease,
+            reference: None,
+            voters,
+            yields: false,
+            nonce: 1,
+        },
+    );
     net
 }
 
@@ -78,8 +88,18 @@ fn election_waits_until_arbiter_lease_of_removed_node_expires() {
     let mut net = with_obsolete_record();
     let vote = ArbiterVote::Held { node: "lb-b".into(), boot: BootId(7) };
     let (lease, voters) = (H * 30, Some(replaced(A, false).voters()));
-    net.storage
-        .put(API, ArbiterRecord { vote, term: Term(1), lease, reference: None, voters, nonce: 2 });
+    net.storage.put(
+        API,
+        ArbiterRecord {
+            vote,
+            term: Term(1),
+            lease,
+            reference: None,
+            voters,
+            yields: false,
+            nonce: 2,
+        },
+    );
     [A, W].into_iter().for_each(|node| net.start(node));
     net.run(lease);
     assert!(![A, W].into_iter().any(|node| is_master_of_api(&net, node)));

@@ -165,7 +165,10 @@ fn arbiter_gets_new_voter_list_only_after_removed_masters_lease_expires() {
     let (mut rig, mut storage) = (Rig::new(slow(false)), Storage::default());
     let (vote, voters) = (ArbiterVote::Free, Some(slow(false).voters()));
     let (term, lease) = (Term(0), H);
-    storage.put(GroupId(0), ArbiterRecord { vote, term, lease, reference: None, voters, nonce: 1 });
+    storage.put(
+        GroupId(0),
+        ArbiterRecord { vote, term, lease, reference: None, voters, yields: false, nonce: 1 },
+    );
     let heartbeat = || {
         let mut beat = Beat::master(TERM);
         beat.mastered.as_mut().unwrap().lease = H * 10;
@@ -197,6 +200,7 @@ fn removed_node_detects_that_arbiter_record_lists_it_as_voter_again() {
         lease: H,
         reference: None,
         voters: Some(config.voters()),
+        yields: false,
         nonce: 1,
     };
     let is_excluded = |net: &Net| arbiter(net, B).reason.contains("does not list this node");

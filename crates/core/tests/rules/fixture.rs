@@ -166,6 +166,16 @@ impl Rig {
             Node::new(Arc::clone(&self.config), incarnation, 2, self.disk.clone(), self.now);
     }
 
+    /// Reports a successful run of each fatal check, without which the node starts no election.
+    pub(crate) fn pass_fatal_checks(&mut self) {
+        let config = Arc::clone(&self.config);
+        for (check, _) in
+            (0..).map(CheckId).zip(&config.checks).filter(|(_, it)| it.effect == CheckEffect::Fatal)
+        {
+            self.input(Input::CheckResult { check, passed: true });
+        }
+    }
+
     pub(crate) fn me(&self) -> BootId {
         self.boot(self.config.me)
     }

@@ -60,6 +60,7 @@ fn implausible_arbiter_record_is_reported_and_ignored() {
             lease: Duration::from_secs(5),
             reference: None,
             voters: None,
+            yields: false,
             nonce: 7,
         };
         net.storage.put(WEB, record);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use vipward_core::*;
 
 use crate::fixture::*;
-use crate::storage::{STORAGE_DELAY, Storage, pair};
+use crate::storage::{Storage, pair};
 
 /// The one-way network delay.
 const DELAY: Duration = Duration::from_millis(1);
@@ -48,6 +48,8 @@ pub(crate) struct Net {
     queue: BTreeMap<(Timestamp, u64), Event>,
     sequence: u64,
     checks: BTreeMap<(NodeId, u8), bool>,
+    /// The nodes whose health checks have no result unless the test supplies one.
+    pub(crate) slow_checks: BTreeSet<NodeId>,
     asked: BTreeMap<u64, (NodeId, BootId)>,
     cut: BTreeSet<(NodeId, NodeId)>,
     /// The VIP owner according to the mock cloud, which tracks a single owner for all addresses.
@@ -105,6 +107,7 @@ impl Net {
             queue: BTreeMap::new(),
             sequence: 0,
             checks: BTreeMap::new(),
+            slow_checks: BTreeSet::new(),
             asked: BTreeMap::new(),
             cut: BTreeSet::new(),
             held: None,
@@ -170,6 +173,7 @@ impl Net {
         host.known_boots.fill(None);
         let (disk, seed) = (host.disk.clone(), u64::from(id.0));
         host.node = Some(Node::new(Arc::clone(&host.config), host.boot, seed, disk, now));
+        self.execute(id, Output::RunChecks);
     }
 
     /// The process is killed; its peers see their connections close.
@@ -305,7 +309,7 @@ impl Net {
             Output::Compare { .. } | Output::Pull { .. } => self.repair_outputs.push((id, output)),
             Output::Arbiter(call) => {
                 self.storage.requests.push((self.now, id, call.operation.clone()));
-                self.schedule(STORAGE_DELAY, Event::Stored { of: id, incarnation, call });
+                self.schedule(self.storage.delay(id), Event::Stored { of: id, incarnation, call });
             }
             Output::Kernel { .. }
             | Output::Hook(_)
@@ -470,16 +474,24 @@ impl Net {
             Event::Request { from, incarnation, to, request } => {
                 self.arrive(from, incarnation, to, request)
             }
+            Event::Check { of, .. } if self.slow_checks.contains(&of) => {}
             Event::Check { of, check } => {
                 let passed = self.checks.get(&(of, check.0)) != Some(&false);
                 self.input(of, Input::CheckResult { check, passed });
             }
             Event::Call { of, incarnation, call } => self.end_call(of, incarnation, &call),
             Event::Stored { of, incarnation, call } => {
-                let outcome = self.storage.apply(of, &call);
-                let input =
-                    Input::ArbiterFinished { call: call.id, outcome, took: STORAGE_DELAY * 2 };
-                self.schedule(STORAGE_DELAY, Event::Input { to: of, incarnation, input });
+                let (mut outcome, delay) = (self.storage.apply(of, &call), self.storage.delay(of));
+                if delay * 2 > call.timeout {
+                    outcome = ArbiterOutcome::Unknown { what: "no answer in time".into() };
+                }
+
+                let took = (delay * 2).min(call.timeout);
+                let input = Input::ArbiterFinished { call: call.id, outcome, took };
+                self.schedule(
+                    took.saturating_sub(delay),
+                    Event::Input { to: of, incarnation, input },
+                );
             }
         }
     }

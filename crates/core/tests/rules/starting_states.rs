@@ -63,6 +63,7 @@ pub(crate) fn candidate() -> (Rig, VoteRequest) {
 
 /// Runs until this node requests votes. The third node keeps sending heartbeats.
 pub(crate) fn run_until_election(rig: &mut Rig) -> VoteRequest {
+    rig.pass_fatal_checks();
     let third = if rig.config.me == W { B } else { W };
     for _ in 0..200 {
         let next = rig.node.next_deadline().min(rig.now + H);

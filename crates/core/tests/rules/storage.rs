@@ -31,9 +31,16 @@ pub(crate) struct Storage {
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// The number of upcoming writes that the mock storage applies, but reports to the writing node as timed out.
     pub(crate) answers_lost: u32,
+    /// How long a request takes, for the nodes whose access is slow.
+    pub(crate) request_times: BTreeMap<NodeId, Duration>,
 }
 
 impl Storage {
+    /// The one-way delay between a node and the storage.
+    pub(crate) fn delay(&self, node: NodeId) -> Duration {
+        self.request_times.get(&node).map_or(STORAGE_DELAY, |time| *time / 2)
+    }
+
     /// Executes a node's read or conditional write of a group's record.
     pub(crate) fn apply(&mut self, from: NodeId, call: &ArbiterCall) -> ArbiterOutcome {
         if self.unreachable.contains(&from) {

@@ -425,26 +425,6 @@ fn unhealthy_master_does_not_reclaim_vip_until_it_recovers() {
 }
 
 #[test]
-fn resigned_master_is_reelected_if_standby_is_powered_off() {
-    let mut net = running([A, B].map(pair).map(announced));
-    net.isolate(B);
-    net.kill(B);
-    net.run(H * 20);
-    set_health(&mut net, A, false);
-    net.run(LEASE * 2);
-    assert_eq!(net.masters(), []);
-    net.run(LEASE * 10);
-    assert_eq!(net.masters(), [A]);
-    net.clear_history();
-    net.run(H * 45);
-    assert_eq!(net.role_changes(), []);
-    net.heal();
-    net.start(B);
-    net.run(H * 10);
-    assert_eq!(net.masters(), [B]);
-}
-
-#[test]
 fn status_advises_fixing_old_master_if_new_master_cannot_claim_vip() {
     let mut net = cluster();
     for node in [A, B] {

@@ -62,6 +62,7 @@ fn master_with_lowered_priority_keeps_role_if_standby_has_passed_no_health_check
     net.kill(B);
     net.run(H);
     set_health(&mut net, A, false);
+    net.slow_checks.insert(B);
     net.start(B);
     net.run(H * 5);
     net.input(B, result(false));

@@ -87,11 +87,14 @@ impl World {
         }
     }
 
-    /// Checks that a node whose fatal health check is failing does not take a VIP from a node that serves it.
+    /// Checks that a node whose fatal check is failing or has never passed does not take a VIP from a node that serves it.
     pub(crate) fn check_claim(&mut self, node: usize, call: &CloudCall) {
         let Some(address) = call.operation.mutates() else { return };
         let place = (call.group.index(), address.index());
-        let is_down = self.hosts[node].process.as_ref().is_some_and(|it| it.fatal_failures >= 2);
+        let is_down = self.hosts[node]
+            .process
+            .as_ref()
+            .is_some_and(|it| it.fatal_failures.is_none_or(|count| count >= 2));
         if let Some(server) = self.cloud_server(place).filter(|it| is_down && *it != node) {
             self.observer.violate("I13", || {
                 format!(

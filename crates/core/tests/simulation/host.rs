@@ -91,8 +91,8 @@ pub(crate) struct Process {
     pub(crate) unwritten: Option<PersistentState>,
     /// When the daemon was asked to stop.
     pub(crate) stopping: Option<Nanos>,
-    /// How many results of the fatal check in a row were failures.
-    pub(crate) fatal_failures: u32,
+    /// How many results of the fatal check in a row were failures; `None` until the check has passed once.
+    pub(crate) fatal_failures: Option<u32>,
     /// The kernel adapter's state for each address.
     pub(crate) adapter_states: [[AdapterState; ADDRESSES]; GROUPS],
 }

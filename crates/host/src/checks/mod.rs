@@ -102,7 +102,8 @@ pub async fn run_once(config: &Config, me: NodeId) -> Vec<(String, CheckOutcome)
     tried.into_iter().map(|(_, name, tried)| (name, tried)).collect()
 }
 
-/// The first run of each check is delayed randomly by up to this time, to spread the load.
+/// The first run of each weighted check is delayed randomly by up to this time, to spread the load. Fatal checks start
+/// immediately, because the node cannot take over until they have passed.
 const MAX_START_DELAY: Duration = Duration::from_millis(500);
 
 /// The running health checks.
@@ -160,7 +161,10 @@ async fn run(
     let mut random = Random::new(getrandom::u64().unwrap_or_default());
     let mut tasks = JoinSet::new();
     for (index, check) in (0..=u8::MAX).zip(checks) {
-        let wait = random.up_to(check.interval.min(MAX_START_DELAY));
+        let wait = match check.effect {
+            CheckEffect::Fatal => Duration::ZERO,
+            CheckEffect::Weight(_) => random.up_to(check.interval.min(MAX_START_DELAY)),
+        };
         tasks.spawn(repeat(
             CheckId(index),
             check,

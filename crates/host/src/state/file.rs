@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
-    Admission, Assignment, Digest, InService, Membership, NodeId, PersistentState, Reference,
-    ReferenceVersion, Term, Voters,
+    Admission, Assignment, Digest, GroupId, InService, Membership, NodeId, PersistentState,
+    Reference, ReferenceVersion, Term, Voters,
 };
 use vipward_sys::machine_boot;
 
@@ -154,6 +154,9 @@ struct AddressesState {
 struct GroupState {
     /// The highest term known to have been elected.
     elected: u64,
+    /// The last term in which this node was elected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    won: Option<u64>,
     #[serde(flatten)]
     others: Map<String, Value>,
 }
@@ -269,6 +272,7 @@ impl StateFile {
     /// What the file says, in the core's words: `groups` and `nodes` are the names of its ids.
     pub(super) fn durable(&self, groups: &[String], nodes: &[String]) -> PersistentState {
         let elected = |name| self.groups.get(name).map_or(Term(0), |group| Term(group.elected));
+        let won = |(id, name): (GroupId, &String)| Some((id, Term(self.groups.get(name)?.won?)));
         let admission = |(node, name): (NodeId, &String)| {
             let state = self.admissions.get(name)?;
             let version = ReferenceVersion { term: Term(state.term), count: state.count };
@@ -280,6 +284,7 @@ impl StateFile {
         PersistentState {
             ceiling: Term(self.ceiling),
             elected: groups.iter().map(elected).collect(),
+            won: (0..=u8::MAX).map(GroupId).zip(groups).filter_map(won).collect(),
             longest_promise: Duration::from_nanos(self.longest_promise_ns),
             reference: self.reference.as_ref().and_then(ReferenceState::decode),
             master_contents: self.rejoin().and_then(|it| it.master_contents.as_ref()?.decode()),
@@ -312,6 +317,12 @@ impl StateFile {
         for (name, term) in groups.iter().zip(&durable.elected) {
             all.entry(name.clone()).or_default().elected = term.0;
         }
+        for (id, term) in &durable.won {
+            if let Some(group) = groups.get(id.index()).and_then(|name| all.get_mut(name)) {
+                group.won = Some(term.0);
+            }
+        }
+
         let longest = u64::try_from(durable.longest_promise.as_nanos()).unwrap_or(u64::MAX);
         let admission = |admission: &Admission| {
             let Admission { version, node, digest, over } = admission;

@@ -31,6 +31,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
     PersistentState {
         ceiling: Term(ceiling),
         elected: elected.iter().copied().map(Term).collect(),
+        won: [].into(),
         longest_promise: Duration::from_millis(600),
         reference: None,
         master_contents: None,
@@ -387,4 +388,15 @@ async fn active_addresses_are_kept_unless_an_earlier_version_has_run_since() {
     file["ceiling"] = 1_100.into();
     std::fs::write(&path, file.to_string()).unwrap();
     assert_eq!(reopen().1.durable.unwrap().addresses, None);
+}
+
+#[tokio::test]
+async fn term_that_this_node_won_is_stored_under_the_name_of_its_group() {
+    let dir = tempfile::tempdir().unwrap();
+    let won_in = |group| [(vipward_core::GroupId(group), Term(5))].into();
+    let (store, _) = open(settings(dir.path(), &["web", "api"])).unwrap();
+    write(store, PersistentState { won: won_in(1), ..durable(9, &[3, 5]) }).await;
+
+    let (_, loaded) = open(settings(dir.path(), &["api", "web"])).unwrap();
+    assert_eq!(loaded.durable.unwrap().won, won_in(0));
 }

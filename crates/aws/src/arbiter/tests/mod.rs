@@ -145,6 +145,7 @@ fn held(node: &str, nonce: u64) -> ArbiterRecord {
         lease: Duration::from_secs(5),
         reference: None,
         voters: None,
+        yields: false,
         nonce,
     }
 }

@@ -294,7 +294,7 @@ impl Ownership {
                     Some((Some(Association { id: association.clone(), holder }), now));
                 address.plan = Plan::after_success();
                 address.claimed = true;
-                cx.shared.note_served((authority.group, id));
+                cx.shared.note_served((authority.group, id), cx.shared.config.me);
                 address.acknowledged_at = Some(now);
                 address.uncertain = false;
                 address.failures = 0;

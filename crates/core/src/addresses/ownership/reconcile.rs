@@ -157,8 +157,8 @@ impl Ownership {
         let Some(address) = self.addresses.get_mut(&id) else { return };
         address.ip = seen.ip.or(address.ip);
         address.dispute.note_owner(seen.association.as_ref());
-        if seen.association.as_ref().is_some_and(|it| matches!(it.holder, Holder::Node(_))) {
-            cx.shared.note_served((authority.group, id));
+        if let Some(Holder::Node(owner)) = seen.association.as_ref().map(|it| &it.holder) {
+            cx.shared.note_served((authority.group, id), *owner);
         }
         if address.calling.is_some() {
             address.seen_during_call = seen.association.as_ref().map(|it| it.id.clone());

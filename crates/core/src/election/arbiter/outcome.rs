@@ -13,7 +13,7 @@ use crate::protocol::types::CallId;
 
 /// Number of consecutive failed requests after which the arbiter counts as unavailable. One lost response is tolerated.
 const FAILURE_THRESHOLD: u32 = 2;
-/// The request timeout is divided by this to get the base of the exponential backoff.
+/// The polling interval is divided by this to get the base of the exponential backoff.
 const INITIAL_BACKOFF_DIVISOR: u32 = 8;
 
 impl Group {
@@ -181,6 +181,7 @@ impl Group {
 
     /// Records a successful read or write of the arbiter record, which counts like a voter's answer to a heartbeat.
     fn record_success(&mut self, cx: &mut Cx<'_>, sent_at: crate::protocol::types::Timestamp) {
+        self.record.request_time = cx.now.since(sent_at);
         self.record.failures = 0;
         cx.shared.arbiter_problem = None;
         if let Some(read_at) = cx.shared.record_read_times.get_mut(&self.id) {
@@ -201,7 +202,7 @@ impl Group {
 
     /// Counts a failure, and delays the next request by exponential backoff with full jitter.
     fn back_off(&mut self, cx: &mut Cx<'_>) {
-        let longest = cx.shared.arbiter_timeout();
+        let longest = cx.shared.arbiter_poll_interval();
         let most =
             (longest / INITIAL_BACKOFF_DIVISOR * (1 << self.record.failures.min(5))).min(longest);
         self.record.failures = self.record.failures.saturating_add(1);

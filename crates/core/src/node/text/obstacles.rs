@@ -30,8 +30,8 @@ impl Node {
             Obstacle::Check if shared.is_peer_stopping(node) => "is stopping".into(),
             Obstacle::Check => match self.failing(group, node) {
                 Some(failing) => format!("is failing check {failing}"),
-                // A peer on an earlier release reports a failing check and a stop in the same way.
-                None => "is failing a fatal check, or is stopping".into(),
+                // A peer on an earlier release reports a stop in the same way.
+                None => "has not passed its fatal checks yet, or is stopping".into(),
             },
             Obstacle::Standing(Standing::Maintenance) => "is in maintenance".into(),
             Obstacle::Standing(Standing::Joining) if me => {

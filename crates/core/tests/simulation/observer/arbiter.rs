@@ -46,12 +46,13 @@ impl Observer {
             self.consistency_writes(node, at, record.reference);
             if record.vote == ArbiterVote::Free {
                 self.arbiter_released(node, group);
-            } else {
+            } else if matches!(record.vote, ArbiterVote::Held { boot, .. } if boot == self.incarnations[node].boot)
+            {
                 let stamp = Stamp::new(0, at, nanos(record.lease));
                 acquisition = Some((record.nonce, record.term.0, stamp));
             }
         }
-        let until = at.local + 3 * nanos(call.timeout);
+        let until = at.local + 3 * nanos(call.timeout) / 2;
         self.incarnations[node].asked.calls.push(Call {
             id: call.id,
             group,
