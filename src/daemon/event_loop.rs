@@ -14,15 +14,14 @@ use tokio::sync::{mpsc, oneshot};
 use vipward_cloud as cloud;
 use vipward_core::{
     ArbiterOutcome, CallId, CallOutcome, CloudCall, DrillCommand, Event, EventKind, Explanation,
-    GroupId, Input, KernelState, Node, NodeId, OperatorId, OperatorResult, Output, Permit,
-    Presence, Status, Switchover, Timestamp,
+    GroupId, HeldOutputs, Input, KernelState, Node, NodeId, OperatorId, OperatorResult, Output,
+    Permit, Presence, Status, Switchover, Timestamp,
 };
 use vipward_host::consistency;
 use vipward_host::kernel::{AnnouncedAddresses, PermitThread};
 use vipward_sys::clock;
 use vipward_transport::{self as transport, Transport};
 
-use super::held_outputs::HeldOutputs;
 use super::timer::Timer;
 
 /// How often the loop checks whether a delayed permit has been closed.
@@ -97,8 +96,6 @@ pub(crate) struct EventLoop {
     pending_calls: cloud::PendingCalls,
     /// Inputs that report to the core which outputs could not be carried out.
     feedback: Vec<Input>,
-    /// The group whose permit could not be closed immediately.
-    closing: Option<GroupId>,
     held: HeldOutputs,
 }
 
@@ -111,7 +108,6 @@ impl EventLoop {
             last_operator: 0,
             pending_calls: cloud::PendingCalls::default(),
             feedback: Vec::new(),
-            closing: None,
             held: HeldOutputs::default(),
         }
     }
@@ -142,7 +138,7 @@ impl EventLoop {
                     (self.outputs.stalled)(clock::now().since(deadline));
                     Input::DeadlineReached
                 }
-                () = tokio::time::sleep(CLOSING_POLL_INTERVAL), if self.closing.is_some() => continue,
+                () = tokio::time::sleep(CLOSING_POLL_INTERVAL), if self.held.is_waiting() => continue,
             };
             if self.step(input) {
                 return self.outputs.transport;
@@ -203,8 +199,7 @@ impl EventLoop {
         let mut stopped = false;
         while let Some(input) = self.feedback.pop() {
             for output in self.node.step(clock::now(), input) {
-                let due =
-                    if self.closing.is_some() { self.held.hold(output) } else { Some(output) };
+                let due = self.held.submit(output, |group| self.outputs.permits.may_be_open(group));
                 stopped |= due.is_some_and(|output| self.dispatch(output));
             }
         }
@@ -213,10 +208,8 @@ impl EventLoop {
 
     /// Dispatches the held outputs once the permit is closed or has expired. Returns whether the core has stopped.
     fn release_held(&mut self) -> bool {
-        self.closing = self.closing.filter(|group| self.outputs.permits.may_be_open(*group));
         let mut stopped = false;
-        while self.closing.is_none()
-            && let Some(output) = self.held.release()
+        while let Some(output) = self.held.release(|group| self.outputs.permits.may_be_open(group))
         {
             stopped |= self.dispatch(output);
         }
@@ -226,9 +219,6 @@ impl EventLoop {
     fn permit(&mut self, group: GroupId, permit: Permit) {
         if !self.outputs.permits.apply(group, permit) {
             self.feedback.push(Input::PermitRanOut { group });
-        }
-        if permit == Permit::Close && self.outputs.permits.may_be_open(group) {
-            self.closing = Some(group);
         }
     }
 

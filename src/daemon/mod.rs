@@ -50,7 +50,6 @@ mod event_sink;
 mod former_arbiter;
 mod gauges;
 mod heartbeat_thread;
-mod held_outputs;
 mod host_metrics;
 mod identity;
 mod journals;

@@ -2,5 +2,6 @@
 
 pub(crate) mod allow_rule;
 pub(crate) mod authority;
+pub(crate) mod held_outputs;
 pub(crate) mod kernel;
 pub(crate) mod ownership;

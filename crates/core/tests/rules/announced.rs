@@ -182,3 +182,26 @@ fn standby_removes_its_firewall_allow_rule_exactly_once() {
     let orders = net.permits.iter().filter(|order| order.1 == B).map(|order| order.2);
     assert_eq!(orders.collect::<Vec<_>>(), [Permit::Close]);
 }
+
+#[test]
+fn heartbeat_continues_while_its_resignation_and_votes_wait_for_locked_firewall() {
+    let resignation = resignation(1, None);
+    let beat = Rig::new(config(B)).heartbeat(A, Beat::idle().withdrawing(resignation));
+    let (send, plain) = (beat.send, Heartbeat { withdrawals: Vec::new(), ..(*beat).clone() });
+    let to_peer = |request| Output::Send { to: B, request };
+    let close = Output::Permit { group: WEB, permit: Permit::Close };
+    let answer = Answer::Vote(VoteAnswer { send, group: WEB, term: Term(2), vote: Vote::Granted });
+    let vote = Output::Answer { id: RequestId(1), answer };
+
+    let mut held = HeldOutputs::default();
+    let outputs = [close.clone(), to_peer(Request::Heartbeat(beat)), vote.clone()];
+    let executed: Vec<Output> =
+        outputs.into_iter().filter_map(|it| held.submit(it, |_| true)).collect();
+    assert_eq!(executed, [close, to_peer(Request::Heartbeat(plain.into()))]);
+    assert_eq!(held.release(|_| true), None);
+
+    let released: Vec<Output> = std::iter::from_fn(|| held.release(|_| false)).collect();
+    let withdrawals = Withdrawals { send, list: vec![resignation] };
+    assert_eq!(released, [to_peer(Request::Withdrawal(withdrawals)), vote]);
+    assert!(!held.is_waiting());
+}

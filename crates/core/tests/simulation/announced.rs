@@ -76,6 +76,11 @@ impl World {
         self.check_single_answer(index);
     }
 
+    /// By group: whether the node's allow rule is in force.
+    pub(crate) fn open_allow_rules(&self, node: usize) -> [bool; GROUPS] {
+        self.hosts[node].allow_rules.map(|rule| rule.is_some_and(|it| it.until > self.now))
+    }
+
     /// Ends a dead process's allow rules after a short delay, before its peers may take over.
     pub(crate) fn end_allow_rules(&mut self, node: usize, silent: bool) {
         for group in 0..GROUPS {

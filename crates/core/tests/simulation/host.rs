@@ -7,6 +7,7 @@ use vipward_core::{Answer, CallId, Config, Node, PersistentState, Request};
 use crate::announced::{AllowRules, ClockStop};
 use crate::clock::{Clock, Nanos};
 use crate::consistency::Files;
+use crate::firewall_lock::FirewallLock;
 use crate::kernel::{AdapterState, Kernel};
 use crate::network::Route;
 use crate::plan::{ADDRESSES, GROUPS, MACHINES};
@@ -93,6 +94,7 @@ pub(crate) struct Process {
     pub(crate) stopping: Option<Nanos>,
     /// How many results of the fatal check in a row were failures; `None` until the check has passed once.
     pub(crate) fatal_failures: Option<u32>,
+    pub(crate) firewall: FirewallLock,
     /// The kernel adapter's state for each address.
     pub(crate) adapter_states: [[AdapterState; ADDRESSES]; GROUPS],
 }

@@ -78,7 +78,7 @@ impl StoragePlan {
     }
 
     /// Limits the storage latency, so that a master can renew the arbiter's vote in time. A renewal must complete
-    /// within a fifth of the lease.
+    /// within two fifths of the lease.
     pub(crate) fn limit_latency(&mut self, lease: Nanos) {
         self.latency.1 = self.latency.1.min(lease / 50).max(self.latency.0);
     }
