@@ -14,7 +14,7 @@ use vipward_admin::api::{KeyChangeDocument, ReloadDocument, ReloadRequest};
 use vipward_admin::journal::Record;
 use vipward_config as config;
 use vipward_core::Timestamp;
-use vipward_core::{Input, OnStop, ProblemSource};
+use vipward_core::{CHANGES_ARBITER, Input, OnStop, ProblemSource};
 use vipward_sys::clock;
 use vipward_transport as transport;
 
@@ -222,7 +222,9 @@ impl Reloader<'_> {
         self.refused = refused.map(|(what, _)| what);
         let problems = refused.map(|(_, problems)| {
             let reasons = problems.lines().collect::<Vec<_>>().join("; ");
-            let remedy = match reasons.contains("restart the daemon") {
+            let is_valid =
+                reasons.contains("restart the daemon") || reasons.contains(CHANGES_ARBITER);
+            let remedy = match is_valid {
                 true => "or restore the file and run `sudo vipward reload`",
                 false => {
                     "fix the file before the daemon restarts, and run `sudo vipward reload`"

@@ -31,6 +31,7 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
     refuse("cluster", current.cluster == new.cluster);
     refuse(&format!("`node` (this daemon runs as {name})"), current.node == new.node);
     refuse("which of [[groups]] is first", current.first_group == new.first_group);
+
     let before = private_ips(current, name);
     for (id, ip) in private_ips(new, name) {
         let same = before.get(id).is_none_or(|before| *before == ip);
@@ -38,13 +39,22 @@ pub(crate) fn restart_only_changes(current: &Config, new: &Config, name: &str) -
     }
     if let (Ok((_, before)), Ok((_, after))) = (current.node(name), new.node(name)) {
         refuse("`listen` of this node", before.listen == after.listen);
+        let same = before.network_interface_id == after.network_interface_id;
+        refuse("`network_interface_id` of this node", same);
     }
+
+    // The arbiter's client uses the region even if no provider is running that would refuse the change.
+    refuse("cloud.region", current.arbiter.is_none() || current.cloud.region == new.cloud.region);
     refuse("cloud.provider", current.cloud.is_alibaba() == new.cloud.is_alibaba());
     refuse("security.key_file", current.key_file == new.key_file);
-    refuse("[arbiter]", current.arbiter == new.arbiter);
     refuse("[admin]", current.admin == new.admin);
     refuse("[state]", current.state == new.state);
     refuse("[telemetry]", current.telemetry == new.telemetry);
+
+    // The core refuses to add or remove an arbiter, but does not know its location.
+    if current.arbiter.as_ref().zip(new.arbiter.as_ref()).is_some_and(|(old, new)| old != new) {
+        refusals.push(vipward_core::CHANGES_ARBITER.into());
+    }
     if new.groups.len() > MAX_IDS || new.groups.iter().any(|it| it.addresses.len() > MAX_IDS) {
         refusals.push(
             "[[groups]]: too many groups or addresses were added since the daemon started; restart the daemon with \
@@ -101,6 +111,19 @@ addresses = [{ kind = "secondary-ip", ip = "10.0.1.50" }]
         let changed = WEB.replace("10.0.1.21", "10.0.1.22");
         assert_eq!(refusals(&[WEB], &[changed.as_str()], "a"), [""; 0]);
         assert_eq!(refusals(&[WEB], &[changed.as_str()], "b").len(), 1);
+    }
+
+    #[test]
+    fn the_region_of_an_arbiter_cannot_change() {
+        let in_region = |region: &str| {
+            let pair = NODES.replace(r#"{ name = "d", links = ["10.0.1.12:1"] },"#, "");
+            let arbiter = "[arbiter]\nkind = \"s3\"\nbucket = \"votes\"";
+            let text = format!("{pair}{WEB}{arbiter}\n[cloud]\nregion = \"{region}\"");
+            vipward_config::parse(&text, "vipward.toml").unwrap()
+        };
+
+        let refused = restart_only_changes(&in_region("eu-west-1"), &in_region("eu-west-2"), "a");
+        assert!(refused[0].starts_with("cloud.region"), "{refused:?}");
     }
 
     #[test]

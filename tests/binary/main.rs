@@ -31,6 +31,7 @@ mod notifications;
 mod preflight;
 mod programs;
 mod reload;
+mod restart_keys;
 mod secondary;
 mod service;
 mod simulated_cloud;

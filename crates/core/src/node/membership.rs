@@ -220,7 +220,7 @@ pub fn reload_refusals(current: &Config, new: &Config) -> Vec<String> {
         refuse("[[nodes]]", "the role of a node");
     }
     if current.arbiter.is_some() != new.arbiter.is_some() {
-        refuse("[arbiter]", "whether an arbiter is configured");
+        refusals.push(text::reload::CHANGES_ARBITER.into());
     }
     refusals.extend(group_refusals(current, new));
     refusals

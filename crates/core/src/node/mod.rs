@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use vipward_faults::fault;
 
+pub use self::text::reload::CHANGES_ARBITER;
 use crate::cluster::commands::Forward;
 use crate::cluster::commands::ReplyTarget;
 use crate::cluster::health::{after_reload, brief};

@@ -5,6 +5,10 @@ use crate::protocol::config::GroupConfig;
 pub(crate) const REORDERS_GROUPS: &str = "[[groups]]: the order of the groups and their addresses cannot be changed by a reload; restart the \
     daemon";
 
+/// The refusal of any change to `[arbiter]`. It does not advise a restart, because the order of the restarts matters.
+pub const CHANGES_ARBITER: &str = "[arbiter]: the arbiter cannot be changed by a reload, or on one node at a time; follow \
+    docs/arbiter.md, Changing the arbiter";
+
 pub(crate) fn removes_master(name: &str, of_group: &str) -> String {
     format!(
         "[[nodes]]: cannot remove {name}, the master of {of_group}: run `sudo vipward switchover {of_group}` \
