@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test code")]
 
 pub mod compat_fixtures;
+pub mod degraded_server;
 pub mod fuzz;
 pub mod namespace;
 pub mod sample_config;

@@ -1,4 +1,4 @@
-//! Runs tests in their own network namespace.
+//! Runs tests in their own network and mount namespaces.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -22,13 +22,15 @@ pub fn isolated(without: Option<&str>, test: impl Future<Output = ()>) {
         command.args(*flags).arg("true").stderr(Stdio::null());
         command.status().is_ok_and(|status| status.success())
     };
-    let Some(flags) = [&["-n"][..], &["-U", "-r", "-n"]].into_iter().find(makes) else {
+    let Some(flags) = [&["-n", "-m"][..], &["-U", "-r", "-n", "-m"]].into_iter().find(makes) else {
         return crate::skip("no network namespace can be created, not even in a user namespace");
     };
     let thread = std::thread::current();
     let path = thread.name().expect("the test harness names the thread after the test");
     let mut command = Command::new("unshare");
     command.args(flags).env(INSIDE_VARIABLE, "1");
+    // Makes glibc return every address that a name has in /etc/hosts.
+    command.env("RESOLV_MULTI", "on");
     if let Some(capabilities) = without {
         let flag = |name| format!("--{name}={capabilities}");
         command.arg("setpriv").args([flag("bounding-set"), flag("inh-caps")]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::Uri;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{MetricExporter, SpanExporter, WithExportConfig};
+use opentelemetry_otlp::{MetricExporter, SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::metrics::PeriodicReader;
 use opentelemetry_sdk::resource::EnvResourceDetector;
@@ -15,12 +15,15 @@ use opentelemetry_sdk::trace::{
 };
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+use tonic::transport::{Channel, Endpoint};
 
 use super::traces::DerivedIds;
 use super::{Metrics, TelemetryError, TelemetrySettings};
 
 /// The timeout of one export.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for connecting. It is divided among the collector's addresses, so that each of them is tried.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often metrics are exported.
 const METRICS_EXPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of spans that can wait for the collector.
@@ -59,6 +62,14 @@ pub(super) fn check(endpoint: &str) -> Result<(), TelemetryError> {
     }
 }
 
+/// A channel that connects when it is first used. The exporter's default channel has no timeout for connecting.
+fn channel(endpoint: &str) -> Result<Channel, TelemetryError> {
+    check(endpoint)?;
+    let parsed =
+        Endpoint::from_shared(endpoint.to_owned()).map_err(|error| refused(endpoint, &error))?;
+    Ok(parsed.connect_timeout(CONNECT_TIMEOUT).timeout(EXPORT_TIMEOUT).connect_lazy())
+}
+
 impl Otlp {
     pub(super) fn start(
         endpoint: &str,
@@ -80,7 +91,7 @@ impl Otlp {
         let _inside = handle.enter();
         let exporter = SpanExporter::builder()
             .with_tonic()
-            .with_endpoint(endpoint)
+            .with_channel(channel(endpoint)?)
             .with_timeout(EXPORT_TIMEOUT)
             .build()
             .map_err(|error| refused(endpoint, &error))?;
@@ -100,7 +111,7 @@ impl Otlp {
         let _inside = self.runtime.enter();
         let exporter = MetricExporter::builder()
             .with_tonic()
-            .with_endpoint(&self.endpoint)
+            .with_channel(channel(&self.endpoint)?)
             .with_timeout(EXPORT_TIMEOUT)
             .build()
             .map_err(|error| refused(&self.endpoint, &error))?;
@@ -137,4 +148,25 @@ impl Otlp {
 
 fn refused(endpoint: &str, error: &dyn std::fmt::Display) -> TelemetryError {
     TelemetryError::Endpoint(endpoint.to_owned(), error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry_sdk::trace::SpanExporter as _;
+    use vipward_test_support::degraded_server::{URL, with_degraded_server};
+
+    use super::*;
+
+    #[test]
+    fn one_working_address_of_the_collector_is_enough() {
+        with_degraded_server(async |listener| {
+            let builder = SpanExporter::builder().with_tonic().with_channel(channel(URL).unwrap());
+            let exporter = builder.build().unwrap();
+
+            tokio::select! {
+                accepted = listener.accept() => drop(accepted.unwrap()),
+                result = exporter.export(Vec::new()) => panic!("{result:?}"),
+            }
+        });
+    }
 }

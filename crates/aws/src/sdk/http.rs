@@ -8,38 +8,54 @@ use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider as Tls, TlsContext, TrustStore};
 use aws_smithy_http_client::{Builder, Connector};
 
+use super::resolver::Resolver;
+
 const TLS: Tls = Tls::Rustls(CryptoMode::Ring);
 
 /// A client for HTTP with a pool of its own; `tls` only where a certificate is to be verified,
 /// because each one costs the parsing of all the machine's root certificates. It goes by the proxy of the
 /// environment, where that names one for HTTPS: metadata, and endpoints without TLS, are always asked directly.
 pub(crate) fn http_client(tls: bool) -> SharedHttpClient {
-    if tls {
-        return match proxy() {
-            Some(proxy) => by_proxy(proxy),
-            None => Builder::new().tls_provider(TLS).build_https(),
-        };
-    }
-    let nobody = TlsContext::builder().with_trust_store(TrustStore::empty()).build();
-    let builder = Builder::new().tls_provider(TLS);
-    match nobody {
-        Ok(context) => builder.tls_context(context).build_https(),
-        Err(_) => builder.build_https(),
-    }
+    build(tls, tls.then(proxy).flatten())
 }
 
-fn by_proxy(proxy: ProxyConfig) -> SharedHttpClient {
+fn build(tls: bool, proxy: Option<Proxy>) -> SharedHttpClient {
+    let resolver = Resolver::default();
+    let client = match proxy {
+        Some(proxy) => by_proxy(proxy, resolver.clone()),
+        None => direct(tls, resolver.clone()),
+    };
+    resolver.recording_ports_of(client)
+}
+
+fn direct(tls: bool, resolver: Resolver) -> SharedHttpClient {
+    let mut builder = Builder::new().tls_provider(TLS);
+    if !tls && let Ok(context) = TlsContext::builder().with_trust_store(TrustStore::empty()).build()
+    {
+        builder = builder.tls_context(context);
+    }
+    builder.build_with_resolver(resolver)
+}
+
+fn by_proxy(proxy: Proxy, resolver: Resolver) -> SharedHttpClient {
+    resolver.record_port(&proxy.url);
+
     Builder::new().build_with_connector_fn(move |settings, components| {
         let mut connector = Connector::builder();
         connector.set_connector_settings(settings.cloned());
         connector.set_sleep_impl(components.and_then(|components| components.sleep_impl()));
-        connector.set_proxy_config(Some(proxy.clone()));
-        connector.tls_provider(TLS).build()
+        connector.set_proxy_config(Some(proxy.config.clone()));
+        connector.tls_provider(TLS).build_with_resolver(resolver.clone())
     })
 }
 
+struct Proxy {
+    url: String,
+    config: ProxyConfig,
+}
+
 /// `HTTPS_PROXY` or `ALL_PROXY`, less what `NO_PROXY` names; each also in small letters.
-fn proxy() -> Option<ProxyConfig> {
+fn proxy() -> Option<Proxy> {
     let set = |names: [&str; 2]| names.into_iter().find_map(|name| env::var(name).ok());
     let given = set(["HTTPS_PROXY", "https_proxy"]).or_else(|| set(["ALL_PROXY", "all_proxy"]))?;
     let none = set(["NO_PROXY", "no_proxy"]).unwrap_or_default();
@@ -53,19 +69,56 @@ fn proxy() -> Option<ProxyConfig> {
 }
 
 /// As curl reads it: without a scheme it is one that speaks HTTP.
-fn of(given: &str, none: &str) -> Result<Option<ProxyConfig>, String> {
+fn of(given: &str, none: &str) -> Result<Option<Proxy>, String> {
     let given = given.trim();
     if given.is_empty() {
         return Ok(None);
     }
     let url = if given.contains("://") { given.to_owned() } else { format!("http://{given}") };
-    let proxy = ProxyConfig::https(url).map_err(|error| error.to_string())?;
-    Ok(Some(proxy.no_proxy(none)))
+    let proxy = ProxyConfig::https(url.as_str()).map_err(|error| error.to_string())?;
+    Ok(Some(Proxy { url, config: proxy.no_proxy(none) }))
 }
 
 #[cfg(test)]
 mod tests {
+    use aws_sdk_sts::config::retry::RetryConfig;
+    use aws_sdk_sts::config::{Config, Credentials, Region};
+    use tokio::io::AsyncReadExt as _;
+    use vipward_test_support::degraded_server::{URL, with_degraded_server};
+
     use super::*;
+
+    /// Asserts that the first attempt of a request to `endpoint` arrives at the working address.
+    fn assert_arrives(endpoint: &str, proxy: Option<Proxy>) {
+        with_degraded_server(async |listener| {
+            let config = Config::builder()
+                .behavior_version_latest()
+                .region(Region::new("eu-west-1"))
+                .credentials_provider(Credentials::new("test", "test", None, None, "test"))
+                .retry_config(RetryConfig::disabled())
+                .endpoint_url(endpoint)
+                .http_client(build(proxy.is_some(), proxy));
+            let request = aws_sdk_sts::Client::from_conf(config.build()).get_caller_identity();
+
+            // The resolver's test connection carries no data.
+            let arrival =
+                async { while listener.accept().await.unwrap().0.read_u8().await.is_err() {} };
+            tokio::select! {
+                () = arrival => {}
+                result = request.send() => panic!("{result:?}"),
+            }
+        });
+    }
+
+    #[test]
+    fn one_working_address_of_an_endpoint_is_enough() {
+        assert_arrives(URL, None);
+    }
+
+    #[test]
+    fn one_working_address_of_a_proxy_is_enough() {
+        assert_arrives("https://sts.test", of(URL, "").unwrap());
+    }
 
     #[test]
     fn a_proxy_is_written_as_for_curl() {

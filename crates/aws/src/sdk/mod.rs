@@ -1,6 +1,7 @@
 //! Client code shared by all AWS services.
 //!
 //! * `http`: an HTTP client with its own connection pool.
+//! * `resolver`: finds an address of an endpoint that accepts connections.
 //! * `pools`: replaces a client whose connections may be dead.
 //! * `body`: a request body that is sent only if its fence permits it.
 //! * `clock`: the time source for signatures.
@@ -14,6 +15,7 @@ mod credentials;
 mod errors;
 mod http;
 mod pools;
+mod resolver;
 mod source;
 
 pub(crate) use body::Fenced;

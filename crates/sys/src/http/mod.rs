@@ -2,6 +2,7 @@
 //! because a reused one would hide that the server has stopped accepting connections. [`Pool`] keeps connections
 //! open, for cloud APIs.
 
+mod connect;
 mod pool;
 mod proxy_protocol;
 mod target;
@@ -15,6 +16,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use connect::{API_HEAD_START, connect_any};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
@@ -24,7 +26,7 @@ pub use pool::{Gate, Pool};
 pub use target::{HttpOptions, HttpTarget, HttpTargetError, ProxyProtocol, Trust};
 pub use tls::{CertificateValidity, certificate_problem};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -221,7 +223,7 @@ async fn connect(
                 Err(io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out"))
             });
             let addresses = addresses.map_err(HttpError::Resolve)?;
-            let stream = TcpStream::connect(addresses.as_slice()).await?;
+            let stream = connect_any(&addresses, connect::HEAD_START).await?;
             // Consecutive small writes would otherwise wait for a delayed ACK. A plain request is one write.
             if target.tls || proxy.is_some() {
                 stream.set_nodelay(true)?;

@@ -15,13 +15,12 @@ use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::target::bare_host;
 use super::tls::TlsState;
-use super::{HttpError, HttpTarget, MAX_HEAD_BYTES, Stream, resolve};
+use super::{API_HEAD_START, HttpError, HttpTarget, MAX_HEAD_BYTES, Stream, connect_any, resolve};
 
 #[cfg(test)]
 mod tests;
@@ -32,8 +31,6 @@ const WARM_CONNECTIONS: usize = 2;
 const MAX_IDLE_CONNECTIONS: usize = 8;
 /// A connection that was idle for longer is not used, because a middlebox may have dropped it silently.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(45);
-/// How long to wait for one of the server's addresses before trying the next.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum size of a response body.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
@@ -197,7 +194,10 @@ impl Pool {
     async fn connect(&self) -> Result<Connection, HttpError> {
         let known = lock(&self.addresses).clone();
         let addresses = if known.is_empty() { self.look_up().await? } else { known };
-        let mut stream: Box<dyn Stream> = Box::new(connect_any(addresses).await?);
+        let stream = connect_any(&addresses, API_HEAD_START).await?;
+        stream.set_nodelay(true)?;
+
+        let mut stream: Box<dyn Stream> = Box::new(stream);
         if self.target.tls {
             let settings = self.tls.settings(&self.target.options.trust).await?;
             stream = Box::new(self.tls.handshake(settings, &self.target, stream).await?);
@@ -213,23 +213,6 @@ impl Pool {
         }));
         Ok(Connection { requests, gate, last_used: Instant::now(), _driver: driver })
     }
-}
-
-async fn connect_any(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let last = addresses.pop().ok_or_else(|| io::Error::other("the host has no address"))?;
-    let mut connected = None;
-    for address in addresses {
-        if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            connected = Some(stream);
-            break;
-        }
-    }
-    let stream = match connected {
-        Some(stream) => stream,
-        None => TcpStream::connect(last).await?,
-    };
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 /// A stream that asks the gate before the first write of each request.

@@ -6,6 +6,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
+use vipward_test_support::degraded_server::{URL, with_degraded_server};
 
 use super::*;
 
@@ -195,4 +196,18 @@ async fn a_stalled_lookup_is_a_dns_error() {
     let client = HttpClient::new("http://stalled.invalid/".parse().unwrap());
     let result = client.with_resolve_timeout(Duration::from_millis(10)).get().await;
     assert!(matches!(result, Err(HttpError::Resolve(_))), "{result:?}");
+}
+
+#[test]
+fn one_working_address_is_enough() {
+    with_degraded_server(async |listener| {
+        tokio::spawn(async move {
+            loop {
+                respond(listener.accept().await.unwrap().0, OK).await;
+            }
+        });
+
+        client(URL, HttpOptions::default()).get().await.unwrap();
+        Pool::new(URL.parse().unwrap()).send(Request::new(()), None, Duration::MAX).await.unwrap();
+    });
 }
