@@ -20,6 +20,7 @@
 //! | | `subsystems` | Starts, reloads and stops everything on the main runtime |
 //! | | `reload`, `reload_limits` | Unix signals and reloads; the settings that require a restart |
 //! | | `reload_addresses` | Passes reloaded groups and addresses to the adapters |
+//! | | `watchdog` | Ends the process if the main runtime hangs |
 //! | Heartbeat thread | `heartbeat_thread`, `realtime` | Starts the thread and sets its priority |
 //! | | `event_loop`, `timer` | Runs the core and wakes it at its deadlines |
 //! | | `queues` | Carries the core's outputs to the subsystems |
@@ -77,6 +78,7 @@ mod translate;
 mod tuning;
 mod unloaded_file;
 mod vip_probe;
+mod watchdog;
 
 pub(crate) use certificates::Certificates;
 pub(crate) use identity::{NodeIdentity, identify, identify_in};

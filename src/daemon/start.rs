@@ -224,6 +224,8 @@ impl Daemon {
             certificates: Arc::new(certificates),
         };
         conflicts.spawn(&daemon.context);
+        let _watchdog = super::watchdog::start()
+            .map_err(|source| RunError::System { what: "start the watchdog thread", source })?;
         let (senders, outputs) = queues::open();
         let core = daemon.start_core(keys, loaded.durable, core_inputs, senders).await?;
         let mut subsystems =

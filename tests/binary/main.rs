@@ -41,3 +41,4 @@ mod tls;
 mod traces;
 mod verdict;
 mod wait;
+mod watchdog;
