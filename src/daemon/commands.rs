@@ -1,6 +1,7 @@
 //! Runs operator commands: records who issued each one, passes it to the core, and describes the outcome.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use vipward_admin::api::{
@@ -8,11 +9,15 @@ use vipward_admin::api::{
 };
 use vipward_admin::journal::Record;
 use vipward_admin::names::Names;
-use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Switchover};
+use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Status, Switchover};
 
 use super::admin_handler::AdminHandler;
 use super::departure::Departure;
 use super::event_loop::{Command, CoreRequest};
+use super::failback;
+
+/// How often the status is read while it does not show the result of a move.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminHandler {
     /// Passes a command to the core, and returns a message that describes the outcome. A command that moves VIPs
@@ -32,19 +37,15 @@ impl AdminHandler {
         self.journals.record(record(by));
         // A drill measures the move with its own probe, and stops no load balancer.
         let status = self.status().await.filter(|status| status.drill.is_none());
-        let departure = status.and_then(|status| Departure::of(command, &status));
+
         let (reply, outcome) = oneshot::channel();
         let stopping = || "the daemon is stopping".to_owned();
         self.core.send(CoreRequest::Operator(command, reply)).await.map_err(|_| stopping())?;
         match outcome.await.map_err(|_| stopping())? {
             Ok(done) => {
                 let message = describe(done, &order, &names);
-                let Some(departure) = departure.filter(|it| done != Done::AlreadyMaster(it.node))
-                else {
-                    return Ok(message);
-                };
-                tokio::time::sleep(departure.delay).await;
-                Ok(format!("{message}. {}", departure.describe(&names)))
+                let Some(before) = status else { return Ok(message) };
+                Ok(self.with_advice(message, command, done, &before, &names).await)
             }
             Err(refusal) => {
                 let group =
@@ -52,6 +53,54 @@ impl AdminHandler {
                 Err(self.explain_refusal(&refusal, group, &names).await)
             }
         }
+    }
+
+    /// Waits until the traffic has moved, and completes `message` from the status at that time.
+    async fn with_advice(
+        &self,
+        message: String,
+        command: Command,
+        done: Done,
+        before: &Status,
+        names: &Names,
+    ) -> String {
+        let departure =
+            Departure::of(command, before).filter(|it| done != Done::AlreadyMaster(it.node));
+        let after = match &departure {
+            Some(departure) => self.status_after(departure, before.timing.lease()).await,
+            None => self.status().await,
+        };
+
+        let mut sentences = vec![message];
+        if let Command::Switchover(switchover) = command
+            && let Done::Leads(chosen) | Done::AlreadyMaster(chosen) = done
+            && let Some(after) = &after
+            && let Some(group) = after.groups.iter().find(|it| it.group == switchover.group)
+        {
+            match failback::already_undone(group, chosen, names) {
+                Some(undone) => sentences = vec![undone],
+                None => sentences.extend(failback::warning(group, names)),
+            }
+        }
+
+        sentences.extend(departure.map(|it| it.describe(after.as_ref(), names)));
+        sentences.join(". ")
+    }
+
+    /// The status once the traffic has moved. The command's reply can overtake the new master's heartbeat, so this
+    /// waits for up to `limit` more.
+    async fn status_after(&self, departure: &Departure, limit: Duration) -> Option<Status> {
+        tokio::time::sleep(departure.delay).await;
+
+        let shown = async {
+            loop {
+                if let Some(status) = self.status().await.filter(|it| departure.is_shown_by(it)) {
+                    return status;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(limit, shown).await.ok()
     }
 
     /// Describes a refusal, and adds from the status why each node concerned cannot take over and how to fix that.

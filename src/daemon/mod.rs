@@ -30,6 +30,7 @@
 //! | | `bridge`, `drills`, `host_metrics` | Connect the bridge, drills and host monitoring |
 //! | | `lvs_directors` | Shares drained real servers between the LVS directors |
 //! | Admin API | `admin_handler`, `commands` | Handle queries and operator commands |
+//! | | `departure`, `failback` | Advise the operator after a planned move |
 //! | | `journals`, `tuning` | Collect the journals and heartbeat statistics of all nodes |
 //! | | `status_feed`, `lvs_status` | Live status updates; the state of LVS |
 //! | | `socket_link` | Lets commands find the admin socket without the configuration file |
@@ -48,6 +49,7 @@ mod departure;
 mod drills;
 mod event_loop;
 mod event_sink;
+mod failback;
 mod former_arbiter;
 mod gauges;
 mod heartbeat_thread;

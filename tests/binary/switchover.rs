@@ -126,3 +126,43 @@ fn the_only_group_may_be_omitted_and_json_reports_success_and_refusal() {
     }
     assert_eq!(cluster.cloud.holder().as_deref(), Some("eni-0bbb"));
 }
+
+fn with_preemption(delay: &str) -> Plan {
+    Plan::new()
+        .with("[[groups]]", &format!("[[groups]]\npreempt = true\npreempt_delay = \"{delay}\""))
+}
+
+#[test]
+fn a_switchover_announces_its_failback_whichever_node_is_asked() {
+    let mut cluster = with_preemption("10m").start();
+    cluster.wait_leads(0);
+
+    for asked in 0..3 {
+        let away = cluster.ask(asked, &["switchover"]).exits(0).stdout;
+        assert!(away.contains("fail back to it 10m after"), "{away}");
+        assert!(away.contains("maintenance on --node lb-a"), "{away}");
+        assert!(!away.contains("safe to stop"), "{away}");
+        cluster.wait_leads(1);
+
+        let back = cluster.ask(asked, &["switchover"]).exits(0).stdout;
+        assert!(back.contains("safe to stop") && !back.contains("preempt"), "{back}");
+        cluster.wait_leads(0);
+    }
+}
+
+#[test]
+fn an_immediate_failback_is_reported_and_maintenance_prevents_it() {
+    let plan =
+        with_preemption("0s").with("propagation_delay = \"0s\"", "propagation_delay = \"1s\"");
+    let mut cluster = plan.start();
+    cluster.wait_leads(0);
+
+    let undone = cluster.ask(0, &["switchover"]).exits(0).stdout;
+    assert!(undone.contains("maintenance on --node lb-a"), "{undone}");
+    assert!(!undone.contains("safe to stop"), "{undone}");
+    cluster.wait_leads(0);
+
+    let kept = cluster.ask(WITNESS, &["maintenance", "on", "--node", "lb-a"]).exits(0).stdout;
+    assert!(kept.contains("safe to stop the load balancer on lb-a"), "{kept}");
+    assert_eq!(cluster.cloud.holder().as_deref(), Some("eni-0bbb"));
+}

@@ -60,6 +60,7 @@ fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
+            preemption: None,
             bridge: vipward_core::BridgeView::default(),
             arbiter: None,
             addresses: vec![AddressStatus {

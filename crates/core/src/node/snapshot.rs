@@ -1,5 +1,6 @@
 //! Builds a node's status snapshot on request.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::cluster::peer::Peer;
@@ -10,8 +11,10 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::arbiter::WriteBudget;
 use crate::protocol::config::{GroupConfig, OnIsolation};
 use crate::protocol::event::OwnershipName;
-use crate::protocol::status::{AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Status};
-use crate::protocol::types::{Holder, NodeId, Timestamp};
+use crate::protocol::status::{
+    AddressStatus, GroupStatus, LvsSyncProgress, PeerStatus, Preemption, Status,
+};
+use crate::protocol::types::{Holder, NodeId, Standing, Timestamp};
 use crate::protocol::verdict::{Level, Verdict};
 
 /// How long after an election the cloud API may still show the former master as the owner.
@@ -135,7 +138,36 @@ fn group_status(group: &Group, shared: &Shared, now: Timestamp) -> GroupStatus {
         seamless: config.is_some_and(|config| config.seamless),
         bridge: group.bridge_view(shared),
         addresses: addresses(group, shared, now),
+        preemption: preemption(group, shared, now),
     }
+}
+
+fn preemption(group: &Group, shared: &Shared, now: Timestamp) -> Option<Preemption> {
+    let config = &shared.config;
+    let delay = config.group(group.id).filter(|it| it.preempt)?.preempt_delay;
+    let Some(master) = group.current_master(shared, now) else {
+        return Some(Preemption { by: Vec::new(), delay, is_weighted: false });
+    };
+
+    let configured = |node| config.priority(group.id, node);
+    let effective = match master == config.me {
+        true => shared.effective_priority(group.id),
+        false => group.peer_rank(shared, master).map(|rank| rank.priority),
+    };
+    let to_beat = effective.or(configured(master));
+
+    let standing = |node| match node == config.me {
+        true => Some(shared.standing),
+        false => shared.live_beat(node).map(|beat| beat.standing),
+    };
+    let mut by: Vec<NodeId> = config
+        .members()
+        .filter(|node| *node != master && configured(*node) > to_beat)
+        .filter(|node| standing(*node).is_some_and(|it| it != Standing::Maintenance))
+        .collect();
+    by.sort_by_key(|node| Reverse(configured(*node)));
+
+    Some(Preemption { by, delay, is_weighted: to_beat < configured(master) })
 }
 
 fn addresses(group: &Group, shared: &Shared, now: Timestamp) -> Vec<AddressStatus> {

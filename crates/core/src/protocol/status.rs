@@ -134,6 +134,19 @@ pub struct GroupStatus {
     pub bridge: BridgeView,
     /// The status of each of the group's addresses.
     pub addresses: Vec<AddressStatus>,
+    /// Which nodes would preempt the master; `None` without `preempt`.
+    pub preemption: Option<Preemption>,
+}
+
+/// The prospect of preemption in a group with `preempt`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Preemption {
+    /// The reachable nodes outside maintenance that outrank the master when their checks pass, highest priority first.
+    pub by: Vec<NodeId>,
+    /// How long such a node must be eligible before it preempts.
+    pub delay: Duration,
+    /// Whether a weighted check has lowered the master's priority, so that `delay` may not apply.
+    pub is_weighted: bool,
 }
 
 /// The group state that [`crate::bridge::Bridge`] needs to decide where to tunnel client connections.

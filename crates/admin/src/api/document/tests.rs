@@ -56,6 +56,7 @@ pub(in crate::api) fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
+            preemption: None,
             bridge: vipward_core::BridgeView::default(),
             arbiter: Some(ArbiterStatus {
                 vote: Some(ArbiterVote::Held { node: "lb-b".into(), boot: BootId(9) }),
