@@ -71,6 +71,7 @@ impl Subsystems {
         let CoreLinks { asks, fetcher, requests } = core;
 
         state::spawn(context, store, outputs.persist);
+        report_own_interface(daemon);
         spawn_cloud(daemon, outputs.calls);
         spawn_arbiter(daemon, outputs.arbiter);
         spawn_link_watchers(daemon);
@@ -222,6 +223,16 @@ fn spawn_cloud(daemon: &Daemon, calls: mpsc::Receiver<cloud::QueuedCall>) {
         // An earlier call could only fail.
         cloud.provider().wait_ready(CLOUD_READY_TIMEOUT).await;
         cloud::run(cloud, calls, inputs, Arc::new(clock::now)).await;
+    });
+}
+
+/// Passes the ID of this node's ENI to the core, once an EC2 provider has found it.
+fn report_own_interface(daemon: &Daemon) {
+    let (providers, inputs) = (daemon.cloud.provider().clone(), daemon.context.inputs.clone());
+    daemon.context.spawn(async move {
+        if let Some(id) = providers.wait_for_ec2().await.own_interface().await {
+            let _ = inputs.send(vipward_core::Input::OwnInterface(id)).await; // The daemon may be stopping.
+        }
     });
 }
 

@@ -104,6 +104,7 @@ fn settings(ids: &CloudIds, allocation_id: &str) -> Settings {
         instance_id: Some(machine.instance_id.clone()),
         network_interface_id: Some(machine.network_interface_id.clone()),
         links: Vec::new(),
+        bound_ips: Vec::new(),
     });
     let address = AddressIds::ElasticIp { allocation_id: allocation_id.into(), private_ip: None };
     let group = GroupAddresses { name: "web".into(), eligible: true, addresses: vec![address] };

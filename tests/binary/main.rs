@@ -28,6 +28,7 @@ mod ipv6;
 mod membership;
 mod next_start;
 mod notifications;
+mod owners;
 mod preflight;
 mod programs;
 mod reload;

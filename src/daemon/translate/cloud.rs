@@ -1,6 +1,6 @@
 //! Derives a node's settings for the cloud providers and the storage arbiter.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use vipward_aws::arbiter;
 use vipward_aws::ec2;
@@ -27,6 +27,7 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
                 instance_id: node.instance_id.clone().filter(|_| !node.gone),
                 network_interface_id: node.network_interface_id.clone().filter(|_| !node.gone),
                 links: listed(node).iter().map(SocketAddr::ip).collect(),
+                bound_ips: bound_ips(config, node),
             })
             .collect(),
         groups: config
@@ -74,6 +75,16 @@ pub(super) fn cluster(config: &Config, me: NodeId) -> ec2::Cluster {
             })
             .collect(),
     }
+}
+
+/// Returns the private addresses of `node` to which Elastic IPs are bound.
+fn bound_ips(config: &Config, node: &config::Node) -> Vec<IpAddr> {
+    let addresses = config.groups.iter().flat_map(config::Group::current_addresses);
+    let bound = addresses.filter(|_| !node.gone).filter_map(|(_, address)| {
+        let Address::ElasticIp { private_ip, .. } = address else { return None };
+        private_ip.get(&node.name).copied()
+    });
+    bound.map(IpAddr::V4).collect()
 }
 
 pub(crate) fn cloud(config: &Config, me: NodeId) -> providers::Settings {

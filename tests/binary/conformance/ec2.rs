@@ -97,6 +97,7 @@ impl Backend for Cloud {
             instance_id: Some(format!("i-{name}")),
             network_interface_id: Some(format!("eni-{name}")),
             links: Vec::new(),
+            bound_ips: Vec::new(),
         };
         let addresses = vec![self.address.clone()];
         let settings = Settings {

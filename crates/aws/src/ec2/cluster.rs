@@ -35,6 +35,8 @@ pub struct NodeIds {
     pub network_interface_id: Option<String>,
     /// The IP addresses of the node's cluster links.
     pub links: Vec<IpAddr>,
+    /// The node's private addresses to which Elastic IPs are bound.
+    pub bound_ips: Vec<IpAddr>,
 }
 
 /// A group and its addresses.

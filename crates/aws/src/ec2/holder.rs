@@ -10,8 +10,8 @@ use super::identity::LocalIdentity;
 /// The node that an interface, or else an instance, belongs to. Another interface of this machine
 /// is not this node: claims go to its own.
 ///
-/// Where only a peer's own instance metadata tells its ids, by the private address that is shown:
-/// that of one of its links.
+/// A peer whose IDs are not configured is recognized by the private address in the response. If that fails too, the
+/// core compares the interface with those that the peers report in heartbeats.
 pub(super) fn node_of(
     cluster: &Cluster,
     own: &LocalIdentity,
@@ -38,9 +38,26 @@ pub(super) fn node_of(
             let linked = |(node, ids): &(NodeId, &NodeIds)| {
                 Some(*node) != cluster.me
                     && ids.network_interface_id.is_none()
-                    && ids.links.contains(&private)
+                    && (ids.links.contains(&private) || ids.bound_ips.contains(&private))
             };
             nodes.find(linked).map(|(node, _)| node)
         })
         .map(Holder::Node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_is_recognized_by_the_private_address_of_an_elastic_ip() {
+        let peer = NodeIds { bound_ips: vec![[10, 0, 1, 21].into()], ..NodeIds::default() };
+        let nodes = vec![NodeIds::default(), peer];
+        let cluster = Cluster { me: Some(NodeId(0)), nodes, ..Cluster::default() };
+        let owner =
+            |ip| node_of(&cluster, &LocalIdentity::default(), Some("eni-b"), None, Some(ip));
+
+        assert_eq!(owner("10.0.1.21"), Some(Holder::Node(NodeId(1))));
+        assert_eq!(owner("10.0.1.22"), None);
+    }
 }

@@ -161,6 +161,12 @@ impl Ec2 {
         self.context.credentials.clone()
     }
 
+    /// Waits until the ID of this node's network interface (ENI) is known, which may be never.
+    pub async fn own_interface(&self) -> Option<Arc<str>> {
+        let mut own = self.context.own.subscribe();
+        own.wait_for(|own| own.interface_id.is_some()).await.ok()?.interface_id.clone()
+    }
+
     /// The MAC address of this node's network interface (ENI). `None` until it is known.
     #[must_use]
     pub fn own_mac(&self) -> watch::Receiver<Option<Mac>> {

@@ -69,7 +69,7 @@ pub(crate) struct Ownership {
     /// of every VIP.
     claimed_by_peer_at: Option<Timestamp>,
     peer_claim: Option<PeerClaim>,
-    /// The ID by which the cloud's route tables refer to this node. Known once this node has owned a route.
+    /// The ID by which the cloud refers to this node as an owner. The provider reports it, or an owned route shows it.
     pub(crate) route_target: Option<AssociationId>,
     failover: Option<PendingFailover>,
 }

@@ -230,6 +230,7 @@ impl Node {
                 self.on_maintenance(now, (node, on), ReplyTarget::Operator(id), out);
             }
             Input::Reload(config) => self.on_reload(now, config, out),
+            Input::OwnInterface(id) => self.shared.own_interface = Some(id),
             Input::ShutsDown => self.shared.shuts_down = true,
             Input::Stop => self.on_stop(now, out),
         }

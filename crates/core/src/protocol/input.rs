@@ -264,6 +264,8 @@ pub enum Input {
     /// The daemon is asked to stop. The node gives up its groups according to [`crate::OnStop`], then emits
     /// [`crate::Output::Stopped`].
     Stop,
+    /// The cloud's ID of the network interface that receives this node's VIPs.
+    OwnInterface(Arc<str>),
 }
 
 /// The phrase in a check's failure reason which shows that its program could not be started. Such a failure reveals

@@ -203,7 +203,7 @@ pub struct VipReport {
     /// If the sender is a standby: whether the cloud API has shown it a VIP that is not on the master
     /// (rule: disputed claim).
     pub disputes: bool,
-    /// The target ID that the cloud shows for a route that points to the sender, if known.
+    /// The ID that the cloud shows for the sender as a route's target, or as the owner of any other VIP, if known.
     pub route_target: Option<AssociationId>,
     /// From an LVS director of this group: the state of its services.
     pub lvs: Option<LvsReport>,

@@ -38,6 +38,7 @@ fn node(name: &str, interface: &str) -> NodeIds {
         instance_id: Some(format!("i-{name}")),
         network_interface_id: Some(interface.to_owned()),
         links: Vec::new(),
+        bound_ips: Vec::new(),
     }
 }
 

@@ -112,6 +112,9 @@ impl Ownership {
             self.observe_change(cx, authority, began, id);
         }
         if let CallOutcome::Ok(CallReply::Described(observations)) = outcome {
+            if let Some(interface) = &cx.shared.own_interface {
+                self.route_target = Some(AssociationId(interface.clone()));
+            }
             for observation in observations {
                 self.observe(
                     cx,
@@ -279,14 +282,19 @@ impl Ownership {
     }
 }
 
-/// Resolves a route's target to the peer that it belongs to. The configuration need not list the nodes' interface IDs,
+/// Resolves an unknown owner to the peer that it belongs to. The configuration need not list the nodes' interface IDs,
 /// so each node reports its own in heartbeats.
 #[fault(RouteTargetUnknown = seen.clone())]
 fn with_known_owner(shared: &Shared, group: GroupId, seen: &Observation) -> Observation {
     let mut seen = seen.clone();
-    if let Some(Association { id, holder: holder @ Holder::Outside(_) }) = &mut seen.association {
+    if let Some(Association { id, holder }) = &mut seen.association
+        && let Holder::Outside(owner) = holder
+    {
         let target_of = |node| shared.vip_report(node, group)?.route_target.as_ref();
-        if let Some(node) = shared.config.peers().find(|node| target_of(*node) == Some(id)) {
+        let is_owner = |target: &AssociationId| target == id || target.0 == *owner;
+        if let Some(node) =
+            shared.config.peers().find(|node| target_of(*node).is_some_and(is_owner))
+        {
             *holder = Holder::Node(node);
         }
     }
