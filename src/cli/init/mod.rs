@@ -15,6 +15,7 @@ mod next_steps;
 mod options;
 mod plan;
 mod policy;
+mod preflight;
 mod questions;
 mod system;
 #[cfg(test)]
@@ -126,7 +127,14 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
 fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
     let target = Target::new(dir)?;
     let token = Token::from_stdin().map_err(Failure::Usage)?;
-    finish(&target.install(&token, None)?, &HostFacts::read(&target), Vec::new(), start, json)
+    let installation = target.install(&token, None)?;
+    let exit = finish(&installation, &HostFacts::read(&target), Vec::new(), start, json)?;
+
+    // The first node omits this, because it starts before the IAM policy is applied.
+    for warning in installation.node.iter().filter(|_| start).flat_map(preflight::warnings) {
+        print::err(format_args!("warning: {warning}"));
+    }
+    Ok(exit)
 }
 
 /// Prints the next steps, which remain valid if the service then fails to start.
