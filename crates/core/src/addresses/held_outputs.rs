@@ -1,7 +1,8 @@
 //! Delays the core's outputs while an allow rule cannot be closed, because nftables is locked (rule: allow rule).
 //!
 //! A different node must not be elected until the rule is closed or has expired. Withdrawals, votes and the arbiter's
-//! release could cause that, but heartbeats and their answers cannot, so only those continue.
+//! release could cause that, but heartbeats and their answers cannot, so those continue. So does the cancellation of a
+//! cloud call, which would otherwise be sent without authority (rule: send deadline).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use vipward_faults::fault;
 
 use crate::protocol::message::{Answer, Request, Withdrawals};
 use crate::protocol::output::{Output, Permit};
-use crate::protocol::types::GroupId;
+use crate::protocol::types::{CallId, GroupId, Timestamp};
 
 /// The caller takes no further input while this many outputs are waiting.
 const CAPACITY: usize = 16_384;
@@ -76,10 +77,27 @@ impl HeldOutputs {
                 let request = Request::Withdrawal(Withdrawals { send: beat.send, list });
                 self.waiting.push_back(Output::Send { to: *to, request });
             }
+        } else if let Output::Revoke { call } = output {
+            return (!self.expire_waiting_call(call)).then_some(output);
         } else if !matches!(output, Output::Answer { answer: Answer::Heartbeat(_), .. }) {
             self.waiting.push_back(output);
             return None;
         }
         Some(output)
+    }
+
+    /// Moves the deadline of a waiting call into the past, so that the call is never sent. Returns whether it is waiting.
+    fn expire_waiting_call(&mut self, id: CallId) -> bool {
+        self.waiting.retain(|it| !matches!(it, Output::Extend { call, .. } if *call == id));
+
+        for output in &mut self.waiting {
+            if let Output::Call(call) = output
+                && call.id == id
+            {
+                call.not_after = Some(Timestamp::default());
+                return true;
+            }
+        }
+        false
     }
 }

@@ -78,8 +78,7 @@ pub enum Output {
         wanted: Presence,
     },
     /// Control whether the kernel answers for a group's layer 2 VIPs. Later actions must wait until a `Permit::Close`
-    /// has completed. The only exceptions are answers to heartbeats, and heartbeats that carry no resignation or
-    /// withdrawn candidacy.
+    /// has completed. [`crate::HeldOutputs`] enforces that, and defines the exceptions.
     Permit {
         /// The group whose layer 2 VIPs are allowed or blocked.
         group: GroupId,

@@ -205,3 +205,25 @@ fn heartbeat_continues_while_its_resignation_and_votes_wait_for_locked_firewall(
     assert_eq!(released, [to_peer(Request::Withdrawal(withdrawals)), vote]);
     assert!(!held.is_waiting());
 }
+
+#[test]
+fn revoked_cloud_call_is_not_sent_while_firewall_is_locked() {
+    let claim = crate::outputs::mutation(&crate::starting_states::elected().1);
+    let revoke = Output::Revoke { call: claim.id };
+    let mut held = HeldOutputs::default();
+    assert!(
+        held.submit(Output::Permit { group: GroupId(1), permit: Permit::Close }, |_| true)
+            .is_some()
+    );
+
+    // A call that began before the lock is cancelled immediately.
+    assert_eq!(held.submit(revoke.clone(), |_| true), Some(revoke.clone()));
+
+    // A call that is still waiting misses its deadline.
+    let extend = Output::Extend { call: claim.id, not_after: Timestamp::NEVER };
+    for output in [Output::Call(claim.clone()), extend, revoke] {
+        assert_eq!(held.submit(output, |_| true), None);
+    }
+    let released: Vec<Output> = std::iter::from_fn(|| held.release(|_| false)).collect();
+    assert_eq!(released, [Output::Call(CloudCall { not_after: Some(at(0)), ..claim })]);
+}
