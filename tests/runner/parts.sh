@@ -169,6 +169,7 @@ part_unit() {
     # What a file of keepalived's means is asked of keepalived, in a network namespace of its own.
     need keepalived keepalived || skip "the comparison with keepalived's parser" "not installed"
     need ethtool ethtool || skip "the test with ethtool" "not installed"
+    need nft nftables || skip "the tests with nftables" "not installed"
     local path selection=()
     for path in crates/*/tests/*.rs; do
         [[ $path == crates/core/* ]] || selection+=(--test "$(basename "$path" .rs)")

@@ -1,11 +1,14 @@
-//! TCP socket setup: listening before an address is assigned, and limiting the segment size.
+//! TCP socket setup: listening before an address is assigned, connecting, and limiting the segment size.
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd as _, OwnedFd};
 
+use nix::sys::socket::{setsockopt, sockopt};
 use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};
+use rustix::net::{RecvFlags, recv};
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// A segment size that fits every path: IPv6's minimum MTU is 1,280 bytes, of which the IPv6 and TCP headers take 60.
 const MAX_SEGMENT_BYTES: u32 = 1_220;
@@ -26,6 +29,42 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     socket.listen(backlog)
 }
 
+/// Connects `socket` to `remote`. The error is `ConnectionRefused` only if the response was a TCP reset.
+///
+/// Linux also reports ICMP "port unreachable" as `ECONNREFUSED`. For TCP, only a firewall sends that message, so this
+/// function returns `HostUnreachable` for it.
+pub async fn connect(socket: TcpSocket, remote: SocketAddr) -> io::Result<TcpStream> {
+    // A failed attempt closes `socket`. The duplicate keeps its error queue readable.
+    let duplicate = socket.as_fd().try_clone_to_owned()?;
+    queue_icmp_errors(&duplicate, remote, true)?;
+
+    match socket.connect(remote).await {
+        Ok(stream) => {
+            // With the option set, a transient ICMP error would break the established connection.
+            queue_icmp_errors(&duplicate, remote, false)?;
+            Ok(stream)
+        }
+        Err(error)
+            if error.kind() == io::ErrorKind::ConnectionRefused && has_icmp_error(&duplicate) =>
+        {
+            let reason = "a firewall rejected the connection (ICMP port unreachable)";
+            Err(io::Error::new(io::ErrorKind::HostUnreachable, reason))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn queue_icmp_errors(socket: &OwnedFd, remote: SocketAddr, enabled: bool) -> nix::Result<()> {
+    match remote {
+        SocketAddr::V4(_) => setsockopt(socket, sockopt::Ipv4RecvErr, &enabled),
+        SocketAddr::V6(_) => setsockopt(socket, sockopt::Ipv6RecvErr, &enabled),
+    }
+}
+
+fn has_icmp_error(socket: &OwnedFd) -> bool {
+    recv(socket, &mut [0_u8; 1], RecvFlags::ERRQUEUE | RecvFlags::DONTWAIT).is_ok()
+}
+
 /// Limits the TCP segment size in both directions, because some paths silently drop large packets. Call this before
 /// connecting. A failure is only logged, since most networks do not need the limit.
 pub fn limit_segment_size(socket: &TcpSocket) {
@@ -37,7 +76,6 @@ pub fn limit_segment_size(socket: &TcpSocket) {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
     use vipward_test_support::namespace::{ip, isolated};
 
     use super::*;
@@ -53,6 +91,37 @@ mod tests {
             ip("address add 10.0.2.10/32 dev lo");
             let (client, served) = tokio::join!(TcpStream::connect(address), listener.accept());
             assert_eq!(client.unwrap().local_addr().unwrap(), served.unwrap().1);
+        };
+        isolated(None, test);
+    }
+
+    #[test]
+    fn only_a_tcp_reset_counts_as_a_refused_connection() {
+        if std::process::Command::new("nft").arg("--version").output().is_err() {
+            return vipward_test_support::skip("nft is not installed");
+        }
+
+        let test = async {
+            ip("link set lo up");
+            let rules = "table inet test {
+                chain input { type filter hook input priority 0; tcp dport 7401 reject; }
+                chain output { type filter hook output priority 0; tcp dport 7402 reject; }
+            }";
+            assert!(std::process::Command::new("nft").arg(rules).status().unwrap().success());
+
+            for (port, expected) in [
+                (7400, io::ErrorKind::ConnectionRefused),
+                (7401, io::ErrorKind::HostUnreachable),
+                (7402, io::ErrorKind::HostUnreachable),
+            ] {
+                for (socket, host) in
+                    [(TcpSocket::new_v4(), "127.0.0.1"), (TcpSocket::new_v6(), "::1")]
+                {
+                    let remote = SocketAddr::new(host.parse().unwrap(), port);
+                    let error = connect(socket.unwrap(), remote).await.unwrap_err();
+                    assert_eq!(error.kind(), expected, "{remote}");
+                }
+            }
         };
         isolated(None, test);
     }

@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 use tokio_util::either::Either;
-use vipward_sys::socket::limit_segment_size;
+use vipward_sys::socket::{connect, limit_segment_size};
 
 use super::auth::{Keys, Mac, SignedFields};
 use super::header::{self, Envelope};
@@ -35,10 +35,10 @@ const USER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
-    /// No process is listening on the peer's port.
+    /// The response was a TCP reset, as when no process is listening on the peer's port.
     #[error("the connection was refused: nothing is listening on that port")]
     Refused,
-    /// Any other I/O error. Unlike a refusal, it is not evidence of a crash.
+    /// Any other I/O error, including an ICMP rejection. Unlike a refusal, it is not evidence of a crash.
     #[error("no connection: {0}")]
     Failed(io::Error),
     /// The HTTP handshake failed.
@@ -71,7 +71,7 @@ async fn dial(path: &LinkPath) -> Result<TcpStream, DialError> {
     .map_err(DialError::Failed)?;
     limit_segment_size(&socket);
     socket.bind((path.local, 0).into()).map_err(DialError::Failed)?;
-    let stream = socket.connect(path.remote).await.map_err(|error| {
+    let stream = connect(socket, path.remote).await.map_err(|error| {
         if error.kind() == io::ErrorKind::ConnectionRefused {
             DialError::Refused
         } else {
