@@ -236,7 +236,7 @@ impl Group {
             kernel: Kernel::new(shared, id),
             allow_rule: AllowRule::new(shared, id),
             last_hook: None,
-            record: Record::default(),
+            record: Record::new(id),
             moves: VecDeque::new(),
             resigned: false,
             voted: None,

@@ -77,6 +77,7 @@ impl Node {
             }
             return false;
         }
+        let interval = self.shared.interval();
         let Some(peer) = self.shared.peers.get_mut(from.index()) else { return false };
         let before = peer.boot;
         if !peer.record_contact(now, boot, link, how) {
@@ -89,6 +90,8 @@ impl Node {
             }
             return false;
         }
+        peer.note_sign_of_life(boot, how.alive_at(now, interval));
+
         // A joining node needs the voter list of a newly seen peer, which comes in the answer to a heartbeat.
         self.shared.beat_now |= before.is_none() && !self.shared.members.agreed;
         let unknown = before.is_some_and(|known| known != boot);

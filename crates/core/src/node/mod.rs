@@ -122,7 +122,7 @@ impl Node {
                 if self.shared.config.timing.crash_detection
                     && let Some(peer) = self.shared.member_mut(peer)
                 {
-                    peer.connect_refused(link, tried_at);
+                    peer.connect_refused(now, link, tried_at);
                 }
             }
             Input::Refused { peer: node, differs } => {

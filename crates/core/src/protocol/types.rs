@@ -30,7 +30,7 @@ impl NameRank {
 }
 
 /// The index of a group in the configuration. A group is a set of addresses that move together.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct GroupId(pub u8);
 
 /// The index of an address within its group.

@@ -81,6 +81,10 @@ pub(crate) struct Net {
     /// The mock of the S3 or DynamoDB storage that provides the tiebreaker vote.
     pub(crate) storage: Storage,
     blocked: BTreeSet<NodeId>,
+    /// The nodes whose firewall responds to heartbeat connections with TCP resets.
+    resetting: BTreeSet<NodeId>,
+    /// The time until which a test accepts two masters, after it has faked a crash.
+    pub(crate) overlap_allowed_until: Timestamp,
     /// The configuration comparisons and repairs that nodes requested.
     pub(crate) repair_outputs: Vec<(NodeId, Output)>,
     /// The requested changes to the firewall rules that allow traffic to layer 2 VIPs, with their times.
@@ -127,6 +131,8 @@ impl Net {
             stopped: Vec::new(),
             storage: Storage::default(),
             blocked: BTreeSet::new(),
+            resetting: BTreeSet::new(),
+            overlap_allowed_until: Timestamp::default(),
             repair_outputs: Vec::new(),
             permits: Vec::new(),
         };
@@ -235,7 +241,13 @@ impl Net {
         self.blocked.insert(id);
     }
 
+    /// Responds to the requests to a node with TCP resets. The node's own requests still get answers.
+    pub(crate) fn reset_port(&mut self, id: NodeId) {
+        self.resetting.insert(id);
+    }
+
     pub(crate) fn heal(&mut self) {
+        self.resetting.clear();
         self.blocked.clear();
         self.cut.clear();
     }
@@ -328,6 +340,14 @@ impl Net {
         if self.cut.contains(&(from, peer)) || self.cut.contains(&(peer, from)) {
             return;
         }
+        if self.resetting.contains(&peer) {
+            if self.resetting.contains(&from) {
+                self.later(from, Input::Connections { peer, open: 0 });
+            }
+            return self
+                .later(from, Input::ConnectRefused { peer, link: LINK, tried_at: self.now });
+        }
+
         let host = &self.hosts[peer.index()];
         let input = match host.node {
             Some(_) => Input::BootAnswered { peer, boot: host.boot, link: LINK },
@@ -340,6 +360,11 @@ impl Net {
         if self.cut.contains(&(from, to)) || self.blocked.contains(&to) {
             return;
         }
+        if self.resetting.contains(&to) {
+            self.hosts[from.index()].known_boots[to.index()] = None;
+            return self.probe(from, to);
+        }
+
         let known = self.hosts[from.index()].known_boots[to.index()];
         let host = &self.hosts[to.index()];
         if host.node.is_none() || known != Some(host.boot) {
@@ -457,7 +482,7 @@ impl Net {
                 }
             }
             // Check for split brain only when the event log has grown, because a node that becomes master logs it.
-            if self.journal.len() != journaled {
+            if self.journal.len() != journaled && self.now >= self.overlap_allowed_until {
                 journaled = self.journal.len();
                 assert!(self.masters().len() <= 1, "two masters at {:?}", self.now);
             }

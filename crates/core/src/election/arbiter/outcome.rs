@@ -140,7 +140,14 @@ impl Group {
         if let Some((record, _)) = &read {
             self.voter.seen = self.voter.seen.max(record.term);
         }
+
+        let version = read.as_ref().map(|(_, version)| version);
+        let is_rewritten = self.record.known.as_ref().is_some_and(|it| it.version() != version);
         self.record.update(cx.now, read);
+        if is_rewritten {
+            self.note_holder_alive(cx.shared);
+        }
+
         if let Some(index) =
             self.record.unanswered_writes.iter().position(|it| Some(it.nonce) == nonce)
         {
@@ -162,6 +169,18 @@ impl Group {
         }
         self.note_listed(cx);
         self.journal_vote(cx, before, "read from storage");
+    }
+
+    /// Records that the holder of the arbiter's vote has written the record since this node's previous request
+    /// (rule: refuted crash).
+    #[fault(WriteRefutesNothing = ())]
+    fn note_holder_alive(&self, shared: &mut Shared) {
+        if let Some((node, boot)) = self.record.holding_peer(shared)
+            && let Some(unchanged_at) = shared.record_read_times.get(&self.id).copied().flatten()
+            && let Some(peer) = shared.member_mut(node)
+        {
+            peer.note_sign_of_life(boot, unchanged_at);
+        }
     }
 
     /// Counts the arbiter's vote towards this master's lease if their terms match, or keeps it for the next candidacy.
