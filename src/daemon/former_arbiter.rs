@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vipward_aws::arbiter::{Arbiter, Clock};
 use vipward_config::{self as config, Config};
-use vipward_core::Voters;
+use vipward_core::{ArbiterBinding, Voters};
+use vipward_host::state::LoadedState;
 use vipward_sys::clock;
 
 use super::admin_handler::AdminHandler;
@@ -65,6 +66,18 @@ impl Location {
 
     async fn save(&self, path: &Path) -> io::Result<()> {
         vipward_sys::file::replace_async(path.to_owned(), serde_json::to_vec(self)?).await
+    }
+}
+
+/// Takes the arbiter's last location from the saved file if the state lacks it, as after an upgrade from 0.2.0
+/// (rule: same arbiter).
+pub(super) async fn complete(loaded: &mut LoadedState, config: &Config) {
+    if let Some(state) = &mut loaded.durable
+        && state.membership.is_some()
+        && state.arbiter == ArbiterBinding::Unknown
+        && let Ok(saved) = Location::load(&config.state.directory.join(FILE_NAME)).await
+    {
+        state.arbiter = ArbiterBinding::Bound(saved.into_section().location(&config.cloud));
     }
 }
 

@@ -181,6 +181,7 @@ impl Daemon {
         let (store, mut loaded) = state::open(settings)?;
         let consistency = vipward_host::consistency::Settings::new(config, *me);
         super::previous_service::complete(&mut loaded, &consistency, &options.config);
+        super::former_arbiter::complete(&mut loaded, config).await;
         let journal = Journal::open(translate::journal(config, name, boot));
         journal.write(Record::started(crate::VERSION));
         if let Some(lost) = &loaded.lost {

@@ -90,6 +90,41 @@ fn a_record_left_from_a_migration_to_a_witness_admits_no_wiped_node() {
 }
 
 #[test]
+fn an_arbiter_that_changes_during_an_upgrade_is_unused_until_the_peer_has_it_too() {
+    let plan = pair();
+    let cloud = plan.start_cloud();
+    let nodes = [Some(plan.start_node(0)), Some(plan.start_node(1)), None];
+    let mut cluster = Cluster::new(nodes, cloud, plan);
+    cluster.wait_leads(cluster.wait_master());
+
+    let path = cluster.plan.path(NAMES[1]).join("state/state.json");
+    let read = || serde_json::from_slice::<serde_json::Value>(&std::fs::read(&path).ok()?).ok();
+    wait_until("lb-b has stored its membership", || {
+        read().is_some_and(|it| it["voters"].is_object())
+            && path.with_file_name("arbiter.json").exists()
+    });
+    (0..2).for_each(|node| cluster.kill(node));
+
+    // Release 0.2.0 stores the location only in `arbiter.json`.
+    let mut state = read().unwrap();
+    state.as_object_mut().unwrap().remove("arbiter").unwrap();
+    std::fs::write(&path, state.to_string()).unwrap();
+
+    cluster.plan.config = cluster.plan.config.replace("[arbiter]", "[arbiter]\nprefix = \"new/\"");
+    cluster.start_again(1);
+    cluster.wait_status(1, "the arbiter is unconfirmed", |status| {
+        status["groups"][0]["arbiter"].to_string().contains("has not confirmed")
+    });
+
+    cluster.start_again(0);
+    for node in 0..2 {
+        cluster.wait_status(node, "the vote is free", |status| {
+            status["groups"][0]["arbiter"]["vote"] == "free"
+        });
+    }
+}
+
+#[test]
 fn an_arbiter_that_may_not_be_written_is_told_by_check() {
     let plan = pair();
     let cloud = plan.start_cloud();

@@ -63,7 +63,10 @@ impl Config {
                 Repair::Off => core::Repair::Off,
                 Repair::Pull { .. } => core::Repair::Pull,
             },
-            arbiter: self.arbiter.as_ref().map(|it| core::ArbiterConfig { lease: it.lease }),
+            arbiter: self.arbiter.as_ref().map(|it| core::ArbiterConfig {
+                lease: it.lease,
+                location: it.location(&self.cloud),
+            }),
             on_stop: self.on_stop,
             hooks: core::ConfiguredHooks {
                 on_fault: !self.hooks.on_fault.is_empty(),

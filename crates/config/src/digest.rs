@@ -9,6 +9,7 @@ use super::raw::{
     RawAddress, RawArbiter, RawCheck, RawConfig, RawConsistency, RawDrills, RawGroup, RawHooks,
     RawLvs, RawNode, RawWebhook,
 };
+use super::typed::{Arbiter, ArbiterStore, Cloud};
 
 /// The top-level keys that may differ between nodes.
 const NODE_LOCAL_KEYS: [&str; 4] = ["node", "admin", "state", "telemetry"];
@@ -27,6 +28,22 @@ pub(super) fn shared(raw: &RawConfig) -> Result<(Digest, String), serde_json::Er
     let canonical = canonical(raw)?;
     let digest = Digest(Sha256::digest(canonical.to_string()).into());
     Ok((digest, format!("{canonical:#}\n")))
+}
+
+impl Arbiter {
+    /// The digest of the settings that determine where the records are stored. Nodes store and exchange it, so it
+    /// must stay the same in later releases.
+    #[must_use]
+    pub fn location(&self, cloud: &Cloud) -> Digest {
+        // Bucket names are global, but each region has its own tables.
+        let (kind, name, region) = match &self.store {
+            ArbiterStore::S3 { bucket } => ("s3", bucket, None),
+            ArbiterStore::DynamoDb { table } => ("dynamodb", table, cloud.region.as_ref()),
+        };
+
+        let settings = serde_json::json!([kind, name, region, self.prefix, self.endpoint_url]);
+        Digest(Sha256::digest(settings.to_string()).into())
+    }
 }
 
 /// The shared part, in its canonical form.

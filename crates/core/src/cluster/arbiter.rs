@@ -25,7 +25,9 @@ impl Shared {
 
     /// Whether an arbiter is configured and has no known problem.
     pub(crate) fn has_arbiter(&self) -> bool {
-        self.config.arbiter.is_some() && self.arbiter_problem.is_none()
+        self.config.arbiter.is_some()
+            && self.arbiter_problem.is_none()
+            && !self.is_arbiter_unconfirmed()
     }
 
     /// The time as of which every group's arbiter record is known: the earliest send time among the groups' last

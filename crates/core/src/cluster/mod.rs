@@ -1,6 +1,7 @@
 //! A node's knowledge of the cluster and of itself, independent of any group.
 
 pub(crate) mod arbiter;
+pub(crate) mod arbiter_binding;
 pub(crate) mod assignments;
 pub(crate) mod bounds;
 pub(crate) mod commands;

@@ -128,6 +128,11 @@ impl Node {
         let withdrawals = self.pending_withdrawals();
         let mut cx = Cx { now, shared: &mut self.shared, out };
         let groups = self.groups.iter_mut().map(|group| group.beat(&mut cx, sent)).collect();
+
+        // The peer cannot detect that this node would have no quorum after a failover.
+        let preflight_reason = self.shared.preflight.first().map(|problem| brief(problem));
+        let preflight_reason =
+            preflight_reason.or_else(|| self.shared.unconfirmed_arbiter_summary());
         let beat = Arc::new(Heartbeat {
             send: sent.number,
             sent_at: now,
@@ -138,8 +143,8 @@ impl Node {
             shared: self.shared.config.shared,
             reference: self.shared.consistency.reference,
             admissions: self.shared.consistency.admissions.clone(),
-            preflight_ok: self.shared.preflight_ok(),
-            preflight_reason: self.shared.preflight.first().map(|problem| brief(problem)),
+            preflight_ok: preflight_reason.is_none(),
+            preflight_reason,
             hears: self.shared.reported_peers.clone(),
             ceiling: self.shared.disk.ceiling,
             groups,

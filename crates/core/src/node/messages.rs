@@ -223,6 +223,7 @@ impl Node {
             membership: Some(self.shared.members.active.clone()),
             agreed: self.shared.members.agreed,
             invites: self.shared.invite(node, boot),
+            arbiter: self.shared.arbiter_report(),
             contested: self.shared.other_cluster().is_suspected(),
             elsewhere: self.shared.other_cluster().nodes_to_report(),
             groups,
@@ -309,6 +310,7 @@ impl Node {
                 self.learn_ceiling(from, answer.ceiling);
                 self.learn_reference(now, answer.reference, &answer.admissions, out);
                 self.note_answer(from, sent.at, &answer);
+                self.shared.note_arbiter_report((from, boot), answer.arbiter);
                 self.shared.assignments.note_replies(from, answer.send, &answer.assignments);
                 let mut cx = Cx { now, shared: &mut self.shared, out };
                 for group in self.groups.iter_mut().chain(&mut self.idle) {

@@ -49,6 +49,7 @@ const TASKS_AFTER_INPUT: &[StepTask] = &[
     StepTask::after_each_step(|node, _, _| node.learn_terms_from_arbiter()),
     StepTask::after_each_step(|node, _, _| node.shared.note_reports()),
     StepTask::after_each_step(|node, _, _| node.join_or_bootstrap()),
+    StepTask::after_each_step(|node, _, _| node.shared.update_arbiter_binding()),
     StepTask::after_each_step(|node, _, _| node.shared.update_pending_electorate()),
     StepTask::after_each_step(Node::apply_reference_term),
     StepTask::at(Node::standing_changes_at, Node::update_standing),

@@ -11,14 +11,37 @@ use std::time::Duration;
 use crate::protocol::config::{Config, OnIsolation};
 use crate::protocol::reference::Reference;
 use crate::protocol::timing::own_lease;
-use crate::protocol::types::{BootId, CallId, GroupId, Term, Timestamp};
+use crate::protocol::types::{BootId, CallId, Digest, GroupId, Term, Timestamp};
 use crate::protocol::voters::Voters;
 
-/// The part of `[arbiter]` that the core needs. The location of the record is left to the adapter.
+/// The part of `[arbiter]` that the core needs.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct ArbiterConfig {
     /// How long a node that has acquired the arbiter's record keeps all other nodes from acquiring it.
     pub lease: Duration,
+    /// The digest of the settings that determine where the records are stored.
+    pub location: Digest,
+}
+
+/// The arbiter that a node may use without asking its peer (rule: same arbiter).
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub enum ArbiterBinding {
+    /// The node knows of no earlier arbiter, and uses the configured one.
+    #[default]
+    Unknown,
+    /// The node may use only the arbiter at this location.
+    Bound(Digest),
+    /// The node has given up its arbiter, and uses none until its peer confirms one.
+    Released,
+}
+
+/// What a node reports to its peer about its arbiter (rule: same arbiter).
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct ArbiterReport {
+    /// The location in the node's configuration.
+    pub configured: Digest,
+    /// The location to which the node's stored state binds it, if any.
+    pub bound: Option<Digest>,
 }
 
 /// The time that a master has to acquire the arbiter's record after its standby has stopped responding

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::protocol::arbiter::ArbiterOutcome;
+use crate::protocol::arbiter::{ArbiterBinding, ArbiterOutcome};
 use crate::protocol::assignment::Assignment;
 use crate::protocol::command::Switchover;
 use crate::protocol::config::Config;
@@ -495,6 +495,8 @@ pub struct PersistentState {
     pub addresses: Option<Arc<[Assignment]>>,
     /// The names of the Elastic IPs that this node has never seen on a cluster member. Stored with `addresses`.
     pub never_served: Vec<String>,
+    /// The arbiter that this node may use without asking its peer.
+    pub arbiter: ArbiterBinding,
     /// The sequence number of this write since the daemon started; not stored. It distinguishes two writes of identical
     /// state.
     pub order: u64,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::protocol::alarm::Severity;
+use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
 use crate::protocol::reference::{Admission, Exception, Reference};
@@ -267,6 +268,8 @@ pub struct HeartbeatAnswer {
     /// Whether the voter has just created the cluster, and invites the receiver to join without confirmation from other
     /// nodes.
     pub invites: bool,
+    /// The voter's arbiter; `None` if it has none, or runs a release that does not report it.
+    pub arbiter: Option<ArbiterReport>,
     /// Whether the voter suspects that a second cluster with different members is running. Signs of such a cluster
     /// include requests from unknown nodes, and a peer that has removed the voter from the membership.
     pub contested: bool,

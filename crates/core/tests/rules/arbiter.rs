@@ -451,7 +451,7 @@ fn reload_changes_arbiter_lease_but_cannot_remove_arbiter() {
     let without = with(pair(A), |config| config.arbiter = None);
     let refusals = reload_refusals(&pair(A), &without);
     assert!(refusals[0].starts_with("[arbiter]: "), "{refusals:?}");
-    let longer = ArbiterConfig { lease: RECORD_LEASE * 2 };
+    let longer = ArbiterConfig { lease: RECORD_LEASE * 2, location: LOCATION };
     let longer = with(pair(A), |config| config.arbiter = Some(longer));
     assert_eq!(reload_refusals(&pair(A), &longer), Vec::<String>::new());
 }
@@ -496,7 +496,8 @@ fn new_cluster_reports_that_it_is_waiting_for_arbiter_storage() {
 fn standby_honours_lease_duration_that_master_wrote_to_arbiter_record() {
     let lease = |id, seconds| {
         with(pair(id), |config| {
-            config.arbiter = Some(ArbiterConfig { lease: Duration::from_secs(seconds) });
+            config.arbiter =
+                Some(ArbiterConfig { lease: Duration::from_secs(seconds), location: LOCATION });
         })
     };
     // The master is configured with a longer `arbiter.lease` than the standby.

@@ -293,6 +293,7 @@ impl Rig {
             membership: self.lists.get(&peer).cloned(),
             agreed: self.agreed,
             invites: false,
+            arbiter: None,
             contested: false,
             assignments: Vec::new(),
             elsewhere: Voters::default(),

@@ -98,6 +98,7 @@ fn master_steps_down_when_any_peer_reports_winner_of_higher_term() {
                 membership: None,
                 agreed: true,
                 invites: false,
+                arbiter: None,
                 contested: false,
                 assignments: Vec::new(),
                 elsewhere: Voters::default(),

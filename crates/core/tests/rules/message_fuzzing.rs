@@ -218,6 +218,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 membership: rng.b().then(|| Membership::settled(rig.config.voters())),
                 agreed: rng.b(),
                 invites: rng.b(),
+                arbiter: None,
                 contested: rng.b(),
                 assignments: Vec::new(),
                 elsewhere: Voters::default(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use vipward_core::*;
 
 use crate::fixture::*;
-use crate::storage::{Storage, pair};
+use crate::storage::{LOCATION, Storage, pair};
 
 /// The one-way network delay.
 const DELAY: Duration = Duration::from_millis(1);
@@ -37,7 +37,7 @@ enum Event {
     /// A node's cloud API call completes.
     Call { of: NodeId, incarnation: BootId, call: CloudCall },
     /// A request reaches the arbiter's storage.
-    Stored { of: NodeId, incarnation: BootId, call: ArbiterCall },
+    Stored { of: NodeId, incarnation: BootId, location: Digest, call: ArbiterCall },
 }
 
 /// A test cluster in virtual time: the nodes, their network, the cloud and the arbiter's storage.
@@ -80,6 +80,10 @@ pub(crate) struct Net {
     pub(crate) stopped: Vec<NodeId>,
     /// The mock of the S3 or DynamoDB storage that provides the tiebreaker vote.
     pub(crate) storage: Storage,
+    /// The storage of the nodes whose arbiter has a different location.
+    pub(crate) second_storage: Storage,
+    /// The nodes whose answers omit the arbiter, like those of release 0.2.0.
+    pub(crate) omits_arbiter: BTreeSet<NodeId>,
     blocked: BTreeSet<NodeId>,
     /// The nodes whose firewall responds to heartbeat connections with TCP resets.
     resetting: BTreeSet<NodeId>,
@@ -130,6 +134,8 @@ impl Net {
             command_results: Vec::new(),
             stopped: Vec::new(),
             storage: Storage::default(),
+            second_storage: Storage::default(),
+            omits_arbiter: BTreeSet::new(),
             blocked: BTreeSet::new(),
             resetting: BTreeSet::new(),
             overlap_allowed_until: Timestamp::default(),
@@ -286,7 +292,10 @@ impl Net {
             Output::Send { to, request } => {
                 self.schedule(DELAY, Event::Request { from: id, incarnation, to, request });
             }
-            Output::Answer { id: request, answer } => {
+            Output::Answer { id: request, mut answer } => {
+                if let Answer::Heartbeat(answer) = &mut answer {
+                    answer.arbiter.take_if(|_| self.omits_arbiter.contains(&id));
+                }
                 let Some((to, to_boot)) = self.asked.remove(&request.0) else { return };
                 let input =
                     Input::Answer { from: id, boot: incarnation, to_boot, link: LINK, answer };
@@ -321,7 +330,12 @@ impl Net {
             Output::Compare { .. } | Output::Pull { .. } => self.repair_outputs.push((id, output)),
             Output::Arbiter(call) => {
                 self.storage.requests.push((self.now, id, call.operation.clone()));
-                self.schedule(self.storage.delay(id), Event::Stored { of: id, incarnation, call });
+                let location =
+                    self.hosts[id.index()].config.arbiter.map_or(LOCATION, |it| it.location);
+                self.schedule(
+                    self.storage.delay(id),
+                    Event::Stored { of: id, incarnation, location, call },
+                );
             }
             Output::Kernel { .. }
             | Output::Hook(_)
@@ -505,8 +519,10 @@ impl Net {
                 self.input(of, Input::CheckResult { check, passed });
             }
             Event::Call { of, incarnation, call } => self.end_call(of, incarnation, &call),
-            Event::Stored { of, incarnation, call } => {
-                let (mut outcome, delay) = (self.storage.apply(of, &call), self.storage.delay(of));
+            Event::Stored { of, incarnation, location, call } => {
+                let storage =
+                    if location == LOCATION { &mut self.storage } else { &mut self.second_storage };
+                let (mut outcome, delay) = (storage.apply(of, &call), storage.delay(of));
                 if delay * 2 > call.timeout {
                     outcome = ArbiterOutcome::Unknown { what: "no answer in time".into() };
                 }

@@ -22,7 +22,8 @@ pub(crate) fn file(me: NodeId, listed: &[NodeId]) -> Config {
         for (id, node) in (0..).map(NodeId).zip(&mut config.nodes) {
             node.gone = !listed.contains(&id);
         }
-        config.arbiter = (listed.len() == 2).then_some(ArbiterConfig { lease: H * 5 });
+        config.arbiter = (listed.len() == 2)
+            .then_some(ArbiterConfig { lease: H * 5, location: crate::storage::LOCATION });
         config.shared = Digest([listed.iter().map(|id| 1 << id.0).sum(); 32]);
     })
 }

@@ -11,13 +11,15 @@ use crate::fixture::*;
 pub(crate) const STORAGE_DELAY: Duration = Duration::from_millis(20);
 /// How long the arbiter's vote lasts after a node has written the arbiter's record.
 pub(crate) const RECORD_LEASE: Duration = Duration::from_secs(5);
+/// Identifies the store that the tests normally use.
+pub(crate) const LOCATION: Digest = Digest([1; 32]);
 
 /// Two load balancers, and an arbiter for the third vote.
 pub(crate) fn pair(me: NodeId) -> Config {
     with(config(me), |config| {
         config.nodes.truncate(2);
         config.groups[0].priorities.truncate(2);
-        config.arbiter = Some(ArbiterConfig { lease: RECORD_LEASE });
+        config.arbiter = Some(ArbiterConfig { lease: RECORD_LEASE, location: LOCATION });
     })
 }
 

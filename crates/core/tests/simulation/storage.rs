@@ -16,6 +16,9 @@ use crate::rng::Rng;
 use crate::scenario::Watch;
 use crate::world::{Event, World};
 
+/// Identifies the only store.
+const LOCATION: vipward_core::Digest = vipward_core::Digest([1; 32]);
+
 /// The arbiter's lease, and its storage's latency and fault rates, in one simulation run.
 #[derive(Clone)]
 pub(crate) struct StoragePlan {
@@ -43,7 +46,7 @@ impl StoragePlan {
         let record = lease * rng.pick(&[10, 15, 20, 50]) / 10;
         for config in configs {
             let lease = Duration::from_nanos(record);
-            Arc::make_mut(config).arbiter = Some(ArbiterConfig { lease });
+            Arc::make_mut(config).arbiter = Some(ArbiterConfig { lease, location: LOCATION });
         }
         if let Scenario::Bystander(fault) = scenario
             && rng.percent(15)
@@ -147,7 +150,8 @@ impl World {
         }
         let host = &mut self.hosts[node];
         let mut config = host.config.as_ref().clone();
-        config.arbiter = Some(ArbiterConfig { lease: Duration::from_nanos(lease) });
+        config.arbiter =
+            Some(ArbiterConfig { lease: Duration::from_nanos(lease), location: LOCATION });
         host.config = Arc::new(config);
         let (incarnation, config) = (host.incarnation, Arc::clone(&host.config));
         self.local(node, incarnation, Input::Reload(config));

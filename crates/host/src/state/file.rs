@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
-    Admission, Assignment, Digest, GroupId, InService, Membership, NodeId, PersistentState,
-    Reference, ReferenceVersion, Term, Voters,
+    Admission, ArbiterBinding, Assignment, Digest, GroupId, InService, Membership, NodeId,
+    PersistentState, Reference, ReferenceVersion, Term, Voters,
 };
 use vipward_sys::machine_boot;
 
@@ -62,6 +62,8 @@ pub(super) struct StateFile {
     elsewhere: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     addresses: Option<AddressesState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    arbiter: Option<ArbiterState>,
     /// What another version wrote beside: it is kept for that one.
     #[serde(flatten)]
     others: Map<String, Value>,
@@ -137,6 +139,31 @@ struct AdmissionState {
     over: String,
 }
 
+/// The arbiter that this node may use without asking its peer.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct ArbiterState {
+    /// The file's `ceiling` when this was written; see [`AddressesState::ceiling`].
+    ceiling: u64,
+    /// The digest of the arbiter's location; `None` if the node has released its arbiter.
+    location: Option<String>,
+}
+
+impl ArbiterState {
+    fn encode(state: &PersistentState) -> Option<Self> {
+        let location = match state.arbiter {
+            ArbiterBinding::Unknown => return None,
+            ArbiterBinding::Bound(location) => Some(location.to_string()),
+            ArbiterBinding::Released => None,
+        };
+        Some(Self { ceiling: state.ceiling.0, location })
+    }
+
+    fn decode(&self) -> ArbiterBinding {
+        let location = self.location.as_ref().and_then(|it| it.parse().ok());
+        location.map_or(ArbiterBinding::Released, ArbiterBinding::Bound)
+    }
+}
+
 /// The addresses that this node may serve without asking its peers.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 struct AddressesState {
@@ -180,6 +207,7 @@ impl Default for StateFile {
             further_voters: Vec::new(),
             elsewhere: BTreeMap::new(),
             addresses: None,
+            arbiter: None,
             others: Map::new(),
         }
     }
@@ -255,6 +283,7 @@ impl StateFile {
             further_voters: Vec::new(),
             elsewhere: BTreeMap::new(),
             addresses: None,
+            arbiter: None,
             rejoin: None,
             ..self
         }
@@ -280,6 +309,7 @@ impl StateFile {
             Some(Admission { version, node, digest, over })
         };
         let addresses = self.addresses.as_ref().filter(|it| it.ceiling == self.ceiling);
+        let arbiter = self.arbiter.as_ref().filter(|it| it.ceiling == self.ceiling);
         let assignment = |(group, address): (String, String)| Assignment { address, group };
         PersistentState {
             ceiling: Term(self.ceiling),
@@ -300,6 +330,7 @@ impl StateFile {
             elsewhere: self.elsewhere.clone().into_iter().collect(),
             addresses: addresses.map(|it| it.active.iter().cloned().map(assignment).collect()),
             never_served: addresses.map(|it| it.never_served.clone()).unwrap_or_default(),
+            arbiter: arbiter.map(ArbiterState::decode).unwrap_or_default(),
             order: 0,
         }
     }
@@ -362,6 +393,7 @@ impl StateFile {
                 active: active.iter().map(|it| (it.group.clone(), it.address.clone())).collect(),
                 never_served: durable.never_served.clone(),
             }),
+            arbiter: ArbiterState::encode(durable),
             others: self.others.clone(),
         }
     }

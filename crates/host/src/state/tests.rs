@@ -42,6 +42,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         elsewhere: Voters::default(),
         addresses: None,
         never_served: Vec::new(),
+        arbiter: vipward_core::ArbiterBinding::Unknown,
         order: 0,
     }
 }
@@ -399,4 +400,17 @@ async fn term_that_this_node_won_is_stored_under_the_name_of_its_group() {
 
     let (_, loaded) = open(settings(dir.path(), &["api", "web"])).unwrap();
     assert_eq!(loaded.durable.unwrap().won, won_in(0));
+}
+
+#[tokio::test]
+async fn the_arbiter_binding_survives_a_restart() {
+    use vipward_core::ArbiterBinding::{Bound, Released, Unknown};
+
+    for arbiter in [Bound(vipward_core::Digest([7; 32])), Released, Unknown] {
+        let dir = tempfile::tempdir().unwrap();
+        let reopen = || open_as(dir.path(), owner("web-test", "lb-a"));
+
+        let _ = write(reopen().0, PersistentState { arbiter, ..whole() }).await;
+        assert_eq!(reopen().1.durable.unwrap().arbiter, arbiter);
+    }
 }

@@ -196,6 +196,7 @@ fn answer_to(beat: &Heartbeat) -> Answer {
         membership: None,
         agreed: true,
         invites: false,
+        arbiter: None,
         contested: false,
         assignments: Vec::new(),
         elsewhere: Voters::default(),

@@ -417,6 +417,10 @@ fn beat_answer() -> impl Strategy<Value = HeartbeatAnswer> {
                 agreed,
                 elsewhere,
                 invites: agreed && at % 2 == 0,
+                arbiter: (at % 3 > 0).then(|| ArbiterReport {
+                    configured: Digest([1; 32]),
+                    bound: (at % 3 > 1).then_some(Digest([2; 32])),
+                }),
                 contested: !agreed && at % 2 == 0,
                 assignments: replies(at),
                 groups,

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    AlarmSummary, AssociationId, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer, Heartbeat,
-    HeartbeatAnswer, LvsReport, MasterLease, Membership, Promised, Renewal, RestartReservation,
-    SendNumber, Severity, Timestamp, VipReport, VipSet, Voters,
+    AlarmSummary, ArbiterReport, AssociationId, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer,
+    Heartbeat, HeartbeatAnswer, LvsReport, MasterLease, Membership, Promised, Renewal,
+    RestartReservation, SendNumber, Severity, Timestamp, VipReport, VipSet, Voters,
 };
 
 use super::assignment::WireAssignment;
@@ -93,6 +93,25 @@ impl WireAlarm {
             severity: known.unwrap_or(Severity::Ticket),
             age: Duration::from_micros(self.age_us),
         }
+    }
+}
+
+/// The digests of the arbiter locations in the responder's configuration and in its stored state.
+#[derive(Debug, Deserialize, Serialize)]
+struct WireArbiter {
+    configured: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    bound: Option<String>,
+}
+
+impl WireArbiter {
+    fn encode(ArbiterReport { configured, bound }: ArbiterReport) -> Self {
+        Self { configured: configured.to_string(), bound: bound.map(|it| it.to_string()) }
+    }
+
+    fn decode(self) -> Result<ArbiterReport, WireError> {
+        let bound = self.bound.as_deref().map(digest).transpose()?;
+        Ok(ArbiterReport { configured: digest(&self.configured)?, bound })
     }
 }
 
@@ -386,6 +405,8 @@ pub(super) struct WireHeartbeatAnswer<'a> {
     proposed: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     invites: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    arbiter: Option<WireArbiter>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     contested: bool,
     /// The responder's configured peers that belong to a cluster with a different membership. Empty once the responder
@@ -462,6 +483,7 @@ impl<'a> WireHeartbeatAnswer<'a> {
                 .unwrap_or_default(),
             proposed: !answer.agreed,
             invites: answer.invites,
+            arbiter: answer.arbiter.map(WireArbiter::encode),
             contested: answer.contested,
             elsewhere: answer.elsewhere.to_map(),
             clock_ms: wall_ms(),
@@ -498,6 +520,7 @@ impl<'a> WireHeartbeatAnswer<'a> {
             }),
             agreed: !self.proposed,
             invites: self.invites,
+            arbiter: self.arbiter.map(WireArbiter::decode).transpose()?,
             contested: self.contested,
             assignments: WireAssignment::decode_replies(self.assignments),
             elsewhere: self.elsewhere.into_iter().collect(),

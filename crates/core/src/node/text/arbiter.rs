@@ -8,6 +8,11 @@ use crate::protocol::arbiter::{ArbiterStatus, ArbiterVote};
 use crate::protocol::types::Timestamp;
 use crate::protocol::voters::Membership;
 
+pub(super) const UNCONFIRMED: &str = "the peer has not confirmed this node's [arbiter] settings, and may use a different record \
+    (see \"Changing the arbiter\" in docs/arbiter.md)";
+pub(super) const UNCONFIRMED_REMEDY: &str = "give both nodes the same [arbiter], and restart each daemon whose file \
+    you change; if the peer is permanently gone, run `sudo vipward bootstrap` here";
+
 impl Group {
     /// The arbiter's status for this group; `None` if no arbiter is configured.
     pub(crate) fn arbiter_status(&self, shared: &Shared, now: Timestamp) -> Option<ArbiterStatus> {
@@ -16,7 +21,7 @@ impl Group {
             Role::Master(Mastership { arbiter: Some(promise), .. }) => promise.until.left(now),
             Role::None | Role::Backup | Role::Master(_) | Role::Holding(_) => Default::default(),
         };
-        let problem = shared.arbiter_problem.clone();
+        let problem = shared.why_arbiter_unusable();
         let vote = self.record.vote();
         let reason = match (&problem, &vote) {
             (Some(what), _) => format!("it cannot be used: {what}"),
@@ -61,10 +66,24 @@ impl Group {
 }
 
 impl Shared {
+    fn why_arbiter_unusable(&self) -> Option<Arc<str>> {
+        match self.is_arbiter_unconfirmed() {
+            true => Some(UNCONFIRMED.into()),
+            false => self.arbiter_problem.clone(),
+        }
+    }
+
+    /// The problem that the peer's status shows for this node while its arbiter is unconfirmed.
+    pub(crate) fn unconfirmed_arbiter_summary(&self) -> Option<Arc<str>> {
+        let summary = "its [arbiter] has changed, and is not used until both daemons run with the same one \
+            (docs/arbiter.md)";
+        self.is_arbiter_unconfirmed().then(|| summary.into())
+    }
+
     /// The message that explains why a failover could not use the arbiter, if any. The problem does not affect a
     /// candidate's rank, because all candidates may have the same problem.
     pub(crate) fn arbiter_problem_message(&self) -> Option<Arc<str>> {
-        let problem = self.arbiter_problem.as_ref().filter(|_| self.config.arbiter.is_some())?;
+        let problem = self.why_arbiter_unusable().filter(|_| self.config.arbiter.is_some())?;
         Some(format!("the arbiter cannot be used: {problem}").into())
     }
 

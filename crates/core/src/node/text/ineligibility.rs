@@ -234,6 +234,12 @@ impl Node {
                      node still waits, run `sudo vipward bootstrap` here",
                 )
             }
+            BootstrapBlocker::Arbiter if shared.is_arbiter_unconfirmed() => {
+                PendingCondition::with_remedy(
+                    format!("it has no stored state, and {}", shared.why_arbiter_outdated()),
+                    super::arbiter::UNCONFIRMED_REMEDY,
+                )
+            }
             BootstrapBlocker::Arbiter if !shared.has_arbiter() => PendingCondition::with_remedy(
                 format!("it has no stored state, and {}", shared.why_arbiter_outdated()),
                 "restore access to the storage (`sudo vipward check --cloud` tests it); if that is impossible and \

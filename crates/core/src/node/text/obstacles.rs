@@ -141,6 +141,9 @@ impl Node {
                 .shared
                 .arbiter_problem_message()
             {
+                Some(_) if self.shared.is_arbiter_unconfirmed() => {
+                    "finish or revert the change of [arbiter]".into()
+                }
                 Some(_) => {
                     "restore access to the arbiter's storage; `sudo vipward check --cloud` tests it"
                         .into()

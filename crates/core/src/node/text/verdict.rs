@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::arbiter::{UNCONFIRMED, UNCONFIRMED_REMEDY};
 use super::clause;
 use super::obstacles::{LVS_REMEDY, built_in_remedy};
 use super::one_way::OneWay;
@@ -331,6 +332,15 @@ impl Node {
         for OneWay { problem, remedy } in self.one_way_peers() {
             advice.why.insert(if is_urgent { 0 } else { advice.why.len() }, problem.into());
             advice.remedy.insert(if is_urgent { 0 } else { advice.remedy.len() }, remedy.into());
+        }
+
+        // A changed arbiter also causes a quarantine or a lack of quorum, whose usual remedies would not be enough.
+        if self.shared.is_arbiter_unconfirmed() && self.shared.members.agreed {
+            if !advice.why.iter().any(|it| it.contains(UNCONFIRMED)) {
+                advice.add_cause(UNCONFIRMED);
+            }
+            let place = if is_urgent { 0 } else { advice.remedy.len() };
+            advice.remedy.insert(place, UNCONFIRMED_REMEDY.into());
         }
         advice
     }
