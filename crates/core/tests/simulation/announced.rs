@@ -116,8 +116,10 @@ impl World {
         if !self.plan.is_announced(group) {
             return;
         }
-        let answer: String =
-            (0..self.hosts.len()).filter(|node| self.answers(*node, group)).map(letter).collect();
+        let counts = |node: &usize| {
+            self.answers(*node, group) && !self.observer.may_overlap(*node, self.now)
+        };
+        let answer: String = (0..self.hosts.len()).filter(counts).map(letter).collect();
         if answer.len() > 1 {
             self.observer.violate("I9", || format!("{answer} answer for group {group} at once"));
         }

@@ -17,15 +17,18 @@ pub(crate) enum Period {
     Prediction,
     /// The second run, in which addresses, groups and voters change.
     Changes,
+    /// The extra run with firewalls.
+    Firewalls,
 }
 
-const PERIODS: [Period; 6] = [
+const PERIODS: [Period; 7] = [
     Period::RandomFaults,
     Period::Settling,
     Period::SingleFailure,
     Period::Recovery,
     Period::Prediction,
     Period::Changes,
+    Period::Firewalls,
 ];
 const FIRST_RUN: &[Period] = PERIODS.split_at(5).0;
 

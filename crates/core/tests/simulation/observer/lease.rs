@@ -279,7 +279,11 @@ impl Observer {
             return;
         }
         for other in (0..self.voters).filter(|other| *other != node) {
-            if self.is_master(other, group, hosts[other].clock.at(at.real)) {
+            let older =
+                if self.term_of(node, group) < self.term_of(other, group) { node } else { other };
+            if self.is_master(other, group, hosts[other].clock.at(at.real))
+                && !self.may_overlap(older, at.real)
+            {
                 let terms = (self.term_of(node, group), self.term_of(other, group));
                 self.violate("I1", || {
                     let (a, b) = (letter(node), letter(other));

@@ -5,6 +5,7 @@ mod addresses;
 mod arbiter;
 mod calls;
 mod consistency;
+mod faked_crashes;
 mod journal;
 mod lease;
 mod lists;
@@ -142,6 +143,7 @@ pub(crate) struct Observer {
     now: [Nanos; MACHINES],
     /// State for checking changes to the configured VIPs. `None` in runs without such changes.
     changes: Option<addresses::Changes>,
+    faked_crashes: Vec<faked_crashes::FakedCrash>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -184,6 +186,7 @@ impl Observer {
             reservations: reserved_role::Reservations::default(),
             now: [0; MACHINES],
             changes: None,
+            faked_crashes: Vec::new(),
             violation: None,
         }
     }

@@ -127,7 +127,10 @@ impl Observer {
             for other in (0..self.voters).filter(|other| *other != to) {
                 let Some(old) = self.promises[voter][group][other] else { continue };
                 let shadow = hosts[other].clock.at(real).shadow;
-                if shadow < old.until && self.relies_on(other, group, old, hosts, real) {
+                if shadow < old.until
+                    && self.relies_on(other, group, old, hosts, real)
+                    && !self.may_overlap(other, real)
+                {
                     self.violate("I1", || {
                         let (v, a, b) = (letter(voter), letter(other), letter(to));
                         let (old, new) = (old.term, promise.term);
@@ -178,6 +181,7 @@ impl Observer {
             promise.by == self.incarnations[voter].number
                 && promise.voter_until > at.local
                 && self.relies_on(other, group, promise, hosts, at.real)
+                && !self.may_overlap(other, at.real)
         })
     }
 

@@ -160,6 +160,7 @@ impl Observer {
             ![voter, candidate].contains(other)
                 && incarnation.config.is_member(NodeId(*other as u8))
                 && is.alive
+                && !self.appears_crashed(*other, voter)
                 && (view.incarnation, view.answered) == (is.number, is.number)
                 && now <= view.at + time_limit
                 && fit(*other, view.reported)
