@@ -1,4 +1,4 @@
-//! The exemption from invariants I1, I5 and I9 for a crash that a firewall has faked. It applies once to each pair of
+//! The exemption from invariants I1, I4, I5 and I9 for a crash that a firewall has faked. It applies once to each pair of
 //! processes, and ends with the lease of the process that appeared to crash.
 
 use vipward_core::BootId;

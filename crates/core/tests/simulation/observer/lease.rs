@@ -317,7 +317,9 @@ impl Observer {
         // A node whose clock stopped during its election may win a term that others have since superseded. It has no
         // valid lease, and does not act.
         let valid = self.is_master(node, group, at);
-        if self.terms_preserved && valid && term <= last {
+        // A vote may still be in transit to a candidate when a firewall fakes that candidate's crash.
+        let is_overtaken = term < last && self.may_overlap(node, at.real);
+        if self.terms_preserved && valid && term <= last && !is_overtaken {
             let who = letter(node);
             self.violate("I4", || format!("{who} is elected in term {term} after term {last}"));
         }
