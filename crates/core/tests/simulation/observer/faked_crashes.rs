@@ -15,8 +15,8 @@ pub(super) struct FakedCrash {
     of: BootId,
     /// The time of the mistake, on the clock of `by`.
     at: Nanos,
-    /// The end of the exemption, in real time.
-    until: Nanos,
+    /// The same moment in real time.
+    real: Nanos,
 }
 
 impl Observer {
@@ -30,17 +30,7 @@ impl Observer {
             return;
         }
 
-        let holds_record =
-            victim.masterships.iter().flatten().any(|it| it.stamps[ARBITER].is_some());
-        let lease = if holds_record {
-            record_lease(&victim.config)
-        } else {
-            nanos(victim.config.timing.lease())
-        };
-
-        // For one interval, a heartbeat can still renew the lease without refuting the crash.
-        let until = real + victim.heartbeat() + lease;
-        self.faked_crashes.push(FakedCrash { by, of, at: self.now[node], until });
+        self.faked_crashes.push(FakedCrash { by, of, at: self.now[node], real });
     }
 
     /// Whether `voter` may consider `node` unreachable although its last heartbeat has not timed out.
@@ -55,6 +45,16 @@ impl Observer {
     /// Whether the lease of `node` may overlap with that of a successor.
     pub(crate) fn may_overlap(&self, node: usize, real: Nanos) -> bool {
         let victim = &self.incarnations[node];
-        self.faked_crashes.iter().any(|it| it.of == victim.boot && real < it.until)
+        let holds_record =
+            victim.masterships.iter().flatten().any(|it| it.stamps[ARBITER].is_some());
+        let lease = if holds_record {
+            record_lease(&victim.config)
+        } else {
+            nanos(victim.config.timing.lease())
+        };
+
+        // For one interval, a heartbeat can still renew the lease without refuting the crash.
+        let duration = victim.heartbeat() + lease;
+        self.faked_crashes.iter().any(|it| it.of == victim.boot && real < it.real + duration)
     }
 }
