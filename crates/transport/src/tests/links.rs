@@ -60,8 +60,10 @@ async fn link_reuses_at_most_two_connections() {
     let mut a = Node::start(settings.clone()).await;
     let mut b = Node::start(seen_from(&settings, B, 0xb)).await;
     let mut max_open = 0;
-    for send in 1..=10 {
-        a.transport.send(B, &heartbeat(send));
+
+    // A heartbeat whose answer is 2 ms late is resent, which may need a third connection. A withdrawal is sent only once.
+    for send in (1..=10).map(SendNumber) {
+        a.transport.send(B, &Request::Withdrawal(Withdrawals { send, list: Vec::new() }));
         let id = b
             .wait(|input| match input {
                 Input::Request { id, .. } => Some(*id),
@@ -72,8 +74,7 @@ async fn link_reuses_at_most_two_connections() {
                 _ => None,
             })
             .await;
-        let Request::Heartbeat(beat) = heartbeat(send) else { panic!() };
-        b.transport.answer(id, answer_to(&beat));
+        b.transport.answer(id, Answer::WithdrawalAck { send });
         a.wait_answer().await;
     }
     assert!((1..=2).contains(&max_open), "{max_open}");
