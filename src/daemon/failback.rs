@@ -22,14 +22,14 @@ pub(super) fn already_undone(group: &GroupStatus, chosen: NodeId, names: &Names)
 
 /// When preemption will take the group from its master, and how to prevent that.
 pub(super) fn warning(group: &GroupStatus, names: &Names) -> Option<String> {
-    let Preemption { by, delay, is_weighted } = group.preemption.as_ref()?;
+    let Preemption { by, delay } = group.preemption.as_ref()?;
     let (name, next) = (names.group(group.group), names.node(*by.first()?));
 
     let mut when = match delay.is_zero() {
         true => "immediately".to_owned(),
         false => format!("{} after the switchover", humantime::format_duration(*delay)),
     };
-    if *is_weighted && !delay.is_zero() {
+    if group.is_master_weakened && !delay.is_zero() {
         when.push_str(", or sooner because of the master's weighted checks");
     }
 

@@ -166,3 +166,17 @@ fn an_immediate_failback_is_reported_and_maintenance_prevents_it() {
     assert!(kept.contains("safe to stop the load balancer on lb-a"), "{kept}");
     assert_eq!(cluster.cloud.holder().as_deref(), Some("eni-0bbb"));
 }
+
+#[test]
+fn stopping_is_not_called_safe_while_a_weighted_check_fails_on_the_new_master() {
+    let mut plan = Plan::new();
+    plan.config +=
+        "\n[[checks]]\nname = \"site\"\ncommand = [\"test\", \"-e\", \"site\"]\nweight = 5\n";
+    std::fs::write(plan.path("lb-a").join("site"), "").unwrap();
+    let mut cluster = plan.start();
+    cluster.wait_leads(0);
+
+    let advice = cluster.ask(0, &["maintenance", "on"]).exits(0).stdout;
+    assert!(advice.contains("a weighted check is not passing on lb-b"), "{advice}");
+    assert!(!advice.contains("safe to stop"), "{advice}");
+}

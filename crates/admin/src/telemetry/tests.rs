@@ -60,6 +60,7 @@ fn status() -> Status {
             on_isolation: OnIsolation::Hold,
             propagation_delay: Duration::ZERO,
             seamless: false,
+            is_master_weakened: false,
             preemption: None,
             bridge: vipward_core::BridgeView::default(),
             arbiter: None,

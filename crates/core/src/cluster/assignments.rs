@@ -209,8 +209,7 @@ impl Shared {
     #[fault(FailoverWaitsLikeFirstClaim = ())]
     pub(crate) fn note_served(&mut self, slot: Slot, owner: NodeId) {
         let (group, _) = slot;
-        let reported = self.reported_priority(group, owner);
-        if reported.is_some() && reported < self.config.priority(group, owner) {
+        if self.is_weakened(group, owner) {
             return;
         }
 

@@ -138,6 +138,9 @@ fn group_status(group: &Group, shared: &Shared, now: Timestamp) -> GroupStatus {
         seamless: config.is_some_and(|config| config.seamless),
         bridge: group.bridge_view(shared),
         addresses: addresses(group, shared, now),
+        is_master_weakened: group
+            .current_master(shared, now)
+            .is_some_and(|master| shared.is_weakened(group.id, master)),
         preemption: preemption(group, shared, now),
     }
 }
@@ -146,7 +149,7 @@ fn preemption(group: &Group, shared: &Shared, now: Timestamp) -> Option<Preempti
     let config = &shared.config;
     let delay = config.group(group.id).filter(|it| it.preempt)?.preempt_delay;
     let Some(master) = group.current_master(shared, now) else {
-        return Some(Preemption { by: Vec::new(), delay, is_weighted: false });
+        return Some(Preemption { by: Vec::new(), delay });
     };
 
     let configured = |node| config.priority(group.id, node);
@@ -167,7 +170,7 @@ fn preemption(group: &Group, shared: &Shared, now: Timestamp) -> Option<Preempti
         .collect();
     by.sort_by_key(|node| Reverse(configured(*node)));
 
-    Some(Preemption { by, delay, is_weighted: to_beat < configured(master) })
+    Some(Preemption { by, delay })
 }
 
 fn addresses(group: &Group, shared: &Shared, now: Timestamp) -> Vec<AddressStatus> {

@@ -31,6 +31,7 @@ pub enum Request {
 
 /// The answer to a [`Request`] of the same kind.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
+#[allow(clippy::large_enum_variant)] // Nearly every answer is the large variant, so a box would only add an allocation.
 pub enum Answer {
     /// The answer to a heartbeat.
     Heartbeat(HeartbeatAnswer),

@@ -134,6 +134,8 @@ pub struct GroupStatus {
     pub bridge: BridgeView,
     /// The status of each of the group's addresses.
     pub addresses: Vec<AddressStatus>,
+    /// Whether a weighted check of the master is failing or has not passed yet.
+    pub is_master_weakened: bool,
     /// Which nodes would preempt the master; `None` without `preempt`.
     pub preemption: Option<Preemption>,
 }
@@ -145,8 +147,6 @@ pub struct Preemption {
     pub by: Vec<NodeId>,
     /// How long such a node must be eligible before it preempts.
     pub delay: Duration,
-    /// Whether a weighted check has lowered the master's priority, so that `delay` may not apply.
-    pub is_weighted: bool,
 }
 
 /// The group state that [`crate::bridge::Bridge`] needs to decide where to tunnel client connections.
