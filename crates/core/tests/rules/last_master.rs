@@ -1,4 +1,5 @@
-//! If no node is healthy, the last master keeps or regains its VIPs (rule: last master, rule: failed resignation).
+//! If no node is healthy, the last master keeps or regains its VIPs (rule: last master). It resigns only once for a
+//! standby that it cannot observe (rule: failed resignation).
 
 use std::time::Duration;
 

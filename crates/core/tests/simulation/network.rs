@@ -193,7 +193,15 @@ impl World {
         }
     }
 
-    /// The core answers a request.
+    /// Shows an answer to the checker when the core decides it. A locked firewall may delay the sending, like a slow
+    /// network, but the voter's promise dates from the decision.
+    pub(crate) fn observe_answer(&mut self, node: usize, id: RequestId, answer: &Answer) {
+        if let Some(Some(asked)) = self.asked.get(id.0 as usize) {
+            self.observer.answered(node, self.hosts[node].clock.at(self.now), asked, answer);
+        }
+    }
+
+    /// Sends the core's answer to a request.
     pub(crate) fn answer(&mut self, node: usize, id: RequestId, answer: &Answer) {
         let asked = self.asked.get_mut(id.0 as usize).and_then(Option::take);
         let Some(asked) = asked else {
@@ -201,7 +209,6 @@ impl World {
             return;
         };
         let at = self.hosts[node].clock.at(self.now);
-        self.observer.answered(node, at, &asked, answer);
         let route = Route {
             from: node,
             to: asked.asker,
