@@ -24,20 +24,39 @@ pub(super) fn warnings(NodeIdentity { config, me, .. }: &NodeIdentity) -> Vec<St
     }
 
     let client = Client::new(&config.admin.socket);
-    match block_on(async { timeout(PREFLIGHT_TIMEOUT, status_after_preflight(&client)).await }) {
+    match block_on(confirmed_status(&client)) {
         // A displacement is a problem if the node's API calls use the displaced address, and otherwise a warning.
-        Ok(Ok(status)) => [status.preflight.problems, status.preflight.warnings].concat(),
-        Ok(Err(_)) | Err(_) => vec![UNKNOWN.to_owned()],
+        Ok(Some(status)) => [status.preflight.problems, status.preflight.warnings].concat(),
+        Ok(None) | Err(_) => vec![UNKNOWN.to_owned()],
     }
 }
 
-async fn status_after_preflight(client: &Client) -> StatusDocument {
+/// The status after the first preflight, or after the second if the first found a problem. The operator has just run
+/// the `aws` commands that `init` printed, and the API may not show their effect yet.
+async fn confirmed_status(client: &Client) -> Option<StatusDocument> {
+    let mut latest = None;
+    let preflights = async {
+        let first = &latest.insert(status_after_preflight(client, None).await).preflight;
+        if !first.problems.is_empty() {
+            latest = Some(status_after_preflight(client, first.checked_ms_ago).await);
+        }
+    };
+
+    let _ = timeout(PREFLIGHT_TIMEOUT, preflights).await; // The result so far is still worth reporting.
+    latest
+}
+
+/// Waits for the next preflight. `age` is the number of milliseconds since the previous one, if there was one.
+async fn status_after_preflight(client: &Client, mut age: Option<u64>) -> StatusDocument {
     // The time of a preflight can appear in the status just before its problems do, so read once more.
     let mut has_ended = false;
     loop {
-        match client.status().await {
-            Ok(status) if has_ended => return status,
-            result => has_ended = result.is_ok_and(|it| it.preflight.checked_ms_ago.is_some()),
+        if let Ok(status) = client.status().await {
+            if has_ended {
+                return status;
+            }
+            let previous = std::mem::replace(&mut age, status.preflight.checked_ms_ago);
+            has_ended = age.is_some_and(|age| previous.is_none_or(|previous| age < previous));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -69,7 +88,7 @@ addresses = [{ kind = "elastic-ip", allocation_id = "eipalloc-0a" }]
 "#;
 
     #[tokio::test]
-    async fn a_load_balancer_waits_for_the_findings_of_its_first_preflight() {
+    async fn a_load_balancer_reports_the_problems_that_a_second_preflight_confirms() {
         let directory = tempfile::tempdir().unwrap();
         let mut config = vipward_config::parse(CONFIG, "vipward.toml").unwrap();
         config.admin.socket = directory.path().join("admin.sock");
@@ -79,6 +98,7 @@ addresses = [{ kind = "elastic-ip", allocation_id = "eipalloc-0a" }]
             let preflight = match requests.fetch_add(1, Ordering::Relaxed) {
                 0 | 1 => json!({}),
                 2 => json!({"checked_ms_ago": 0}),
+                3 | 4 => json!({"checked_ms_ago": 200, "problems": ["outdated"]}),
                 _ => json!({"checked_ms_ago": 1, "problems": ["problem"], "warnings": ["warning"]}),
             };
             Json(document(&json!({"preflight": preflight})))
