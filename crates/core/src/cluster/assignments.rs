@@ -29,7 +29,7 @@ pub(crate) type Slot = (GroupId, AddressId);
 pub(crate) struct Assignments {
     /// The VIP-to-group assignments that this node may use. They are stored on disk.
     pub(crate) active: Arc<[Assignment]>,
-    /// The Elastic IPs that this node has never seen on a cluster member. They are stored on disk.
+    /// The Elastic IPs that this node has never seen on a member with passing checks. They are stored on disk.
     pub(crate) never_served: Vec<String>,
     /// The VIP-to-group assignments that this node's heartbeats ask the other load balancers to confirm.
     questions: Vec<Question>,
@@ -194,8 +194,8 @@ impl Shared {
             && !self.assignments.is_pending((group, address))
     }
 
-    /// Whether this is an Elastic IP that was never seen on a cluster member. It has no clients yet, so associating it
-    /// may wait (rule: harmless first claim).
+    /// Whether this is an Elastic IP that was never seen on a member with passing checks. It has no clients yet, so
+    /// associating it may wait (rule: harmless first claim).
     #[fault(FirstClaimDisplaces = false)]
     pub(crate) fn was_never_served(&self, slot: Slot) -> bool {
         address_name(&self.config, slot)

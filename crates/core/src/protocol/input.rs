@@ -493,7 +493,7 @@ pub struct PersistentState {
     /// The addresses that this node may claim, each with its group. `None` before the node has joined a cluster, on a
     /// witness, and in state written by a release that does not store them.
     pub addresses: Option<Arc<[Assignment]>>,
-    /// The names of the Elastic IPs that this node has never seen on a cluster member. Stored with `addresses`.
+    /// The names of the Elastic IPs that this node has never seen on a member with passing checks. Stored with `addresses`.
     pub never_served: Vec<String>,
     /// The arbiter that this node may use without asking its peer.
     pub arbiter: ArbiterBinding,

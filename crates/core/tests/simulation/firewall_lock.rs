@@ -79,7 +79,7 @@ impl World {
             return host.backlog.push(Event::FirewallPolled { node, incarnation });
         }
 
-        host.changed_at = self.now;
+        host.changed_at = self.now; // The checker treats a lock like any other kernel fault.
         let Some(process) = &mut host.process else { return };
         if process.firewall.until.take_if(|until| *until <= self.now || !self.faults).is_some() {
             let queued = (0..).map(GroupId).zip(std::mem::take(&mut process.firewall.queued));
