@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from cluster import BALANCERS, NODES, find_package
-from harness.client import Client
+from harness.client import HUNG, REFUSED, UNREACHABLE, Client
 from harness.cloud import ELASTIC_IP, Cloud
 from harness.commands import REPOSITORY, run
 from harness.containers import DEBIAN_ROOT, ENVIRONMENT, prepare_debian
@@ -198,7 +198,7 @@ def fail_nginx(case: str, machines: dict[str, Machine], cloud: Cloud, vip: str) 
     # The connections that nginx had when it died cannot be saved.
     samples = client.samples(before)
     bridged = next(it.sent for it in samples if it.server not in ("", master))
-    lost = [it for it in samples if not it.server and (it.sent > bridged or "refused" in it.error or "timed out" in it.error)]
+    lost = [it for it in samples if not it.server and (it.sent > bridged or it.error in (REFUSED, UNREACHABLE, HUNG))]
     pause = f"responses paused for {client.outage(before) * 1000:.0f} ms, with a request every {REQUEST_INTERVAL * 1000:.0f} ms"
     judged(f"{case}: when nginx is killed, no new connection is lost ({pause})", "\n".join(map(str, lost[:5])))
 

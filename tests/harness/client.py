@@ -1,42 +1,111 @@
 """A client that opens connections at a fixed rate, without waiting for earlier ones."""
 
+import base64
+import http.client
 import socket
+import ssl
+import struct
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from .network import inside
 
 # Enough for one retransmitted SYN.
 TIMEOUT = 1.8
+# The errors of a request whose connection was refused, never established, or established and never answered.
+REFUSED, UNREACHABLE, HUNG = "refused", "unreachable", "hung"
+# The offset of `tcpi_total_retrans` in the kernel's `struct tcp_info`.
+RETRANSMISSIONS_OFFSET = 100
+
+UNVERIFIED_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+UNVERIFIED_TLS.check_hostname = False
+UNVERIFIED_TLS.verify_mode = ssl.CERT_NONE
+
+
+@dataclass(frozen=True)
+class Service:
+    port: int = 80
+    tls: bool = False
+    host: str = "localhost"
+    # USER:PASSWORD, for basic authentication.
+    login: str | None = None
+
+
+PLAIN_HTTP = Service()
 
 
 @dataclass(frozen=True, order=True)
 class Sample:
     sent: float
     ended: float
-    # The response's body, which names the load balancer. Empty if the request was lost.
+    # The load balancer that the response names, in the header `Served-By` or as its body. Empty if the request was lost.
     server: str
     error: str = ""
+    release: int = 0
+    # Whether the site has rejected the client's login.
+    is_locked_out: bool = False
+    # Whether the first SYN was lost. Unlike a response time, this does not depend on the machine's load.
+    is_delayed: bool = False
+
+    @property
+    def is_prompt(self) -> bool:
+        return bool(self.server) and not self.is_delayed
 
 
-def request(address: str, source: str | None = None) -> Sample:
+def secure(connection: socket.socket, service: Service) -> socket.socket:
+    return UNVERIFIED_TLS.wrap_socket(connection, server_hostname=service.host) if service.tls else connection
+
+
+def exchange(connection: socket.socket, service: Service, path: str, *headers: str) -> Sample:
+    """Sends one HTTP request, and reads the response. Raises OSError without one."""
+    sent = time.monotonic()
+    lines = [f"GET {path} HTTP/1.1", f"Host: {service.host}", *headers]
+    if service.login:
+        lines.append(f"Authorization: Basic {base64.b64encode(service.login.encode()).decode()}")
+    connection.sendall("\r\n".join([*lines, "", ""]).encode())
+
+    try:
+        with http.client.HTTPResponse(connection) as response:
+            response.begin()
+            body = response.read().decode()
+    except http.client.HTTPException as error:
+        raise ConnectionError("closed") from error
+
+    is_locked_out = response.status == 401 and service.login is not None
+    if response.status not in (101, 200) and not is_locked_out:
+        raise ConnectionError(f"status {response.status}")
+
+    server, _, release = response.getheader("Served-By", body).strip().partition(" release=")
+    return Sample(sent, time.monotonic(), server, release=int(release or 0), is_locked_out=is_locked_out)
+
+
+def request(address: str, source: str | None = None, service: Service = PLAIN_HTTP) -> Sample:
+    """Sends one request on a new connection."""
     sent = time.monotonic()
     try:
-        with socket.create_connection((address, 80), TIMEOUT, (source, 0) if source else None) as connection:
-            connection.sendall(b"GET / HTTP/1.0\r\n\r\n")
-            head, _, body = b"".join(iter(lambda: connection.recv(4096), b"")).decode().partition("\r\n\r\n")
-    except OSError as error:
+        connection = socket.create_connection((address, service.port), TIMEOUT, (source, 0) if source else None)
+    except ConnectionResetError as error:
         return Sample(sent, time.monotonic(), "", str(error))
-    return Sample(sent, time.monotonic(), body.strip()) if " 200 " in head[:15] else Sample(sent, time.monotonic(), "", repr(head[:30]))
+    except OSError as error:
+        return Sample(sent, time.monotonic(), "", REFUSED if isinstance(error, ConnectionRefusedError) else UNREACHABLE)
+
+    info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, RETRANSMISSIONS_OFFSET + 4)
+    (retransmissions,) = struct.unpack_from("I", info, RETRANSMISSIONS_OFFSET)
+
+    try:
+        with connection, secure(connection, service) as channel:
+            return replace(exchange(channel, service, "/", "Connection: close"), sent=sent, is_delayed=retransmissions > 0)
+    except OSError as error:
+        return Sample(sent, time.monotonic(), "", HUNG if isinstance(error, TimeoutError) else str(error))
 
 
 class Client:
     """Sends requests from the network namespace `space` until it is stopped."""
 
-    def __init__(self, space: str, address: str, interval: float) -> None:
-        self.address = address
+    def __init__(self, space: str, address: str, interval: float, service: Service = PLAIN_HTTP, source: str | None = None) -> None:
+        self.address, self.service, self.source = address, service, source
         self._samples: list[Sample] = []
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, args=(space, interval), daemon=True)
@@ -45,7 +114,7 @@ class Client:
     def _run(self, space: str, interval: float) -> None:
         with inside(space), ThreadPoolExecutor(int(2 * TIMEOUT / interval) + 1) as pool:
             while not self._stopped.wait(interval):
-                pool.submit(lambda: self._samples.append(request(self.address)))
+                pool.submit(lambda: self._samples.append(request(self.address, self.source, self.service)))
 
     def stop(self) -> None:
         self._stopped.set()

@@ -3,11 +3,13 @@
 import contextlib
 import http.client
 import json
+import math
 import random
 import subprocess
 import threading
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +22,24 @@ API_PORT, METADATA_PORT = 4566, 1338
 API = f"http://{SERVICES}:{API_PORT}"
 ALLOCATION, ELASTIC_IP = "eipalloc-0abc", "203.0.113.1"
 ROUTE_TABLE, ROUTED_IP = "rtb-0aaa", "192.168.255.1"
+REGION = "eu-west-1"
 POLL_SECONDS = 0.25
 # The profile's `traffic_lag`.
 MAX_LAG = 3.0
+# The profile's `late_landing`: the time from the arrival of a call until it takes effect.
+CALL_SECONDS = 1.5
+
+
+@dataclass
+class Transfer:
+    """The time that the cloud itself has taken for one move."""
+
+    vip: str
+    owner: str | None
+    # The earliest time at which the call can have arrived.
+    requested: float
+    # When the traffic has followed.
+    delivered: float = math.inf
 
 
 class Cloud:
@@ -33,10 +50,11 @@ class Cloud:
         self.url = f"http://{ROUTER}:{API_PORT}" if has_endpoint else API
         # Each change of a VIP's owner in the API: the time, the VIP and the machine's name.
         self.moves: list[tuple[float, str, str | None]] = []
+        self.transfers: list[Transfer] = []
         # The machines' own public IPs, by private address.
         self.public_ips: dict[str, str] = {}
         self._targets: dict[str, tuple[Machine, str] | None] = dict.fromkeys(vips)
-        self._pending: list[tuple[float, str, tuple[Machine, str] | None]] = []
+        self._pending: list[tuple[float, Transfer, tuple[Machine, str] | None]] = []
         self._connection, self._lock = http.client.HTTPConnection(ROUTER, API_PORT, timeout=30), threading.Lock()
         metadata = f"http://{ROUTER}:{METADATA_PORT}"
         for machine in machines:
@@ -106,7 +124,7 @@ class Cloud:
         public = {private: public for private, public in self.public_ips.items() if private == machine.address}
         public |= {private: vip for vip, private in owned.items() if vip != private}
         private = list(dict.fromkeys([machine.address, *owned.values()]))
-        return Instance(machine.instance, machine.interface, machine.mac, private, public).metadata(request)
+        return Instance(machine.instance, machine.interface, machine.mac, private, public, {"placement/region": REGION}).metadata(request)
 
     def _target(self, vip: str) -> tuple[Machine, str] | None:
         """The machine to which the API assigns a VIP, and the destination address that its packets have there."""
@@ -121,17 +139,29 @@ class Cloud:
         return next(((it, destination) for it in self.machines if it.interface == interface), None)
 
     def _follow(self, stopped: threading.Event) -> None:
+        polled = time.monotonic()
         while not stopped.wait(POLL_SECONDS):
+            previous_poll, polled = polled, time.monotonic()
             for vip, known in self._targets.items():
-                target, now = self._target(vip), time.monotonic()
-                if target != known:
-                    is_first = all(moved != vip for _, moved, _ in self.moves)
-                    self._pending.append((now + (0 if is_first else self.random.uniform(0, MAX_LAG - 2 * POLL_SECONDS)), vip, target))
-                    self._targets[vip] = target
-                    self.moves.append((now, vip, self.owner(vip)))
+                if (target := self._target(vip)) != known:
+                    self._begin_transfer(vip, target, previous_poll - CALL_SECONDS)
+
             while self._pending and self._pending[0][0] <= time.monotonic():
-                self._deliver(*self._pending[0][1:])
+                _, transfer, target = self._pending[0]
+                self._deliver(transfer.vip, target)
+                transfer.delivered = time.monotonic()
                 del self._pending[0]
+
+    def _begin_transfer(self, vip: str, target: tuple[Machine, str] | None, requested: float) -> None:
+        now = time.monotonic()
+        is_first = all(moved != vip for _, moved, _ in self.moves)
+        lag = 0 if is_first else self.random.uniform(0, MAX_LAG - 2 * POLL_SECONDS)
+        transfer = Transfer(vip, target[0].name if target else None, requested)
+
+        self._pending.append((now + lag, transfer, target))
+        self._targets[vip] = target
+        self.transfers.append(transfer)
+        self.moves.append((now, vip, transfer.owner))
 
     def _deliver(self, vip: str, target: tuple[Machine, str] | None) -> None:
         if vip != ELASTIC_IP:

@@ -15,7 +15,7 @@ from .waiting import eventually, require
 DEBIAN_ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vipward/bookworm"
 INSTALLED = "systemd,systemd-sysv,dbus,python3,iproute2,procps,ca-certificates"
 # The packages in the image's apt cache, which a machine can install without a network.
-CACHED = "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod"
+CACHED = "nginx-light haproxy logrotate rpm sudo nftables netbase ethtool ipvsadm kmod ufw firewalld git acl"
 ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "TERM": "dumb", "AWS_EC2_METADATA_DISABLED": "true"}
 # The variable that names the control groups below which an isolated test creates its own.
 PARENT_GROUPS = "LAB_CGROUPS"
@@ -29,7 +29,7 @@ def prepare_debian() -> None:
         shutil.rmtree(DEBIAN_ROOT, ignore_errors=True)
         mirror = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages").split()[0]
         run("debootstrap", "--variant=minbase", f"--include={INSTALLED}", "bookworm", DEBIAN_ROOT, mirror)
-    if not complete.exists() or complete.read_text() != CACHED:
+    if not complete.exists() or not set(CACHED.split()) <= set(complete.read_text().split()):
         run("chroot", DEBIAN_ROOT, "apt-get", "update", "-q")
         run("chroot", DEBIAN_ROOT, "apt-get", "install", "-yq", "--no-install-recommends", "--download-only", *CACHED.split())
         complete.write_text(CACHED)

@@ -1,0 +1,1 @@
+"""Sites, host firewalls and configurations as users have them. Any site can be combined with any firewall and configuration."""
