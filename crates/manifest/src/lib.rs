@@ -30,7 +30,7 @@ pub use compare::*;
 pub use content::{ContentError, content};
 pub use digest::ParseHashError;
 pub use entry::*;
-pub use exclusions::{Proxy, Recommendation, exclusion, toml_string};
+pub use exclusions::{Proxy, Recommendation, exclusion, literal_pattern, toml_string};
 pub use external::{ExternalInputs, ExternalResult, MAX_ENTRY_OUTPUT_SIZE, SharedConfigEntry};
 pub use normalise::{Hasher, MAX_IGNORED_LINE_LENGTH, Rules, Variables};
 pub use patterns::Patterns;

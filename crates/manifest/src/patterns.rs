@@ -73,7 +73,8 @@ impl Patterns {
     }
 
     /// Whether a `!` pattern excludes this path.
-    pub(crate) fn excludes(&self, path: &Path) -> bool {
+    #[must_use]
+    pub fn excludes(&self, path: &Path) -> bool {
         self.unwanted.is_match(path)
     }
 

@@ -1,6 +1,6 @@
 //! Makes sure that the service can read every file that the consistency check compares.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use vipward_host::consistency::Settings;
 use vipward_manifest::{Recommendation, exclusion};
@@ -19,7 +19,14 @@ const MAX_EXCLUSIONS: usize = 40;
 /// Adapts the configuration of a new cluster to the load balancer's files on this node, and reports each exclusion.
 pub(super) fn adapt(plan: &mut Plan, token: &mut Token, target: &Target) -> Result<(), Failure> {
     let (Target::Node { .. }, Some(proxy)) = (target, plan.balancer.proxy()) else { return Ok(()) };
-    let mut files = Recommendation::for_directory(proxy, &Path::new("/etc").join(proxy.name()));
+    let mut files = {
+        let running =
+            vipward_discovery::Discovery::run().balancers.into_iter().find(|it| it.proxy == proxy);
+        let discovered = running.and_then(|it| {
+            Some(Recommendation { pid_file: it.pid_file, ..it.files.recommendation(proxy)? })
+        });
+        discovered.unwrap_or_else(|| Recommendation::new(proxy))
+    };
     plan.files = Some(files.clone());
     token.configuration = configuration::render(plan);
     let node = target.identify(&validate(token).map_err(Failure::Usage)?)?;

@@ -1,0 +1,104 @@
+//! The files of a load balancer, by the way in which it uses them.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+
+use glob::{MatchOptions, Pattern};
+
+/// The rules of glob(3), which nginx uses.
+pub(crate) const SHELL_RULES: MatchOptions = MatchOptions {
+    case_sensitive: true,
+    require_literal_separator: true,
+    require_literal_leading_dot: true,
+};
+
+/// Absolute paths as the configuration spells them, so symbolic links are not resolved.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Files {
+    /// The first configuration file.
+    pub main: Option<PathBuf>,
+    /// The files that a reload parses, including maps, lists, scripts and HAProxy's error pages.
+    pub parsed: BTreeSet<PathBuf>,
+    /// The shell patterns that select parsed files.
+    pub includes: BTreeSet<String>,
+    /// The certificates and keys that a reload loads, and directories of them.
+    pub certificates: BTreeSet<PathBuf>,
+    /// The files that take effect without a reload, such as nginx's password files.
+    pub referenced: BTreeSet<PathBuf>,
+    /// The shell patterns of logs, sockets and state files.
+    pub written: BTreeSet<String>,
+    /// The directories of caches, temporary files and state.
+    pub written_directories: BTreeSet<PathBuf>,
+}
+
+impl Files {
+    /// Whether a change to `path` takes effect only at a reload. The file may have been removed. Blocks.
+    #[must_use]
+    pub fn needs_reload(&self, path: &Path) -> bool {
+        let loaded = || self.parsed.iter().chain(&self.certificates);
+        let is_linked = |real: PathBuf| {
+            loaded().any(|it| it.canonicalize().is_ok_and(|it| real.starts_with(it)))
+        };
+
+        loaded().any(|it| path.starts_with(it))
+            || matches_any(&self.includes, path)
+            || path.canonicalize().is_ok_and(is_linked)
+    }
+
+    /// Whether the load balancer writes to `path`.
+    #[must_use]
+    pub fn is_written(&self, path: &Path) -> bool {
+        !self.parsed.contains(path)
+            && (matches_any(&self.written, path)
+                || self.written_directories.iter().any(|it| path.starts_with(it)))
+    }
+
+    /// Records an output file. Each variable in its path becomes a wildcard.
+    pub(crate) fn add_written(&mut self, path: &Path) {
+        let text = path.to_string_lossy();
+        let mut parts = text.split('$');
+
+        let mut pattern = Pattern::escape(parts.next().unwrap_or_default());
+        for part in parts {
+            let rest = match part.strip_prefix('{').and_then(|it| it.split_once('}')) {
+                Some((_, rest)) => rest,
+                None => part.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '_'),
+            };
+            pattern = format!("{}*{}", pattern.trim_end_matches('*'), Pattern::escape(rest));
+        }
+        self.written.insert(pattern);
+    }
+}
+
+/// Whether the permissions of `path`, or of a directory above it, keep other users from reading it. Blocks.
+#[must_use]
+pub fn is_private(path: &Path) -> bool {
+    let lacks = |path: &Path, bit: u32| path.metadata().is_ok_and(|it| it.mode() & bit == 0);
+    let is_enclosed = |path: &Path| path.ancestors().skip(1).any(|it| lacks(it, 0o001));
+    lacks(path, 0o004) || is_enclosed(path) || path.canonicalize().is_ok_and(|it| is_enclosed(&it))
+}
+
+pub(crate) fn matches_any(patterns: &BTreeSet<String>, path: &Path) -> bool {
+    patterns
+        .iter()
+        .flat_map(|it| Pattern::new(it))
+        .any(|it| it.matches_path_with(path, SHELL_RULES))
+}
+
+/// Joins two paths, and removes `.` and `..`, which the patterns of `[consistency]` must not contain.
+pub(crate) fn resolve(base: &Path, path: &str) -> PathBuf {
+    let mut resolved = PathBuf::new();
+    for component in base.join(path).components() {
+        if component != Component::ParentDir {
+            resolved.push(component);
+            continue;
+        }
+
+        if resolved.is_symlink() {
+            resolved = resolved.canonicalize().unwrap_or(resolved);
+        }
+        resolved.pop();
+    }
+    resolved
+}

@@ -1,0 +1,97 @@
+//! Locates the configuration of HAProxy from its command line, and reads it line by line.
+
+mod paths;
+mod sections;
+pub(crate) mod syntax;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use self::paths::Paths;
+use self::sections::Sections;
+use crate::files::resolve;
+use crate::process::Process;
+use crate::reader::Reader;
+
+pub(crate) fn read(process: &Process, reader: &mut Reader) {
+    let values = |option: &'static str| {
+        let pairs = process.words.iter().zip(process.words.iter().skip(1));
+        pairs.filter(move |(word, _)| *word == option).map(|(_, value)| value)
+    };
+    let trailing = process.words.iter().skip_while(|it| *it != "--").skip(1);
+    let sources: Vec<&String> = values("-f").chain(trailing).collect();
+
+    // A process without a master has entered its chroot since it read the files.
+    let environment = process.environment();
+    let initial = environment.get("PWD").map(PathBuf::from);
+    let has_sources = |it: &PathBuf| sources.iter().all(|source| it.join(source).exists());
+    let directory = match values("-C").next() {
+        Some(directory) => resolve(&initial.unwrap_or_else(|| "/".into()), directory),
+        None if process.children.is_empty() => {
+            initial.filter(has_sources).unwrap_or_else(|| process.directory())
+        }
+        None => process.directory(),
+    };
+
+    reader.test_arguments = vec!["-c".into(), "-C".into(), directory.display().to_string()];
+    reader.test_arguments.extend(values("-L").flat_map(|name| ["-L".into(), name.clone()]));
+    reader.has_master = process.words.iter().any(|it| it.starts_with("-W"));
+
+    let mut parser = Parser::new(&directory, environment);
+    for source in sources.iter().map(|it| resolve(&directory, it)) {
+        let shown = source.display().to_string();
+        let files = match source.is_dir() {
+            true => reader.expand(&format!("{}/*.cfg", glob::Pattern::escape(&shown))),
+            false => vec![source],
+        };
+        reader.test_arguments.extend(["-f".into(), shown]);
+
+        for file in files {
+            let text = reader.read(&file).unwrap_or_default();
+            parser.text(&file, &text, reader);
+        }
+    }
+    parser.finish(reader);
+
+    if let Some(path) = values("-p").next_back() {
+        reader.pid_file = Some(resolve(&directory, path));
+    }
+}
+
+/// Reads all branches of conditional blocks. The kernel's sockets show which listeners are in effect.
+pub(crate) struct Parser {
+    environment: BTreeMap<String, String>,
+    paths: Paths,
+    sections: Sections,
+}
+
+impl Parser {
+    pub(crate) fn new(directory: &Path, environment: BTreeMap<String, String>) -> Self {
+        Self { environment, paths: Paths::new(directory), sections: Sections::default() }
+    }
+
+    pub(crate) fn text(&mut self, file: &Path, text: &str, reader: &mut Reader) {
+        for line in text.lines() {
+            let words = syntax::words(line, &self.environment);
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
+
+            match words[..] {
+                ["presetenv", name, _] if self.environment.contains_key(name) => {}
+                ["setenv" | "presetenv", name, value] => {
+                    self.environment.insert(name.to_owned(), value.to_owned());
+                }
+                ["master-worker", ..] => reader.has_master = true,
+                ["bind", address, ..] if address.contains('$') => {
+                    reader.report(format!("cannot resolve the variable in `bind {address}`"));
+                }
+                _ => {}
+            }
+            self.paths.line(file, &words, reader);
+            self.sections.line(&words);
+        }
+    }
+
+    pub(crate) fn finish(self, reader: &mut Reader) {
+        reader.declared = self.sections.listeners(&self.paths.names);
+    }
+}

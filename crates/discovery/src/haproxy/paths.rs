@@ -1,0 +1,163 @@
+//! Finds the files that HAProxy's configuration names. HAProxy reads them all at a reload, before it enters its chroot.
+
+use std::path::{Path, PathBuf};
+
+use crate::Site;
+use crate::files::resolve;
+use crate::reader::Reader;
+
+/// The keywords that are followed by the path of a parsed file.
+const FILE_KEYWORDS: [&str; 9] = [
+    "-f",
+    "file",
+    "lf-file",
+    "errorfile",
+    "config",
+    "lua-load",
+    "lua-load-per-thread",
+    "h1-case-adjust-file",
+    "crt-list",
+];
+const MAX_NAMES: usize = 16;
+
+/// The directories in which relative paths start.
+pub(super) struct Paths {
+    initial: PathBuf,
+    default_path: DefaultPath,
+    certificate_base: String,
+    ca_base: String,
+    state_base: String,
+    /// The server names that host maps and the names of certificate files suggest.
+    pub(super) names: Vec<Site>,
+}
+
+/// The setting `default-path`.
+enum DefaultPath {
+    Fixed(PathBuf),
+    /// A path relative to the directory of the current configuration file.
+    BesideFile(&'static str),
+}
+
+impl Paths {
+    pub(super) fn new(directory: &Path) -> Self {
+        Self {
+            initial: directory.to_owned(),
+            default_path: DefaultPath::Fixed(directory.to_owned()),
+            certificate_base: String::new(),
+            ca_base: String::new(),
+            state_base: String::new(),
+            names: Vec::new(),
+        }
+    }
+
+    pub(super) fn line(&mut self, file: &Path, words: &[&str], reader: &mut Reader) {
+        let base = match &self.default_path {
+            DefaultPath::Fixed(directory) => directory.clone(),
+            DefaultPath::BesideFile(relative) => file.with_file_name(relative),
+        };
+
+        match *words {
+            ["default-path", "current"] => {
+                self.default_path = DefaultPath::Fixed(self.initial.clone())
+            }
+            ["default-path", "config"] => self.default_path = DefaultPath::BesideFile("."),
+            ["default-path", "parent"] => self.default_path = DefaultPath::BesideFile(".."),
+            ["default-path", "origin", path] => {
+                self.default_path = DefaultPath::Fixed(resolve(&self.initial, path))
+            }
+            ["crt-base", path] => path.clone_into(&mut self.certificate_base),
+            ["ca-base", path] => path.clone_into(&mut self.ca_base),
+            ["pidfile", path] => reader.pid_file = Some(resolve(&self.initial, path)),
+            [keyword @ ("chroot" | "server-state-base"), path] => {
+                reader.files.written_directories.insert(resolve(&self.initial, path));
+                if keyword != "chroot" {
+                    path.clone_into(&mut self.state_base);
+                }
+            }
+            ["server-state-file" | "server-state-file-name", path] => {
+                reader.files.add_written(&resolve(&self.initial.join(&self.state_base), path));
+            }
+            ["stats-file", path] | ["stats", "socket", path, ..] if !path.contains(':') => {
+                reader.files.add_written(&resolve(&self.initial, path.trim_start_matches("unix@")));
+            }
+            ["errorfile", _, path] => drop(parsed(&base, path, reader)),
+            // The arguments of external programs, and free text.
+            ["command" | "description", ..] => {}
+            _ => self.arguments(&base, words, reader),
+        }
+    }
+
+    fn arguments(&mut self, base: &Path, words: &[&str], reader: &mut Reader) {
+        let selects_host = words.iter().any(|it| super::sections::is_host_sample(it));
+
+        for (&keyword, &value) in words.iter().zip(words.iter().skip(1)) {
+            match keyword {
+                "crt" => self.certificate(base, value, reader),
+                "ca-file" | "ca-verify-file" | "crl-file" => {
+                    reader.files.certificates.insert(resolve(&base.join(&self.ca_base), value));
+                }
+                "ssl-dh-param-file" | "tls-ticket-keys" => {
+                    reader.files.certificates.insert(resolve(base, value));
+                }
+                _ => {}
+            }
+
+            for path in maps(value).chain(FILE_KEYWORDS.contains(&keyword).then_some(value)) {
+                let file =
+                    parsed(base, path, reader).filter(|_| keyword == "crt-list" || selects_host);
+                let text = file.and_then(|it| reader.read(&it)).unwrap_or_default();
+                let entries = text
+                    .lines()
+                    .filter_map(|line| line.split('#').next()?.split_whitespace().next());
+                for entry in entries {
+                    match keyword {
+                        "crt-list" => self.certificate(base, entry, reader),
+                        _ => self.suggest(entry, None),
+                    }
+                }
+            }
+        }
+    }
+
+    fn certificate(&mut self, base: &Path, path: &str, reader: &mut Reader) {
+        let path = resolve(&base.join(&self.certificate_base), path);
+
+        let entries = path.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        for file in
+            entries.chain([path.clone()]).filter(|it| it.extension().is_some_and(|it| it == "pem"))
+        {
+            self.suggest(&file.file_stem().unwrap_or_default().to_string_lossy(), file.to_str());
+        }
+
+        // HAProxy also loads a key beside the certificate.
+        reader.files.certificates.extend([path.with_added_extension("key"), path]);
+    }
+
+    fn suggest(&mut self, name: &str, certificate: Option<&str>) {
+        if name.contains('.') && self.names.len() < MAX_NAMES {
+            self.names.extend(Site::new(name, certificate));
+        }
+    }
+}
+
+/// Records a parsed file. If there is no such file, the word has a different meaning, or is in an inactive branch.
+fn parsed(base: &Path, path: &str, reader: &mut Reader) -> Option<PathBuf> {
+    let file = resolve(base, path.trim_start_matches("opt@").trim_start_matches("file@"));
+    if file.is_dir() || !file.try_exists().unwrap_or(true) {
+        if path.contains('$') {
+            reader.report(format!("cannot resolve the variable in {path}"));
+        }
+        return None;
+    }
+
+    reader.files.parsed.insert(file.clone());
+    Some(file)
+}
+
+/// The files of the converters `map(FILE)` and `map_TYPE(FILE,DEFAULT)` in an expression.
+fn maps(word: &str) -> impl Iterator<Item = &str> {
+    word.split(",map").skip(1).filter_map(|call| {
+        let (_, arguments) = call.split_once('(')?;
+        Some(arguments.split([',', ')']).next()?.trim_matches(['"', '\'']))
+    })
+}

@@ -1,0 +1,198 @@
+//! Interprets the keywords of HAProxy that describe a listener, and ignores all others.
+
+use std::collections::BTreeMap;
+
+use crate::listener::Declared;
+use crate::{Frontend, Protocol, Purpose, Site};
+
+/// The sections that inherit from `defaults`.
+const PROXIES: [&str; 3] = ["frontend", "listen", "backend"];
+const OTHER_SECTIONS: [&str; 13] = [
+    "global",
+    "defaults",
+    "peers",
+    "resolvers",
+    "userlist",
+    "mailers",
+    "cache",
+    "program",
+    "ring",
+    "http-errors",
+    "fcgi-app",
+    "log-forward",
+    "crt-store",
+];
+const MAX_NAMES: usize = 16;
+
+/// The sections so far. The last one is the current one.
+#[derive(Default)]
+pub(super) struct Sections {
+    all: Vec<Section>,
+    /// The index of each named `defaults` section. The empty name stands for the latest one.
+    defaults: BTreeMap<String, usize>,
+    /// Whether a stick table stores a rate or a total, which periodic requests increase.
+    has_counters: bool,
+}
+
+#[derive(Clone, Default)]
+struct Section {
+    kind: String,
+    /// The listeners, with only the settings of their own lines.
+    binds: Vec<Declared>,
+    sites: Vec<Site>,
+    is_http: bool,
+    maxconn: Option<u64>,
+    expects_proxy_protocol: bool,
+    tracks_connections: bool,
+    tracks_requests: bool,
+    has_status_page: bool,
+    has_default_backend: bool,
+    has_content: bool,
+}
+
+impl Sections {
+    pub(super) fn line(&mut self, words: &[&str]) {
+        let [keyword, arguments @ ..] = words else { return };
+        if PROXIES.contains(keyword) || OTHER_SECTIONS.contains(keyword) {
+            return self.start(keyword, arguments);
+        }
+
+        if ["stick-table", "table"].contains(keyword) {
+            self.has_counters |=
+                arguments.iter().any(|it| it.contains("_rate") || it.contains("_cnt"));
+        }
+        if let Some(section) = self.all.last_mut() {
+            section.line(words);
+        }
+    }
+
+    /// The declared listeners. `names` are further server names that any of them may serve.
+    pub(super) fn listeners(&self, names: &[Site]) -> Vec<Declared> {
+        let global_limit =
+            self.all.iter().filter(|it| it.kind == "global").find_map(|it| it.maxconn);
+        let is_own_limit =
+            |limit: &u64| *limit > 0 && global_limit.is_none_or(|global| *limit < global);
+
+        let mut listeners = Vec::new();
+        for section in &self.all {
+            for mut bind in section.binds.iter().cloned() {
+                let frontend = &mut bind.frontend;
+                if section.is_http && frontend.protocol == Protocol::Tcp {
+                    frontend.protocol = Protocol::Http;
+                }
+                frontend.purpose = section.purpose(*bind.ports.start());
+                frontend.proxy_protocol |= section.expects_proxy_protocol;
+                frontend.sites = [&section.sites, names].concat();
+                frontend.lacks_default_backend = !section.has_default_backend;
+                frontend.connection_limit =
+                    frontend.connection_limit.or(section.maxconn).filter(is_own_limit);
+                frontend.counts_connections = self.has_counters && section.tracks_connections;
+                frontend.counts_requests = self.has_counters && section.tracks_requests;
+                listeners.push(bind);
+            }
+        }
+        listeners
+    }
+
+    fn start(&mut self, kind: &str, arguments: &[&str]) {
+        let parent = match arguments {
+            [.., "from", name] => Some(*name),
+            _ => PROXIES.contains(&kind).then_some(""),
+        };
+        let inherited = parent.and_then(|name| self.all.get(*self.defaults.get(name)?));
+        let section = Section { kind: kind.to_owned(), ..inherited.cloned().unwrap_or_default() };
+
+        if kind == "defaults" {
+            for name in arguments.first().into_iter().chain([&""]) {
+                self.defaults.insert((*name).to_owned(), self.all.len());
+            }
+        }
+        self.all.push(section);
+    }
+}
+
+impl Section {
+    fn line(&mut self, words: &[&str]) {
+        match words {
+            ["bind", addresses, options @ ..] | ["stats", "socket", addresses, options @ ..] => {
+                self.bind(addresses, options)
+            }
+            ["dgram-bind", address, ..] => self.bind(&format!("udp@{address}"), &[]),
+            ["peer", _, address, ..] => self.bind(address, &[]),
+            ["mode", mode] => self.is_http = *mode == "http",
+            ["maxconn", limit] => self.maxconn = limit.parse().ok(),
+            ["tcp-request", "connection", "expect-proxy", "layer4"] => {
+                self.expects_proxy_protocol = true
+            }
+            ["tcp-request", _, action, ..] if action.starts_with("track-sc") => {
+                (self.tracks_connections, self.tracks_requests) = (true, true);
+            }
+            ["http-request", action, ..] if action.starts_with("track-sc") => {
+                self.tracks_requests = true
+            }
+            ["stats" | "monitor-uri", ..]
+            | ["http-request", "use-service", "prometheus-exporter", ..] => {
+                self.has_status_page = true
+            }
+            ["default_backend" | "server" | "server-template", ..] => {
+                self.has_default_backend = true
+            }
+            ["use_backend" | "redirect", ..]
+            | ["http-request", "return" | "redirect" | "use-service", ..] => {
+                self.has_content = true
+            }
+            _ => {}
+        }
+
+        // The patterns of a condition on the host name. For a prefix, any name that starts with it will do.
+        let is_prefix = words.iter().any(|it| it.contains("hdr_beg(") || *it == "beg");
+        let patterns = words
+            .iter()
+            .skip_while(|it| !is_host_sample(it))
+            .skip(1)
+            .take_while(|it| !["}", "-f"].contains(it));
+        for pattern in patterns.filter(|it| it.contains('.')) {
+            let ending = if is_prefix && pattern.ends_with('.') { "invalid" } else { "" };
+            self.sites.extend(Site::new(&format!("{pattern}{ending}"), None));
+        }
+        self.sites.truncate(MAX_NAMES);
+    }
+
+    fn bind(&mut self, addresses: &str, options: &[&str]) {
+        let limit = options.iter().skip_while(|it| **it != "maxconn").nth(1);
+
+        for address in addresses.split(',').filter(|_| self.kind != "defaults") {
+            let (family, address) = address.rsplit_once('@').unwrap_or(("", address));
+            // Unix sockets and inherited descriptors have no port.
+            let Some((host, ports)) = address.rsplit_once(':') else { continue };
+            let host = if family.ends_with('6') && ["", "*"].contains(&host) { "::" } else { host };
+
+            let is_udp = ["quic", "udp", "dgram"].iter().any(|it| family.starts_with(it));
+            let frontend = Frontend {
+                protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
+                tls: options.contains(&"ssl"),
+                proxy_protocol: options.contains(&"accept-proxy"),
+                ipv6_only: options.contains(&"v6only"),
+                connection_limit: limit.and_then(|it| it.parse().ok()),
+                ..Frontend::default()
+            };
+            self.binds.extend(Declared::new(host, ports, frontend));
+        }
+    }
+
+    fn purpose(&self, port: u16) -> Purpose {
+        let serves_clients =
+            self.has_default_backend || self.has_content || [80, 443].contains(&port);
+        match self.kind.as_str() {
+            "peers" => Purpose::Peers,
+            "global" => Purpose::Status,
+            _ if self.has_status_page && !serves_clients => Purpose::Status,
+            _ => Purpose::Service,
+        }
+    }
+}
+
+/// Whether an expression fetches the requested host name.
+pub(super) fn is_host_sample(word: &str) -> bool {
+    word.contains("_sni") || word.to_ascii_lowercase().contains("(host)")
+}

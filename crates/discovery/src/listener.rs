@@ -1,0 +1,128 @@
+//! A listening socket, and what the configuration specifies for its connections.
+
+use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
+
+/// An open socket of the load balancer.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Listener {
+    /// The bound address, which may be a wildcard.
+    pub address: SocketAddr,
+    /// How the load balancer treats the socket's clients.
+    pub frontend: Frontend,
+}
+
+impl Listener {
+    /// Whether the socket receives the traffic for `ip`.
+    #[must_use]
+    pub fn accepts(&self, ip: IpAddr) -> bool {
+        let own = self.address.ip();
+        let has_family = own.is_ipv4() == ip.is_ipv4() || own.is_ipv6() && !self.frontend.ipv6_only;
+        own == ip || own.is_unspecified() && has_family
+    }
+
+    /// Whether this is a TCP socket.
+    #[must_use]
+    pub fn is_tcp(&self) -> bool {
+        self.frontend.protocol != Protocol::Udp
+    }
+}
+
+/// The settings of a listener.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Frontend {
+    /// The protocol that the load balancer itself interprets.
+    pub protocol: Protocol,
+    /// The clients for which the listener is intended.
+    pub purpose: Purpose,
+    /// Whether the load balancer terminates TLS.
+    pub tls: bool,
+    /// Whether connections must start with a PROXY protocol header.
+    pub proxy_protocol: bool,
+    /// Whether an IPv6 wildcard excludes IPv4.
+    pub ipv6_only: bool,
+    /// The servers, in the order of the configuration.
+    pub sites: Vec<Site>,
+    /// Whether HAProxy has no backend for a request that matches no rule, and responds with status 503.
+    pub lacks_default_backend: bool,
+    /// HAProxy's `maxconn`, if this frontend can be full while others still accept connections.
+    pub connection_limit: Option<u64>,
+    /// Whether every connection counts towards a limit for its client, even one without a valid request.
+    pub counts_connections: bool,
+    /// Whether valid requests count towards a limit for their client.
+    pub counts_requests: bool,
+}
+
+/// The protocol that the load balancer interprets on a listener.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Protocol {
+    /// HTTP, with or without TLS.
+    Http,
+    /// TCP, on a socket that the readable configuration does not declare.
+    #[default]
+    Unknown,
+    /// TCP that is passed to the backends, or a mail protocol.
+    Tcp,
+    /// UDP, including QUIC.
+    Udp,
+}
+
+/// The clients for which a listener is intended.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Purpose {
+    /// The service's clients.
+    #[default]
+    Service,
+    /// Administrators and monitoring: statistics, a health endpoint or the runtime API.
+    Status,
+    /// The other load balancers, which replicate HAProxy's stick tables.
+    Peers,
+}
+
+/// A virtual server.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Site {
+    /// A valid DNS name that selects the server.
+    pub name: String,
+    /// The certificate as the configuration names it, if the server has its own.
+    pub certificate: Option<String>,
+}
+
+impl Site {
+    /// Returns `None` for a regular expression or a placeholder. A leading wildcard is replaced with `www`.
+    pub(crate) fn new(name: &str, certificate: Option<&str>) -> Option<Self> {
+        let name = match name.trim_start_matches('*').strip_prefix('.') {
+            Some(domain) => format!("www.{domain}"),
+            None => name.to_owned(),
+        };
+
+        let is_label = |label: &str| {
+            (1..64).contains(&label.len())
+                && !label.starts_with('-')
+                && label.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
+        };
+        (name.len() < 254 && name.split('.').all(is_label))
+            .then(|| Self { name, certificate: certificate.map(str::to_owned) })
+    }
+}
+
+/// A `listen` or `bind` directive.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Declared {
+    /// `None` for a host name, which is not resolved.
+    pub(crate) ip: Option<IpAddr>,
+    pub(crate) ports: RangeInclusive<u16>,
+    pub(crate) frontend: Frontend,
+}
+
+impl Declared {
+    /// Parses a host, which may be empty, and a port or a range of ports.
+    pub(crate) fn new(host: &str, ports: &str, frontend: Frontend) -> Option<Self> {
+        let ip = match host.trim_matches(['[', ']']) {
+            "" | "*" => Some(IpAddr::from([0; 4])),
+            host => host.parse().ok(),
+        };
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        Some(Self { ip, ports: first.parse().ok()?..=last.parse().ok()?, frontend })
+    }
+}

@@ -1,0 +1,245 @@
+//! Interprets the directives of nginx that name a listener or a file, and ignores all others.
+
+use std::path::{Path, PathBuf};
+
+use super::syntax::{Statement, Statements};
+use crate::files::resolve;
+use crate::listener::Declared;
+use crate::reader::Reader;
+use crate::{Frontend, Protocol, Purpose, Site};
+
+const MAX_INCLUDE_DEPTH: usize = 16;
+const MAX_NAMES_PER_SERVER: usize = 2;
+/// The blocks whose lines are data, and may look like any directive.
+const TABLES: [&str; 5] = ["map", "geo", "types", "split_clients", "charset_map"];
+/// The endings of the directives that load keys and certificates, for clients or for backends.
+const CERTIFICATE_ENDINGS: [&str; 7] = [
+    "_certificate",
+    "_certificate_key",
+    "ssl_crl",
+    "ssl_dhparam",
+    "ssl_password_file",
+    "ssl_session_ticket_key",
+    "ssl_stapling_file",
+];
+
+/// Reads the directives of the command line, and then the file `main`.
+pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut Reader) {
+    let mut parser = Parser {
+        prefix,
+        directory: main.parent().unwrap_or(prefix),
+        reader,
+        open_files: Vec::new(),
+        blocks: Vec::new(),
+        server: Server::default(),
+        limits_requests: false,
+    };
+    parser.text(command_line);
+    parser.file(main);
+
+    for declared in &mut parser.reader.declared {
+        declared.frontend.counts_requests = parser.limits_requests;
+    }
+}
+
+/// The path of a log, unless its destination is not a file.
+pub(super) fn log_file(prefix: &Path, destination: &str) -> Option<PathBuf> {
+    let is_special = ["", "off", "stderr"].contains(&destination)
+        || ["syslog:", "memory:", "pipe:", "/dev/"].iter().any(|it| destination.starts_with(it));
+    (!is_special).then(|| resolve(prefix, destination))
+}
+
+struct Parser<'a> {
+    /// The base of relative output paths.
+    prefix: &'a Path,
+    /// The base of relative configuration paths.
+    directory: &'a Path,
+    reader: &'a mut Reader,
+    open_files: Vec<PathBuf>,
+    blocks: Vec<String>,
+    server: Server,
+    limits_requests: bool,
+}
+
+/// The current `server` block.
+#[derive(Default)]
+struct Server {
+    /// The arguments of each `listen` directive.
+    listens: Vec<Vec<String>>,
+    names: Vec<String>,
+    certificate: Option<String>,
+    /// The obsolete directive `ssl on`.
+    tls: bool,
+    has_status_page: bool,
+    has_content: bool,
+}
+
+impl Parser<'_> {
+    fn file(&mut self, path: &Path) {
+        if self.open_files.len() > MAX_INCLUDE_DEPTH || self.open_files.iter().any(|it| it == path)
+        {
+            let path = path.display();
+            return self.reader.report(format!(
+                "{path} is included in a loop, or more than {MAX_INCLUDE_DEPTH} levels deep"
+            ));
+        }
+        let Some(text) = self.reader.read(path) else { return };
+
+        let depth = self.blocks.len();
+        self.open_files.push(path.to_owned());
+        self.text(&text);
+        self.open_files.pop();
+
+        if self.blocks.len() != depth {
+            self.reader.report(format!("{} has unbalanced braces", path.display()));
+            self.blocks.truncate(depth);
+        }
+    }
+
+    fn text(&mut self, text: &str) {
+        for statement in Statements(text) {
+            match statement {
+                Statement::Open(name) => {
+                    if name == "server" {
+                        self.server = Server::default();
+                    }
+                    self.blocks.push(name);
+                }
+                Statement::Close => {
+                    if self.blocks.pop().is_some_and(|name| name == "server") {
+                        self.finish_server();
+                    }
+                }
+                Statement::Directive(words) => self.directive(&words),
+            }
+        }
+    }
+
+    fn directive(&mut self, words: &[String]) {
+        let [name, arguments @ ..] = words else { return };
+        let first = arguments.first().map_or("", String::as_str);
+
+        match name.as_str() {
+            "include" => self.include(first),
+            _ if self.blocks.last().is_some_and(|it| TABLES.contains(&it.as_str())) => {}
+            "listen" => self.server.listens.push(arguments.to_vec()),
+            "server_name" => self.server.names.extend_from_slice(arguments),
+            "ssl" => self.server.tls = first == "on",
+            "limit_req" => self.limits_requests = true,
+            "stub_status" | "check_status" | "vhost_traffic_status_display" => {
+                self.server.has_status_page = true
+            }
+            name => {
+                self.server.has_content |= name.ends_with("_pass")
+                    || name.starts_with("content_by_")
+                    || ["root", "alias", "try_files"].contains(&name);
+                self.output(name, first);
+                self.input(name, arguments);
+            }
+        }
+    }
+
+    fn include(&mut self, argument: &str) {
+        if !argument.contains(['*', '?', '[']) {
+            return self.file(&resolve(self.directory, argument));
+        }
+
+        for path in self.reader.expand(&resolve(self.directory, argument).to_string_lossy()) {
+            self.file(&path);
+        }
+    }
+
+    /// Records the path if the directive names something that nginx writes.
+    fn output(&mut self, name: &str, path: &str) {
+        if name == "pid" {
+            self.reader.pid_file = Some(resolve(self.prefix, path));
+        } else if name.ends_with("_temp_path") || name.ends_with("_cache_path") {
+            self.reader.files.written_directories.insert(resolve(self.prefix, path));
+        } else if ["access_log", "error_log", "lock_file", "state"].contains(&name) {
+            let file = log_file(self.prefix, path);
+            file.iter().for_each(|it| self.reader.files.add_written(it));
+            if name == "error_log" && self.blocks.is_empty() {
+                self.reader.error_log = file;
+            }
+        }
+    }
+
+    /// Records the path if the directive names a file that nginx reads.
+    fn input(&mut self, name: &str, arguments: &[String]) {
+        let Some(path) = arguments.last() else { return };
+        if name == "ssl_certificate" {
+            self.server.certificate = Some(path.clone());
+        }
+
+        let files = &mut self.reader.files;
+        let (set, base) = match name {
+            "auth_basic_user_file" => (&mut files.referenced, self.directory),
+            "js_import" | "js_include" | "modsecurity_rules_file" => {
+                (&mut files.parsed, self.directory)
+            }
+            _ if name.ends_with("_by_lua_file") => (&mut files.parsed, self.prefix),
+            _ if CERTIFICATE_ENDINGS.iter().any(|it| name.ends_with(it)) => {
+                (&mut files.certificates, self.directory)
+            }
+            _ => return,
+        };
+
+        // A path with variables is resolved for each request, and a script may be found through a search path.
+        let resolved = resolve(base, path);
+        if !path.contains('$') && resolved.try_exists().unwrap_or(true) {
+            set.insert(resolved);
+        }
+    }
+
+    fn finish_server(&mut self) {
+        let mut server = std::mem::take(&mut self.server);
+        let is_http = self.blocks.first().is_some_and(|it| it == "http");
+        if is_http && server.listens.is_empty() {
+            server.listens.push(vec!["80".to_owned()]);
+        }
+
+        for arguments in &server.listens {
+            match arguments.first().and_then(|it| it.strip_prefix("unix:")) {
+                Some(path) => self.reader.files.add_written(&resolve(self.prefix, path)),
+                None => self.reader.declared.extend(server.listener(arguments, is_http)),
+            }
+        }
+    }
+}
+
+impl Server {
+    fn listener(&self, arguments: &[String], is_http: bool) -> Option<Declared> {
+        let (address, flags) = arguments.split_first()?;
+        let (host, ports) = match address.rsplit_once(':') {
+            Some(parts) if !address.ends_with(']') => parts,
+            _ if address.chars().all(|it| it.is_ascii_digit() || it == '-') => {
+                ("", address.as_str())
+            }
+            _ => (address.as_str(), "80"),
+        };
+
+        let has = |flag: &str| flags.iter().any(|it| it == flag);
+        let protocol = if ["udp", "quic", "xquic", "http3"].into_iter().any(has) {
+            Protocol::Udp
+        } else if is_http {
+            Protocol::Http
+        } else {
+            Protocol::Tcp
+        };
+
+        let is_status =
+            self.has_status_page && !self.has_content && !["80", "443"].contains(&ports);
+        let sites =
+            self.names.iter().filter_map(|name| Site::new(name, self.certificate.as_deref()));
+        let frontend = Frontend {
+            protocol,
+            purpose: if is_status { Purpose::Status } else { Purpose::Service },
+            tls: self.tls || has("ssl"),
+            proxy_protocol: has("proxy_protocol"),
+            ipv6_only: !has("ipv6only=off"),
+            sites: sites.take(MAX_NAMES_PER_SERVER).collect(),
+            ..Frontend::default()
+        };
+        Declared::new(host, ports, frontend)
+    }
+}

@@ -1,0 +1,103 @@
+//! Reads configuration files within limits, and collects the findings of both parsers.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use vipward_manifest::printable;
+
+use crate::Files;
+use crate::files::SHELL_RULES;
+use crate::listener::Declared;
+
+/// A file counts towards both limits each time that it is included.
+const MAX_FILES: usize = 50_000;
+const MAX_TOTAL_MIB: usize = 64;
+const MAX_REPORTS: usize = 10;
+
+/// What has been learned from a load balancer's arguments and configuration.
+#[derive(Debug, Default)]
+pub(crate) struct Reader {
+    pub(crate) files: Files,
+    pub(crate) declared: Vec<Declared>,
+    pub(crate) pid_file: Option<PathBuf>,
+    pub(crate) error_log: Option<PathBuf>,
+    pub(crate) test_arguments: Vec<String>,
+    pub(crate) has_master: bool,
+    pub(crate) unknown: Vec<String>,
+    files_read: usize,
+    bytes_read: usize,
+}
+
+impl Reader {
+    /// Records a parsed file, and returns its text.
+    pub(crate) fn read(&mut self, path: &Path) -> Option<String> {
+        if self.is_exhausted() {
+            return None;
+        }
+        self.files_read += 1;
+
+        let text = read_regular_file(path);
+        if !text.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound) {
+            self.files.main.get_or_insert_with(|| path.to_owned());
+            self.files.parsed.insert(path.to_owned());
+        }
+
+        let text = text.map_err(|error| self.report_unreadable(path, &error)).ok()?;
+        self.bytes_read += text.len();
+        Some(text)
+    }
+
+    /// Records a shell pattern of parsed files, and returns its matches in alphabetical order.
+    pub(crate) fn expand(&mut self, pattern: &str) -> Vec<PathBuf> {
+        if self.is_exhausted() {
+            return Vec::new();
+        }
+
+        // glob(3) has no recursive wildcard, and accepts a second form of negation.
+        let mut characters: Vec<char> = pattern.replace("[^", "[!").chars().collect();
+        characters.dedup_by(|next, previous| (*previous, *next) == ('*', '*'));
+        let pattern = String::from_iter(characters);
+
+        // The crate's own filter for hidden files panics at a name that is not UTF-8.
+        let (Ok(matches), Ok(filter)) = (glob::glob(&pattern), glob::Pattern::new(&pattern)) else {
+            self.report(format!("cannot interpret the pattern {pattern}"));
+            return Vec::new();
+        };
+        self.files.includes.insert(pattern);
+
+        let readable = matches.filter_map(|found| {
+            found.map_err(|it| self.report_unreadable(it.path(), it.error())).ok()
+        });
+        readable.filter(|it| filter.matches_path_with(it, SHELL_RULES)).take(MAX_FILES).collect()
+    }
+
+    /// Records why the description is incomplete.
+    pub(crate) fn report(&mut self, reason: impl AsRef<str>) {
+        let reason = printable(reason.as_ref());
+        if self.unknown.len() < MAX_REPORTS && !self.unknown.contains(&reason) {
+            self.unknown.push(reason);
+        }
+    }
+
+    fn report_unreadable(&mut self, path: &Path, error: &io::Error) {
+        self.report(format!("cannot read {}: {error}", path.display()));
+    }
+
+    fn is_exhausted(&mut self) -> bool {
+        let is_exhausted = self.files_read >= MAX_FILES || self.bytes_read >= MAX_TOTAL_MIB << 20;
+        if is_exhausted {
+            self.report(format!(
+                "the configuration exceeds {MAX_FILES} files or {MAX_TOTAL_MIB} MiB"
+            ));
+        }
+        is_exhausted
+    }
+}
+
+/// Reads a file of limited size. A pipe or a device is not opened, because that could block.
+pub(crate) fn read_regular_file(path: &Path) -> io::Result<String> {
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    Ok(String::from_utf8_lossy(&vipward_sys::file::read(path)?).into_owned())
+}

@@ -1,0 +1,186 @@
+//! Chooses the patterns of `[consistency]` for discovered files. No exclusion may match a parsed file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use vipward_manifest::{Patterns, Recommendation, literal_pattern};
+use walkdir::WalkDir;
+
+use crate::files::matches_any;
+use crate::{Files, Proxy, is_private, process};
+
+/// Limits on the search for subdirectories.
+const MAX_ENTRIES: usize = 5_000;
+const MAX_SUBDIRECTORIES: usize = 50;
+/// `consistency.files` holds 64 patterns. Longer lists are combined, so that room remains for exclusions.
+const MAX_COMPARED: usize = 32;
+const MAX_LISTED: usize = 8;
+const CERTIFICATE_NAMES: &str = "*.{crt,cer,csr,der,ocsp,p12,pfx}";
+
+impl Files {
+    /// The patterns that compare these files; `None` if no file is known. Blocks.
+    #[must_use]
+    pub fn recommendation(&self, proxy: Proxy) -> Option<Recommendation> {
+        let root = self.main.as_ref()?.parent().filter(|it| is_dedicated(it));
+        let mut patterns = match root {
+            Some(root) => self.compare_directory(proxy, root),
+            None => Recommendation::without_files(),
+        };
+        patterns.compared.extend(self.outside(root));
+
+        for exclusions in [&mut patterns.keys, &mut patterns.leftovers, &mut patterns.state] {
+            exclusions.retain(|it| self.is_harmless(it));
+        }
+
+        // Once the daemon has access to a private directory, it can read the other files there too.
+        let private = self.inputs().filter(|it| is_private(it)).map(|file| {
+            match file.ancestors().skip(1).filter(|it| is_private(it)).last() {
+                Some(directory) => format!("{}/**", literal_pattern(directory)),
+                None => literal_pattern(file),
+            }
+        });
+        let targets = self
+            .inputs()
+            .filter(|it| it.is_symlink() && is_private(it))
+            .flat_map(|it| it.canonicalize());
+        patterns.digest_only =
+            combine(private.chain(targets.map(|it| literal_pattern(&it))).collect());
+        Some(patterns)
+    }
+
+    fn inputs(&self) -> impl Iterator<Item = &PathBuf> {
+        self.parsed.iter().chain(&self.referenced)
+    }
+
+    fn compare_directory(&self, proxy: Proxy, root: &Path) -> Recommendation {
+        let mut patterns = Recommendation::for_directory(root, &self.subdirectories(proxy, root));
+
+        // A directory of certificates may also contain configuration, such as ssl/options.conf.
+        for exclusion in
+            patterns.keys.iter_mut().filter(|it| it.ends_with("/**") && !self.is_harmless(it))
+        {
+            *exclusion = format!("{exclusion}/{CERTIFICATE_NAMES}");
+        }
+
+        patterns.state.extend(combine(self.outputs(root)).iter().map(|it| format!("!{it}")));
+        patterns
+    }
+
+    /// The subdirectories of `root` in which the load balancer would not read a leftover.
+    fn subdirectories(&self, proxy: Proxy, root: &Path) -> Vec<PathBuf> {
+        let entries = WalkDir::new(root).min_depth(1).into_iter().filter_entry(|it| {
+            it.file_type().is_dir()
+                && it.file_name().to_str().is_some_and(|name| !name.starts_with('.'))
+                && !self.is_written(it.path())
+        });
+        let existing = entries.flatten().take(MAX_ENTRIES).map(walkdir::DirEntry::into_path);
+        let mut all: BTreeSet<PathBuf> =
+            existing.chain(proxy.usual_directories().iter().map(|it| root.join(it))).collect();
+
+        all.retain(|it| {
+            !matches_any(&self.includes, &it.join("site.conf~")) && !self.certificates.contains(it)
+        });
+        all.iter()
+            .flat_map(|it| it.strip_prefix(root))
+            .take(MAX_SUBDIRECTORIES)
+            .map(Path::to_owned)
+            .collect()
+    }
+
+    /// The patterns of the written files that a scan of `root` would find.
+    fn outputs(&self, root: &Path) -> BTreeSet<String> {
+        let directories =
+            self.written_directories.iter().map(|it| format!("{}/**", literal_pattern(it)));
+        let files = self.written.iter().map(|it| from_shell(it)).map(|file| {
+            let with_rotated = format!("{}*", file.trim_end_matches('*'));
+            if self.is_harmless(&with_rotated) { with_rotated } else { file }
+        });
+        let outputs: Vec<String> = directories.chain(files).collect();
+
+        // The scan follows links, such as one from `logs` to /var/log/nginx.
+        let entries =
+            root.read_dir().into_iter().flatten().flatten().take(MAX_ENTRIES).map(|it| it.path());
+        let links = entries.chain([root.to_owned()]).filter(|it| it.is_symlink());
+        let aliases = links.filter_map(|link| Some((link.canonicalize().ok()?, link)));
+
+        let mut found = BTreeSet::new();
+        for (target, alias) in aliases.chain([(root.to_owned(), root.to_owned())]) {
+            let (target, alias) = (literal_pattern(&target), literal_pattern(&alias));
+            let below = outputs.iter().filter_map(|it| it.strip_prefix(&target)?.strip_prefix('/'));
+            found.extend(
+                below.map(|rest| format!("{alias}/{rest}")).filter(|it| self.is_harmless(it)),
+            );
+        }
+        found
+    }
+
+    /// The patterns of the input files outside `root`. A wildcard include also covers files that are added later.
+    fn outside(&self, root: Option<&Path>) -> Vec<String> {
+        let is_outside = |path: &Path| root.is_none_or(|root| !path.starts_with(root));
+        let is_valid = |pattern: &String| Patterns::parse(std::slice::from_ref(pattern)).is_ok();
+
+        let mut includes = self.includes.clone();
+        includes.retain(|it| is_outside(Path::new(it)) && is_valid(&from_shell(it)));
+
+        let mut directories: BTreeMap<&Path, Vec<String>> = BTreeMap::new();
+        for file in self.inputs().filter(|it| is_outside(it) && !matches_any(&includes, it)) {
+            let Some((directory, name)) = file.parent().zip(file.file_name()) else { continue };
+            directories.entry(directory).or_default().push(literal_pattern(name.as_ref()));
+        }
+        let files = directories.into_iter().map(|(directory, names)| {
+            format!("{}/{}", literal_pattern(directory).trim_end_matches('/'), alternatives(&names))
+        });
+
+        includes
+            .iter()
+            .map(|it| from_shell(it))
+            .chain(files.filter(is_valid))
+            .take(MAX_COMPARED)
+            .collect()
+    }
+
+    /// Whether a pattern, with or without its `!`, is valid and matches no input file.
+    fn is_harmless(&self, exclusion: &str) -> bool {
+        let filter = Patterns::parse_filter(&[exclusion.trim_start_matches('!').to_owned()]);
+        filter.is_ok_and(|filter| !self.inputs().any(|it| filter.matches(it)))
+    }
+}
+
+/// Whether a directory belongs to the load balancer, unlike `/etc` or a home directory.
+fn is_dedicated(directory: &Path) -> bool {
+    let is_named = process::family(&directory.to_string_lossy()).is_some();
+    is_named || directory.ends_with("conf")
+}
+
+/// Converts a shell pattern, in which braces, commas and backslashes are ordinary characters.
+fn from_shell(pattern: &str) -> String {
+    ['\\', '{', '}', ',']
+        .into_iter()
+        .fold(pattern.to_owned(), |text, it| text.replace(it, &format!("\\{it}")))
+}
+
+/// Combines a long list of absolute patterns into one. Whole directories stay separate, so that a scan skips them.
+fn combine(patterns: BTreeSet<String>) -> Vec<String> {
+    if patterns.len() <= MAX_LISTED {
+        return patterns.into_iter().collect();
+    }
+
+    let (mut directories, mut files) = (Vec::new(), Vec::new());
+    for pattern in patterns.iter().map(|it| it.trim_start_matches('/')) {
+        match pattern.strip_suffix("/**") {
+            Some(directory) => directories.push(directory.to_owned()),
+            None => files.push(pattern.to_owned()),
+        }
+    }
+
+    let lists =
+        [(directories, "/**"), (files, "")].into_iter().filter(|(list, _)| !list.is_empty());
+    lists.map(|(list, ending)| format!("/{}{ending}", alternatives(&list))).collect()
+}
+
+fn alternatives(patterns: &[String]) -> String {
+    match patterns {
+        [only] => only.clone(),
+        _ => format!("{{{}}}", patterns.join(",")),
+    }
+}

@@ -1,0 +1,102 @@
+//! Combines the kernel's sockets with the listeners that the configuration declares.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
+use std::net::SocketAddr;
+
+use vipward_sys::tcp_table::{self, TcpState};
+
+use crate::listener::Declared;
+use crate::process::Process;
+use crate::{Frontend, Listener, Protocol, Proxy};
+
+/// How many descriptors of a process are examined. Listeners are opened before any connection.
+const MAX_DESCRIPTORS: usize = 70_000;
+const MAX_SITES: usize = 256;
+const INODE_COLUMN: usize = 9;
+
+/// The process's listeners. If its descriptors are hidden, these are the open sockets that it declares.
+pub(crate) fn listeners(process: &Process, declared: &[Declared]) -> io::Result<Vec<Listener>> {
+    let owned = socket_inodes(process);
+
+    let mut listeners = Vec::new();
+    for (table, is_udp) in [("tcp", false), ("tcp6", false), ("udp", true), ("udp6", true)] {
+        for address in addresses(table, is_udp, owned.as_ref())? {
+            // An undeclared UDP socket is a client of DNS or syslog.
+            let undeclared = (owned.is_some() && !is_udp).then(Frontend::default);
+            let frontend = frontend(address, is_udp, declared).or(undeclared);
+            listeners.extend(frontend.map(|frontend| Listener { address, frontend }));
+        }
+    }
+
+    listeners.sort_by_key(|it| it.address.port());
+    Ok(listeners)
+}
+
+/// Merges the directives for one socket. nginx has one for each server, and any of them can enable TLS.
+fn frontend(address: SocketAddr, is_udp: bool, declared: &[Declared]) -> Option<Frontend> {
+    let mut matching = declared.iter().filter(|it| {
+        it.ports.contains(&address.port())
+            && it.ip.is_none_or(|ip| ip == address.ip())
+            && (it.frontend.protocol == Protocol::Udp) == is_udp
+    });
+
+    let mut merged = matching.next()?.frontend.clone();
+    for Declared { frontend, .. } in matching {
+        merged.purpose = merged.purpose.min(frontend.purpose);
+        merged.tls |= frontend.tls;
+        merged.proxy_protocol |= frontend.proxy_protocol;
+        merged.ipv6_only &= frontend.ipv6_only;
+        merged.sites.extend(frontend.sites.iter().cloned());
+        merged.sites.truncate(MAX_SITES);
+    }
+    Some(merged)
+}
+
+/// The listening addresses in one of the kernel's tables, restricted to `inodes` if they are known.
+fn addresses(
+    table: &str,
+    is_udp: bool,
+    inodes: Option<&BTreeSet<u64>>,
+) -> io::Result<BTreeSet<SocketAddr>> {
+    let mut addresses = BTreeSet::new();
+    let file = match File::open(format!("/proc/self/net/{table}")) {
+        Err(_) if table.ends_with('6') => return Ok(addresses), // IPv6 is disabled.
+        file => file?,
+    };
+
+    for line in BufReader::new(file).lines() {
+        let line = line?;
+        let Some(Ok(socket)) = tcp_table::parse(line.as_bytes()).next() else { continue };
+        if !is_udp && socket.state != TcpState::Listen {
+            break; // The kernel lists the listeners first.
+        }
+
+        let inode = line.split_whitespace().nth(INODE_COLUMN).and_then(|it| it.parse().ok());
+        if inodes.is_none_or(|owned| inode.is_some_and(|it| owned.contains(&it))) {
+            addresses.insert(socket.local);
+        }
+    }
+    Ok(addresses)
+}
+
+/// Returns `None` if this user may not read the descriptors.
+fn socket_inodes(process: &Process) -> Option<BTreeSet<u64>> {
+    // The master of nginx has all listeners, whereas that of HAProxy has none.
+    let workers = process.children.iter().filter(|_| process.proxy == Proxy::Haproxy);
+
+    let mut inodes = BTreeSet::new();
+    for pid in workers.chain([&process.pid]) {
+        for entry in fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().take(MAX_DESCRIPTORS) {
+            let target = match fs::read_link(entry.path()) {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return None,
+                target => target.unwrap_or_default(),
+            };
+            let inode =
+                target.to_str().and_then(|it| it.strip_prefix("socket:[")?.strip_suffix(']'));
+            inodes.extend(inode.and_then(|it| it.parse::<u64>().ok()));
+        }
+    }
+    Some(inodes)
+}

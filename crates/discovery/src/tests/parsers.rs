@@ -1,0 +1,123 @@
+//! The syntax that the packaged programs cannot run, and invalid input.
+
+use vipward_test_support::fuzz::fuzz_parser;
+
+use super::Tree;
+use crate::{Protocol, balancer, nginx};
+
+const NGINX: &str = r#"
+http {
+  map $a $b { listen 1; pid "}"; }
+  server {
+    content_by_lua_block { local t = { "}", [=[ ]] } ]=] } -- it's }
+      n = #t --[[ } ]] }
+    set $x ${host}a#b; # listen 2;
+    listen 443 quic; listen [::1]; listen unix:/run/a.sock;
+    server_name _ ~^a "b\"c" *.example.com;
+  }
+}
+stream { upstream u { server 10.0.0.1:1; } server { listen 5000-5010; listen 53 udp; } }
+"#;
+
+const HAPROXY: &str = r#"
+global
+  presetenv PORT 8443
+  maxconn 100
+defaults web
+  mode http
+  maxconn 100
+defaults
+  maxconn 10
+frontend a from web
+  bind ":${PORT}",quic4@:443,/run/a.sock ssl # bind :2
+  acl shop hdr(Host) -i shop.example.com
+  tcp-request connection track-sc0 src table b
+listen b
+  bind "ipv6@:${OTHER-5000}-5010"
+  bind ":$MISSING"
+  stick-table type ip size 1k store http_err_rate(1m)
+"#;
+
+#[test]
+fn nginx_listeners_are_found_among_lua_code_and_tables() {
+    let found = Tree::new(&[("main", NGINX)]).read_nginx("main");
+
+    let listeners: Vec<_> =
+        found.declared.iter().map(|it| (it.ports.clone(), it.frontend.protocol)).collect();
+    let expected = [
+        (443..=443, Protocol::Udp),
+        (80..=80, Protocol::Http),
+        (5000..=5010, Protocol::Tcp),
+        (53..=53, Protocol::Udp),
+    ];
+    assert_eq!(listeners, expected);
+
+    let names: Vec<_> = found.declared[0].frontend.sites.iter().map(|it| &it.name).collect();
+    assert_eq!(names, ["www.example.com"]);
+    assert_eq!((found.pid_file, found.unknown), (None, Vec::new()));
+}
+
+#[test]
+fn haproxy_listeners_inherit_their_defaults() {
+    let found = Tree::new(&[("main", HAPROXY)]).read_haproxy("main");
+
+    let listeners = found.declared.iter().map(|it| {
+        (
+            it.ports.clone(),
+            it.frontend.protocol,
+            it.frontend.connection_limit,
+            it.frontend.counts_connections,
+        )
+    });
+    let expected = [
+        (8443..=8443, Protocol::Http, None, true),
+        (443..=443, Protocol::Udp, None, true),
+        (5000..=5010, Protocol::Tcp, Some(10), false),
+    ];
+    assert_eq!(listeners.collect::<Vec<_>>(), expected);
+    assert_eq!(found.declared[0].frontend.sites[0].name, "shop.example.com");
+    assert_eq!(found.unknown, ["cannot resolve the variable in `bind :$MISSING`"]);
+}
+
+#[test]
+fn a_configuration_that_cannot_be_read_completely_is_reported() {
+    for (text, reason) in [
+        ("include *;", "in a loop"),
+        ("include /dev/zero;", "not a regular file"),
+        ("include absent\x1b;", "absent\\x1b"),
+        ("http {", "unbalanced"),
+        (&"include large;".repeat(100), "exceeds"),
+    ] {
+        let found =
+            Tree::new(&[("main", text), ("large", &"#".repeat(1 << 20))]).read_nginx("main");
+        assert!(found.unknown.concat().contains(reason), "{text}: {:?}", found.unknown);
+    }
+}
+
+#[test]
+fn the_options_in_a_process_title_may_contain_spaces() {
+    let options = nginx::options(&["nginx -g daemon on; pid a-b; -c/my site/a.conf".into()]);
+    assert_eq!((&*options[&'g'], &*options[&'c']), ("daemon on; pid a-b;", "/my site/a.conf"));
+}
+
+#[test]
+fn only_a_system_service_is_a_unit() {
+    assert_eq!(balancer::system_service("0::/system.slice/edge@1.service"), Some("edge@1.service"));
+    assert_eq!(balancer::system_service("0::/user.slice/user@1.service/nginx.service"), None);
+    assert_eq!(balancer::system_service("0::/system.slice/a b.service"), None);
+}
+
+#[test]
+#[ignore = "tests/fuzz runs it"]
+fn fuzz_load_balancer_configurations() {
+    let tree = Tree::new(&[]);
+    fuzz_parser(&[NGINX, HAPROXY], |input| {
+        std::fs::write(tree.path("main"), input).unwrap();
+
+        for declared in
+            [tree.read_nginx("main").declared, tree.read_haproxy("main").declared].concat()
+        {
+            assert!(declared.frontend.sites.iter().all(|it| !it.name.contains(['"', ' ', '/'])));
+        }
+    });
+}
