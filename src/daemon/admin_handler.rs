@@ -60,6 +60,7 @@ pub(crate) struct AdminHandler {
     pub(super) member: bool,
     pub(super) probes: watch::Receiver<super::vip_probe::ProbeResults>,
     pub(super) bridge: watch::Receiver<BridgeStatus>,
+    pub(super) running_sync: tokio::sync::Mutex<Option<super::sync::RunningSync>>,
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
     /// Why this host could not reply to the clients of an IPv6 VIP.
@@ -289,6 +290,15 @@ impl AdminHandler {
             }
             api::AdminRequest::Diff { node, reply } => {
                 let _ = reply.send(self.diff(&node).await);
+            }
+            api::AdminRequest::Sync { request, by, reply } => {
+                let _ = reply.send(self.sync(request, by).await);
+            }
+            api::AdminRequest::Unloaded { reply } => {
+                if let Ok(manifest) = self.consistency.current_manifest().await {
+                    let paths = manifest.unapplied().filter_map(|name| name.path());
+                    let _ = reply.send(paths.map(str::to_owned).collect());
+                }
             }
             api::AdminRequest::Check { reply } => {
                 let _ = reply.send(self.check().await);

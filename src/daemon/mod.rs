@@ -30,6 +30,7 @@
 //! | | `bridge`, `drills`, `host_metrics` | Connect the bridge, drills and host monitoring |
 //! | | `lvs_directors` | Shares drained real servers between the LVS directors |
 //! | Admin API | `admin_handler`, `commands` | Handle queries and operator commands |
+//! | | `sync` | Fetches a peer's files for `vipward sync`, and suspends the consistency check meanwhile |
 //! | | `departure`, `failback` | Advise the operator after a planned move |
 //! | | `journals`, `tuning` | Collect the journals and heartbeat statistics of all nodes |
 //! | | `status_feed`, `lvs_status` | Live status updates; the state of LVS |
@@ -75,6 +76,7 @@ mod start;
 mod startup_checks;
 mod status_feed;
 mod subsystems;
+mod sync;
 mod timer;
 mod translate;
 mod tuning;

@@ -165,7 +165,15 @@ impl Reloader<'_> {
         let _ = self.daemon.context.inputs.send(Input::Stop).await;
     }
 
-    async fn answer(&mut self, ReloadRequest { command, by, reply }: ReloadRequest) {
+    async fn answer(&mut self, ReloadRequest { command, candidate, by, reply }: ReloadRequest) {
+        if candidate.is_some() {
+            let mut result = ReloadDocument { dry_run: true, ..ReloadDocument::default() };
+            let outcome = self.try_reload(candidate, &mut result).await;
+            describe(&mut result, &outcome, &self.daemon.options.config);
+            let _ = reply.send(result);
+            return;
+        }
+
         // A request whose caller has given up must not apply a file at some later time.
         if !reply.is_closed() {
             let _ = reply.send(self.reload(command.dry_run, Some(by.as_str())).await);
@@ -175,7 +183,7 @@ impl Reloader<'_> {
     /// Reloads the configuration for the user `by`, or for SIGHUP. A dry run leaves no event and no alarm.
     async fn reload(&mut self, dry_run: bool, by: Option<&str>) -> ReloadDocument {
         let mut result = ReloadDocument { dry_run, ..ReloadDocument::default() };
-        let outcome = self.try_reload(&mut result).await;
+        let outcome = self.try_reload(None, &mut result).await;
         describe(&mut result, &outcome, &self.daemon.options.config);
         match outcome {
             Ok(()) | Err(_) if dry_run => {}
@@ -244,10 +252,19 @@ impl Reloader<'_> {
     }
 
     /// Validates the file, records its changes and warnings in `result`, and applies it unless this is a dry run.
-    async fn try_reload(&mut self, result: &mut ReloadDocument) -> Result<(), String> {
+    /// `candidate` takes the place of the file's text.
+    async fn try_reload(
+        &mut self,
+        candidate: Option<String>,
+        result: &mut ReloadDocument,
+    ) -> Result<(), String> {
         let node = self.daemon.options.node.as_deref().unwrap_or(&self.daemon.identified.name);
         let path = self.daemon.options.config.clone();
-        let config = from_disk("the configuration", move || config::load(&path)).await?;
+        let load = move || match candidate {
+            Some(text) => config::parse(&text, &path.display().to_string()),
+            None => config::load(&path),
+        };
+        let config = from_disk("the configuration", load).await?;
         let config = config.map_err(|errors| errors.to_string())?;
         for (key, change) in config.changes_since(&self.daemon.identified.config) {
             result.changes.push(KeyChangeDocument { key, change: change.as_str().to_owned() });

@@ -138,6 +138,7 @@ impl Subsystems {
             member: config.nodes.get(context.me.index()).is_some_and(|node| !node.witness),
             probes: probe_view,
             bridge: bridge_view,
+            running_sync: tokio::sync::Mutex::default(),
             preflight_at: Mutex::default(),
             ipv6_problem: Mutex::default(),
             unloaded_file: Mutex::default(),

@@ -104,6 +104,15 @@ impl Manifest {
         self.entries.iter().filter(|(_, entry)| entry.unapplied).map(|(name, _)| name)
     }
 
+    /// The entries as they are on disk, regardless of what the load balancer has loaded.
+    #[must_use]
+    pub fn on_disk(&self) -> Self {
+        let mut entries = self.entries.clone();
+        entries.retain(|_, entry| !is_removed(entry));
+        entries.values_mut().for_each(|entry| entry.unapplied = false);
+        Self { entries }
+    }
+
     /// The entries that could not be read, each with its error message.
     pub fn problems(&self) -> impl Iterator<Item = (&EntryName, &str)> {
         self.entries.iter().filter_map(|(name, entry)| Some((name, entry.problem.as_deref()?)))

@@ -26,6 +26,17 @@ pub enum EntryName {
     Package(String),
 }
 
+impl EntryName {
+    /// The path, if the entry is a file.
+    #[must_use]
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            Self::File(path) => Some(path),
+            Self::Shared | Self::Command(_) | Self::Package(_) => None,
+        }
+    }
+}
+
 /// One item of a node's configuration.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Entry {

@@ -267,7 +267,7 @@ fn compared<'a>(content: &'a [u8], rules: &Rules) -> (Vec<Numbered<'a>>, usize) 
 
 // The diff's deadline is of the library's making; nothing is decided by it.
 #[allow(clippy::disallowed_methods)]
-fn diff(nodes: &DiffNodes<'_>, contents: &Contents, room: usize) -> ContentDiff {
+pub(crate) fn diff(nodes: &DiffNodes<'_>, contents: &Contents, room: usize) -> ContentDiff {
     let size = |content: &Option<Vec<u8>>| content.as_ref().map(|content| content.len() as u64);
     let (here_size, there_size) = (size(&contents.here), size(&contents.there));
     let here = contents.here.as_deref().unwrap_or_default();

@@ -29,6 +29,13 @@ impl Caller {
         matches!(self, Self::Process(Some(credentials)) if credentials.uid() == 0)
     }
 
+    /// Whether the caller is root or the daemon's own user, who can both read the cluster key.
+    pub(super) fn is_root_or_daemon(self) -> bool {
+        let own = rustix::process::geteuid().as_raw();
+        self.is_root()
+            || matches!(self, Self::Process(Some(credentials)) if credentials.uid() == own)
+    }
+
     /// Its user, and who had logged in before becoming that: "alice as root".
     pub(super) async fn name(self) -> String {
         let Self::Process(Some(credentials)) = self else { return "unknown".into() };

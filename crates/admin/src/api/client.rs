@@ -20,7 +20,7 @@ use super::reload::{ReloadCommand, ReloadDocument};
 use super::routes::MessageBody;
 use super::{
     CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument, StatusDocument,
-    TuningDocument,
+    SyncRequest, TuningDocument,
 };
 use crate::journal::FailoverSummary;
 
@@ -188,6 +188,32 @@ impl Client {
         serde_json::from_slice(&bytes).map_err(|error| self.unexpected(&error))
     }
 
+    /// Performs a step of `vipward sync`, and returns the response's body.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]; `Refused` has the reason.
+    pub async fn sync(&self, request: &SyncRequest) -> Result<Vec<u8>, ClientError> {
+        let body = serde_json::to_vec(request).map_err(|error| self.unexpected(&error))?;
+        let response = self.request_if_supported(Method::POST, "/v1/sync", body).await?;
+
+        let older =
+            "the running daemon is older than this program; restart it to finish the upgrade";
+        response.map(Into::into).ok_or_else(|| ClientError::Refused(older.to_owned()))
+    }
+
+    /// Fetches the paths of the compared files that the load balancer has not loaded. Returns `None` if the daemon is
+    /// too old to support the request.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`].
+    pub async fn unloaded(&self) -> Result<Option<Vec<String>>, ClientError> {
+        let response = self.request_if_supported(Method::GET, "/v1/unloaded", Vec::new()).await?;
+        let paths = response.map(|bytes| serde_json::from_slice(&bytes));
+        paths.transpose().map_err(|error| self.unexpected(&error))
+    }
+
     /// Fetches the predicted effect of each failure in `group`, by default the least healthy group.
     ///
     /// # Errors
@@ -302,6 +328,25 @@ impl Client {
     ) -> Result<Bytes, ClientError> {
         let (answer, _driver) = self.send(method, path, body, time_limit).await?;
         self.read(answer.into_body()).await
+    }
+
+    /// Sends a request that may wait for a scan or a peer. Returns `None` if the daemon lacks the route.
+    async fn request_if_supported(
+        &self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<Option<Bytes>, ClientError> {
+        let (answer, _driver) =
+            self.exchange(method, path, body, DIFF_TIMEOUT + RESPONSE_TIMEOUT).await?;
+        let status = answer.status();
+        let bytes = self.read(answer.into_body()).await?;
+
+        match status {
+            StatusCode::OK => Ok(Some(bytes)),
+            StatusCode::NOT_FOUND => Ok(None),
+            _ => Err(self.refused(status, &bytes)),
+        }
     }
 
     async fn read(&self, body: Incoming) -> Result<Bytes, ClientError> {

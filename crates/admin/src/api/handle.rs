@@ -11,7 +11,9 @@ use tokio::time::timeout;
 use vipward_manifest::DiffDocument;
 
 use super::reload::{ReloadCommand, ReloadDocument, ReloadRequest};
-use super::{DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, TuningDocument};
+use super::{
+    DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, SyncRequest, TuningDocument,
+};
 use crate::journal::{FailoverSummary, SinceError};
 
 /// The event loop replies in microseconds; after this long it is considered hung.
@@ -55,6 +57,20 @@ pub enum AdminRequest {
         node: String,
         /// Receives the differences, or an error message.
         reply: oneshot::Sender<Result<DiffDocument, String>>,
+    },
+    /// Perform a step of `vipward sync`.
+    Sync {
+        /// The step.
+        request: SyncRequest,
+        /// The user who issued the command on the socket.
+        by: String,
+        /// Receives the response's body, or an error message.
+        reply: oneshot::Sender<Result<Vec<u8>, String>>,
+    },
+    /// List the compared files that were changed or removed after the load balancer's last reload.
+    Unloaded {
+        /// Receives the paths.
+        reply: oneshot::Sender<Vec<String>>,
     },
     /// Predict the effect of each possible failure.
     Explain {
@@ -268,7 +284,8 @@ impl DaemonHandle {
         command: ReloadCommand,
         by: String,
     ) -> Option<ReloadDocument> {
-        let request = |reply| AdminRequest::Reload(ReloadRequest { command, by, reply });
+        let request =
+            |reply| AdminRequest::Reload(ReloadRequest { command, candidate: None, by, reply });
         self.ask(RELOAD_TIMEOUT, request).await
     }
 
@@ -280,6 +297,18 @@ impl DaemonHandle {
     pub(super) async fn diff(&self, node: String) -> Result<DiffDocument, String> {
         let outcome = self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Diff { node, reply }).await;
         outcome.unwrap_or_else(|| Err("the comparison timed out".to_owned()))
+    }
+
+    /// Performs a step of `vipward sync`.
+    pub(super) async fn sync(&self, request: SyncRequest, by: String) -> Result<Vec<u8>, String> {
+        let outcome =
+            self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Sync { request, by, reply }).await;
+        outcome.unwrap_or_else(|| Err("the request timed out".to_owned()))
+    }
+
+    /// Scans the compared files, and returns those that the load balancer has not loaded.
+    pub(super) async fn unloaded(&self) -> Option<Vec<String>> {
+        self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Unloaded { reply }).await
     }
 
     /// Predicts the effect of each possible failure.

@@ -25,6 +25,7 @@ mod routes;
 mod runbook;
 mod signals;
 mod stream;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod tuning;
@@ -43,4 +44,5 @@ pub use listen::{AdminError, OperatorSocket, bind_tcp, bind_unix, serve_tcp, ser
 pub use reload::{KeyChangeDocument, ReloadCommand, ReloadDocument, ReloadRequest};
 pub use routes::{operator_routes, public_routes};
 pub use signals::{SignalDocument, SignalsDocument};
+pub use sync::{SyncManifests, SyncRequest};
 pub use tuning::{HeartbeatStatsDocument, TimingDocument, TuningDocument};

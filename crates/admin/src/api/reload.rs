@@ -17,6 +17,8 @@ pub struct ReloadCommand {
 pub struct ReloadRequest {
     /// The command.
     pub command: ReloadCommand,
+    /// For a dry run, the text to test instead of the configuration file.
+    pub candidate: Option<String>,
     /// The user who issued the command on the socket.
     pub by: String,
     /// Receives the result.

@@ -26,10 +26,13 @@ use super::stream::{EventBody, Framing};
 use super::{
     AdmitCommand, BootstrapCommand, CheckReport, DaemonHandle, DrillRequest, EventQuery,
     LvsDrainCommand, MaintenanceCommand, OperatorCommand, StatusDocument, SwitchoverCommand,
+    SyncRequest,
 };
 
 /// The size limit of a request body.
 const MAX_BODY_BYTES: usize = 64 << 10;
+/// The size limit of a request that contains a configuration file as a JSON string.
+const MAX_SYNC_BODY_BYTES: usize = 4 << 20;
 /// The limit on concurrent streams. The web status page uses two while it shows the journal.
 const MAX_STREAMS: usize = 32;
 /// The time allowed for reading a request and starting the response, on top of the slowest handler's timeout.
@@ -91,7 +94,7 @@ pub fn public_routes(handle: DaemonHandle, hosts: AllowedHosts) -> Router {
     finish(routes, handle, Framing::Events, JOURNALS_TIMEOUT + REQUEST_TIMEOUT)
 }
 
-/// The routes of `admin.socket`. Anyone who can open the socket may use them, except that drills require root.
+/// The routes of `admin.socket`. Anyone who can open the socket may use them, except that drills and syncs require root.
 pub fn operator_routes(handle: DaemonHandle) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status))
@@ -103,6 +106,8 @@ pub fn operator_routes(handle: DaemonHandle) -> Router {
         .route("/v1/reload", post(reload))
         .route("/v1/drill", post(drill))
         .route("/v1/diff/{node}", get(diff))
+        .route("/v1/sync", post(sync).layer(DefaultBodyLimit::max(MAX_SYNC_BODY_BYTES)))
+        .route("/v1/unloaded", get(unloaded))
         .route("/v1/check", get(check))
         .route("/v1/explain", get(explain))
         .route("/v1/moves", get(moves))
@@ -286,6 +291,26 @@ async fn diff(State(shared): State<RouteState>, Path(node): Path<String>) -> Res
         Ok(document) => Json(document).into_response(),
         Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
     }
+}
+
+async fn sync(
+    State(shared): State<RouteState>,
+    Extension(caller): Extension<Caller>,
+    Json(request): Json<SyncRequest>,
+) -> Response {
+    if !caller.is_root_or_daemon() {
+        let message = "a sync requires root; use sudo".to_owned();
+        return (StatusCode::FORBIDDEN, Json(MessageBody { message })).into_response();
+    }
+
+    match shared.handle.sync(request, caller.name().await).await {
+        Ok(body) => body.into_response(),
+        Err(message) => (StatusCode::CONFLICT, Json(MessageBody { message })).into_response(),
+    }
+}
+
+async fn unloaded(State(shared): State<RouteState>) -> Response {
+    shared.handle.unloaded().await.map_or_else(unresponsive, |paths| Json(paths).into_response())
 }
 
 /// The query parameters of `/v1/explain` and `/v1/journals`.

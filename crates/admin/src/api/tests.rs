@@ -40,7 +40,13 @@ fn handle(status: Option<Status>) -> DaemonHandle {
                     };
                     let _ = reply.send(outcome);
                 }
-                (AdminRequest::Reload(_), _) => {} // tests/binary uses the real daemon.
+                // tests/binary and tests/sync use the real daemon.
+                (
+                    AdminRequest::Reload(_)
+                    | AdminRequest::Sync { .. }
+                    | AdminRequest::Unloaded { .. },
+                    _,
+                ) => {}
                 (AdminRequest::Diff { node, reply }, _) => {
                     let _ = reply.send(Err(format!("{node} is not heard")));
                 }

@@ -35,12 +35,12 @@ pub(crate) struct RawConsistency {
     pub last_resort: bool,
     /// What a node does when its files differ from the master's.
     pub repair: RawRepair,
-    /// With `repair = "pull"`, the command that validates the files after this node has fetched them from the master
-    /// and installed them. If the command fails, the previous files are restored. Example:
+    /// The command that validates the master's files after `repair = "pull"` or `vipward sync` has installed
+    /// them. If the command fails, the previous files are restored. Example:
     /// `systemd-run --quiet --wait --pipe --collect nginx -t`.
     pub pull_test: Option<Command>,
-    /// With `repair = "pull"`, the command that loads the files fetched from the master. Example: `systemctl
-    /// reload-or-restart nginx`.
+    /// The command that loads the master's files after `repair = "pull"` or `vipward sync` has installed them.
+    /// Example: `systemctl reload-or-restart nginx`.
     pub pull_reload: Option<Command>,
 }
 

@@ -70,7 +70,11 @@ async fn output(
 }
 
 /// Runs a command of a repair.
-pub(super) async fn succeed(argv: &[String], within: Duration) -> Result<(), String> {
+///
+/// # Errors
+///
+/// The command, the way in which it failed, and the end of its output.
+pub async fn succeed(argv: &[String], within: Duration) -> Result<(), String> {
     // It may start a balancer.
     let done = output(argv, MAX_CAPTURED_BYTES, within, OrphanPolicy::Keep).await;
     done.map(drop).map_err(|why| format!("{}: {why}", argv.join(" ")))

@@ -21,16 +21,19 @@ mod repair_test;
 mod restart;
 mod scan;
 mod serve;
+mod sync;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use certificates::certificate_warnings;
+pub use command_output::succeed as run_repair_command;
 pub use handle::{Handle, spawn};
 pub use repair_test::PULL_DROP_IN_ADVICE;
 pub use scan::{ScanSummary, scan_once};
 pub use serve::ContentCache;
+pub use sync::Suspension;
 use tokio::sync::{Mutex, mpsc, watch};
 use vipward_core::{Digest, Input, NodeId, PullOutcome};
 use vipward_manifest::{

@@ -9,6 +9,7 @@
 //! not start if it could not bring the node in sync, because that would leave the node quarantined and half
 //! updated.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,13 +18,13 @@ use tokio::time::{Instant, sleep};
 use vipward_core::NodeId;
 use vipward_manifest::Hash;
 use vipward_manifest::pull::{
-    CommitOutcome, Plan, PullContext, PullError, Recovered, RolledBack, Staging, Substitutions,
-    Swapped, confirm_reload, recover,
+    CommitOutcome, Plan, PullContext, PullError, Recovered, RolledBack, Staging, Swapped,
+    confirm_reload, recover,
 };
 
 use super::{
-    ConfigSnapshot, ConsistencyChecker, ManifestPeers, ManifestSession as _, Settings,
-    command_output,
+    ConfigSnapshot, ConsistencyChecker, ManifestPeers, ManifestSession as _, PULL_DROP_IN_ADVICE,
+    Settings, command_output,
 };
 
 /// How often the files are rescanned after a reload.
@@ -57,16 +58,8 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             ));
         }
         let own = self.scan_now().await.map_err(|error| error.to_string())?;
-        let substitutions = match (settings.variables(from), settings.variables(settings.me)) {
-            (Some(theirs), Some(own)) => Substitutions::new(theirs, own),
-            (None, _) | (_, None) => Substitutions::default(),
-        };
-        let setup = PullContext {
-            state,
-            settings: Arc::clone(&own.scanned),
-            theirs: settings.rules(from).map_err(|error| error.to_string())?.rules,
-            substitutions,
-        };
+        let setup = settings.pull_context(from, state).map_err(|error| error.to_string())?;
+        let setup = PullContext { settings: Arc::clone(&own.scanned), ..setup };
         let plan = Plan::new(&own.manifest, &theirs, &own.scanned).map_err(|it| it.to_string())?;
         let files = plan.len();
         let mut staging = blocking(move || {
@@ -211,7 +204,16 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PullError> + Send + 'static,
 ) -> Result<T, String> {
     match spawn_blocking(work).await {
-        Ok(done) => done.map_err(|error| error.to_string()),
+        Ok(done) => done.map_err(|error| describe(&error)),
         Err(_) => Err("the daemon is stopping".to_owned()),
     }
+}
+
+/// Adds the fix to an error that the service's sandbox causes.
+fn describe(error: &PullError) -> String {
+    let denials = [ErrorKind::ReadOnlyFilesystem, ErrorKind::PermissionDenied];
+    if matches!(error, PullError::Failed { source, .. } if denials.contains(&source.kind())) {
+        return format!("{error}; if the service lacks its drop-in, {PULL_DROP_IN_ADVICE}");
+    }
+    error.to_string()
 }

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! This module neither runs programs nor contacts peers. Between the stages, the caller fetches contents and runs
-//! commands, on a thread that may block.
+//! commands, on a thread that may block. If an operator reviews the changes, [`Preview`] takes the place of [`Staging`].
 //!
 //! - **Staging**: new files are written to `.vipward-pull` in each pattern's fixed directory, so that a rename
 //!   installs them. The state directory is unsuitable: on most machines it is a different file system or mount.
@@ -27,6 +27,7 @@ mod crash_point;
 mod location;
 mod merge;
 mod plan;
+mod preview;
 mod record;
 mod stage;
 mod swap;
@@ -37,6 +38,7 @@ use std::io;
 
 pub use merge::Substitutions;
 pub use plan::{Plan, PlanError, PullItem};
+pub use preview::Preview;
 pub use stage::{PullContext, Staged, Staging};
 pub use swap::{CommitOutcome, Swapped};
 pub use undo::{Recovered, RolledBack, confirm_reload, recover};
@@ -87,7 +89,7 @@ impl PullError {
 /// "it was changed", of a file.
 fn changed_meanwhile(path: &str) -> PullError {
     PullError::Refused(format!(
-        "file {} was changed by another process after it was compared; it will be compared again",
+        "file {} was changed by another process after it was compared",
         printable(path)
     ))
 }

@@ -124,6 +124,31 @@ impl Plan {
         planner.finish()
     }
 
+    /// Plans the changes that a pull can make, and returns each of the other differences with its reason.
+    ///
+    /// # Errors
+    ///
+    /// The changes exceed the limits of one pull.
+    pub fn partial(
+        own: &Manifest,
+        theirs: &Manifest,
+        settings: &Settings,
+    ) -> Result<(Self, Vec<(EntryName, String)>), PlanError> {
+        let mut planner =
+            Planner { own, theirs, settings, plan: Self::empty(theirs), refused: vec![] };
+        let differences = compare(own, theirs);
+
+        let mut omitted = Vec::new();
+        for difference in &differences {
+            if let Err(reason) = planner.take(difference) {
+                omitted.push((difference.name.clone(), reason));
+            }
+        }
+
+        planner.check_whole(&differences);
+        Ok((planner.finish()?, omitted))
+    }
+
     fn empty(theirs: &Manifest) -> Self {
         Self { changes: Vec::new(), theirs: theirs.clone(), dependent_entries: Vec::new() }
     }
@@ -372,9 +397,13 @@ fn components(path: &str) -> Option<Vec<&str>> {
 fn resolve(link: &str, text: &str) -> Option<String> {
     let mut names = if text.starts_with('/') { Vec::new() } else { components(link)? };
     names.pop();
+    let mut has_descended = false;
     for name in text.split('/') {
+        has_descended |= !matches!(name, "" | "." | "..");
         match name {
             "" | "." => {}
+            // An earlier name may be a link to a directory, whose parent could be anywhere.
+            ".." if has_descended => return None,
             ".." => drop(names.pop()?),
             name => names.push(name),
         }

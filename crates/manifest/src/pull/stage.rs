@@ -12,7 +12,7 @@ use super::crash_point::step;
 use super::location::Identity;
 use super::merge::{Substitutions, merge};
 use super::plan::{Action, Change, MAX_FILE_SIZE, Plan, PullItem};
-use super::record::{Record, RecordStore, Step};
+use super::record::Step;
 use super::transaction::{Transaction, over, unreachable};
 use super::{PullError, Swapped, changed_meanwhile, swap};
 use crate::accounts::Accounts;
@@ -52,7 +52,7 @@ struct Pending {
 /// A pull whose files are all staged. Dropping it abandons the pull.
 pub struct Staged {
     /// Taken when it is swapped.
-    work: Option<Transaction>,
+    pub(super) work: Option<Transaction>,
 }
 
 impl Staging {
@@ -62,26 +62,14 @@ impl Staging {
     ///
     /// An earlier pull is unfinished (see [`super::recover`]), or a local operation fails.
     pub fn begin(plan: Plan, setup: PullContext) -> Result<Self, PullError> {
-        let store = RecordStore::of(&setup.state);
-        if store.load()?.is_some() {
-            let sentence = "an earlier pull was not finished and must be recovered first";
-            return Err(PullError::Refused(sentence.to_owned()));
-        }
         let read = |error| PullError::failed("cannot read user and group names", error);
         let accounts = Accounts::read_all().map_err(read)?;
-        store.make()?;
         let mut roots: Vec<String> =
             plan.changes.iter().map(|change| change.place.root.clone()).collect();
         roots.sort();
         roots.dedup();
-        let record = Record::new(roots);
-        store.save(&record)?;
         let Plan { changes, theirs, .. } = plan;
-        let mut work = Transaction { store, record, beside: Vec::new(), theirs };
-        if let Err(error) = work.make_beside() {
-            work.abandon();
-            return Err(error);
-        }
+        let work = Transaction::begin(&setup.state, roots, theirs)?;
         let paths = changes.iter().map(|change| change.path.clone());
         let index = paths.enumerate().map(|(index, path)| (path, index)).collect();
         let changes = changes.into_iter().map(|change| Pending { change, step: None }).collect();
@@ -209,7 +197,7 @@ impl Drop for Staged {
 
 impl PullContext {
     /// What is to be in the file.
-    fn merge(
+    pub(super) fn merge(
         &self,
         change: &Change,
         facts: &FileFacts,
@@ -242,7 +230,7 @@ impl PullContext {
 
 impl Accounts {
     /// Numbers of the owner and the group that the file is to have.
-    fn owner(
+    pub(super) fn owner(
         &self,
         change: &Change,
         facts: &FileFacts,
@@ -268,7 +256,10 @@ impl Accounts {
 }
 
 /// What this node has now, which must be what was compared.
-fn local(change: &Change, own: &Rules) -> Result<Option<(Identity, Vec<u8>)>, PullError> {
+pub(super) fn local(
+    change: &Change,
+    own: &Rules,
+) -> Result<Option<(Identity, Vec<u8>)>, PullError> {
     let cannot = |error: io::Error| unreachable(&change.path, error);
     let changed = || changed_meanwhile(&change.path);
     let found = match change.place.open() {
@@ -295,7 +286,7 @@ fn local(change: &Change, own: &Rules) -> Result<Option<(Identity, Vec<u8>)>, Pu
 }
 
 /// Writes a new file with its mode and owner.
-fn write(
+pub(super) fn write(
     directory: &OwnedFd,
     name: &str,
     content: &[u8],
@@ -318,7 +309,7 @@ fn write(
     Ok(())
 }
 
-fn cannot_write(path: &str, error: impl Into<io::Error>) -> PullError {
+pub(super) fn cannot_write(path: &str, error: impl Into<io::Error>) -> PullError {
     let what = format!("cannot write the new {} with its mode and owner", printable(path));
     PullError::failed(what, error)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 use rustix::fs::{AtFlags, Mode, OFlags};
 
@@ -22,13 +23,37 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
+    /// Creates the record in `state`, and a staging directory in each of `roots`.
+    pub(super) fn begin(
+        state: &Path,
+        roots: Vec<String>,
+        theirs: Manifest,
+    ) -> Result<Self, PullError> {
+        let store = RecordStore::of(state);
+        if store.load()?.is_some() {
+            let sentence = "an earlier pull was not finished and must be recovered first";
+            return Err(PullError::Refused(sentence.to_owned()));
+        }
+
+        store.make()?;
+        let record = Record::new(roots);
+        store.save(&record)?;
+
+        let mut work = Self { store, record, beside: Vec::new(), theirs };
+        if let Err(error) = work.make_beside() {
+            work.abandon();
+            return Err(error);
+        }
+        Ok(work)
+    }
+
     /// The staging directory of the root that the place is below.
     pub(super) fn beside(&self, place: &FileLocation) -> Result<&OwnedFd, PullError> {
         let index = self.record.roots.iter().position(|root| *root == place.root);
         index.and_then(|index| self.beside.get(index)).ok_or_else(over)
     }
 
-    pub(super) fn make_beside(&mut self) -> Result<(), PullError> {
+    fn make_beside(&mut self) -> Result<(), PullError> {
         for root in &self.record.roots {
             let cannot = |error: io::Error| {
                 PullError::failed(format!("cannot write into {root}/{STAGING_DIR}"), error)

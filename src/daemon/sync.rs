@@ -1,0 +1,102 @@
+//! Serves the requests of `vipward sync`.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use vipward_admin::api::{ReloadCommand, ReloadRequest, SyncManifests, SyncRequest};
+use vipward_admin::journal::Record;
+use vipward_core::NodeId;
+use vipward_host::consistency::ManifestSession as _;
+
+use super::admin_handler::AdminHandler;
+
+/// How long a sync waits for an automatic repair to end.
+const REPAIR_WAIT: Duration = Duration::from_secs(10);
+/// The consistency check resumes after this time, even if the sync never reports its end. It exceeds the sum of the
+/// sync's time limits.
+const MAX_SUSPENSION: Duration = Duration::from_secs(600);
+
+/// The task that suspends the consistency check during a sync.
+pub(super) struct RunningSync {
+    /// Dropping the sender ends the suspension.
+    end: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl AdminHandler {
+    /// Performs one step for the user `by`, and returns the response's body.
+    pub(super) async fn sync(&self, request: SyncRequest, by: String) -> Result<Vec<u8>, String> {
+        match request {
+            SyncRequest::Manifests { node } => {
+                let mut peer = self.consistency.session(self.peer_named(&node)?);
+                let theirs = peer.manifest().await.map_err(|error| error.to_string())?;
+                let own = self.consistency.current_manifest().await;
+                json(&SyncManifests { own: own.map_err(|error| error.to_string())?, theirs })
+            }
+            SyncRequest::Content { node, name, digest } => {
+                let mut peer = self.consistency.session(self.peer_named(&node)?);
+                peer.content(&name, digest).await.map_err(|error| error.to_string())
+            }
+            SyncRequest::Validate { text } => {
+                let (reply, result) = oneshot::channel();
+                let command = ReloadCommand { dry_run: true };
+                // If the queue is full, the reply channel is dropped with the request.
+                let _ = self.reloads.try_send(ReloadRequest {
+                    command,
+                    candidate: Some(text),
+                    by,
+                    reply,
+                });
+                json(&result.await.map_err(|_| "the daemon is busy with reloads; try again")?)
+            }
+            SyncRequest::Begin => self.begin_sync().await.map(|()| Vec::new()),
+            SyncRequest::End { applied_from } => {
+                if let Some(from) = applied_from {
+                    self.journals.record(Record::new("synced").with("from", from).with("by", by));
+                }
+                self.end_sync().await;
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn peer_named(&self, name: &str) -> Result<NodeId, String> {
+        let node = self.names.borrow().node_named(name);
+        node.ok_or_else(|| format!("no node is named {name:?}; see `sudo vipward status`"))
+    }
+
+    async fn begin_sync(&self) -> Result<(), String> {
+        // The command holds a lock, so an earlier sync is no longer running.
+        self.end_sync().await;
+
+        let checker = self.consistency.clone();
+        let suspension = timeout(REPAIR_WAIT, checker.suspend()).await;
+        let suspension = suspension
+            .map_err(|_| "an automatic repair is running; try again when it has ended")?;
+
+        let (end, ended) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            if timeout(MAX_SUSPENSION, ended).await.is_err() {
+                tracing::warn!("a sync did not finish; run `sudo vipward sync --recover`");
+            }
+            checker.resume(suspension).await;
+        });
+
+        *self.running_sync.lock().await = Some(RunningSync { end, task });
+        Ok(())
+    }
+
+    async fn end_sync(&self) {
+        let Some(RunningSync { end, task }) = self.running_sync.lock().await.take() else { return };
+
+        drop(end);
+        let _ = task.await; // The task is cancelled only at shutdown.
+    }
+}
+
+fn json(document: &impl Serialize) -> Result<Vec<u8>, String> {
+    serde_json::to_vec(document).map_err(|error| error.to_string())
+}
