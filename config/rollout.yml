@@ -5,6 +5,7 @@
 #   ansible-playbook rollout.yml -e vipward_config=new/vipward.toml
 #   ansible-playbook rollout.yml -e vipward_package=vipward_VERSION_amd64.deb
 #
+# If files were applied without a reload, as through HAProxy's runtime API, add: -e wait_options=--allow-unloaded
 # For HAProxy, add: -e '{"balancer": "haproxy", "balancer_test": "haproxy -c -f /etc/haproxy/haproxy.cfg"}'
 - name: Require a healthy cluster, and find its masters
   hosts: vipward
@@ -12,7 +13,7 @@
   any_errors_fatal: true
   tasks:
     - name: Wait for a healthy cluster
-      ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }}
+      ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ wait_options | default('') }}
       changed_when: false
     - name: Read the status
       ansible.builtin.command: vipward status --json
@@ -67,7 +68,7 @@
           ansible.builtin.shell: "{{ reloads | join(' && ') }}"
           when: reloads | length > 0
         - name: Wait until it is safe to continue
-          ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }}
+          ansible.builtin.command: vipward wait --timeout {{ wait_timeout | default('2m') }} {{ '' if files else wait_options | default('') }}
           changed_when: false
       rescue:
         - name: Restore the files

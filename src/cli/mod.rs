@@ -19,6 +19,7 @@ mod service_unit;
 mod signals;
 mod status;
 mod style;
+mod sync;
 mod test_webhook;
 mod tune;
 mod wait;
@@ -204,11 +205,16 @@ enum Command {
     /// voters are available, and every group has a master that serves it and a standby that can take over. This node
     /// must have finished its first preflight, and each of its fatal checks must have passed since the command started.
     /// A failing VIP probe, failing claims, a refused reload or a running drill also keeps the command waiting.
+    /// So does a changed file that the load balancer has not loaded, for example because it rejected the reload.
     /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
     Wait {
         /// Fail after this duration, and show the unmet conditions. `0s` checks once.
         #[arg(long, value_name = "D", value_parser = humantime::parse_duration, default_value = "5m")]
         timeout: Duration,
+        /// Accept changed files that the load balancer has not reloaded, such as ACLs that were also updated through
+        /// HAProxy's runtime API.
+        #[arg(long)]
+        allow_unloaded: bool,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -264,6 +270,12 @@ enum Command {
         #[command(flatten)]
         daemon: SocketArgs,
     },
+    /// Make this node's configuration match the master's.
+    ///
+    /// Shows the changes to the compared files and to vipward.toml, and asks before it applies them. It then tests and
+    /// reloads the load balancer, and restores every file after a failure or an interruption. Node-local keys are kept,
+    /// and private keys are never copied. If differences remain, the exit code is 1. Requires root.
+    Sync(sync::SyncArgs),
     /// Allow a node to become master although its configuration differs from the reference.
     #[command(mut_group(selectors::NODE, |it| it.required(true)))]
     Admit {
@@ -490,8 +502,8 @@ pub fn main() -> ExitCode {
         Command::Reload { dry_run, json, fallback_pid, daemon } => {
             exit_or_report(block_on(reload::reload(&daemon, dry_run, json, fallback_pid)))
         }
-        Command::Wait { timeout, json, daemon } => {
-            exit_or_report(block_on(wait::wait(&daemon, timeout, json)))
+        Command::Wait { timeout, allow_unloaded, json, daemon } => {
+            exit_or_report(block_on(wait::wait(&daemon, timeout, allow_unloaded, json)))
         }
         Command::Switchover { group, to, force, daemon } => {
             exit_or_report(block_on(operator::switchover(&daemon, group.name(), to, force)))
@@ -509,6 +521,7 @@ pub fn main() -> ExitCode {
             &node.name().unwrap_or_default(),
             json,
         ))),
+        Command::Sync(args) => exit_or_report(block_on(sync::sync(&args))),
         Command::Admit { node, daemon } => {
             let node = node.name().unwrap_or_default();
             send_command(&daemon, OperatorCommand::Admit(AdmitCommand { node }))

@@ -297,7 +297,11 @@ impl AdminHandler {
             api::AdminRequest::Unloaded { reply } => {
                 if let Ok(manifest) = self.consistency.current_manifest().await {
                     let paths = manifest.unapplied().filter_map(|name| name.path());
-                    let _ = reply.send(paths.map(str::to_owned).collect());
+                    let files = paths.map(str::to_owned).collect();
+                    let _ = reply.send(api::UnloadedDocument {
+                        pid_file: self.consistency.pid_file(),
+                        files,
+                    });
                 }
             }
             api::AdminRequest::Check { reply } => {

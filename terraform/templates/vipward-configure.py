@@ -18,6 +18,7 @@ import hmac
 import json
 import os
 import pwd
+import re
 import subprocess
 import sys
 import tempfile
@@ -46,6 +47,9 @@ CAPABILITIES = """# Made by vipward-configure: this node's kernel gets addresses
 AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
 CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
 """
+PULL_UNIT = "/etc/systemd/system/vipward.service.d/pull.conf"
+PULL_HEADER = "# Made by vipward-configure for automatic repair.\n"
+PULL_CAPABILITIES = "CAP_DAC_OVERRIDE CAP_DAC_READ_SEARCH CAP_CHOWN CAP_FOWNER"
 
 
 class NotYet(Exception):
@@ -258,12 +262,46 @@ def set_capabilities(wanted):
     return False
 
 
+def has_address(ips: list[str]) -> bool:
+    links = json.loads(subprocess.check_output(["ip", "-j", "address"]))
+    return any(address.get("local") in ips for link in links for address in link["addr_info"])
+
+
+def pulled_patterns(configuration: str) -> list[str]:
+    """The patterns of the files that this node repairs with `repair = "pull"`. A witness has none."""
+    if "pull" not in configuration:
+        return []
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(configuration, file=file, flush=True)
+        settings = json.loads(subprocess.check_output(["vipward", "check", "--show", "--json", "--config", file.name]))
+
+    balancers = [link.rpartition(":")[0] for node in settings["nodes"] if node["role"] != "witness" for link in node["links"]]
+    if settings.get("consistency", {}).get("repair") != "pull" or not has_address(balancers):
+        return []
+    return [*settings["consistency"]["files"], settings.get("lvs", {}).get("file", "")]
+
+
+def set_pull_access(patterns: list[str]) -> bool:
+    """Installs or removes the equivalent of config/pull.conf, unless the operator has installed one. Returns whether access is newly granted."""
+    if os.path.exists(PULL_UNIT):
+        with open(PULL_UNIT) as file:
+            if file.readline() != PULL_HEADER:
+                return False
+    if not patterns:
+        remove(PULL_UNIT)
+        return False
+
+    directories = {re.split(r"[*?[{\\]", pattern)[0].rpartition("/")[0] for pattern in patterns}
+    paths = [json.dumps("-" + path.replace("%", "%%"), ensure_ascii=False) for path in sorted(directories) if path.startswith("/")]
+    access = f"ReadWritePaths={' '.join(paths)}\nAmbientCapabilities={PULL_CAPABILITIES}\nCapabilityBoundingSet={PULL_CAPABILITIES}"
+    return write(PULL_UNIT, f"{PULL_HEADER}[Service]\nUser=root\n{access}\n".encode(), 0o644)
+
+
 def disable_network_refresh(ips: list[str]) -> None:
     """After a secondary address moves, Amazon Linux's refresh reloads systemd-networkd, which briefly drops the primary address."""
     if not os.path.exists("/usr/lib/systemd/system/refresh-policy-routes@.timer"):
         return
-    links = json.loads(subprocess.check_output(["ip", "-j", "address"]))
-    if any(address.get("local") in ips for link in links for address in link["addr_info"]):
+    if has_address(ips):
         # The same drop-in as config/ec2-net-utils.conf.
         write("/etc/systemd/system/refresh-policy-routes@.service.d/vipward.conf", f"[Unit]\nConditionPathExists=!{CONFIGURATION}\n".encode(), 0o644)
 
@@ -304,6 +342,7 @@ def configure():
     check(wanted["configuration"])
     disable_network_refresh(wanted.get("secondary_ip_nodes", []))
     granted = set_capabilities(wanted["kernel_addresses"])
+    granted |= set_pull_access(pulled_patterns(wanted["configuration"]))
     run("systemctl", "daemon-reload")
     runs = subprocess.run(["systemctl", "is-active", "--quiet", "vipward"], check=False).returncode == 0
     # A daemon that starts with a different file than its peers is quarantined. So it restarts with the old file, rejoins, and then reloads.

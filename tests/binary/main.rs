@@ -37,6 +37,8 @@ mod secondary;
 mod service;
 mod simulated_cloud;
 mod switchover;
+mod sync;
+mod sync_trust;
 mod threats;
 mod tls;
 mod traces;

@@ -277,6 +277,13 @@ part_advice() {
     count package/advice.py
 }
 
+part_sync() {
+    need_package_tools || { skip "vipward sync" "required tools are missing (see above)"; return; }
+    prepared package/test || return 0
+    build_program
+    count python3 tests/sync
+}
+
 part_rollout() {
     need ansible-playbook ansible-core openssh-client || { skip "the playbook" "Ansible is missing (see above)"; return; }
     prepared package/test || return 0

@@ -84,6 +84,9 @@ impl Target {
         let mut new = vec![key];
         new.extend(policy.map(|policy| NewFile::public(self.path(POLICY_FILE), policy)));
         for (path, contents) in system::files(&config, node.as_ref().map(|it| it.me)) {
+            if path == Path::new(super::pull_drop_in::PATH) {
+                print::err(super::pull_drop_in::WARNING);
+            }
             let path = match self {
                 Self::Node { .. } => path.to_owned(),
                 Self::Directory(directory) => directory.join(path.file_name().unwrap_or_default()),

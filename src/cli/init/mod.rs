@@ -16,6 +16,7 @@ mod options;
 mod plan;
 mod policy;
 mod preflight;
+mod pull_drop_in;
 mod questions;
 mod system;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::process::Command;
 use vipward_config::{Address, Config, LvsForward};
 use vipward_core::NodeId;
 
-use super::Failure;
+use super::{Failure, pull_drop_in};
 use crate::cli::network_refresh;
 
 const DROP_IN_PATH: &str = "/etc/systemd/system/vipward.service.d/kernel-addresses.conf";
@@ -28,6 +28,9 @@ pub(super) fn files(config: &Config, me: Option<NodeId>) -> Vec<(&'static Path, 
     if !is_witness && needs_capabilities(config) {
         files.push((Path::new(DROP_IN_PATH), DROP_IN.to_owned()));
     }
+    files.extend(
+        pull_drop_in::missing(config, me).map(|text| (Path::new(pull_drop_in::PATH), text)),
+    );
     if me.is_some_and(|me| network_refresh::affects(config, me)) {
         files.push((Path::new(network_refresh::DROP_IN_PATH), network_refresh::DROP_IN.to_owned()));
     }

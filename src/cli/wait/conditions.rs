@@ -16,6 +16,8 @@ pub(super) enum Condition {
     Daemon,
     /// The last reload was not refused.
     Reload,
+    /// The load balancer has loaded every changed file that requires a reload.
+    Loaded,
     /// This node's voting delay is over.
     VotingDelay,
     /// All voters are available, and the membership is not changing.
@@ -71,7 +73,7 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration) -> Vec<Unmet> {
         .collect()
 }
 
-fn alarm(status: &StatusDocument, name: &str) -> Option<String> {
+pub(super) fn alarm(status: &StatusDocument, name: &str) -> Option<String> {
     status.alarms.iter().find(|alarm| alarm.name == name).map(|alarm| alarm.message.clone())
 }
 

@@ -1,6 +1,7 @@
 //! `vipward wait`: blocks until a rolling change or upgrade can safely continue with the next node.
 
 mod conditions;
+mod loaded;
 
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use vipward_admin::api::{Client, ClientError, FindingSeverity};
 
 use self::conditions::{Condition, Unmet};
+pub(super) use self::loaded::error_log;
 use super::operator::report_client_error;
 use super::{Exit, SocketArgs, print};
 
@@ -27,29 +29,43 @@ struct WaitDocument<'a> {
     waiting_for: &'a [Unmet],
 }
 
-pub(super) async fn wait(daemon: &SocketArgs, limit: Duration, json: bool) -> Exit {
+pub(super) async fn wait(
+    daemon: &SocketArgs,
+    limit: Duration,
+    allow_unloaded: bool,
+    json: bool,
+) -> Exit {
     let started = Instant::now();
+    let mut checks_since = started;
     let left = || limit.saturating_sub(started.elapsed());
     let mut safe_since = None;
     let mut announced = Vec::new();
     let unmet = loop {
-        let mut unmet = match poll(daemon, started, left().max(MIN_RESPONSE_TIMEOUT)).await {
+        let mut unmet = match poll(daemon, checks_since, left().max(MIN_RESPONSE_TIMEOUT)).await {
             Ok(unmet) => unmet,
             Err(error) => return report_client_error(&error),
         };
         safe_since = unmet.is_empty().then(|| safe_since.unwrap_or_else(Instant::now));
         let awaits_checks = unmet.iter().any(|it| it.condition == Condition::Checks)
-            && started.elapsed() < MIN_RESPONSE_TIMEOUT;
+            && checks_since.elapsed() < MIN_RESPONSE_TIMEOUT;
         let has_expired = left().is_zero() && !awaits_checks;
         let mut pause = POLL_INTERVAL;
         if has_expired || safe_since.is_some_and(|since| since.elapsed() >= STABLE_PERIOD) {
-            if unmet.is_empty() {
-                unmet.extend(new_preflight(daemon, left().max(PREFLIGHT_PERIOD)).await);
+            let time_limit = left().max(PREFLIGHT_PERIOD);
+            if !allow_unloaded && unmet.iter().all(|it| it.condition != Condition::Daemon) {
+                unmet.extend(loaded::unmet(&Client::new(&daemon.socket()), time_limit).await);
             }
-            if unmet.is_empty() || left() < PREFLIGHT_PERIOD {
+
+            if unmet.is_empty() {
+                unmet.extend(new_preflight(daemon, time_limit).await);
+                pause = PREFLIGHT_PERIOD;
+            } else {
+                // The health checks have so far tested the load balancer's previous files.
+                (checks_since, safe_since) = (Instant::now(), None);
+            }
+            if unmet.is_empty() || left() < pause {
                 break unmet;
             }
-            pause = PREFLIGHT_PERIOD;
         }
         // Messages contain countdowns, so progress is printed once for each condition.
         for Unmet { condition, message } in unmet {

@@ -20,7 +20,7 @@ use super::reload::{ReloadCommand, ReloadDocument};
 use super::routes::MessageBody;
 use super::{
     CheckReport, EventQuery, ExplainDocument, OperatorCommand, SignalsDocument, StatusDocument,
-    SyncRequest, TuningDocument,
+    SyncRequest, TuningDocument, UnloadedDocument,
 };
 use crate::journal::FailoverSummary;
 
@@ -208,7 +208,7 @@ impl Client {
     /// # Errors
     ///
     /// [`ClientError`].
-    pub async fn unloaded(&self) -> Result<Option<Vec<String>>, ClientError> {
+    pub async fn unloaded(&self) -> Result<Option<UnloadedDocument>, ClientError> {
         let response = self.request_if_supported(Method::GET, "/v1/unloaded", Vec::new()).await?;
         let paths = response.map(|bytes| serde_json::from_slice(&bytes));
         paths.transpose().map_err(|error| self.unexpected(&error))

@@ -13,6 +13,7 @@ use vipward_manifest::DiffDocument;
 use super::reload::{ReloadCommand, ReloadDocument, ReloadRequest};
 use super::{
     DrillRequest, ExplainDocument, SignalsDocument, StatusDocument, SyncRequest, TuningDocument,
+    UnloadedDocument,
 };
 use crate::journal::{FailoverSummary, SinceError};
 
@@ -70,7 +71,7 @@ pub enum AdminRequest {
     /// List the compared files that were changed or removed after the load balancer's last reload.
     Unloaded {
         /// Receives the paths.
-        reply: oneshot::Sender<Vec<String>>,
+        reply: oneshot::Sender<UnloadedDocument>,
     },
     /// Predict the effect of each possible failure.
     Explain {
@@ -307,7 +308,7 @@ impl DaemonHandle {
     }
 
     /// Scans the compared files, and returns those that the load balancer has not loaded.
-    pub(super) async fn unloaded(&self) -> Option<Vec<String>> {
+    pub(super) async fn unloaded(&self) -> Option<UnloadedDocument> {
         self.ask(DIFF_TIMEOUT, |reply| AdminRequest::Unloaded { reply }).await
     }
 

@@ -29,6 +29,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 mod tuning;
+mod unloaded;
 
 pub use allowed_hosts::AllowedHosts;
 pub use client::{Client, ClientError, EventLines};
@@ -46,3 +47,4 @@ pub use routes::{operator_routes, public_routes};
 pub use signals::{SignalDocument, SignalsDocument};
 pub use sync::{SyncManifests, SyncRequest};
 pub use tuning::{HeartbeatStatsDocument, TimingDocument, TuningDocument};
+pub use unloaded::UnloadedDocument;

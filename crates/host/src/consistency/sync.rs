@@ -23,6 +23,11 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         Ok(self.scan_now().await?.manifest.clone())
     }
 
+    /// The load balancer's pid file, if `consistency.applied` is set.
+    pub fn pid_file(&self) -> Option<PathBuf> {
+        self.settings().wanted.pid_file.clone()
+    }
+
     /// Opens a session for fetching the configuration of `peer`.
     pub fn session(&self, peer: NodeId) -> P::Session {
         self.peers.session(peer)

@@ -1,0 +1,220 @@
+//! Tests and reloads the local load balancer, with configured or discovered commands.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use vipward_config::CheckKind;
+use vipward_discovery::{Balancer as Instance, Discovery, Proxy};
+use vipward_host::consistency::run_repair_command;
+use vipward_manifest::{ExternalInputs, Patterns, RawScanSettings, Scanner, Settings, Variables};
+
+use super::apply::INTERRUPTED;
+use super::config_test::{COMMAND_TIMEOUT, ConfigTest, shell_line};
+use super::settings::LocalFile;
+use crate::cli::print::file_list;
+use crate::cli::wait::error_log;
+
+/// The time for new workers to appear after a reload command, in addition to twice the duration of the test.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the new workers must stay. A worker of HAProxy can start, and then reject the files.
+const STABLE_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const KNOWN_PROGRAMS: [&str; 4] = ["nginx", "openresty", "tengine", "haproxy"];
+
+/// How to load new files, as determined before any file is changed.
+#[derive(Clone, Deserialize, Serialize)]
+pub(super) struct Balancer {
+    /// A rollback needs no test, and the test's environment may contain secrets.
+    #[serde(skip)]
+    test: Option<ConfigTest>,
+    reload: Reload,
+    pid_file: Option<PathBuf>,
+    /// Where the load balancer reports a rejected reload.
+    error_log: String,
+}
+
+#[derive(Clone, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Reload {
+    Command(Vec<String>),
+    Signal { pid_file: PathBuf },
+}
+
+impl Balancer {
+    /// Returns `None` if no way to reload is known. Adds whatever cannot be verified or copied to `warnings`.
+    pub(super) fn find(
+        local: &LocalFile,
+        compared: &Patterns,
+        warnings: &mut Vec<String>,
+    ) -> Option<Self> {
+        let configured =
+            |key: &str| Vec::<String>::deserialize(&local.shared["consistency"][key]).ok();
+        let configured_pid_file = local.config.consistency.pid_file.as_deref();
+        let instance = running_instance(configured_pid_file, compared);
+        let instance = instance.as_ref();
+        let pid_file =
+            configured_pid_file.map(Path::to_owned).or_else(|| instance?.pid_file.clone());
+
+        let reload = match (configured("pull_reload"), instance) {
+            (Some(command), _) => Reload::Command(command),
+            (None, Some(instance)) => discovered_reload(instance, pid_file.clone())?,
+            (None, None) => systemctl("reload-or-restart", &configured_unit(local)?),
+        };
+        let test = configured("pull_test").map(ConfigTest::configured);
+        let test = test.or_else(|| ConfigTest::discovered(instance?));
+
+        if test.is_none() {
+            warnings.push("no running load balancer was found, so the files are not tested before they are loaded".into());
+        }
+        if pid_file.is_none() {
+            warnings.push("without `consistency.applied`, only the reload command can report a rejected reload".into());
+        }
+        let named = instance.into_iter().map(|it| &it.files);
+        let named =
+            named.flat_map(|it| it.parsed.iter().chain(&it.certificates).chain(&it.referenced));
+        let uncompared =
+            file_list(named.filter(|path| !compared.matches(path)).map(|path| path.display()));
+        warnings.extend(uncompared.map(|files| {
+            format!("used by the load balancer, but neither compared nor copied: {files}")
+        }));
+
+        Some(Self { test, reload, pid_file, error_log: error_log(instance) })
+    }
+
+    /// The test and the reload, as text for the operator.
+    pub(super) fn commands(&self) -> impl Iterator<Item = String> {
+        let reload = match &self.reload {
+            Reload::Command(command) => shell_line(command),
+            Reload::Signal { pid_file } => {
+                format!("(a reload signal to the process in {})", pid_file.display())
+            }
+        };
+        self.test.iter().map(ToString::to_string).chain([reload])
+    }
+
+    /// Tests the files on disk, and returns how long that took.
+    pub(super) async fn test(&self) -> Result<Duration> {
+        let started = Instant::now();
+        if let Some(test) = &self.test {
+            test.run().await.context("the new files failed the load balancer's test")?;
+        }
+        Ok(started.elapsed())
+    }
+
+    /// Reloads, and waits for new workers: a reload command succeeds even if nginx then rejects the files.
+    pub(super) async fn reload(
+        &self,
+        test_time: Duration,
+        interrupted: &CancellationToken,
+    ) -> Result<()> {
+        let before = self.observe()?;
+        self.request_reload()
+            .await
+            .map_err(|error| anyhow!("{error:#}; see {}", self.error_log))?;
+        if self.pid_file.is_none() {
+            return Ok(());
+        }
+
+        let deadline = Instant::now() + LOAD_TIMEOUT + 2 * test_time;
+        let mut loaded_since: Option<Instant> = None;
+        while loaded_since.is_none_or(|since| since.elapsed() < STABLE_PERIOD) {
+            sleep(POLL_INTERVAL).await;
+            ensure!(!interrupted.is_cancelled(), INTERRUPTED);
+
+            let is_loaded = before.reloaded() && !self.observe()?.is_stopped();
+            loaded_since = is_loaded.then(|| loaded_since.unwrap_or_else(Instant::now));
+            ensure!(
+                is_loaded || Instant::now() < deadline,
+                "the load balancer did not load the files; see {}",
+                self.error_log
+            );
+        }
+        Ok(())
+    }
+
+    async fn request_reload(&self) -> Result<()> {
+        match &self.reload {
+            Reload::Command(command) => {
+                run_repair_command(command, COMMAND_TIMEOUT).await.map_err(anyhow::Error::msg)
+            }
+            Reload::Signal { pid_file } => {
+                let discovery = Discovery::run();
+                let instance =
+                    discovery.by_pid_file(pid_file).context("the load balancer is not running")?;
+                let signal =
+                    if instance.proxy == Proxy::Nginx { Signal::HUP } else { Signal::USR2 };
+                Ok(kill_process(
+                    Pid::from_raw(instance.pid).context("invalid process ID")?,
+                    signal,
+                )?)
+            }
+        }
+    }
+
+    /// Returns a scanner without files, which has recorded the load balancer's current workers.
+    fn observe(&self) -> Result<Scanner> {
+        let settings = Settings::parse(&RawScanSettings {
+            files: Vec::new(),
+            ignore: Vec::new(),
+            digest_only: Vec::new(),
+            pid_file: self.pid_file.clone(),
+            variables: Variables { node: String::new(), links: Vec::new() },
+        });
+
+        let mut scanner =
+            Scanner::new(settings.ok().context("the pid file's path is not absolute")?);
+        scanner.scan(&ExternalInputs::default());
+        Ok(scanner)
+    }
+}
+
+/// Any user can start a program named nginx, so without a pid file, only root's instances count.
+fn running_instance(pid_file: Option<&Path>, compared: &Patterns) -> Option<Instance> {
+    let discovery = Discovery::run();
+    let is_compared = |it: &Instance| it.files.parsed.iter().any(|path| compared.matches(path));
+
+    match pid_file {
+        Some(pid_file) => discovery.by_pid_file(pid_file).cloned(),
+        None => discovery.balancers.into_iter().find(|it| it.uid == 0 && is_compared(it)),
+    }
+}
+
+/// A running load balancer is never restarted, because that would end its connections.
+fn discovered_reload(instance: &Instance, pid_file: Option<PathBuf>) -> Option<Reload> {
+    match instance.unit().filter(|unit| has_property(unit, "CanReload", "yes")) {
+        Some(unit) => Some(systemctl("reload", &unit)),
+        None => pid_file
+            .filter(|_| instance.reloads_on_signal)
+            .map(|pid_file| Reload::Signal { pid_file }),
+    }
+}
+
+/// The unit of a load balancer that is not running, for example because its outdated files are invalid.
+fn configured_unit(local: &LocalFile) -> Option<String> {
+    let checked = local.config.checks.iter().filter_map(|check| {
+        let CheckKind::Unit { name } = &check.kind else { return None };
+        Some(name.as_str())
+    });
+    let pid_file = local.config.consistency.pid_file.as_deref();
+    let mut names = checked.chain(pid_file.and_then(|path| path.file_stem()?.to_str()));
+
+    let is_balancer = |name: &str| KNOWN_PROGRAMS.iter().any(|program| name.starts_with(program));
+    names
+        .find(|name| is_balancer(name) && has_property(name, "UnitFileState", "enabled"))
+        .map(str::to_owned)
+}
+
+fn has_property(unit: &str, property: &str, value: &str) -> bool {
+    let arguments = ["show", "--value", "--property", property, "--", unit];
+    let output = std::process::Command::new("systemctl").args(arguments).output();
+    output.is_ok_and(|it| it.stdout.trim_ascii() == value.as_bytes())
+}
+
+fn systemctl(verb: &str, unit: &str) -> Reload {
+    Reload::Command(["systemctl", verb, unit].map(str::to_owned).into())
+}

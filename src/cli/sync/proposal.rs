@@ -1,0 +1,263 @@
+//! Works out everything that a sync would do, without changing anything.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use serde::de::DeserializeOwned;
+use vipward_admin::api::{Client, ReloadDocument, StatusDocument, SyncManifests, SyncRequest};
+use vipward_config::Repair;
+use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings};
+use vipward_manifest::pull::{Plan, Preview, PullContext};
+use vipward_manifest::{EntryName, ExternalInputs, Hash, Manifest, Scanner};
+
+use super::balancer::Balancer;
+use super::records::Records;
+use super::report::Report;
+use super::settings::LocalFile;
+use super::{files, trust};
+use crate::cli::print::file_list;
+
+/// The changes for which the operator's consent is requested.
+pub(super) struct Proposal {
+    node: String,
+    pub(super) from: String,
+    /// False if either node is a witness, which has only `vipward.toml`.
+    covers_files: bool,
+    pub(super) preview: Preview,
+    /// The load balancer, if it must be reloaded.
+    pub(super) balancer: Option<Balancer>,
+    pub(super) reloads_daemon: bool,
+}
+
+impl Proposal {
+    /// Fetches the configuration of the node `from`, by default the master, and describes the changes in `report`.
+    pub(super) async fn prepare(
+        client: &Client,
+        local: &LocalFile,
+        from: Option<&str>,
+        records: &Records,
+        report: &mut Report,
+    ) -> Result<Self> {
+        let status = client.status().await?;
+        let from = choose_source(&status, from)?;
+        let ((me, own_node), (peer, _)) =
+            (local.config.node(&status.node)?, local.config.node(&from)?);
+        report.node.clone_from(&status.node);
+        report.from.clone_from(&from);
+
+        let source = Source::fetch(client, &from).await?;
+        let new = source.settings(local).await?;
+        let is_witness = |file: &LocalFile| file.config.node(&from).is_ok_and(|(_, it)| it.witness);
+        let covers_files = !(own_node.witness || is_witness(local) || is_witness(&new));
+        if !covers_files && !own_node.witness {
+            report.warnings.push(format!("{from} is a witness, so only vipward.toml is compared"));
+        }
+
+        let is_edited = new.shared != local.shared;
+        let reloads_daemon =
+            is_edited || shared_digest(&source.manifests.own) != Some(Hash(new.config.digest.0));
+        if reloads_daemon {
+            source.require_reloadable(if is_edited { &new } else { local }).await?;
+        }
+
+        let context =
+            Settings::new(&local.config, me).pull_context(peer, records.directory.clone())?;
+        let (mut preview, balancer) = match covers_files {
+            true => source.files(local, &new, context, report).await?,
+            false => (no_files(context)?, None),
+        };
+        if is_edited {
+            preview.edit(&local.path, local.text.as_bytes(), new.text.clone().into_bytes())?;
+        }
+
+        report.changes = preview.diff(&status.node, &from).entries;
+        report.command_changes = local.command_changes(&new);
+        report.commands = balancer.iter().flat_map(Balancer::commands).collect();
+        report.commands.extend(reloads_daemon.then(|| "vipward reload".to_owned()));
+
+        let pulls = |file: &LocalFile| file.config.consistency.repair != Repair::Off;
+        if pulls(&new) && !pulls(local) && !own_node.witness {
+            report
+                .warnings
+                .push(format!("`repair = \"pull\"` requires a drop-in: {PULL_DROP_IN_ADVICE}"));
+        }
+        if !report.commands.is_empty() && status.groups.iter().any(|group| group.role == "master") {
+            report.warnings.push("this node is a master, so the changes affect clients".to_owned());
+        }
+
+        Ok(Self { node: status.node, from, covers_files, preview, balancer, reloads_daemon })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.balancer.is_none() && !self.reloads_daemon
+    }
+
+    /// Compares the nodes again, and describes each difference.
+    pub(super) async fn remaining_differences(&self, client: &Client) -> Result<Vec<String>> {
+        let source = Source::fetch(client, &self.from).await;
+        let source = source.context("the sync has finished, but the nodes cannot be compared")?;
+
+        let mut differences = files::differences(&source.manifests);
+        differences.retain(|it| self.covers_files || it.name == EntryName::Shared);
+        let mut remaining: Vec<_> =
+            differences.iter().map(|it| it.sentence(&self.node, &self.from)).collect();
+
+        let unloaded = files::unloaded_here(&source.manifests).filter(|_| self.covers_files);
+        remaining.extend(
+            unloaded.map(|name| format!("{} is not loaded on {}", name.describe(), self.node)),
+        );
+        Ok(remaining)
+    }
+}
+
+/// The peer's configuration, as the daemon relays it. Nothing in it is trusted.
+struct Source<'a> {
+    client: &'a Client,
+    name: &'a str,
+    manifests: SyncManifests,
+}
+
+impl<'a> Source<'a> {
+    async fn fetch(client: &'a Client, name: &'a str) -> Result<Self> {
+        let manifests = request(client, SyncRequest::Manifests { node: name.to_owned() }).await?;
+        Ok(Self { client, name, manifests })
+    }
+
+    async fn content(&self, name: EntryName, digest: Hash) -> Result<Vec<u8>> {
+        Ok(self
+            .client
+            .sync(&SyncRequest::Content { node: self.name.to_owned(), name, digest })
+            .await?)
+    }
+
+    /// Returns `local` with the peer's shared settings.
+    async fn settings(&self, local: &LocalFile) -> Result<LocalFile> {
+        let cannot_use = || format!("cannot use the settings of {}", self.name);
+        let digest = shared_digest(&self.manifests.theirs).with_context(cannot_use)?;
+
+        local.updated(&self.content(EntryName::Shared, digest).await?).with_context(cannot_use)
+    }
+
+    async fn require_reloadable(&self, file: &LocalFile) -> Result<()> {
+        let text = file.text.clone();
+        let result: ReloadDocument = request(self.client, SyncRequest::Validate { text }).await?;
+        if result.accepted {
+            return Ok(());
+        }
+
+        let problems = result.problems.join("\n");
+        let changes = |table: &str| result.changes.iter().any(|it| it.key.starts_with(table));
+        let procedure = if changes("arbiter") {
+            "docs/arbiter.md, Changing the arbiter"
+        } else if problems.contains("[[nodes]]") {
+            "docs/changes.md, Adding, removing, replacing a node"
+        } else if problems.contains("cannot be changed by a reload") || !changes("groups") {
+            "docs/changes.md, Settings that require a restart"
+        } else {
+            "docs/changes.md, Groups and addresses"
+        };
+        bail!(
+            "a reload would refuse the settings of {}:\n{problems}\nnothing was changed; see {procedure}",
+            self.name
+        )
+    }
+
+    /// Fetches the files that differ. Also returns the load balancer, if it must be reloaded.
+    async fn files(
+        &self,
+        local: &LocalFile,
+        new: &LocalFile,
+        context: PullContext,
+        report: &mut Report,
+    ) -> Result<(Preview, Option<Balancer>)> {
+        // The peer's list of files was made with its patterns, which this node has not accepted yet.
+        if !local.has_same_patterns(new) {
+            report.not_copied.push(
+                "the compared files, because their patterns have changed: run `sudo vipward sync` again afterwards"
+                    .to_owned(),
+            );
+            return Ok((no_files(context)?, None));
+        }
+
+        let settings = vipward_manifest::Settings { pid_file: None, ..(*context.settings).clone() };
+        let scanned = Scanner::new(settings).scan(&ExternalInputs::default());
+        let (plan, omitted) =
+            files::plan(scanned, &self.manifests, &context, &local.path, self.name)?;
+        report.not_copied = omitted;
+        report.warnings.extend(self.warnings());
+        if plan.is_empty() && files::unloaded_here(&self.manifests).next().is_none() {
+            return Ok((no_files(context)?, None));
+        }
+
+        let Some(balancer) = Balancer::find(local, &context.settings.files, &mut report.warnings)
+        else {
+            report.not_copied.push(
+                "the compared files, because the command that loads them is unknown: start the load balancer or set \
+                 `consistency.pull_reload`, and run `sudo vipward sync` again"
+                    .to_owned(),
+            );
+            return Ok((no_files(context)?, None));
+        };
+
+        let mut preview = Preview::new(plan, context);
+        while let Some(item) = preview.next_wanted()? {
+            preview.add(&self.content(item.name, item.digest).await?)?;
+        }
+        for root in preview.roots() {
+            trust::require_closed_to_daemon(Path::new(&root))?;
+        }
+        Ok((preview, Some(balancer)))
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = String> {
+        let SyncManifests { own, theirs } = &self.manifests;
+        let digest = |manifest: &Manifest, name| manifest.entries.get(name).map(|it| it.digest);
+
+        let unloaded =
+            theirs.unapplied().filter(move |name| digest(own, *name) != digest(theirs, *name));
+        let unloaded = file_list(unloaded.filter_map(EntryName::path)).map(|files| {
+            format!(
+                "the load balancer on {} has not been reloaded since the change to {files}",
+                self.name
+            )
+        });
+
+        let unverified =
+            theirs.entries.keys().filter(|name| files::is_unverified(&self.manifests, name));
+        let unverified = file_list(unverified.filter_map(EntryName::path)).map(|files| {
+            format!("neither daemon can read {files}, so only the metadata is compared")
+        });
+        unloaded.into_iter().chain(unverified)
+    }
+}
+
+fn choose_source(status: &StatusDocument, from: Option<&str>) -> Result<String> {
+    let node = &status.node;
+    if let Some(from) = from {
+        ensure!(from != node, "{node} is this node; give --from a different node");
+        return Ok(from.to_owned());
+    }
+
+    let master = status.groups.first().and_then(|group| group.master.clone());
+    let master = master
+        .ok_or_else(|| anyhow!("no master is known; choose the node to copy from with --from"))?;
+    ensure!(
+        master != *node,
+        "{node} is the master; run this command on the node that differs, or choose a source with --from"
+    );
+    Ok(master)
+}
+
+fn shared_digest(manifest: &Manifest) -> Option<Hash> {
+    manifest.entries.get(&EntryName::Shared).map(|entry| entry.digest)
+}
+
+fn no_files(context: PullContext) -> Result<Preview> {
+    let plan = Plan::new(&Manifest::default(), &Manifest::default(), &context.settings)?;
+    Ok(Preview::new(plan, context))
+}
+
+async fn request<T: DeserializeOwned>(client: &Client, request: SyncRequest) -> Result<T> {
+    serde_json::from_slice(&client.sync(&request).await?)
+        .context("the daemon's response is invalid")
+}

@@ -1,0 +1,124 @@
+//! What a sync needs to be rolled back after its process has died: a directory of root's, and a guard process.
+
+use std::fs::{self, File, TryLockError};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+use super::balancer::Balancer;
+use super::trust;
+use crate::cli::DEFAULT_CONFIG;
+
+/// Not below the state directory, which belongs to the daemon's user.
+const SYSTEM_DIRECTORY: &str = "/var/lib/vipward-sync";
+/// A killed sync can release its lock slightly after its guard has started.
+const LOCK_ATTEMPTS: u32 = 20;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The directory with the rollback record and the replaced files.
+pub(super) struct Records {
+    pub(super) directory: PathBuf,
+}
+
+/// What a rollback must reload. It is stored for the duration of a sync, because `vipward.toml` may already contain
+/// the peer's commands when the rollback runs.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Reloads {
+    pub(super) balancer: Option<Balancer>,
+    /// Whether the daemon may have loaded the new `vipward.toml`.
+    pub(super) daemon: bool,
+}
+
+impl Records {
+    /// The records for the daemon with the configuration file `config`.
+    pub(super) fn of(config: &Path) -> Result<Self> {
+        let config = std::path::absolute(config)?;
+        let directory = match config == Path::new(DEFAULT_CONFIG) {
+            true => SYSTEM_DIRECTORY.into(),
+            false => config.with_added_extension("sync"),
+        };
+        Ok(Self { directory })
+    }
+
+    /// Creates the directory, and excludes other syncs until the returned file is closed.
+    pub(super) fn lock(&self) -> Result<File> {
+        let cannot_use = || format!("cannot use {}", self.directory.display());
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.directory)
+            .with_context(cannot_use)?;
+        trust::require_exclusive(&self.directory)?;
+
+        let lock = File::open(&self.directory).with_context(cannot_use)?;
+        for _ in 0..LOCK_ATTEMPTS {
+            match lock.try_lock() {
+                Ok(()) => return Ok(lock),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_DELAY),
+                Err(TryLockError::Error(error)) => return Err(error).with_context(cannot_use),
+            }
+        }
+        bail!("a sync is already running on this node; wait until it has ended")
+    }
+
+    pub(super) fn is_unfinished(&self) -> Result<bool> {
+        self.file()
+            .try_exists()
+            .with_context(|| format!("cannot read {}", self.directory.display()))
+    }
+
+    pub(super) fn require_finished(&self) -> Result<()> {
+        ensure!(
+            !self.is_unfinished()?,
+            "an earlier sync has not finished; restore the files that it replaced with `sudo vipward sync --recover`"
+        );
+        Ok(())
+    }
+
+    pub(super) fn save(&self, reloads: &Reloads) -> Result<()> {
+        vipward_sys::file::replace(&self.file(), &serde_json::to_vec(reloads)?, 0o600)
+            .with_context(|| format!("cannot write {}", self.file().display()))
+    }
+
+    pub(super) fn load(&self) -> Result<Reloads> {
+        let cannot_read = || format!("cannot read {}", self.file().display());
+        let bytes = vipward_sys::file::read(self.file()).with_context(cannot_read)?;
+        serde_json::from_slice(&bytes).with_context(cannot_read)
+    }
+
+    pub(super) fn mark_finished(&self) -> Result<()> {
+        fs::remove_file(self.file())
+            .with_context(|| format!("cannot remove {}", self.file().display()))
+    }
+
+    fn file(&self) -> PathBuf {
+        self.directory.join("reloads.json")
+    }
+}
+
+/// A process that runs `vipward sync --recover` if this process dies without dropping the guard, as with SIGKILL.
+pub(super) struct RecoveryGuard(Child);
+
+impl RecoveryGuard {
+    pub(super) fn start(config: &Path, socket: &Path) -> Result<Self> {
+        // `read` returns when the kernel closes this process's end of the pipe.
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", r#"read -r _; exec "$0" sync --recover --config="$1" --socket="$2""#]);
+        command.args([&std::env::current_exe()?, config, socket]);
+        command.process_group(0).stdin(Stdio::piped()).stdout(std::io::stderr());
+
+        Ok(Self(command.spawn().context("cannot start /bin/sh")?))
+    }
+}
+
+impl Drop for RecoveryGuard {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,68 @@
+//! `vipward sync` for `vipward.toml`, with real daemons. tests/sync covers the files of a real nginx.
+
+use std::fs;
+use std::path::PathBuf;
+
+use crate::fixture::{Cluster, NAMES, Ran, WITNESS};
+
+fn config_path(cluster: &Cluster, node: usize) -> PathBuf {
+    cluster.plan.path(&format!("{}.toml", NAMES[node]))
+}
+
+fn config(cluster: &Cluster, node: usize) -> String {
+    fs::read_to_string(config_path(cluster, node)).unwrap()
+}
+
+fn sync(cluster: &Cluster, node: usize, options: &[&str]) -> Ran {
+    let path = config_path(cluster, node);
+    cluster.ask(node, &[&["sync", "--config", path.to_str().unwrap()], options].concat())
+}
+
+#[test]
+fn a_standby_and_a_witness_get_the_masters_settings_and_keep_their_own_keys() {
+    let mut cluster = Cluster::settled();
+    cluster.plan.config = cluster.plan.config.replace("lb-b = 100", "lb-b = 90");
+    cluster.plan.file(0);
+    cluster.ask(0, &["reload"]).exits(0);
+
+    for node in [1, WITNESS] {
+        let before = config(&cluster, node);
+        let shown = sync(&cluster, node, &["--dry-run"]).exits(0).stdout;
+        assert!(shown.contains("+priority = { lb-a = 200, lb-b = 90 }"), "{shown}");
+        assert!(sync(&cluster, node, &[]).exits(1).stderr.contains("--yes"));
+        assert_eq!(config(&cluster, node), before);
+
+        assert_eq!(sync(&cluster, node, &["--yes", "--json"]).exits(0).json()["outcome"], "synced");
+        assert_eq!(config(&cluster, node), before.replace("lb-b = 100", "lb-b = 90"));
+        cluster
+            .wait_journal(node, "the sync", |it| it["event"] == "synced" && it["from"] == "lb-a");
+        assert_eq!(sync(&cluster, node, &["--json"]).exits(0).json()["outcome"], "unchanged");
+    }
+
+    cluster.wait_status(1, "is in sync", |it| it["reference"]["consistent"] == true);
+    assert!(sync(&cluster, 0, &["--yes"]).exits(1).stderr.contains("lb-a is the master"));
+    assert!(sync(&cluster, 1, &["--from", "lb-x"]).exits(1).stderr.contains("lb-x"));
+    cluster.assert_undisturbed();
+}
+
+#[test]
+fn a_setting_that_requires_a_restart_is_refused_with_its_procedure() {
+    let mut cluster = Cluster::settled();
+    cluster.kill(1);
+    sync(&cluster, 1, &["--yes"]).exits(3);
+    cluster.plan.config = cluster.plan.config.replace("eu-west-1", "eu-west-2");
+    cluster.start_again(1);
+    cluster.wait_status(1, "is quarantined", |it| it["standing"] == "quarantined");
+    let before = config(&cluster, 1);
+
+    for option in ["--dry-run", "--yes"] {
+        let error = sync(&cluster, 1, &[option, "--from", "lb-a"]).exits(1).stderr;
+        assert!(
+            error.contains("region") && error.contains("Settings that require a restart"),
+            "{error}"
+        );
+    }
+
+    assert_eq!(config(&cluster, 1), before);
+    assert!(cluster.journal(1).iter().all(|it| it["event"] != "reload-refused"));
+}

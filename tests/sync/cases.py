@@ -1,0 +1,269 @@
+"""The cases, in the order in which they run."""
+
+import contextlib
+import subprocess
+from collections.abc import Callable, Iterator
+
+from harness.client import request
+from harness.commands import REPOSITORY
+from harness.waiting import require, wait
+
+from .cluster import CONFIG, Cluster
+
+RESTORED = "every file is as it was"
+RECORDS = "/var/lib/vipward-sync"
+PULL_DROP_IN = "/etc/systemd/system/vipward.service.d/pull.conf"
+ON_TERMINAL = "script -qec 'sudo vipward sync' /dev/null"
+SECOND_SITE = "server { listen 8443 ssl; ssl_certificate /etc/nginx/ssl/new.pem; ssl_certificate_key /etc/nginx/ssl/new.key; }\n"
+NEW_KEY = """mkdir -p /etc/nginx/ssl; cd /etc/nginx/ssl
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=new -keyout new.key -out new.pem"""
+PULL = """[consistency]
+repair = "pull"
+pull_test = "systemd-run --quiet --wait --pipe --collect nginx -t"
+pull_reload = "systemctl reload-or-restart nginx"
+"""
+
+
+def wait_for_version(cluster: Cluster, version: int) -> None:
+    expected = f"{cluster.standby.name} v{version}"
+    wait(f"the response {expected!r}", lambda: request(cluster.standby.address).server == expected, 30)
+
+
+@contextlib.contextmanager
+def without_effect(cluster: Cluster) -> Iterator[None]:
+    """Requires that the standby keeps its files and its old site, and does not leave quarantine even briefly."""
+
+    def probations() -> int:
+        return cluster.standby.shell("vipward events --json").count('"to":"probation"')
+
+    files, earlier = cluster.files(), probations()
+    yield
+
+    changed = set(cluster.files().splitlines()) ^ set(files.splitlines())
+    require(not changed, f"files have changed: {changed}")
+    require(cluster.status()["standing"] == "quarantined" and probations() == earlier, "the standby has left quarantine")
+    wait_for_version(cluster, 1)
+
+
+@contextlib.contextmanager
+def occupied_port(cluster: Cluster, port: int) -> Iterator[None]:
+    cluster.standby.shell(f"systemd-run --unit occupant{port} --socket-property ListenStream=0.0.0.0:{port} sleep 600")
+    yield
+    cluster.standby.shell(f"systemctl stop occupant{port}.socket")
+
+
+@contextlib.contextmanager
+def sync_in_progress(cluster: Cluster) -> Iterator[None]:
+    """Pauses a sync after nginx has loaded the new files, by delaying the end of `systemctl reload`."""
+    standby = cluster.standby
+    standby.write("/etc/systemd/system/nginx.service.d/pause.conf", "[Service]\nExecReload=sh -c 'while test -e /run/pause; do sleep 0.1; done'\n")
+    standby.shell("systemctl daemon-reload; touch /run/pause")
+
+    command = [*standby.enter(), "sh", "-c", "vipward sync --yes & echo $! >/run/sync.pid; wait $!"]
+    with subprocess.Popen(command, env=standby.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        wait_for_version(cluster, 2)
+        yield
+        output, _ = process.communicate(timeout=60)
+
+    require(process.returncode != 0, f"the interrupted sync has succeeded:\n{output}")
+
+
+def a_standby_that_misses_a_rollout_is_quarantined(cluster: Cluster) -> None:
+    cluster.standby.power_off(orderly=True)
+
+    master = cluster.master
+    if cluster.balancer == "nginx":
+        master.write("/etc/nginx/sites-available/new", SECOND_SITE)
+        master.write("/etc/nginx/maps/hosts", "example.org 1;\n")
+        master.shell(f"{NEW_KEY}; cd ..; ln -s ../sites-available/new sites-enabled/; rm snippets/snakeoil.conf; chmod 444 proxy_params")
+    else:
+        master.write(cluster.site, master.read(cluster.site) + "    bind :8443\n")
+    master.write(CONFIG, master.read(CONFIG) + "\n[limits]\nmoves_per_hour = 77\n")
+    master.shell("vipward reload")
+    cluster.roll_out(2)
+
+    cluster.boot_standby()
+
+
+def nothing_changes_without_consent(cluster: Cluster) -> None:
+    with without_effect(cluster):
+        cluster.run("vipward sync --dry-run", f"Change {cluster.site}", "+moves_per_hour = 77", f"systemctl reload {cluster.balancer}")
+        cluster.run(ON_TERMINAL, "[y/N]", "cancelled", answers="\n", succeeds=False)
+        cluster.run("sudo -u vipward vipward sync --yes", "requires root", succeeds=False)
+
+
+def a_configuration_that_the_daemon_could_have_edited_is_refused(cluster: Cluster) -> None:
+    for path in (CONFIG, RECORDS, "/etc/nginx"):
+        with without_effect(cluster):
+            cluster.standby.shell(f"chown vipward {path}")
+            cluster.run("vipward sync --yes", f"{path}, and could", succeeds=False)
+            cluster.standby.shell(f"chown root {path}")
+
+
+def a_failed_test_is_rolled_back(cluster: Cluster) -> None:
+    with without_effect(cluster):
+        cluster.run("vipward sync --yes", 'cannot load certificate "/etc/nginx/ssl/new.pem"', RESTORED, succeeds=False)
+    cluster.standby.shell(NEW_KEY)
+
+
+def a_rejected_reload_is_rolled_back(cluster: Cluster) -> None:
+    log = "/var/log/nginx/error.log" if cluster.balancer == "nginx" else "journalctl -u haproxy"
+    with occupied_port(cluster, 8443), without_effect(cluster):
+        cluster.run("vipward sync --yes", log, RESTORED, succeeds=False)
+
+
+def every_signal_causes_a_rollback(cluster: Cluster) -> None:
+    for name in ("INT", "TERM", "HUP", "KILL"):
+        with without_effect(cluster), sync_in_progress(cluster):
+            access = cluster.standby.shell(f"stat -c '%U %a' {RECORDS} /etc/{{nginx,vipward}}/.vipward-pull")
+            require(access == "root 700\n" * 3, f"the records and staging directories have the owners and modes {access}")
+            cluster.run("vipward sync --yes", "already running", succeeds=False)
+
+            cluster.standby.shell(f"kill -{name} $(</run/sync.pid); rm /run/pause")
+
+
+def a_power_failure_is_rolled_back_at_the_next_boot(cluster: Cluster) -> None:
+    with without_effect(cluster):
+        with sync_in_progress(cluster):
+            # A container's systemd dies first, so the sync could still react to its failed reload.
+            cluster.standby.shell("kill -STOP $(</run/sync.pid)")
+            cluster.standby.power_off()
+        require(" v2" in cluster.standby.read(cluster.site), "the files were restored before the power failed")
+        cluster.boot_standby()
+
+
+def the_standby_is_ready_after_a_sync_and_its_probation(cluster: Cluster) -> None:
+    cluster.run(ON_TERMINAL, "now matches", answers="y\n")
+    cluster.run("vipward wait --timeout 30s")
+    cluster.run("vipward events --json | grep standing-changed | tail -n 1", '"from":"probation"', '"to":"ready"')
+
+    wait_for_version(cluster, 2)
+    cluster.run(f"cat {RECORDS}/pull/previous/files{cluster.site}", " v1")
+    cluster.run("vipward sync --json", '"outcome":"unchanged"')
+
+
+def a_witness_gets_only_the_settings(cluster: Cluster) -> None:
+    witness = cluster.machines[2]
+    witness.shell("vipward sync --yes")
+
+    require("moves_per_hour = 77" in witness.read(CONFIG), "vipward.toml was not copied")
+    require(" v2" not in witness.read(cluster.site), "the site was copied to the witness")
+    cluster.run("vipward sync --yes --from witness", "already matches")
+
+
+def a_new_hook_needs_a_second_answer(cluster: Cluster) -> None:
+    cluster.master.write(CONFIG, cluster.master.read(CONFIG) + '\n[hooks]\non_master = ["/bin/true"]\n')
+    cluster.master.shell("vipward reload")
+
+    cluster.run(ON_TERMINAL, "hooks.on_master is added", "cancelled", answers="y\nn\n", succeeds=False)
+    cluster.run(ON_TERMINAL, "now matches", answers="y\ny\n")
+
+
+def a_private_key_is_named_and_the_other_files_are_copied(cluster: Cluster) -> None:
+    cluster.master.shell("cd /etc/nginx; install -m 644 ssl/new.key bundle; echo 'bob:{PLAIN}b' >htpasswd; for n in {1..300}; do echo $n >maps/$n; done")
+    wait("the master's scan", lambda: "maps/300" in cluster.standby.inside("vipward", "diff", cluster.master.name))
+
+    cluster.run("set -o pipefail; vipward sync --yes | grep -A 20 'Not copied'", "/etc/nginx/bundle is a private key", "still differs", succeeds=False)
+    cluster.run("cd /etc/nginx; test ! -e bundle; cat htpasswd maps/300", "bob", "300")
+    cluster.master.shell("rm /etc/nginx/bundle")
+
+
+def a_load_balancer_that_cannot_start_is_repaired(cluster: Cluster) -> None:
+    cluster.standby.shell(f"systemctl stop {cluster.balancer}; echo invalid >>{cluster.site}")
+    cluster.roll_out(3)
+
+    cluster.run("vipward sync --yes", "now matches")
+    wait_for_version(cluster, 3)
+
+
+def a_load_balancer_without_a_unit_is_reloaded_by_signal(cluster: Cluster) -> None:
+    cluster.standby.shell("systemctl stop nginx; nginx")
+    cluster.roll_out(4)
+
+    cluster.run("vipward sync --yes", "reload signal", "now matches")
+    wait_for_version(cluster, 4)
+    cluster.standby.shell("nginx -s stop; while pidof nginx; do sleep 0.1; done; systemctl start nginx")
+
+
+def wait_fails_after_a_rejected_reload_but_not_for_a_password_file(cluster: Cluster) -> None:
+    cluster.run("echo 'carol:{PLAIN}c' >>/etc/nginx/htpasswd; vipward wait --timeout 30s")
+
+    with occupied_port(cluster, 8444):
+        cluster.run("echo 'server { listen 8444; }' >/etc/nginx/conf.d/x.conf; nginx -tq; systemctl reload nginx")
+        cluster.run("vipward wait --timeout 5s --json", '"condition":"loaded"', "conf.d/x.conf", "/var/log/nginx/error.log", succeeds=False)
+
+    cluster.run("systemctl reload nginx; vipward wait --timeout 30s")
+
+
+def wait_accepts_an_unloaded_acl_only_on_request(cluster: Cluster) -> None:
+    cluster.standby.shell("echo 203.0.113.2 >>/etc/haproxy/blocked.acl")
+
+    cluster.run("vipward wait --timeout 30s --allow-unloaded")
+    cluster.run("vipward wait --timeout 0s", "blocked.acl", "journalctl -u haproxy", succeeds=False)
+
+
+def a_node_that_joins_with_pull_repairs_itself(cluster: Cluster) -> None:
+    cluster.standby.shell("systemctl stop vipward; rm -r /etc/vipward")
+    cluster.master.write(CONFIG, cluster.master.read(CONFIG).replace("[consistency]\n", PULL))
+    cluster.master.shell("vipward reload")
+    cluster.roll_out(5)
+
+    token = cluster.master.shell("vipward init --print-token")
+    cluster.run("vipward init --join --start", "pull.conf", answers=token)
+    cluster.run("vipward wait --timeout 60s")
+    wait_for_version(cluster, 5)
+
+
+def terraforms_script_installs_the_same_drop_in_except_on_a_witness(cluster: Cluster) -> None:
+    script = (REPOSITORY / "terraform/templates/vipward-configure.py").read_text().replace("@SETTINGS@", "{}")
+    configure = "cd /root; python3 -c 'from configure import *; print(set_pull_access(pulled_patterns(sys.stdin.read())))'"
+    settings, witness = cluster.master.read(CONFIG), cluster.machines[2]
+    for machine in (cluster.standby, witness):
+        machine.write("/root/configure.py", script)
+
+    witness.shell(f"{configure}; test ! -e {PULL_DROP_IN}", settings)
+    cluster.run(configure, "False", answers=settings)
+
+    cluster.run(f"mv {PULL_DROP_IN} /root/from-init; {configure}", "True", answers=settings)
+    cluster.run(f"diff <(grep '^[^#]' /root/from-init) <(grep '^[^#]' {PULL_DROP_IN})")
+    cluster.run(f"{configure}; test ! -e {PULL_DROP_IN}", answers=settings.replace('"pull"', '"off"'))
+
+
+def no_request_was_lost(cluster: Cluster) -> None:
+    samples = cluster.client.samples()
+    lost = [sample for sample in samples if not sample.server.startswith(cluster.master.name)]
+
+    print(f"   {len(lost)} of {len(samples)} requests were lost")
+    require(len(samples) > 100 and not lost, f"the first were {lost[:3]}")
+
+
+CASES: dict[str, list[Callable[[Cluster], None]]] = {
+    "nginx": [
+        a_standby_that_misses_a_rollout_is_quarantined,
+        nothing_changes_without_consent,
+        a_configuration_that_the_daemon_could_have_edited_is_refused,
+        a_failed_test_is_rolled_back,
+        a_rejected_reload_is_rolled_back,
+        every_signal_causes_a_rollback,
+        a_power_failure_is_rolled_back_at_the_next_boot,
+        the_standby_is_ready_after_a_sync_and_its_probation,
+        a_witness_gets_only_the_settings,
+        a_new_hook_needs_a_second_answer,
+        a_private_key_is_named_and_the_other_files_are_copied,
+        a_load_balancer_that_cannot_start_is_repaired,
+        a_load_balancer_without_a_unit_is_reloaded_by_signal,
+        wait_fails_after_a_rejected_reload_but_not_for_a_password_file,
+        a_node_that_joins_with_pull_repairs_itself,
+        terraforms_script_installs_the_same_drop_in_except_on_a_witness,
+        no_request_was_lost,
+    ],
+    "haproxy": [
+        a_standby_that_misses_a_rollout_is_quarantined,
+        nothing_changes_without_consent,
+        a_rejected_reload_is_rolled_back,
+        the_standby_is_ready_after_a_sync_and_its_probation,
+        a_load_balancer_that_cannot_start_is_repaired,
+        wait_accepts_an_unloaded_acl_only_on_request,
+        no_request_was_lost,
+    ],
+}
