@@ -86,7 +86,8 @@ def run_case(case: Case, cluster: Cluster) -> None:
 
     wait("the master's new reference", is_scanned)
     if not case.is_away:
-        cluster.shell(standby, f"vipward diff {master}; vipward wait --timeout 60s")
+        option = "--allow-unloaded" if "add acl" in case.both else ""
+        cluster.shell(standby, f"vipward diff {master}; vipward wait --timeout 60s {option}")
     time.sleep(1)  # Two heartbeats carry the master's state to the other nodes.
     cluster.shell(standby, "systemctl restart vipward")
     require_standing(cluster, standby, quarantined=case.quarantined_after_restart, after="the daemon's restart")

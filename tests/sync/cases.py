@@ -2,6 +2,7 @@
 
 import contextlib
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 
 from harness.client import request
@@ -120,6 +121,18 @@ def every_signal_causes_a_rollback(cluster: Cluster) -> None:
             cluster.run("vipward sync --yes", "already running", succeeds=False)
 
             cluster.standby.shell(f"kill -{name} $(</run/sync.pid); rm /run/pause")
+
+
+def files_that_are_rolled_back_do_not_end_the_quarantine(cluster: Cluster) -> None:
+    """With equal settings, the standby matches the master from nginx's reload until the rollback."""
+    settings = cluster.master.read(CONFIG)
+    cluster.master.shell(f"cat >{CONFIG}; vipward reload", cluster.standby.read(CONFIG))
+
+    with without_effect(cluster), sync_in_progress(cluster):
+        time.sleep(3)  # The daemon detects a reload within a second.
+        cluster.standby.shell("kill $(</run/sync.pid); rm /run/pause")
+
+    cluster.master.shell(f"cat >{CONFIG}; vipward reload", settings)
 
 
 def a_power_failure_is_rolled_back_at_the_next_boot(cluster: Cluster) -> None:
@@ -245,6 +258,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_failed_test_is_rolled_back,
         a_rejected_reload_is_rolled_back,
         every_signal_causes_a_rollback,
+        files_that_are_rolled_back_do_not_end_the_quarantine,
         a_power_failure_is_rolled_back_at_the_next_boot,
         the_standby_is_ready_after_a_sync_and_its_probation,
         a_witness_gets_only_the_settings,
