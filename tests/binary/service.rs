@@ -36,6 +36,7 @@ fn a_failing_probe_pages_moves_nothing_and_measures_the_outage() {
         let seen = cluster.wait_status(node, "the alarm", |it| has_alarm(it, "vip-unreachable"));
         assert_eq!(seen["verdict"]["level"], "down");
     }
+    cluster.wait_status(0, "the master's verdict", |it| it["verdict"]["level"] == "down");
     let raised = cluster.wait_journal(WITNESS, "the alarm", |it| it["name"] == "vip-unreachable");
     assert_eq!(raised["severity"], "page");
     let metrics = get(cluster.plan.admin(WITNESS), "/metrics")

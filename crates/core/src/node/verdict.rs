@@ -31,7 +31,8 @@ impl Node {
         let next = able.first().filter(|it| it.obstacle.is_none()).map(|it| it.node);
         let mut finding = self.assess(group, next, now);
         if let Finding::Ok { holder, .. } | Finding::AtRisk { holder, .. } = finding
-            && self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
+            && (self.shared.alarms.contains_key(&AlarmName::VipUnreachable(group.id))
+                || holder == self.shared.config.me && self.all_peer_probes_fail(group))
         {
             finding = Finding::Down(Outage::ProbeFails { holder });
         }
@@ -39,6 +40,18 @@ impl Node {
         let sentence = self.sentence(group, &finding, now).into();
         let (why, remedy, safe) = (advice.why, advice.remedy, advice.safe);
         Verdict { group: group.id, finding, sentence, why, remedy, safe, able }
+    }
+
+    /// Whether every reachable peer that can probe reports `vip-unreachable`. The master cannot probe its own VIP.
+    fn all_peer_probes_fail(&self, group: &Group) -> bool {
+        let fails = |peer| self.has_alarm(peer, AlarmName::VipUnreachable(group.id));
+        let cannot_probe = |peer| {
+            self.has_alarm(peer, AlarmName::ProbeUnanswered(group.id))
+                || self.shared.lvs_report(peer, group.id).is_some()
+        };
+
+        let peers = || self.shared.config.peers().filter(|it| self.shared.live_beat(*it).is_some());
+        peers().any(fails) && peers().all(|peer| fails(peer) || cannot_probe(peer))
     }
 
     /// Assesses a group's health, given that `next` is the standby that would take over if the master failed.

@@ -47,6 +47,25 @@ fn status_line(net: &Net, node: NodeId) -> String {
 }
 
 #[test]
+fn master_reports_an_outage_while_every_peer_that_can_probe_fails() {
+    let mut net = settled([A, B, W].map(checked));
+    let (probe, path) = (ProblemSource::Probe(GroupId(0)), ProblemSource::ProbePath(GroupId(0)));
+
+    for (node, with, is_raised, expected) in [
+        (B, probe, true, Level::Ok),
+        (W, probe, true, Level::Down),
+        (W, probe, false, Level::Ok),
+        (W, path, true, Level::Down),
+        (B, probe, false, Level::Ok),
+    ] {
+        let problems = is_raised.then(|| "status 502".into()).into_iter().collect();
+        net.input(node, Input::Problems { with, problems });
+        net.run(H * 3);
+        assert_eq!(verdict(&net, A).finding.level(), expected, "{}", status_line(&net, A));
+    }
+}
+
+#[test]
 fn failing_end_to_end_probe_of_vip_reports_outage_but_causes_no_failover() {
     let mut net = settled([A, B, W].map(checked));
     let with = ProblemSource::Probe(GroupId(0));

@@ -167,6 +167,14 @@ impl Node {
             Outage::NotForwarding { holder } => {
                 format!("{} holds {what}, but cannot forward an LVS service", name(holder))
             }
+            Outage::ProbeFails { holder } if *holder == self.shared.config.me => {
+                // A heartbeat names a peer's alarms, but not their groups.
+                let scope = if self.groups.len() > 1 { " for at least one group" } else { "" };
+                format!(
+                    "{} has {what}, but the VIP probes from its peers fail{scope}",
+                    name(holder)
+                )
+            }
             Outage::ProbeFails { holder } => {
                 let me = name(&self.shared.config.me);
                 format!("{} has {what}, but the VIP probe from {me} fails", name(holder))
