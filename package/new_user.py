@@ -139,7 +139,7 @@ def on_a_lan() -> None:
 
     # The state of a node on which `init` ran without --start.
     stopped = machines[user.pages[0]]
-    stopped.inside("sh", "-c", "systemctl stop vipward && rm -r /var/lib/vipward")
+    stopped.inside("sh", "-c", "systemctl stop vipward && rm -r /var/lib/vipward && systemctl start nginx")
     output = stopped.inside("sudo", "-u", "vipward", "vipward", "check", "--cloud")
     judged("check --cloud passes before the first start", "" if output.rstrip().rpartition("\n")[2].startswith("READY TO START") else output)
 

@@ -25,6 +25,7 @@ mod consistency;
 mod lvs;
 mod machine;
 mod service;
+mod site;
 
 /// What was understood of the file.
 pub(super) fn show(path: &Path, json: bool) -> Exit {
@@ -132,6 +133,7 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     }
     let status = daemon.status().await;
     service::check(config, *me, status.as_ref().ok()).await;
+    site::check(config, *me, status.as_ref().ok(), &mut findings).await;
     if let (Ok(status), Ok(report)) = (status, daemon.check().await) {
         if let Ok((_, node)) = config.node(name) {
             machine::check_egress_routes(config, node, &mut findings).await;

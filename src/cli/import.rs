@@ -1,4 +1,6 @@
-//! `vipward import`: converts keepalived.conf to vipward.toml. Reads only files.
+//! `vipward import`: converts keepalived.conf to vipward.toml. It runs no script, and changes nothing.
+
+mod discovered;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -57,6 +59,7 @@ pub(super) fn import(args: ImportArgs) -> Exit {
         links: args.link.into_iter().collect(),
         witness: args.witness,
         arbiter: args.arbiter,
+        discovered: None,
         provider: args.provider.map(|cloud| match cloud {
             Cloud::Aws => ImportProvider::Aws,
             Cloud::Announced => ImportProvider::Announced,
@@ -114,5 +117,13 @@ fn convert(
     };
     let sources = files.iter().map(read).collect::<Result<Vec<_>, String>>()?;
     let library = DiskResolver::new(roots, files.iter().map(|(_, path)| Path::new(path)));
-    vipward_import::import(&sources, &library, options).map_err(|why| why.to_string())
+    let import = |options: &ImportOptions| {
+        vipward_import::import(&sources, &library, options).map_err(|why| why.to_string())
+    };
+
+    let output = import(options)?;
+    match discovered::settings(&output.toml) {
+        None => Ok(output),
+        discovered => import(&ImportOptions { discovered, ..options.clone() }),
+    }
 }

@@ -6,6 +6,7 @@ mod diff;
 mod drill;
 mod events;
 mod explain;
+mod fit;
 mod help;
 mod import;
 mod init;

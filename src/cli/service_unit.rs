@@ -5,7 +5,7 @@ use std::process::Command;
 
 use rustix::thread::{Gid, Uid, set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 use vipward_host::consistency::Settings;
-use vipward_manifest::{Accounts, exclusion, toml_string};
+use vipward_manifest::{Accounts, Patterns, exclusion, toml_string};
 
 /// The user in the shipped unit.
 pub(super) const SERVICE_USER: &str = "vipward";
@@ -113,14 +113,27 @@ fn assume(user: Uid, groups: &[Gid]) -> rustix::io::Result<()> {
     set_thread_res_uid(user, user, user)
 }
 
+/// Whether `digest_only` covers a file or a whole directory. Such a path needs access, and not an exclusion.
+pub(super) fn is_digest_only(settings: &Settings, path: &Path) -> bool {
+    let patterns = Patterns::parse_filter(&settings.wanted.digest_only).unwrap_or_default();
+    patterns.matches(path) || patterns.matches(&path.join("file"))
+}
+
 /// How to make the service able to compare `paths`.
 pub(super) fn unreadable_advice<'a>(paths: impl Iterator<Item = &'a Path>) -> String {
     let patterns: Vec<String> = paths.map(|path| toml_string(&exclusion(path))).collect();
     format!(
-        "add {} to `consistency.files` on every node, or let the service read all files: `sudo install -D -m 644 \
-         /usr/share/doc/vipward/examples/read-files.conf {DROP_IN_DIRECTORY}/read-files.conf && sudo systemctl \
-         daemon-reload`",
-        patterns.join(", ")
+        "add {} to `consistency.files` on every node, or let the service read all files: `{}`",
+        patterns.join(", "),
+        read_access_command()
+    )
+}
+
+/// The command that lets the service read all files from its next start.
+pub(super) fn read_access_command() -> String {
+    format!(
+        "sudo install -D -m 644 /usr/share/doc/vipward/examples/read-files.conf {DROP_IN_DIRECTORY}/read-files.conf && \
+         sudo systemctl daemon-reload"
     )
 }
 

@@ -63,6 +63,8 @@ pub(crate) struct AdminHandler {
     pub(super) running_sync: tokio::sync::Mutex<Option<super::sync::RunningSync>>,
     /// When the last preflight ended.
     pub(super) preflight_at: Mutex<Option<Timestamp>>,
+    /// Where the configuration does not fit the load balancer or the LAN.
+    pub(super) site_warnings: Mutex<Vec<String>>,
     /// Why this host could not reply to the clients of an IPv6 VIP.
     pub(super) ipv6_problem: Mutex<Option<vipward_host::kernel::Ipv6Problem>>,
     pub(super) unloaded_file: Mutex<Option<super::unloaded_file::UnloadedFile>>,
@@ -135,6 +137,9 @@ impl AdminHandler {
             },
         );
         document.reboot_warnings.extend(super::unloaded_file::warning(self, &document.node));
+        document
+            .site_warnings
+            .clone_from(&self.site_warnings.lock().unwrap_or_else(PoisonError::into_inner));
         for group in &mut document.groups {
             group.probe = self.probes.borrow().get(&group.name).cloned();
         }

@@ -32,6 +32,7 @@ pub(super) fn spawn(
     context.spawn(watch_results(context.clone(), config.clone(), reasons, metrics.clone()));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
     context.spawn(watch_ipv6(context.me, config.clone(), Arc::clone(handler)));
+    context.spawn(super::site_watch::watch(context.me, config.clone(), Arc::clone(handler)));
     context.spawn(watch_targets(context.clone(), config, Arc::clone(handler)));
     reload
 }

@@ -141,6 +141,7 @@ impl Subsystems {
             running_sync: tokio::sync::Mutex::default(),
             preflight_at: Mutex::default(),
             ipv6_problem: Mutex::default(),
+            site_warnings: Mutex::default(),
             unloaded_file: Mutex::default(),
         });
         context.spawn(super::unloaded_file::watch(

@@ -36,6 +36,7 @@ mod restart_keys;
 mod secondary;
 mod service;
 mod simulated_cloud;
+mod sites;
 mod switchover;
 mod sync;
 mod sync_trust;

@@ -41,8 +41,9 @@ impl Files {
         });
         let targets = self
             .inputs()
-            .filter(|it| it.is_symlink() && is_private(it))
-            .flat_map(|it| it.canonicalize());
+            .filter(|it| it.is_symlink())
+            .flat_map(|it| it.canonicalize())
+            .filter(|it| is_private(it));
         patterns.digest_only =
             combine(private.chain(targets.map(|it| literal_pattern(&it))).collect());
         Some(patterns)

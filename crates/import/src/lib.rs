@@ -74,6 +74,19 @@ pub struct ImportOptions {
     pub arbiter: Option<ImportArbiter>,
     /// The mechanism that moves the VIPs, if known.
     pub provider: Option<ImportProvider>,
+    /// The settings for the load balancer that is running on this node, if there is one.
+    pub discovered: Option<DiscoveredSettings>,
+}
+
+/// The settings that the caller has derived from a running load balancer.
+#[derive(Clone, Debug, Default)]
+pub struct DiscoveredSettings {
+    /// Further lines of TOML for each group, by the group's name.
+    pub group_lines: BTreeMap<String, Vec<String>>,
+    /// Further `[[checks]]` tables, as TOML.
+    pub checks: Vec<String>,
+    /// The keys of `[consistency]`.
+    pub files: vipward_manifest::Recommendation,
 }
 
 /// The result of [`import`].
@@ -100,7 +113,7 @@ pub fn import(
     let plan = cluster::plan(sources, resolver, options)?;
     let main = sources.first().map_or("", |source| &source.text.name);
     Ok(ImportOutput {
-        toml: write::toml(&plan, main),
+        toml: write::toml(&plan, main, options.discovered.as_ref()),
         findings: cluster::findings(&plan),
         gaps: plan.gaps,
     })

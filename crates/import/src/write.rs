@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use vipward_manifest::{Proxy, Recommendation};
 
+use crate::DiscoveredSettings;
 use crate::arbiter::ImportArbiter;
 use crate::checks::CheckKind;
 use crate::lvs::Lvs;
@@ -17,9 +18,11 @@ use crate::plan::{Annotated, Check, Effect, Group, Hooks, LineRange, Plan, Plann
 const COLUMN: usize = 28;
 /// The longest line with a comment.
 const WIDTH: usize = 118;
+/// Matches the line of keepalived.conf that names the node.
+const ROUTER_ID: &str = r"^\s*router_id\s";
 
 /// The whole file.
-pub(crate) fn toml(plan: &Plan, main: &str) -> String {
+pub(crate) fn toml(plan: &Plan, main: &str, discovered: Option<&DiscoveredSettings>) -> String {
     let mut out = TomlWriter { text: String::new(), main: main.into() };
     let gaps = match plan.gaps {
         0 => "There are no gaps.".to_owned(),
@@ -51,6 +54,8 @@ pub(crate) fn toml(plan: &Plan, main: &str) -> String {
     }
     for group in &plan.groups {
         out.group(group);
+        let lines = discovered.and_then(|it| it.group_lines.get(&group.name.value));
+        out.text.extend(lines.into_iter().flatten().map(|line| format!("{line}\n")));
     }
     if let Some(provider) = &plan.provider {
         out.text.push_str("\n[cloud]\n");
@@ -62,11 +67,14 @@ pub(crate) fn toml(plan: &Plan, main: &str) -> String {
     for check in &plan.checks {
         out.check(check);
     }
+    for table in discovered.iter().flat_map(|it| &it.checks) {
+        let _ = writeln!(out.text, "\n# Added for the running load balancer.\n{table}");
+    }
     out.hooks(&plan.hooks);
     if let Some(lvs) = &plan.lvs {
         out.lvs(lvs);
     }
-    out.consistency(plan);
+    out.consistency(plan, discovered);
     out.rest(plan);
     out.text
 }
@@ -340,10 +348,11 @@ impl TomlWriter {
         }
     }
 
-    fn consistency(&mut self, plan: &Plan) {
-        let proxy = monitored_proxy(&plan.checks);
+    fn consistency(&mut self, plan: &Plan, discovered: Option<&DiscoveredSettings>) {
+        let proxy = monitored_proxy(&plan.checks).filter(|_| discovered.is_none());
+        let files = discovered.map(|it| it.files.clone()).or(proxy.map(Recommendation::new));
         let ignores_router_id = plan.lvs.as_ref().is_some_and(|lvs| lvs.differs);
-        if proxy.is_none() && !ignores_router_id {
+        if files.is_none() && !ignores_router_id {
             return;
         }
         self.text.push('\n');
@@ -351,7 +360,7 @@ impl TomlWriter {
             let text = format!(
                 "A check monitors {}, so a node must have the master's files to rejoin. These are the paths of the \
                  distributions' packages; `vipward check --cloud` tests them. If the load balancer reads every file \
-                 of a directory in the last pattern, remove that directory from it.",
+                 of a directory in the last pattern for leftovers, remove that directory from it.",
                 proxy.name()
             );
             self.comment("", &text);
@@ -363,11 +372,11 @@ impl TomlWriter {
             );
         }
         self.text.push_str("[consistency]\n");
-        if let Some(proxy) = proxy {
-            let _ = writeln!(self.text, "{}", Recommendation::new(proxy).to_toml());
-        }
-        if ignores_router_id {
-            self.text.push_str("ignore = ['^\\s*router_id\\s']\n");
+        if let Some(mut files) = files {
+            files.ignore.extend(ignores_router_id.then(|| ROUTER_ID.to_owned()));
+            let _ = writeln!(self.text, "{}", files.to_toml());
+        } else {
+            let _ = writeln!(self.text, "ignore = ['{ROUTER_ID}']");
         }
     }
 

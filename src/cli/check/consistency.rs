@@ -6,7 +6,9 @@ use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings, scan_once};
 use vipward_manifest::{Accounts, EntryName};
 
 use super::super::print::err;
-use super::super::service_unit::{SERVICE_USER, ServiceUnit, unreadable_advice};
+use super::super::service_unit::{
+    SERVICE_USER, ServiceUnit, is_digest_only, read_access_command, unreadable_advice,
+};
 use super::Findings;
 use crate::daemon::NodeIdentity;
 
@@ -54,6 +56,9 @@ pub(super) async fn check(identified: &NodeIdentity, path: &Path, findings: &mut
     }
     for (name, message) in problems {
         let advice = match &name {
+            EntryName::File(path) if is_digest_only(&settings, Path::new(path)) => {
+                format!("; let the service read it: `{}`", read_access_command())
+            }
             EntryName::File(path)
                 if settings.wanted.pid_file.as_deref() != Some(Path::new(path)) =>
             {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use vipward_admin::api::CheckDocument;
 use vipward_config::{Address, Config, Node};
-use vipward_core::NodeId;
+use vipward_core::{CheckEffect, NodeId};
 use vipward_host::checks::{self, CheckOutcome};
 use vipward_host::kernel;
 use vipward_host::prevention::{ena_warning, is_available};
@@ -16,6 +16,8 @@ use crate::daemon;
 
 /// The directories that the systemd unit creates when the service starts.
 const UNIT_DIRECTORIES: [&str; 2] = ["/var/lib/vipward", "/run/vipward"];
+const FATAL_ADVICE: &str =
+    "the check is fatal, so start the service that it tests, or correct the check";
 
 /// Checks the key file and the directories of a node whose daemon is not running.
 pub(super) fn check_stopped_node(config: &Config, findings: &mut Findings) {
@@ -35,7 +37,7 @@ pub(super) fn check_stopped_node(config: &Config, findings: &mut Findings) {
     }
 }
 
-/// Tries every health check once. One that fails may pass when the balancer runs; one that cannot be run never does.
+/// Tries every health check once. A failure is an error if the check is fatal or cannot be run.
 pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findings) {
     let tried = checks::run_once(config, me).await;
     if !tried.is_empty() && rustix::process::geteuid().is_root() {
@@ -44,9 +46,12 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
              -u vipward vipward check --cloud`",
         );
     }
-    for (name, tried) in tried {
+    for ((name, tried), check) in tried.into_iter().zip(config.checks_of(me)) {
         match tried {
             CheckOutcome::Passed => findings.good(format_args!("check {name}: passes")),
+            CheckOutcome::Failed(why) if check.effect == CheckEffect::Fatal => {
+                findings.problem(&format!("check {name}: fails: {why}; {FATAL_ADVICE}"))
+            }
             CheckOutcome::Failed(why) => err(format_args!("warning: check {name}: fails: {why}")),
             CheckOutcome::NotRunnable(why) => findings.problem(&format!("check {name}: {why}")),
         }
@@ -55,9 +60,12 @@ pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findi
 
 /// Reports the health check results of a running daemon.
 pub(super) fn report_checks(checks: &[CheckDocument], findings: &mut Findings) {
-    for CheckDocument { name, state, reason, runs, .. } in checks {
+    for CheckDocument { name, state, reason, runs, fatal, .. } in checks {
         match (reason, runs) {
             (None, _) => findings.good(format_args!("check {name}: {state}")),
+            (Some(why), true) if *fatal && state != "passing" => {
+                findings.problem(&format!("check {name}: {state}: {why}; {FATAL_ADVICE}"))
+            }
             (Some(why), true) => err(format_args!("warning: check {name}: {state}: {why}")),
             (Some(why), false) => findings.problem(&format!("check {name}: {why}")),
         }

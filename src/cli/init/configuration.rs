@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use vipward_manifest::{Proxy, Recommendation, toml_string as quoted};
+use vipward_manifest::toml_string as quoted;
 use vipward_sys::http::HttpTarget;
 
-use super::health_check::{BAD_REQUEST, INVALID_LENGTH, Protocol};
-use super::plan::{GROUP, Node, Plan, Probe};
+use super::plan::{GROUP, Node, Plan};
 use super::values::{Arbiter, Vip};
+use crate::cli::fit::{CheckTable, Probe};
 
 /// Returns the file's text, which the caller must validate.
 pub(super) fn render(plan: &Plan) -> String {
@@ -35,7 +35,11 @@ pub(super) fn render(plan: &Plan) -> String {
         let endpoint = if plan.is_ec2() { endpoint.as_str() } else { "" };
         tables.push(format!("[cloud]\nregion = {}{endpoint}", quoted(region)));
     }
-    tables.extend(plan.balancer.proxy().map_or_else(|| lvs(plan), |it| proxy(plan, it)));
+    tables.extend(plan.service.checks.iter().map(CheckTable::to_toml));
+    match &plan.service.files {
+        Some(files) => tables.push(format!("[consistency]\n{}", files.to_toml())),
+        None => tables.extend(lvs(plan)),
+    }
     format!("{}\n", tables.join("\n\n"))
 }
 
@@ -72,9 +76,9 @@ fn group(plan: &Plan) -> String {
     ];
     if plan.seamless == Some(true) {
         lines.push("seamless = true".to_owned());
-        lines.extend((![80, 443].contains(&plan.port)).then(|| format!("ports = [{}]", plan.port)));
+        lines.extend(plan.service.bridged_ports().map(|ports| format!("ports = {ports:?}")));
     }
-    lines.extend(plan.probe.as_ref().map(probe));
+    lines.extend(plan.service.probe.as_ref().map(Probe::to_toml));
     lines.join("\n")
 }
 
@@ -97,53 +101,10 @@ fn address(plan: &Plan, vip: &Vip) -> String {
     }
 }
 
-fn probe(Probe { target, status }: &Probe) -> String {
-    let mut keys = vec![format!("url = {}", quoted(&target.to_string()))];
-    // A certificate rarely names an IP address.
-    if target.is_https() && target.server_name().parse::<IpAddr>().is_ok() {
-        keys.push("insecure = true".to_owned());
-    }
-    keys.extend(status.map(|status| format!("status = [200, 301, 302, {status}]")));
-    format!("probe.http = {{ {} }}", keys.join(", "))
-}
-
 fn route(destination: &str, tables: &[String]) -> String {
     let tables: Vec<String> = tables.iter().map(|table| quoted(table)).collect();
     let (destination, tables) = (quoted(destination), tables.join(", "));
     format!("kind = \"route\", destination = {destination}, route_tables = [{tables}]")
-}
-
-fn check(name: &str, keys: &str) -> String {
-    format!("[[checks]]\nname = \"{name}\"\n{keys}\nfatal = true")
-}
-
-/// The checks and consistency settings of nginx or HAProxy, with the paths of the distributions' packages.
-fn proxy(plan: &Plan, proxy: Proxy) -> Vec<String> {
-    let program = proxy.name();
-    let mut tables = vec![match &plan.health_url {
-        Some(url) => check("health", &format!("http = {}", quoted(url))),
-        None => check(&format!("{program}-port"), &port_check(plan, program)),
-    }];
-    // The bridge serves clients during a restart, so a longer grace period costs them nothing.
-    let grace = if plan.seamless == Some(true) { "5s" } else { "500ms" };
-    let keys = format!("process = \"{program}\"\ngrace = \"{grace}\"");
-    tables.push(check(&format!("{program}-process"), &keys));
-    let files = plan.files.clone().unwrap_or_else(|| Recommendation::new(proxy));
-    tables.push(format!("[consistency]\n{}", files.to_toml()));
-    tables
-}
-
-fn port_check(plan: &Plan, program: &str) -> String {
-    let address = plan.local_service();
-    let url = match plan.protocol {
-        Protocol::Http => format!("url = \"http://{address}/\""),
-        Protocol::Https => format!("url = \"https://{address}/\", insecure = true"),
-        Protocol::Tcp => return format!("tcp = \"{address}\""),
-    };
-    format!(
-        "# {program} rejects this malformed request itself, so the check does not depend on a backend.\n\
-         http = {{ {url}, headers = {{ Content-Length = \"{INVALID_LENGTH}\" }}, status = [{BAD_REQUEST}] }}"
-    )
 }
 
 /// The LVS services. They are part of `vipward.toml`, which the consistency check always compares.

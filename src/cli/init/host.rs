@@ -1,20 +1,25 @@
 //! What `vipward init` finds on the machine where it runs.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use vipward_aws::ec2;
 use vipward_config::Address;
+use vipward_discovery::{Discovery, Proxy};
 
 use super::install::Target;
 use super::values::Balancer;
-use crate::cli::block_on;
+use crate::cli::{block_on, fit};
 use crate::daemon::NodeIdentity;
+use crate::site::Ports;
 
 /// The facts that determine the dialogue's defaults and the warnings. Empty if the machine is not a node.
 #[derive(Debug, Default)]
 pub(super) struct HostFacts {
     /// The load balancer that is running.
     pub(super) balancer: Option<Balancer>,
+    /// The main TCP port of that load balancer.
+    pub(super) port: Option<u16>,
     /// The public IP of the primary private address. It comes from instance metadata, because the node has no IAM
     /// permissions yet.
     pub(super) public_ip: Option<String>,
@@ -25,11 +30,18 @@ impl HostFacts {
         if !target.is_node() {
             return Self::default();
         }
-        let pid_files =
-            [("/run/nginx.pid", Balancer::Nginx), ("/run/haproxy.pid", Balancer::Haproxy)];
-        let running = pid_files.into_iter().find(|(path, _)| Path::new(path).exists());
+
+        let (found, any) = (Discovery::run(), [Ipv4Addr::UNSPECIFIED.into()]);
+        let running = fit::choose(&found, None, None, &any);
+        let ports = running.into_iter().flat_map(|it| Ports::of(&it.listeners, &any).tcp);
+        let port = ports.min_by_key(|it| ![80, 443].contains(it));
+        let balancer = running.map(|it| match it.proxy {
+            Proxy::Nginx => Balancer::Nginx,
+            Proxy::Haproxy => Balancer::Haproxy,
+        });
+
         let public_ip = block_on(ec2::primary_public_ip()).ok().flatten();
-        Self { balancer: running.map(|(_, balancer)| balancer), public_ip }
+        Self { balancer, port, public_ip }
     }
 
     /// What would keep this node from serving as configured, with the fix.

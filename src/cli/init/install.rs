@@ -8,7 +8,7 @@ use vipward_transport::Keys;
 
 use super::files::{self, NewFile};
 use super::token::Token;
-use super::{Failure, consistency, system};
+use super::{Failure, site, system};
 use crate::cli::service_unit::SERVICE_USER;
 use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
@@ -32,6 +32,8 @@ pub(super) struct Installation {
     pub(super) node: Option<NodeIdentity>,
     /// The paths of the new files.
     pub(super) files: Vec<String>,
+    /// Where the configuration does not fit this node.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Target {
@@ -78,7 +80,7 @@ impl Target {
             Self::Node { service_user } => (Some(self.identify(&config)?), Some(*service_user)),
             Self::Directory(_) => (None, None),
         };
-        node.iter().try_for_each(consistency::require_readable)?;
+        let examination = node.as_ref().map(site::examine).transpose()?.unwrap_or_default();
         let key =
             NewFile { path: self.path(KEY_FILE), contents: token.key.clone(), mode: 0o600, owner };
         let mut new = vec![key];
@@ -93,11 +95,13 @@ impl Target {
             };
             new.push(NewFile::public(path, contents));
         }
+        new.extend(examination.ordering);
         // Last, because the unit does not start without this file.
         new.push(NewFile::public(self.path(CONFIG_FILE), token.configuration.clone()));
         let created = files::create_all(&new).map_err(Failure::Failed)?;
         Ok(Installation {
             node,
+            warnings: examination.warnings,
             files: created.iter().map(|it| it.path.display().to_string()).collect(),
         })
     }

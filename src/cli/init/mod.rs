@@ -6,9 +6,7 @@
 //! ```
 
 mod configuration;
-mod consistency;
 mod files;
-mod health_check;
 mod host;
 mod install;
 mod next_steps;
@@ -18,6 +16,8 @@ mod policy;
 mod preflight;
 mod pull_drop_in;
 mod questions;
+mod service;
+mod site;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -34,8 +34,9 @@ use self::host::HostFacts;
 use self::install::{CONFIG_FILE, Installation, KEY_FILE, POLICY_FILE, SYSTEM_DIRECTORY, Target};
 use self::options::ClusterArgs;
 use self::plan::Plan;
+use self::service::Service;
 use self::token::Token;
-use super::{Exit, block_on, print};
+use super::{Exit, block_on, fit, print};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {
@@ -106,17 +107,28 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     }
     let interfaces = look_up(&cluster)?;
     let mut plan = Plan::new(cluster, &interfaces).map_err(Failure::Usage)?;
-    let weak_check = health_check::adapt(&mut plan, target.is_node());
     let key = Keys::generate()
         .map_err(|error| Failure::Failed(format!("cannot generate random numbers: {error}")))?;
     let mut token = Token { configuration: configuration::render(&plan), key: format!("{key}\n") };
-    consistency::adapt(&mut plan, &mut token, &target)?;
+
+    let assumed = install::validate(&token).map_err(Failure::Usage)?;
+    let me = if target.is_node() {
+        Some(target.identify(&assumed)?.me)
+    } else {
+        fit::local_node(&assumed)
+    };
+    let me = me.filter(|me| assumed.groups.iter().any(|it| it.includes(*me)));
+    plan.service = Service::fitted(&plan, &assumed, me).map_err(Failure::Failed)?;
+    token.configuration = configuration::render(&plan);
+
     let policy = policy::document(&plan).as_ref().map(policy::render);
     let policy_path = policy.is_some().then(|| target.path(POLICY_FILE));
-    let installation = target.install(&token, policy)?;
-    weak_check.iter().for_each(|warning| print::err(format_args!("warning: {warning}")));
+    let mut installation = target.install(&token, policy)?;
+    installation.warnings.retain(|it| !plan.service.warnings.contains(it));
+    installation.warnings.append(&mut plan.service.warnings);
 
-    let mut steps = next_steps::preparations(&plan, policy_path.as_deref());
+    let mut steps = Vec::from_iter(plan.service.summary.clone().filter(|_| !json));
+    steps.extend(next_steps::preparations(&plan, policy_path.as_deref()));
     // Redirected output often ends in a log, which must not contain the key.
     let shown = (io::stdout().is_terminal() && !json).then(|| token.encode());
     let name = installation.node.as_ref().map(|it| it.name.as_str());
@@ -140,7 +152,7 @@ fn join(InitArgs { start, dir, json, .. }: InitArgs) -> Result<Exit, Failure> {
 
 /// Prints the next steps, which remain valid if the service then fails to start.
 fn finish(
-    Installation { node, files }: &Installation,
+    Installation { node, files, warnings }: &Installation,
     host: &HostFacts,
     mut steps: Vec<String>,
     start: bool,
@@ -154,7 +166,7 @@ fn finish(
         let written: String = files.iter().map(|path| format!("Wrote {path}\n")).collect();
         printed = print::out(format_args!("{written}\n{}", steps.join("\n\n")));
     }
-    for warning in node.iter().flat_map(|it| host.warnings(it)) {
+    for warning in warnings.iter().cloned().chain(node.iter().flat_map(|it| host.warnings(it))) {
         print::err(format_args!("warning: {warning}"));
     }
     if start {

@@ -77,11 +77,12 @@ fn ports(plan: &Plan) -> String {
             "UDP 4789 between the load balancers (LVS connection synchronization)".to_owned(),
         );
     }
-    lines.push(format!("TCP {} from clients to the load balancers", plan.port));
+    lines.extend(plan.service.ports.firewall_rules());
     lines.extend(
-        plan.probe
+        plan.service
+            .probe
             .iter()
-            .map(|it| format!("TCP {} from all nodes to the VIP (probe)", it.target.port())),
+            .map(|it| format!("TCP {} from all nodes to the VIP (probe)", it.port)),
     );
     if plan.endpoint_url.is_none() && (plan.is_ec2() || plan.arbiter.is_some()) {
         lines.push(

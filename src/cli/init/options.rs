@@ -35,15 +35,14 @@ pub(super) struct ClusterArgs {
     #[arg(long, value_name = "URL")]
     #[allow(clippy::option_option, reason = "this is how clap declares an optional value")]
     pub(super) probe: Option<Option<HttpTarget>>,
-    /// The load balancer software. Default: nginx.
+    /// The load balancer software. Default: the one that is running, or else nginx.
     #[arg(long, value_name = "SOFTWARE", ignore_case = true)]
     pub(super) balancer: Option<Balancer>,
-    /// The load balancer's TCP port. Default: 80.
+    /// The load balancer's main TCP port. Default: one on which it is listening, or else 80.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) port: Option<u16>,
-    /// The URL for the load balancer's health check. It must not depend on a backend. Default: an HTTP request to
-    /// `--port`, or a TCP connection if the load balancer is not known to respond to HTTP there. With `--balancer lvs`,
-    /// the URL's path is requested from each real server.
+    /// The URL for the load balancer's health check. It must not depend on a backend. Default: a request that the
+    /// load balancer answers itself. With `--balancer lvs`, the URL's path is requested from each real server.
     #[arg(long, value_name = "URL")]
     pub(super) health_url: Option<String>,
     /// With `--balancer lvs`, the real servers, each as IP or IP:PORT.

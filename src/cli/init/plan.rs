@@ -1,12 +1,12 @@
 //! The cluster that the options describe, with every node named and every instance ID resolved.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use vipward_aws::ec2::PrimaryInterface;
 use vipward_sys::http::HttpTarget;
 
-use super::health_check::Protocol;
 use super::options::{ClusterArgs, DEFAULT_PORT};
+use super::service::Service;
 use super::values::{Arbiter, Balancer, Host, Vip, default_link};
 
 /// The name of the cluster's only group.
@@ -21,12 +21,14 @@ pub(super) struct Plan {
     pub(super) vips: Vec<Vip>,
     /// `None` if the bridge would cover no VIP.
     pub(super) seamless: Option<bool>,
-    pub(super) probe: Option<Probe>,
+    /// The requested URL. `service` has the probe that is written.
+    pub(super) probe: Option<HttpTarget>,
     pub(super) balancer: Balancer,
-    /// The files of Nginx or HAProxy that are compared, if they differ from the usual ones.
-    pub(super) files: Option<vipward_manifest::Recommendation>,
+    /// Whether the user has named the software. Otherwise, the running one replaces the default.
+    pub(super) is_balancer_given: bool,
     pub(super) port: u16,
-    pub(super) protocol: Protocol,
+    pub(super) given_port: Option<u16>,
+    pub(super) service: Service,
     pub(super) health_url: Option<String>,
     pub(super) real_servers: Vec<String>,
     /// The real servers' route tables, whose default route moves with the VIP.
@@ -35,12 +37,6 @@ pub(super) struct Plan {
     pub(super) client_subnets: Vec<String>,
     pub(super) region: Option<String>,
     pub(super) endpoint_url: Option<String>,
-}
-
-pub(super) struct Probe {
-    pub(super) target: HttpTarget,
-    /// An error status that is the service's normal response.
-    pub(super) status: Option<u16>,
 }
 
 pub(super) struct Node {
@@ -67,7 +63,7 @@ impl Plan {
             );
         }
         let probe = args.probe.clone().map(|url| {
-            url.or_else(|| args.default_probe()).map(|target| Probe { target, status: None }).ok_or(
+            url.or_else(|| args.default_probe()).ok_or(
                 "--probe requires a URL, such as http://203.0.113.1/, because the VIP's address or protocol is not known",
             )
         });
@@ -80,7 +76,7 @@ impl Plan {
             return Err("--real-servers requires --balancer lvs".to_owned());
         }
         let port = args.port.unwrap_or(DEFAULT_PORT);
-        Ok(Self {
+        let plan = Self {
             seamless: args.can_bridge().then_some(args.seamless),
             probe: probe.transpose()?,
             cluster: args.cluster,
@@ -89,16 +85,18 @@ impl Plan {
             arbiter: args.arbiter,
             vips: args.vips,
             balancer,
-            files: None,
+            is_balancer_given: args.balancer.is_some(),
             port,
-            protocol: Protocol::usual_on(port),
+            given_port: args.port,
+            service: Service::default(),
             health_url: args.health_url,
             real_servers: args.real_servers,
             server_tables: args.route_tables,
             client_subnets: args.client_subnets,
             region: args.region,
             endpoint_url: args.endpoint_url,
-        })
+        };
+        Ok(Self { service: Service::assumed(&plan), ..plan })
     }
 
     /// All route tables in which the cluster replaces a route.
@@ -127,9 +125,13 @@ impl Plan {
     }
 
     /// The loopback address and port of the load balancer.
-    pub(super) fn local_service(&self) -> String {
-        let host = if self.has_ipv6() && self.is_ec2() { "[::1]" } else { "127.0.0.1" };
-        format!("{host}:{}", self.port)
+    pub(super) fn local_service(&self) -> SocketAddr {
+        let ip = if self.has_ipv6() && self.is_ec2() {
+            Ipv6Addr::LOCALHOST.into()
+        } else {
+            Ipv4Addr::LOCALHOST.into()
+        };
+        SocketAddr::new(ip, self.port)
     }
 
     /// The interfaces of the load balancers, if all are known.

@@ -102,7 +102,8 @@ impl Dialogue<'_> {
             })?;
         }
         if self.args.port.is_none() {
-            self.ask("The service's TCP port", Some(&DEFAULT_PORT.to_string()), |args, text| {
+            let default = host.port.unwrap_or(DEFAULT_PORT).to_string();
+            self.ask("The service's TCP port", Some(&default), |args, text| {
                 let port: NonZeroU16 =
                     text.parse().map_err(|_| "enter a number from 1 to 65535")?;
                 args.port = Some(port.get());

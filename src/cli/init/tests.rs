@@ -204,6 +204,7 @@ fn answered(options: &str, host: &HostFacts, answers: &[&str]) -> String {
 fn each_invalid_answer_is_asked_again_and_the_defaults_are_the_recommendations() {
     let host = HostFacts {
         balancer: Some(values::Balancer::Haproxy),
+        port: None,
         public_ip: Some("192.0.2.7".into()),
     };
     let answers: [&[&str]; 10] = [
@@ -262,7 +263,7 @@ fn several_vips_share_one_group_and_one_policy() {
     let config = validated(&plan);
     assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     assert_eq!(config.groups[0].addresses.len(), 3);
-    assert_eq!(config.groups[0].seamless.as_ref().unwrap().ports, [8443]);
+    assert_eq!(config.groups[0].seamless.as_ref().unwrap().ports, [80, 443, 8443]);
     let policy = policy::document(&plan).unwrap().to_string();
     assert!(policy.contains("eipalloc-0def") && policy.contains("AssignPrivateIpAddresses"));
     let steps = next_steps::preparations(&plan, None).concat();
@@ -273,8 +274,9 @@ fn several_vips_share_one_group_and_one_policy() {
 
 #[test]
 fn a_check_that_cannot_detect_a_frozen_load_balancer_causes_a_warning() {
-    let mut plan = planned(&format!("{NODES} --witness 10.0.3.10 --vip eipalloc-0abc --port 5432"));
-    assert!(health_check::adapt(&mut plan, false).unwrap().contains("frozen"));
+    let plan = planned(&format!("{NODES} --witness 10.0.3.10 --vip eipalloc-0abc --port 5432"));
+    let warnings = Service::fitted(&plan, &validated(&plan), None).unwrap().warnings.concat();
+    assert!(warnings.contains("frozen") && warnings.contains("/run/nginx.pid"), "{warnings}");
     assert!(configuration::render(&plan).contains("tcp = \"127.0.0.1:5432\""));
     assert!(arguments("--vip secondary-ip=10.0.1.50 --port 5432").default_probe().is_none());
 }

@@ -39,7 +39,7 @@ pub(super) fn write(text: &mut String, status: &StatusDocument) -> std::fmt::Res
         write_group(text, group)?;
     }
     short::write_pending(text, status)?;
-    short::write_reboot_warnings(text, status)?;
+    short::write_warnings(text, status)?;
     short::write_probes(text, &status.groups)?;
     if let Some(lvs) = &status.lvs {
         write_lvs(text, lvs)?;

@@ -77,7 +77,7 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     write_nodes(page, status, groups)?;
     super::bridge::write(page, status)?;
     write_pending(page, status)?;
-    write_reboot_warnings(page, status)?;
+    write_warnings(page, status)?;
     write_probes(page, groups)?;
     write_reasons(page, &status.checks)?;
     write_alarms(page, &status.alarms, groups.len() > 1)?;
@@ -120,9 +120,10 @@ fn roles(groups: &[GroupDocument]) -> String {
 }
 
 /// The nodes that their next reboot would quarantine.
-pub(super) fn write_reboot_warnings(page: &mut String, status: &StatusDocument) -> fmt::Result {
-    for warning in &status.reboot_warnings {
-        writeln!(page, "\n{BAD}warning{BAD:#}: {}", warning.message)?;
+pub(super) fn write_warnings(page: &mut String, status: &StatusDocument) -> fmt::Result {
+    for warning in status.reboot_warnings.iter().map(|it| &it.message).chain(&status.site_warnings)
+    {
+        writeln!(page, "\n{BAD}warning{BAD:#}: {warning}")?;
     }
     Ok(())
 }

@@ -77,6 +77,9 @@ pub struct StatusDocument {
     /// Notes about the `[consistency]` settings, such as a pattern that matches no file.
     #[serde(default)]
     pub remarks: Vec<String>,
+    /// Where `vipward.toml` does not fit this node's load balancer or network, such as a parsed file that is not compared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub site_warnings: Vec<String>,
     /// The state of LVS in this node's kernel.
     #[serde(default)]
     pub lvs: Option<LvsDocument>,

@@ -268,7 +268,9 @@ fn weight_moves(path: &str, raw: &RawCheck, config: &RawConfig, diagnostics: &mu
         .filter(concerned)
         .filter_map(|group| group.name.clone())
         .collect();
-    if !still.is_empty() {
+
+    // The smallest weight marks a check that is only meant to report.
+    if !still.is_empty() && raw.weight != Some(1) {
         let still = either(&still).replace(" or ", " and ");
         diagnostics.warn(
             &format!("{path}.weight"),

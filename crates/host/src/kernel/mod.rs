@@ -13,6 +13,7 @@ mod interface;
 mod inventory;
 mod ipv6_flags;
 mod ipv6_support;
+mod owners;
 mod permit;
 mod reconciler;
 mod repair_limit;
@@ -30,6 +31,7 @@ pub use default_route::watch_default_routes;
 pub use egress::{EgressMismatch, egress_mismatches};
 pub(crate) use inventory::{forget_addresses, recorded_addresses};
 pub use ipv6_support::{Ipv6Problem, ipv6_network_problem, ipv6_problems};
+pub use owners::address_owners;
 pub(crate) use permit::LeftoverTables;
 pub use permit::{
     AnnouncedAddresses, PermitError, PermitThread, PermitTimes, Permits, remove_unused_fence,

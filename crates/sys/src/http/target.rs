@@ -72,6 +72,15 @@ impl HttpTarget {
         Self { options: Arc::new(options), ..self }
     }
 
+    /// The same request, sent to `address` instead of the URL's host and port.
+    #[must_use]
+    pub fn sent_to(&self, address: std::net::SocketAddr) -> Option<Self> {
+        let options =
+            HttpOptions { host: Some(self.host_header().clone()), ..(*self.options).clone() };
+        let authority = address.to_string().parse().ok()?;
+        Some(Self { authority, ..self.clone() }.with_options(options))
+    }
+
     /// Whether the URL is an `https://` URL.
     #[must_use]
     pub fn is_https(&self) -> bool {

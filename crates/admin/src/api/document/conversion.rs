@@ -124,6 +124,7 @@ impl StatusDocument {
                 .collect(),
             cloud: if around.is_simulated { "simulated" } else { "aws" }.to_owned(),
             remarks: around.remarks.to_vec(),
+            site_warnings: Vec::new(),
             lvs: around.lvs.clone().map(|lvs| LvsDocument {
                 followed: status.followed.map(|it| LvsSyncDocument {
                     known: it.known,

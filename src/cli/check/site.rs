@@ -1,0 +1,111 @@
+//! The part of `vipward check --cloud` that compares the configuration with the running load balancer and the LAN.
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use vipward_admin::api::StatusDocument;
+use vipward_config::{Config, Group};
+use vipward_core::NodeId;
+use vipward_discovery::{Balancer, Discovery};
+use vipward_host::consistency::Settings;
+use vipward_manifest::{EntryName, ExternalInputs, Scanner, printable};
+use vipward_sys::http::HttpClient;
+
+use super::Findings;
+use crate::cli::fit;
+use crate::cli::print::err;
+use crate::site::{self, GapKind};
+
+pub(super) async fn check(
+    config: &Config,
+    me: NodeId,
+    status: Option<&StatusDocument>,
+    findings: &mut Findings,
+) {
+    let groups: Vec<&Group> = config.groups.iter().filter(|it| it.includes(me)).collect();
+    if groups.is_empty() {
+        return;
+    }
+
+    let found = spawn_blocking(Discovery::run).await.unwrap_or_default();
+    let mut errors = Vec::from_iter(ineffective_comparison(config, me));
+    let mut warnings = site::conflicts_on_lan(config, me).await;
+
+    if let Some(balancer) = site::monitored(config, me, &found) {
+        findings.good(format_args!("load balancer: {}", fit::headline(balancer)));
+        warnings.extend(fit::incomplete(balancer));
+        for gap in site::gaps(config, me, balancer) {
+            let list = if gap.kind == GapKind::Ineffective { &mut errors } else { &mut warnings };
+            list.push(gap.message);
+        }
+        for group in groups {
+            warnings.extend(try_probe(config, group, me, balancer, findings).await);
+        }
+    } else if !config.consistency.files.is_empty() {
+        warnings.push(format!(
+            "the load balancer's files and listeners are unknown: {}",
+            fit::why_unknown(&found)
+        ));
+    }
+
+    // The daemon has capabilities that this command may lack.
+    for warning in status.iter().flat_map(|it| &it.site_warnings) {
+        let problem = warning.split(';').next().unwrap_or_default();
+        if !warnings.iter().chain(&errors).any(|it| it.starts_with(problem)) {
+            warnings.push(warning.clone());
+        }
+    }
+
+    warnings.iter().for_each(|it| err(format_args!("warning: {it}")));
+    errors.iter().for_each(|it| findings.problem(it));
+}
+
+/// Why `[consistency]` could not detect a missed change, whichever software the load balancer is.
+fn ineffective_comparison(config: &Config, me: NodeId) -> Option<String> {
+    let wanted = Settings::new(config, me).wanted;
+    let mut scanner = Scanner::new(vipward_manifest::Settings::parse(&wanted).ok()?);
+    let manifest = scanner.scan(&ExternalInputs::default());
+    let has_files = manifest.entries.keys().any(|it| matches!(it, EntryName::File(_)));
+
+    let problem = if scanner.is_stopped() {
+        "`applied.pid_file` names no running load balancer; start the load balancer, or correct the path"
+    } else if !wanted.files.is_empty() && !has_files {
+        "`files` matches no file; list the load balancer's configuration there"
+    } else {
+        return None;
+    };
+    Some(format!("[consistency] cannot take effect, because {problem}"))
+}
+
+/// Sends the probe's request to this node's load balancer. A failure is only a warning, because a backend may be down.
+async fn try_probe(
+    config: &Config,
+    group: &Group,
+    me: NodeId,
+    balancer: &Balancer,
+    findings: &mut Findings,
+) -> Option<String> {
+    let (probe, name) = (group.probe.as_ref()?, &group.name);
+    let (destinations, port) = (site::destinations(config, group, me), probe.target.port());
+    let local = fit::local_addresses().await;
+
+    let listeners = balancer.listeners.iter().filter(|it| it.is_tcp() && it.address.port() == port);
+    let mut listeners = listeners.filter(|it| destinations.iter().any(|ip| it.accepts(*ip)));
+    let Some(address) = listeners.find_map(|it| fit::client_address(it, &local)) else {
+        return Some(format!(
+            "probe of group {name}: not tested, because no known listener on port {port} is reachable without the VIP"
+        ));
+    };
+
+    let why =
+        match timeout(probe.timeout, HttpClient::new(probe.target.sent_to(address)?).get()).await {
+            Ok(Ok(())) => {
+                findings.good(format_args!("probe of group {name}: passes on {address}"));
+                return None;
+            }
+            Ok(Err(error)) => printable(&error.to_string()),
+            Err(_) => format!("no response within {:?}", probe.timeout),
+        };
+    Some(format!(
+        "probe of group {name}: fails on {address}: {why}; if the site is working, set `host` or `status` in `probe.http`"
+    ))
+}

@@ -1,0 +1,316 @@
+//! Chooses health checks that pass on the running load balancer.
+//!
+//! The kernel accepts TCP connections for a frozen process, and an ordinary request would test the backends, which a
+//! failover cannot repair. The default check therefore sends a malformed request, which the load balancer rejects itself.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr, TcpStream};
+
+use vipward_discovery::{Listener, Protocol, Proxy, Purpose};
+use vipward_manifest::toml_string;
+use vipward_sys::clock;
+use vipward_sys::http::HttpTarget;
+
+use super::request::{Failure, Request, TIMEOUT};
+use super::{Subject, loopback_address, may_speak_http};
+use crate::site::port_ranges;
+
+const FATAL: &str = "fatal = true";
+/// The smallest effect that a check can have.
+const REPORTING: &str = "weight = 1";
+const MAX_CERTIFICATE_CHECKS: usize = 8;
+/// The first port that is suggested for a health listener.
+const HEALTH_PORT: u16 = 8405;
+
+/// One `[[checks]]` table.
+#[derive(Clone, Debug)]
+pub(in crate::cli) struct CheckTable {
+    pub(in crate::cli) name: String,
+    /// What the check tests, for a summary.
+    target: String,
+    keys: String,
+}
+
+impl CheckTable {
+    /// The check of the process `name`. If the bridge serves all clients during a restart, it can tolerate a longer one.
+    pub(in crate::cli) fn process(proxy: Proxy, name: &str, is_bridged: bool) -> Self {
+        let grace = if is_bridged { "5s" } else { "500ms" };
+        let keys = format!("process = {}\ngrace = \"{grace}\"\n{FATAL}", toml_string(name));
+        Self { name: format!("{}-process", proxy.name()), target: name.to_owned(), keys }
+    }
+
+    /// The check of a load balancer that cannot be tested. TLS is often passed through, so only two ports imply HTTP.
+    pub(in crate::cli) fn assumed(proxy: Proxy, address: SocketAddr, url: Option<&str>) -> Self {
+        match (url, address.port()) {
+            (Some(url), _) => Self {
+                name: "health".into(),
+                target: url.into(),
+                keys: format!("http = {}\n{FATAL}", toml_string(url)),
+            },
+            (None, 80 | 8080) => Self::http(
+                port_check_name(proxy),
+                &Request::root(address, false).malformed(),
+                FATAL,
+            ),
+            (None, _) => Self::tcp(proxy, address),
+        }
+    }
+
+    /// What the check tests.
+    pub(in crate::cli) fn target(&self) -> &str {
+        &self.target
+    }
+
+    pub(in crate::cli) fn to_toml(&self) -> String {
+        format!("[[checks]]\nname = {}\n{}", toml_string(&self.name), self.keys)
+    }
+
+    fn http(name: String, request: &Request, effect: &str) -> Self {
+        let comment = match request.is_malformed {
+            true => {
+                "# The load balancer rejects this malformed request itself, so the check does not depend on a backend.\n"
+            }
+            false => "",
+        };
+        Self {
+            name,
+            target: request.describe(),
+            keys: format!("{comment}http = {}\n{effect}", request.to_toml()),
+        }
+    }
+
+    fn tcp(proxy: Proxy, address: SocketAddr) -> Self {
+        let target = format!("a connection to {address}, which cannot detect a frozen process");
+        Self { name: port_check_name(proxy), target, keys: format!("tcp = \"{address}\"\n{FATAL}") }
+    }
+}
+
+fn port_check_name(proxy: Proxy) -> String {
+    format!("{}-port", proxy.name())
+}
+
+impl Subject<'_> {
+    /// The check that the load balancer responds. Warns unless that check can safely fail a frozen process over.
+    pub(in crate::cli) fn port_check(&mut self) -> Option<CheckTable> {
+        let name = port_check_name(self.proxy);
+        let is_uncounted = |it: &&Listener| !it.frontend.counts_connections;
+        let is_unlimited = |it: &&Listener| {
+            // A status listener inherits `maxconn` from the defaults, but clients cannot fill it.
+            it.frontend.connection_limit.is_none() || it.frontend.purpose == Purpose::Status
+        };
+
+        let (unlimited, limited): (Vec<_>, Vec<_>) =
+            self.listeners.iter().filter(is_uncounted).partition(is_unlimited);
+        if let Some(request) = unlimited.into_iter().find_map(|it| self.rejected_request(it)) {
+            return Some(CheckTable::http(name, &request, FATAL));
+        }
+
+        let reporting = limited.into_iter().find_map(|it| self.rejected_request(it));
+        let check = reporting.map(|it| CheckTable::http(name, &it, REPORTING)).or_else(|| {
+            let address = self
+                .services()
+                .filter(is_uncounted)
+                .filter(is_unlimited)
+                .find_map(loopback_address)?;
+            TcpStream::connect_timeout(&address, TIMEOUT)
+                .ok()
+                .map(|_| CheckTable::tcp(self.proxy, address))
+        });
+
+        self.warnings.push(format!(
+            "a frozen {} would cause no failover, because {}. {}",
+            self.proxy.name(),
+            self.obstacle(),
+            self.health_listener()
+        ));
+        check
+    }
+
+    /// The check of the user's own URL. Fails if the load balancer rejects every form of the request.
+    pub(in crate::cli) fn health_check(&mut self, url: &str) -> Result<CheckTable, String> {
+        let target = url.parse::<HttpTarget>().map_err(|error| format!("--health-url: {error}"))?;
+        let request = Request { url: url.to_owned(), ..Request::default() };
+        let table = |request: &Request| CheckTable::http("health".into(), request, FATAL);
+
+        let ip = target.server_name().replace("localhost", "127.0.0.1").parse().ok();
+        let Some(ip) = ip.filter(|ip: &IpAddr| ip.is_loopback() || self.local.contains(ip)) else {
+            self.warn(&format!("--health-url {url} was not tested, because it does not name an address of this machine"));
+            return Ok(table(&request));
+        };
+        let address = SocketAddr::new(ip, target.port());
+        let Err(why) = request.send(address, None) else { return Ok(table(&request)) };
+
+        // A different service may be started later.
+        let mut on_port =
+            self.listeners.iter().filter(|it| it.is_tcp() && it.address.port() == address.port());
+        let Some(listener) = on_port.next() else {
+            self.warn(&format!("--health-url {url} fails ({why}), and a node takes the VIP only after that check has passed"));
+            return Ok(table(&request));
+        };
+
+        let adapted =
+            self.in_time(request.variants(listener)).find(|it| it.send(address, None).is_ok());
+        adapted.map(|it| table(&it)).ok_or_else(|| {
+            let path = target.path().split('?').next().unwrap_or_default();
+            let line = match (self.proxy, listener.accepts(ip)) {
+                (Proxy::Nginx, true) => format!("location = {path} {{ return 200; }}"),
+                (Proxy::Nginx, false) => format!("listen {address};"),
+                (Proxy::Haproxy, true) => format!("monitor-uri {path}"),
+                (Proxy::Haproxy, false) => format!("bind {address}"),
+            };
+            format!(
+                "nothing was written, because --health-url {url} fails ({why}); omit the option, or add `{line}` where {} \
+                 listens on {}",
+                self.proxy.name(), listener.address
+            )
+        })
+    }
+
+    /// Checks that report the expiry of each certificate. They are not fatal, because sites come and go.
+    pub(in crate::cli) fn certificate_checks(&mut self) -> Vec<CheckTable> {
+        let (mut checks, mut unmonitored) = (Vec::new(), BTreeSet::new());
+        for listener in self.certificate_listeners() {
+            let Some(request) = (checks.len() < MAX_CERTIFICATE_CHECKS)
+                .then(|| self.named_request(&listener))
+                .flatten()
+            else {
+                unmonitored.insert(listener.address.port());
+                continue;
+            };
+
+            let number =
+                if checks.is_empty() { String::new() } else { format!("-{}", checks.len() + 1) };
+            let interval = if listener.frontend.counts_connections { "10m" } else { "10s" };
+            let effect =
+                format!("interval = \"{interval}\"\ntimeout = \"2s\"\nrise = 1\n{REPORTING}");
+            checks.push(CheckTable::http(
+                format!("{}-certificate{number}", self.proxy.name()),
+                &request,
+                &effect,
+            ));
+        }
+
+        if !unmonitored.is_empty() {
+            self.warn(&format!(
+                "not every certificate on TCP {} is monitored, so one can expire unnoticed on a standby (docs/certificates.md)",
+                port_ranges(&unmonitored).join(", ")
+            ));
+        } else if checks.is_empty()
+            && self.balancer.is_some_and(|it| !it.files.certificates.is_empty())
+        {
+            self.warn("the configuration names certificates that no TCP listener presents, so their expiry is not monitored (docs/certificates.md)");
+        }
+        checks
+    }
+
+    /// For each certificate, a TLS listener that is reduced to one site with that certificate.
+    fn certificate_listeners(&self) -> Vec<Listener> {
+        let (mut ports, mut certificates, mut found) =
+            (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut secure: Vec<_> =
+            self.listeners.iter().filter(|it| it.is_tcp() && it.frontend.tls).collect();
+        secure.sort_by_key(|it| loopback_address(it).is_none());
+
+        for listener in secure.into_iter().filter(|it| ports.insert(it.address.port())) {
+            let sites = &listener.frontend.sites;
+            if sites.iter().all(|it| it.certificate.is_none()) {
+                found.push(listener.clone());
+                continue;
+            }
+
+            for site in sites.iter().filter(|it| certificates.insert(&it.certificate)) {
+                let mut reduced = listener.clone();
+                reduced.frontend.sites = vec![site.clone()];
+                found.push(reduced);
+            }
+        }
+        found
+    }
+
+    /// A malformed HTTPS request that passes, preferably with a server name, which selects the certificate.
+    fn named_request(&self, listener: &Listener) -> Option<Request> {
+        let address = loopback_address(listener).filter(|_| may_speak_http(listener))?;
+        let mut variants = Request::root(address, true).malformed().variants(listener);
+        variants.rotate_left(1);
+        self.first_rejected(variants, address)
+    }
+
+    /// A malformed request that the load balancer itself answers on this listener.
+    fn rejected_request(&self, listener: &Listener) -> Option<Request> {
+        let address = loopback_address(listener).filter(|_| may_speak_http(listener))?;
+        let request = |tls| Request::root(address, tls).malformed();
+        let requests = match listener.frontend.protocol == Protocol::Http {
+            true => request(listener.frontend.tls).variants(listener),
+            // nginx also rejects plain HTTP on a TLS port, so TLS comes first.
+            false => vec![request(true), request(false)],
+        };
+
+        // The built-in error page shows that the response is not a backend's, as nginx's `error_page` can be.
+        let page = match (self.proxy, listener.frontend.protocol) {
+            (Proxy::Haproxy, Protocol::Http) => return self.first_rejected(requests, address),
+            (Proxy::Haproxy, _) => "Your browser sent an invalid request",
+            (Proxy::Nginx, _) => "<hr><center>",
+        };
+        self.in_time(requests).find(|it| it.send(address, Some(page)).is_ok())
+    }
+
+    /// The first malformed request that gets a response. A custom error page may change the status.
+    pub(super) fn first_rejected(
+        &self,
+        requests: Vec<Request>,
+        address: SocketAddr,
+    ) -> Option<Request> {
+        self.in_time(requests).find_map(|request| match request.send(address, None) {
+            Ok(()) => Some(request),
+            Err(Failure::Status(status @ 300..500)) => {
+                Some(Request { status: [&request.status[..], &[status]].concat(), ..request })
+            }
+            Err(_) => None,
+        })
+    }
+
+    pub(super) fn in_time(&self, requests: Vec<Request>) -> impl Iterator<Item = Request> {
+        requests.into_iter().take_while(|_| clock::now() < self.deadline)
+    }
+
+    /// Why the main listener does not suit a fatal HTTP check.
+    fn obstacle(&self) -> String {
+        let Some(listener) = self.listeners.iter().find(|it| it.is_tcp()) else {
+            return "it has no TCP listener".to_owned();
+        };
+        let address = listener.address;
+
+        if loopback_address(listener).is_none() {
+            format!("a check cannot reach its listener {address} on every node")
+        } else if listener.frontend.counts_connections {
+            format!("a check of {address} would count towards its limits for each client")
+        } else if let Some(limit) = listener.frontend.connection_limit {
+            format!(
+                "a check of {address} would also fail whenever that frontend has reached `maxconn {limit}`"
+            )
+        } else {
+            format!(
+                "it does not reject a malformed HTTP request with its built-in error page on {address}"
+            )
+        }
+    }
+
+    fn health_listener(&self) -> String {
+        let is_free = |port: &u16| self.listeners.iter().all(|it| it.address.port() != *port);
+        let address =
+            format!("127.0.0.1:{}", (HEALTH_PORT..=u16::MAX).find(is_free).unwrap_or(HEALTH_PORT));
+
+        let listener = match self.proxy {
+            Proxy::Nginx => format!(
+                "nginx's `http` block:\n  server {{ listen {address}; access_log off; return 200; }}"
+            ),
+            Proxy::Haproxy => format!(
+                "HAProxy:\n  frontend vipward-health\n    mode http\n    bind {address}\n    monitor-uri /"
+            ),
+        };
+        format!(
+            "Add this listener to {listener}\nand this check to vipward.toml on every node:\n  [[checks]]\n  \
+             name = \"health\"\n  http = \"http://{address}/\"\n  {FATAL}"
+        )
+    }
+}

@@ -1,0 +1,141 @@
+//! Chooses the keys of `[consistency]`, taking the service's access to the files into account.
+
+use std::path::{Path, PathBuf};
+
+use vipward_config::Config;
+use vipward_core::NodeId;
+use vipward_discovery::{Balancer, is_private};
+use vipward_host::consistency::Settings;
+use vipward_manifest::{Recommendation, exclusion, literal_pattern, printable};
+
+use super::Subject;
+use crate::cli::service_unit::{ServiceUnit, read_access_command};
+
+/// The capacity of `consistency.files`, of which `lvs.file` may need one.
+const MAX_PATTERNS: usize = 63;
+/// The directories that the service's sandbox hides, and the setting that reveals each.
+const SANDBOXED: [(&str, &str); 4] = [
+    ("/home", "ProtectHome=read-only"),
+    ("/root", "ProtectHome=read-only"),
+    ("/tmp", "PrivateTmp=no"),
+    ("/var/tmp", "PrivateTmp=no"),
+];
+
+impl Subject<'_> {
+    /// The files to compare in the cluster `config`, whose own `[consistency]` is ignored.
+    pub(in crate::cli) fn files(&mut self, config: &Config, me: NodeId) -> Recommendation {
+        let discovered =
+            self.balancer.and_then(|it| Some((it, it.files.recommendation(it.proxy)?)));
+        let mut files = match discovered {
+            Some((balancer, files)) => {
+                self.warn_about_sandbox(balancer);
+                Recommendation {
+                    pid_file: balancer.pid_file.clone(),
+                    ignore: own_listeners(balancer, config, me),
+                    ..files
+                }
+            }
+            None => Recommendation::new(self.proxy),
+        };
+
+        // A load balancer that is not running yet will create its pid file.
+        files.pid_file.take_if(|it| self.is_running() && (!it.exists() || is_private(it)));
+        if files.pid_file.is_none() {
+            self.warn(
+                "no readable pid file was found, so vipward cannot detect a change that has not been loaded; give the \
+                 load balancer a pid file in /run, and set `consistency.applied` (docs/consistency.md)",
+            );
+        }
+
+        self.handle_unreadable(&mut files, Settings::new(config, me));
+        files
+    }
+
+    /// Excludes the files that the service cannot read, except those that the load balancer parses.
+    fn handle_unreadable(&mut self, files: &mut Recommendation, mut settings: Settings) {
+        settings.wanted.files = files.patterns();
+        let unreadable = ServiceUnit::read().unreadable_files(&settings).unwrap_or_else(|why| {
+            self.warn(&format!("the service's access to the files was not tested: {why}"));
+            Vec::new()
+        });
+
+        let known = self.balancer.map(|it| &it.files.parsed).filter(|it| !it.is_empty());
+        let real: Vec<PathBuf> =
+            known.into_iter().flatten().flat_map(|it| it.canonicalize()).collect();
+        let is_parsed = |path: &Path| match known {
+            Some(parsed) => parsed.iter().chain(&real).any(|it| it.starts_with(path)),
+            None => {
+                path.ends_with(self.proxy.name())
+                    || path.extension().is_some_and(|it| it == "conf" || it == "cfg" || it == "d")
+            }
+        };
+        let (parsed, others): (Vec<_>, Vec<_>) =
+            unreadable.into_iter().partition(|(path, _)| is_parsed(path));
+
+        if known.is_none() {
+            let below = |path: &Path| if path.is_dir() { "/**" } else { "" };
+            files.digest_only.extend(parsed.iter().map(|(it, _)| literal_pattern(it) + below(it)));
+        }
+        self.warnings.extend(access_warning(&parsed));
+
+        for (path, message) in
+            others.iter().take(MAX_PATTERNS.saturating_sub(settings.wanted.files.len()))
+        {
+            self.warn(&format!("{message}; it is excluded from `consistency.files`, so differences in it are not detected"));
+            files.unreadable.push(exclusion(path));
+        }
+    }
+
+    fn warn_about_sandbox(&mut self, balancer: &Balancer) {
+        for (directory, setting) in SANDBOXED {
+            let mut used = balancer
+                .files
+                .parsed
+                .iter()
+                .chain(&balancer.files.referenced)
+                .chain(&balancer.pid_file);
+            if let Some(file) = used.find(|it| it.starts_with(directory)) {
+                self.warn(&format!(
+                    "the service's sandbox hides {}; on each load balancer, run `sudo systemctl edit vipward`, and add \
+                     `{setting}` under `[Service]`",
+                    file.display()
+                ));
+            }
+        }
+    }
+}
+
+/// How to let the service read the `unreadable` configuration files, if there are any.
+pub(in crate::cli) fn access_warning(unreadable: &[(PathBuf, String)]) -> Option<String> {
+    let ((first, _), rest) = unreadable.split_first()?;
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+
+    Some(format!(
+        "the service cannot read {}{more}, and raises config-unreadable until it can. Only a hash of the content is \
+         transmitted. To grant access without changing any permissions, run this on each load balancer: `{} && sudo \
+         systemctl try-restart vipward`",
+        printable(&first.to_string_lossy()),
+        read_access_command()
+    ))
+}
+
+/// The `ignore` expression for listeners on the node's own address, which must differ between the nodes.
+fn own_listeners(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<String> {
+    let is_bound = |node: &vipward_config::Node| {
+        node.links
+            .first()
+            .is_some_and(|link| balancer.listeners.iter().any(|it| it.address.ip() == link.ip()))
+    };
+
+    // With `ip_nonlocal_bind`, one file can list the addresses of all nodes.
+    let bound: Vec<usize> = config
+        .nodes
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| is_bound(it))
+        .map(|(index, _)| index)
+        .collect();
+    Vec::from_iter(
+        (bound == [me.index()]).then(|| r"^\s*(listen|bind)\s+\[?{{link:0}}\]?[:;\s]".to_owned()),
+    )
+}

@@ -1,0 +1,206 @@
+//! Derives settings from the load balancer on this node, and tests them before `init` or `import` writes them.
+//!
+//! ```text
+//!  Discovery ──> Subject ──┬──> checks, probe: requests that have passed
+//!                          └──> files: [consistency]
+//! ```
+
+mod checks;
+mod files;
+mod probe;
+mod request;
+mod summary;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+pub(super) use checks::CheckTable;
+pub(super) use files::access_warning;
+pub(super) use probe::Probe;
+pub(super) use summary::{headline, incomplete, why_unknown};
+use vipward_config::Config;
+use vipward_core::{NodeId, Timestamp};
+use vipward_discovery::{Balancer, Discovery, Frontend, Listener, Protocol, Proxy, Purpose};
+use vipward_manifest::printable;
+use vipward_sys::clock;
+use vipward_sys::netlink::Netlink;
+
+use super::block_on;
+use crate::site::Ports;
+
+/// After this time, no further variants of a failing request are tried.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// The load balancer for which settings are chosen.
+pub(super) struct Subject<'a> {
+    proxy: Proxy,
+    /// `None` if only a port is known.
+    balancer: Option<&'a Balancer>,
+    /// The listeners, the most representative one first.
+    listeners: Vec<Listener>,
+    /// The addresses at which the VIPs' clients arrive.
+    destinations: Vec<IpAddr>,
+    /// This host's addresses.
+    local: Vec<IpAddr>,
+    deadline: Timestamp,
+    pub(super) warnings: Vec<String>,
+}
+
+impl<'a> Subject<'a> {
+    /// A discovered load balancer. `port` is the service's main port, if the user has named one.
+    pub(super) fn discovered(
+        balancer: &'a Balancer,
+        destinations: Vec<IpAddr>,
+        port: Option<u16>,
+    ) -> Self {
+        let mut listeners = balancer.listeners.clone();
+        listeners.sort_by_key(|it| {
+            let (own, frontend) = (it.address.port(), &it.frontend);
+            let has_clients = destinations.iter().any(|ip| it.accepts(*ip));
+            (
+                Some(own) != port,
+                !has_clients,
+                frontend.purpose,
+                frontend.protocol,
+                ![80, 443].contains(&own),
+            )
+        });
+
+        let mut subject =
+            Self { balancer: Some(balancer), ..Self::new(balancer.proxy, listeners, destinations) };
+        subject.warnings.extend(incomplete(balancer));
+        subject.warn_about_missing_listeners(port);
+        subject
+    }
+
+    /// A load balancer of which only a loopback address is known, as with a container.
+    pub(super) fn behind(proxy: Proxy, mut address: SocketAddr, destinations: Vec<IpAddr>) -> Self {
+        if TcpStream::connect_timeout(&address, request::TIMEOUT).is_err() {
+            return Self::new(proxy, Vec::new(), destinations);
+        }
+
+        address.set_ip(if address.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        });
+        let frontend = Frontend { ipv6_only: true, ..Frontend::default() };
+        Self::new(proxy, vec![Listener { address, frontend }], destinations)
+    }
+
+    fn new(proxy: Proxy, listeners: Vec<Listener>, destinations: Vec<IpAddr>) -> Self {
+        let local = block_on(local_addresses()).unwrap_or_default();
+        let deadline = clock::now() + TIME_LIMIT;
+        Self {
+            proxy,
+            balancer: None,
+            listeners,
+            destinations,
+            local,
+            deadline,
+            warnings: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.balancer.is_some() || !self.listeners.is_empty()
+    }
+
+    pub(super) fn ports(&self) -> Ports {
+        Ports::of(&self.listeners, &self.destinations)
+    }
+
+    /// The TCP listeners that serve the clients of a VIP.
+    fn services(&self) -> impl Iterator<Item = &Listener> {
+        let services = self
+            .listeners
+            .iter()
+            .filter(|it| it.is_tcp() && it.frontend.purpose == Purpose::Service);
+        services.filter(|it| self.destinations.iter().any(|ip| it.accepts(*ip)))
+    }
+
+    fn warn(&mut self, message: &str) {
+        self.warnings.push(printable(message));
+    }
+
+    fn warn_about_missing_listeners(&mut self, port: Option<u16>) {
+        for ip in self.destinations.clone() {
+            let Ports { tcp, udp, .. } = Ports::of(&self.listeners, &[ip]);
+            if port.map_or(!tcp.is_empty() || !udp.is_empty(), |port| tcp.contains(&port)) {
+                continue;
+            }
+
+            let port = port
+                .or(self
+                    .listeners
+                    .iter()
+                    .find(|it| it.frontend.purpose == Purpose::Service)
+                    .map(|it| it.address.port()))
+                .unwrap_or(80);
+            let line = match (self.proxy, ip) {
+                (Proxy::Nginx, IpAddr::V4(_)) => format!("listen {port};"),
+                (Proxy::Nginx, IpAddr::V6(_)) => format!("listen [::]:{port};"),
+                (Proxy::Haproxy, IpAddr::V4(_)) => format!("bind :{port}"),
+                (Proxy::Haproxy, IpAddr::V6(_)) => format!("bind :::{port} v6only"),
+            };
+            let (program, address) = (self.proxy.name(), SocketAddr::new(ip, port));
+            self.warn(&format!("{program} is not listening on {address}, so the VIP's clients would be refused; add `{line}`"));
+        }
+    }
+}
+
+/// The instance that is most likely to receive the clients, if several are running.
+pub(super) fn choose<'a>(
+    found: &'a Discovery,
+    proxy: Option<Proxy>,
+    port: Option<u16>,
+    destinations: &[IpAddr],
+) -> Option<&'a Balancer> {
+    let candidates =
+        found.balancers.iter().filter(|it| proxy.is_none_or(|proxy| proxy == it.proxy));
+    candidates.min_by_key(|it| {
+        let ports = Ports::of(&it.listeners, destinations).tcp;
+        (!ports.contains(&port.unwrap_or(80)), !ports.contains(&443), ports.is_empty())
+    })
+}
+
+/// The load balancer of `config` that has one of this machine's addresses.
+pub(super) fn local_node(config: &Config) -> Option<NodeId> {
+    let local = block_on(local_addresses()).ok()?;
+    let mut balancers = (0..).map(NodeId).zip(&config.nodes).filter(|(_, it)| !it.witness);
+    balancers
+        .find(|(_, it)| it.links.iter().any(|link| local.contains(&link.ip())))
+        .map(|(id, _)| id)
+}
+
+/// This host's addresses, except those that only it or its link can reach.
+pub(super) async fn local_addresses() -> Vec<IpAddr> {
+    let snapshot = async { Netlink::open()?.snapshot().await }.await.unwrap_or_default();
+    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    snapshot
+        .addresses
+        .iter()
+        .map(|it| it.ip)
+        .filter(|ip| !ip.is_loopback() && !is_link_local(ip))
+        .collect()
+}
+
+/// Where this host can reach a listener as a client would. Access rules often treat loopback differently.
+pub(super) fn client_address(listener: &Listener, local: &[IpAddr]) -> Option<SocketAddr> {
+    let own = local.iter().find(|ip| listener.accepts(**ip));
+    own.map(|ip| SocketAddr::new(*ip, listener.address.port()))
+        .or_else(|| loopback_address(listener))
+}
+
+/// Where a check can reach a listener. Only a loopback address is the same on every node, with or without the VIP.
+fn loopback_address(listener: &Listener) -> Option<SocketAddr> {
+    let candidates =
+        [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), listener.address.ip()];
+    let ip = candidates.into_iter().find(|ip| ip.is_loopback() && listener.accepts(*ip))?;
+    Some(SocketAddr::new(ip, listener.address.port()))
+}
+
+/// Whether the load balancer may answer HTTP requests itself, instead of passing them on.
+fn may_speak_http(listener: &Listener) -> bool {
+    matches!(listener.frontend.protocol, Protocol::Http | Protocol::Unknown)
+}

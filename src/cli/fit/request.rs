@@ -1,0 +1,122 @@
+//! The HTTP request of a generated check or probe, which can be sent and written as TOML.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use hyper::header::{CONTENT_LENGTH, HeaderValue};
+use vipward_discovery::Listener;
+use vipward_manifest::toml_string;
+use vipward_sys::http::{HttpClient, HttpError, HttpOptions, HttpTarget, ProxyProtocol, Trust};
+
+use crate::cli::block_on;
+
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+/// The value of `Content-Length` that makes a request malformed.
+const INVALID_LENGTH: &str = "vipward-check";
+const BAD_REQUEST: u16 = 400;
+/// How many of a listener's server names are tried.
+const MAX_NAMES: usize = 12;
+
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Request {
+    pub(super) url: String,
+    pub(super) host: Option<String>,
+    pub(super) insecure: bool,
+    pub(super) proxy_protocol: bool,
+    pub(super) is_malformed: bool,
+    /// The accepted statuses. Empty means any 2xx or 3xx.
+    pub(super) status: Vec<u16>,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("status {0}")]
+    Status(u16),
+    #[error("no response within {TIMEOUT:?}")]
+    Timeout,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Request {
+    /// A request for `/`. A certificate rarely names an IP address, so any certificate is accepted.
+    pub(super) fn root(address: SocketAddr, tls: bool) -> Self {
+        let scheme = if tls { "https" } else { "http" };
+        Self { url: format!("{scheme}://{address}/"), insecure: tls, ..Self::default() }
+    }
+
+    /// The request that nginx and HAProxy reject themselves, before they choose a backend.
+    pub(super) fn malformed(self) -> Self {
+        Self { is_malformed: true, status: vec![BAD_REQUEST], ..self }
+    }
+
+    /// The forms in which `listener` may accept this request: first unchanged, and then with each server name.
+    pub(super) fn variants(&self, listener: &Listener) -> Vec<Self> {
+        let plain = Self { proxy_protocol: listener.frontend.proxy_protocol, ..self.clone() };
+        let lenient = Self { insecure: self.is_https(), ..plain.clone() };
+
+        let mut variants = vec![plain, lenient.clone()];
+        let sites = listener.frontend.sites.iter().take(MAX_NAMES).filter(|_| !self.names_site());
+        variants.extend(sites.map(|it| Self { host: Some(it.name.clone()), ..lenient.clone() }));
+        variants.dedup();
+        variants
+    }
+
+    /// Whether the user has chosen a site in the URL.
+    fn names_site(&self) -> bool {
+        let is_site = |name: &str| name != "localhost" && name.parse::<IpAddr>().is_err();
+        self.url.parse::<HttpTarget>().is_ok_and(|it| is_site(it.server_name()))
+    }
+
+    fn is_https(&self) -> bool {
+        self.url.starts_with("https:")
+    }
+
+    /// Sends the request to `address`. The response must contain `text`, if that is given.
+    pub(super) fn send(&self, address: SocketAddr, text: Option<&str>) -> Result<(), Failure> {
+        let invalid_length = (CONTENT_LENGTH, HeaderValue::from_static(INVALID_LENGTH));
+        let options = HttpOptions {
+            host: self.host.as_ref().and_then(|it| it.parse().ok()),
+            headers: Vec::from_iter(self.is_malformed.then_some(invalid_length)),
+            trust: if self.insecure { Trust::Any } else { Trust::System },
+            proxy_protocol: self.proxy_protocol.then_some(ProxyProtocol::V1),
+            status: self.status.clone(),
+            body: text.map(str::to_owned),
+            ..HttpOptions::default()
+        };
+        let target = self
+            .url
+            .parse::<HttpTarget>()
+            .ok()
+            .and_then(|it| it.with_options(options).sent_to(address));
+        let client = HttpClient::new(target.ok_or(Failure::Other("the URL is invalid".into()))?);
+
+        let sent = block_on(async { tokio::time::timeout(TIMEOUT, client.get()).await });
+        match sent.map_err(|error| Failure::Other(error.to_string()))? {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(HttpError::Status(status))) => Err(Failure::Status(status)),
+            Ok(Err(error)) => Err(Failure::Other(error.to_string())),
+            Err(_) => Err(Failure::Timeout),
+        }
+    }
+
+    pub(super) fn to_toml(&self) -> String {
+        let keys = [
+            Some(format!("url = {}", toml_string(&self.url))),
+            self.host.as_ref().map(|it| format!("host = {}", toml_string(it))),
+            self.insecure.then(|| "insecure = true".to_owned()),
+            self.proxy_protocol.then(|| "proxy_protocol = \"v1\"".to_owned()),
+            self.is_malformed
+                .then(|| format!("headers = {{ Content-Length = \"{INVALID_LENGTH}\" }}")),
+            (!self.status.is_empty()).then(|| format!("status = {:?}", self.status)),
+        ];
+        format!("{{ {} }}", keys.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    }
+
+    /// The URL and the server name, for a summary.
+    pub(super) fn describe(&self) -> String {
+        self.host
+            .as_ref()
+            .map_or_else(|| self.url.clone(), |host| format!("{} as {host}", self.url))
+    }
+}

@@ -1,0 +1,80 @@
+//! Describes a discovered load balancer, and the settings that were chosen for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vipward_discovery::{Balancer, Discovery, Listener, Protocol, Purpose};
+use vipward_manifest::{Recommendation, printable};
+
+use super::{CheckTable, Probe, Subject};
+use crate::site::port_ranges;
+
+pub(in crate::cli) fn headline(Balancer { name, pid, files, .. }: &Balancer) -> String {
+    let main =
+        files.main.as_ref().map_or("an unknown configuration".into(), |it| it.to_string_lossy());
+    printable(&format!("{name} (process {pid}) with {main}"))
+}
+
+/// A warning if parts of the load balancer are unknown.
+pub(in crate::cli) fn incomplete(Balancer { name, unknown, .. }: &Balancer) -> Option<String> {
+    let reasons = unknown.join("; ");
+    (!reasons.is_empty())
+        .then(|| printable(&format!("{name} may have further files and listeners: {reasons}")))
+}
+
+/// Why no suitable load balancer was discovered.
+pub(in crate::cli) fn why_unknown(found: &Discovery) -> String {
+    match found.unknown.is_empty() {
+        true => "no matching nginx or HAProxy is running".to_owned(),
+        false => found.unknown.join("; "),
+    }
+}
+
+impl Subject<'_> {
+    /// Returns `None` unless the load balancer was discovered.
+    pub(in crate::cli) fn summary(
+        &self,
+        checks: &[CheckTable],
+        probes: &[Probe],
+        files: &Recommendation,
+    ) -> Option<String> {
+        let balancer = self.balancer?;
+        let mut ports: BTreeMap<String, BTreeSet<u16>> = BTreeMap::new();
+        for listener in &self.listeners {
+            ports.entry(self.describe(listener)).or_default().insert(listener.address.port());
+        }
+
+        let mut lines = vec![format!("Found {}", headline(balancer))];
+        lines.extend(balancer.unit().map(|it| format!("unit: {it}")));
+        lines.extend(files.pid_file.iter().map(|it| format!("pid file: {}", it.display())));
+        lines.extend(
+            ports
+                .iter()
+                .map(|(kind, ports)| format!("port {}: {kind}", port_ranges(ports).join(", "))),
+        );
+        lines.push(format!("compared: {}", files.compared.join(", ")));
+        lines.extend(checks.iter().map(|it| format!("check {}: {}", it.name, it.target())));
+        lines.extend(probes.iter().map(|it| format!("probe: {}", it.request.describe())));
+        Some(lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n  "))
+    }
+
+    fn describe(&self, Listener { address, frontend }: &Listener) -> String {
+        let protocol = match (frontend.protocol, frontend.tls) {
+            (Protocol::Http, false) => "HTTP",
+            (Protocol::Http, true) => "HTTPS",
+            (Protocol::Tcp, false) => "TCP",
+            (Protocol::Tcp, true) => "TLS",
+            (Protocol::Unknown, _) => "TCP of an unknown kind",
+            (Protocol::Udp, _) => "UDP",
+        };
+        let proxy = if frontend.proxy_protocol { " with the PROXY protocol" } else { "" };
+
+        let has_vip = address.ip().is_unspecified() || self.destinations.contains(&address.ip());
+        let purpose = match frontend.purpose {
+            Purpose::Service if has_vip => "",
+            Purpose::Service => ", not on a VIP",
+            Purpose::Status => ", for monitoring",
+            Purpose::Peers => ", for peers",
+        };
+        format!("{protocol}{proxy}{purpose}")
+    }
+}

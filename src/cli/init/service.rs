@@ -1,0 +1,184 @@
+//! The settings for nginx or HAProxy: assumed at first, and replaced with tested ones if it is running on this machine.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use vipward_config::{CheckKind, Config};
+use vipward_core::NodeId;
+use vipward_discovery::Discovery;
+use vipward_host::checks::{CheckOutcome, run_once};
+use vipward_manifest::{Proxy, Recommendation};
+
+use super::plan::Plan;
+use super::values::Vip;
+use crate::cli::block_on;
+use crate::cli::fit::{self, CheckTable, Probe, Subject};
+use crate::site::{self, Ports};
+
+/// The default and the capacity of a group's `ports`.
+const DEFAULT_BRIDGED_PORTS: [u16; 2] = [80, 443];
+const MAX_BRIDGED_PORTS: usize = 16;
+/// Long enough that a busy machine does not lose its process check.
+const PROCESS_SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Service {
+    pub(super) checks: Vec<CheckTable>,
+    pub(super) probe: Option<Probe>,
+    /// `None` for LVS, whose configuration is part of `vipward.toml`.
+    pub(super) files: Option<Recommendation>,
+    pub(super) ports: Ports,
+    /// What was discovered; `None` if the settings are assumed.
+    pub(super) summary: Option<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Service {
+    /// The settings that follow from the options and the layout of the distributions' packages.
+    pub(super) fn assumed(plan: &Plan) -> Self {
+        let proxy = plan.balancer.proxy();
+        let checks = proxy.into_iter().flat_map(|proxy| {
+            let health =
+                CheckTable::assumed(proxy, plan.local_service(), plan.health_url.as_deref());
+            [health, CheckTable::process(proxy, proxy.name(), false)]
+        });
+
+        Self {
+            checks: checks.collect(),
+            probe: plan.probe.as_ref().map(Probe::assumed),
+            files: proxy.map(Recommendation::new),
+            ports: Ports { tcp: [plan.port].into(), ..Ports::default() },
+            ..Self::default()
+        }
+    }
+
+    /// The settings for what is running on the load balancer `me`, if this machine is one. `config` has the assumed ones.
+    pub(super) fn fitted(plan: &Plan, config: &Config, me: Option<NodeId>) -> Result<Self, String> {
+        let mut service = Self::assumed(plan);
+        let Some(proxy) = plan.balancer.proxy() else { return Ok(service) };
+        let Some(me) = me else {
+            service.state_assumptions(proxy, "this machine is not one of the load balancers");
+            return Ok(service);
+        };
+
+        let found = Discovery::run();
+        let destinations: Vec<_> =
+            config.groups.iter().flat_map(|it| site::destinations(config, it, me)).collect();
+        let balancer = fit::choose(
+            &found,
+            plan.is_balancer_given.then_some(proxy),
+            plan.given_port,
+            &destinations,
+        );
+        for other in found
+            .balancers
+            .iter()
+            .filter(|it| balancer.is_none_or(|chosen| chosen.files.main != it.files.main))
+        {
+            service.warnings.push(format!(
+                "{} is also running, but is neither checked nor compared",
+                fit::headline(other)
+            ));
+        }
+
+        let mut subject = match balancer {
+            Some(balancer) => Subject::discovered(balancer, destinations, plan.given_port),
+            None => Subject::behind(proxy, plan.local_service(), destinations),
+        };
+        if subject.is_running() {
+            service.test_requests(plan, &mut subject)?;
+
+            match balancer {
+                Some(it) => {
+                    let is_bridged = it.unknown.is_empty() && service.is_all_bridged(plan);
+                    service.checks.push(CheckTable::process(it.proxy, &it.name, is_bridged));
+                }
+                None if process_check_passes(config, me) => service.checks.push(CheckTable::process(proxy, proxy.name(), false)),
+                None => service.warnings.push(format!(
+                    "port {} is open, but no process is named {}, so the process check was omitted; is --balancer right?",
+                    plan.port, proxy.name()
+                )),
+            }
+        }
+
+        let files = subject.files(config, me);
+        service.summary = subject.summary(&service.checks, service.probe.as_slice(), &files);
+        service.files = Some(files);
+        if balancer.is_none() {
+            service.state_assumptions(proxy, &fit::why_unknown(&found));
+        }
+        service.warnings.append(&mut subject.warnings);
+        Ok(service)
+    }
+
+    /// The group's `ports`, unless the default covers the service.
+    pub(super) fn bridged_ports(&self) -> Option<Vec<u16>> {
+        let (usual, tcp) = (BTreeSet::from(DEFAULT_BRIDGED_PORTS), &self.ports.tcp);
+        let may_be_used = |port: &&u16| self.summary.is_none() || tcp.contains(port);
+
+        let ports = usual.iter().filter(may_be_used).chain(tcp.difference(&usual));
+        (!tcp.is_subset(&usual)).then(|| ports.copied().take(MAX_BRIDGED_PORTS).collect())
+    }
+
+    fn test_requests(&mut self, plan: &Plan, subject: &mut Subject<'_>) -> Result<(), String> {
+        self.checks = match &plan.health_url {
+            Some(url) => vec![subject.health_check(url)?],
+            None => Vec::from_iter(subject.port_check()),
+        };
+        self.checks.extend(subject.certificate_checks());
+        self.checks.dedup_by(|next, previous| next.target() == previous.target());
+
+        // The user has named two ports, so the probed one may be translated to the other.
+        let is_translated = |port| {
+            plan.given_port.is_some_and(|given| given != port)
+                && !subject.ports().tcp.contains(&port)
+        };
+        match &plan.probe {
+            Some(target) if is_translated(target.port()) => {
+                self.warnings.push(format!(
+                    "the probe of {target} was not tested, because no listener has its port"
+                ));
+            }
+            target => self.probe = target.as_ref().and_then(|it| subject.probe(it)),
+        }
+
+        self.ports = subject.ports();
+        if plan.given_port.is_some() || self.ports.tcp.is_empty() && self.ports.udp.is_empty() {
+            self.ports.tcp.insert(plan.port);
+        }
+        Ok(())
+    }
+
+    fn is_all_bridged(&self, plan: &Plan) -> bool {
+        plan.seamless == Some(true)
+            && plan.vips.iter().all(Vip::can_be_bridged)
+            && self.ports.udp.is_empty()
+            && self.ports.tcp.len() <= MAX_BRIDGED_PORTS
+    }
+
+    fn state_assumptions(&mut self, proxy: Proxy, reason: &str) {
+        let (name, ports) = (proxy.name(), site::port_ranges(&self.ports.tcp).join(", "));
+        let pid_file = self
+            .files
+            .iter()
+            .flat_map(|it| &it.pid_file)
+            .map(|it| format!(", the pid file {}", it.display()));
+        let check = self.checks.first().map_or("", CheckTable::target);
+
+        self.warnings.push(format!(
+            "{name} was not examined, because {reason}. The configuration assumes a process named {name}, files in \
+             /etc/{name}{} and port {ports}, and checks {check}. `sudo vipward check --cloud` on a load balancer tests \
+             these assumptions",
+            String::from_iter(pid_file)
+        ));
+    }
+}
+
+fn process_check_passes(config: &Config, me: NodeId) -> bool {
+    let mut config = config.clone();
+    config.checks.retain(|it| matches!(it.kind, CheckKind::Process { .. }));
+    config.checks.iter_mut().for_each(|it| it.timeout = PROCESS_SEARCH_TIMEOUT);
+
+    let outcomes = block_on(run_once(&config, me)).unwrap_or_default();
+    outcomes.iter().all(|(_, outcome)| matches!(outcome, CheckOutcome::Passed))
+}

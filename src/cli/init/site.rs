@@ -1,0 +1,69 @@
+//! Compares a configuration with this node's load balancer and LAN, before the configuration is installed.
+
+use std::path::PathBuf;
+
+use vipward_discovery::Discovery;
+use vipward_host::consistency::Settings;
+
+use super::Failure;
+use super::files::NewFile;
+use crate::cli::service_unit::{ServiceUnit, is_digest_only, unreadable_advice};
+use crate::cli::{block_on, fit};
+use crate::daemon::NodeIdentity;
+use crate::site;
+
+const ORDERING_PATH: &str = "/etc/systemd/system/vipward.service.d/load-balancer.conf";
+/// The units that the shipped unit lists in `After=`.
+const ORDERED_UNITS: [&str; 2] = ["nginx.service", "haproxy.service"];
+const MAX_NAMED_FILES: usize = 40;
+
+#[derive(Default)]
+pub(super) struct Examination {
+    /// The drop-in that stops the load balancer after vipward, if the shipped unit does not.
+    pub(super) ordering: Option<NewFile>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Fails if the service could not read a compared file, unless that file is known to be private configuration.
+pub(super) fn examine(
+    NodeIdentity { config, me, .. }: &NodeIdentity,
+) -> Result<Examination, Failure> {
+    let private = unreadable_private_files(&Settings::new(config, *me))?;
+    let found = Discovery::run();
+    let balancer = site::monitored(config, *me, &found);
+
+    let mut warnings = Vec::from_iter(fit::access_warning(&private));
+    warnings.extend(
+        balancer.into_iter().flat_map(|it| site::gaps(config, *me, it)).map(|it| it.message),
+    );
+    warnings.extend(block_on(site::conflicts_on_lan(config, *me)).unwrap_or_default());
+
+    let unit = balancer.and_then(|it| it.unit()).filter(|it| !ORDERED_UNITS.contains(&it.as_str()));
+    let ordering = unit.map(|unit| {
+        let text = format!("# At shutdown, the load balancer keeps serving until vipward has moved the traffic.\n[Unit]\nAfter={unit}\n");
+        NewFile::public(ORDERING_PATH.into(), text)
+    });
+    Ok(Examination { ordering, warnings })
+}
+
+fn unreadable_private_files(settings: &Settings) -> Result<Vec<(PathBuf, String)>, Failure> {
+    if settings.wanted.files.is_empty() {
+        return Ok(Vec::new());
+    }
+    let unreadable = ServiceUnit::read().unreadable_files(settings).map_err(Failure::Failed)?;
+
+    let (private, mut others): (Vec<_>, Vec<_>) =
+        unreadable.into_iter().partition(|(path, _)| is_digest_only(settings, path));
+    if others.is_empty() {
+        return Ok(private);
+    }
+
+    others.truncate(MAX_NAMED_FILES);
+    let messages: Vec<&str> = others.iter().map(|(_, message)| message.as_str()).collect();
+    Err(Failure::Failed(format!(
+        "{}\nnothing was written, because the service could not compare these files; correct their permissions, {}; \
+         then repeat this command",
+        messages.join("\n"),
+        unreadable_advice(others.iter().map(|(path, _)| path.as_path()))
+    )))
+}

@@ -1,0 +1,66 @@
+//! Reports hosts outside the cluster that answer for an announced VIP.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use futures_util::{StreamExt as _, stream};
+use vipward_config::{Address, Config};
+use vipward_core::NodeId;
+use vipward_host::kernel::address_owners;
+
+/// How many addresses a command queries at a time.
+const CONCURRENT_QUERIES: usize = 16;
+
+/// Queries every announced VIP of the node `me`. A peer is recognized by the MAC addresses of its links.
+pub(crate) async fn conflicts_on_lan(config: &Config, me: NodeId) -> Vec<String> {
+    let query = |(ip, interface)| async move {
+        let mut owners = match address_owners(ip, interface).await {
+            Ok(owners) => owners,
+            Err(error) => {
+                return Some(format!("cannot test whether the VIP {ip} is in use: {error}"));
+            }
+        };
+
+        for link in config.nodes.iter().filter(|it| !it.witness).flat_map(|it| &it.links) {
+            if !owners.is_empty() {
+                owners = &owners - &address_owners(link.ip(), None).await.unwrap_or_default();
+            }
+        }
+        describe(ip, owners, "unless that is one of the load balancers, remove the address there")
+    };
+
+    let results = stream::iter(announced(config, me)).map(query).buffered(CONCURRENT_QUERIES);
+    results.collect::<Vec<_>>().await.into_iter().flatten().collect()
+}
+
+/// Queries the announced VIPs among `owned`. This node serves them, so every reply is a conflict.
+pub(crate) async fn conflicts_as_owner(
+    config: &Config,
+    me: NodeId,
+    owned: &[IpAddr],
+) -> Vec<String> {
+    let mut conflicts = Vec::new();
+    for (ip, interface) in announced(config, me) {
+        if owned.contains(&ip) {
+            let owners = address_owners(ip, interface).await.unwrap_or_default();
+            conflicts.extend(describe(ip, owners, "remove the address there"));
+        }
+    }
+    conflicts
+}
+
+fn announced(config: &Config, me: NodeId) -> Vec<(IpAddr, Option<&str>)> {
+    let addresses =
+        config.groups.iter().filter(|it| it.includes(me)).flat_map(|it| it.current_addresses());
+    let announced = addresses.filter_map(|(_, address)| {
+        let Address::Announced { ip, interface } = address else { return None };
+        Some((*ip, interface.as_deref()))
+    });
+    announced.collect()
+}
+
+fn describe(ip: IpAddr, owners: BTreeSet<String>, fix: &str) -> Option<String> {
+    let owners = Vec::from_iter(owners).join(" and ");
+    (!owners.is_empty())
+        .then(|| format!("the VIP {ip} is already in use at the MAC address {owners}; {fix}"))
+}

@@ -1,0 +1,137 @@
+//! Finds the files and listeners of a running load balancer that `vipward.toml` does not cover.
+
+use std::path::{Path, PathBuf};
+
+use vipward_config::{Config, Consistency, Group};
+use vipward_core::NodeId;
+use vipward_discovery::Balancer;
+use vipward_manifest::{Patterns, printable, toml_string};
+
+use super::{Ports, destinations, port_ranges};
+
+/// How many files one message names.
+const MAX_NAMED_FILES: usize = 5;
+
+#[derive(Debug)]
+pub(crate) struct Gap {
+    pub(crate) kind: GapKind,
+    /// The problem and its fix, as printable text.
+    pub(crate) message: String,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum GapKind {
+    /// A configured feature cannot take effect at all.
+    Ineffective,
+    /// A configured feature misses a part of the site.
+    Partial,
+    /// The operator has chosen the gap, or cannot close it, so a permanent warning would not help.
+    Accepted,
+}
+
+impl GapKind {
+    fn with(self, message: &str) -> Gap {
+        Gap { kind: self, message: printable(message) }
+    }
+}
+
+/// The gaps on the node `me`. Blocks.
+pub(crate) fn gaps(config: &Config, me: NodeId, balancer: &Balancer) -> Vec<Gap> {
+    let mut gaps = files(&config.consistency, balancer);
+    gaps.extend(pid_file(&config.consistency, balancer));
+
+    for group in config.groups.iter().filter(|it| it.includes(me)) {
+        let ports = Ports::of(&balancer.listeners, &destinations(config, group, me));
+        gaps.extend(bridge(group, ports, &balancer.name));
+    }
+    gaps
+}
+
+fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balancer) -> Vec<Gap> {
+    let patterns = Patterns::parse(&settings.files).unwrap_or_default();
+    let aliases: Vec<_> =
+        patterns.roots().iter().filter_map(|it| Some((it.canonicalize().ok()?, it))).collect();
+    let is_linked = |real: PathBuf| {
+        let mut paths = aliases
+            .iter()
+            .filter_map(|(target, root)| Some(root.join(real.strip_prefix(target).ok()?)));
+        paths.any(|it| patterns.matches(it.components().as_path()))
+    };
+    let is_compared =
+        |path: &Path| patterns.matches(path) || path.canonicalize().is_ok_and(is_linked);
+
+    let missed = files.parsed.iter().filter(|it| !is_compared(it));
+    let (excluded, unlisted): (Vec<_>, Vec<_>) = missed.partition(|it| patterns.excludes(it));
+    let compares_none = excluded.len() + unlisted.len() == files.parsed.len() && unknown.is_empty();
+
+    let mut gaps = Vec::new();
+    for (paths, usual_kind, fix) in [
+        (unlisted, GapKind::Partial, "add a pattern to"),
+        (excluded, GapKind::Accepted, "unless that is intended, remove the exclusion from"),
+    ] {
+        let kind = match (settings.files.is_empty(), compares_none) {
+            (true, _) => GapKind::Accepted,
+            (false, true) => GapKind::Ineffective,
+            (false, false) => usual_kind,
+        };
+        gaps.extend(list(&paths).map(|paths| {
+            kind.with(&format!("{name} parses {paths}, which vipward does not compare; {fix} `consistency.files` on every node"))
+        }));
+    }
+
+    let written: Vec<PathBuf> = files.written.iter().map(PathBuf::from).collect();
+    let compared: Vec<_> = written.iter().filter(|it| it.is_file() && is_compared(it)).collect();
+    gaps.extend(list(&compared).map(|paths| {
+        GapKind::Partial.with(&format!(
+            "{name} writes to {paths}, which vipward compares, so the nodes will differ; add an exclusion to \
+             `consistency.files` on every node"
+        ))
+    }));
+    gaps
+}
+
+fn pid_file(settings: &Consistency, balancer: &Balancer) -> Option<Gap> {
+    let (configured, actual) = settings.pid_file.as_ref().zip(balancer.pid_file.as_ref())?;
+    let is_same = configured.canonicalize().ok() == actual.canonicalize().ok();
+
+    (!is_same).then(|| {
+        GapKind::Ineffective.with(&format!(
+            "{} is not the pid file of {}; set `consistency.applied.pid_file` to {} on every node",
+            configured.display(),
+            balancer.name,
+            toml_string(&actual.to_string_lossy())
+        ))
+    })
+}
+
+fn bridge(group: &Group, Ports { mut tcp, udp, .. }: Ports, name: &str) -> Vec<Gap> {
+    let Some(seamless) = &group.seamless else { return Vec::new() };
+    tcp.retain(|port| !seamless.ports.contains(port));
+
+    let cases = [
+        ("TCP", tcp, GapKind::Partial, "list up to 16 ports in the group's `ports` on every node"),
+        (
+            "UDP",
+            udp,
+            GapKind::Accepted,
+            "the bridge carries only TCP, so keep the process check's `grace` short",
+        ),
+    ];
+    let uncovered = cases.into_iter().filter(|(_, ports, ..)| !ports.is_empty());
+    uncovered
+        .map(|(protocol, ports, kind, fix)| {
+            let (ports, group) = (port_ranges(&ports).join(", "), &group.name);
+            kind.with(&format!("{name} listens on {protocol} {ports}, which the bridge of group {group} does not cover; {fix}"))
+        })
+        .collect()
+}
+
+/// Returns `None` for an empty list.
+fn list(paths: &[&PathBuf]) -> Option<String> {
+    let names: Vec<_> = paths.iter().take(MAX_NAMED_FILES).map(|it| it.to_string_lossy()).collect();
+    match paths.len() - names.len() {
+        _ if names.is_empty() => None,
+        0 => Some(names.join(", ")),
+        more => Some(format!("{} and {more} more", names.join(", "))),
+    }
+}

@@ -1,0 +1,357 @@
+//! `init`, `import`, `check --cloud` and `status` beside a real nginx or HAProxy, on a LAN in a network namespace.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use vipward_test_support::namespace::{ip, isolated, veth_pair};
+
+use crate::fixture::{Process, Ran, command, vipward_with, wait_until};
+
+const ENVIRONMENT: [(&str, &str); 2] =
+    [("AWS_EC2_METADATA_DISABLED", "true"), ("PATH", "/usr/sbin:/usr/bin")];
+const LAN: &str = "--vip announced=10.0.1.60 --probe";
+const CLOUD: &str = "--vip secondary-ip=10.0.1.50 --region eu-west-1 --seamless --probe";
+const STRICT_SITE: &str = "
+    server { listen 80 default_server; listen 443 ssl default_server; ssl_reject_handshake on; return 444; }
+    server { listen 80; listen 443 ssl; listen 6443; server_name shop.example; return 401;
+             ssl_certificate ROOT/site.pem; ssl_certificate_key ROOT/site.pem; }";
+
+/// The node lb-a. In files and arguments, `ROOT` stands for its directory.
+struct Node {
+    directory: tempfile::TempDir,
+    balancer: Option<Process>,
+}
+
+fn on_node(test: impl FnOnce(&mut Node)) {
+    let is_installed =
+        ["/usr/sbin/nginx", "/usr/sbin/haproxy"].iter().all(|it| Path::new(it).exists());
+    if !is_installed || !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("the test requires root, nginx and HAProxy");
+    }
+
+    isolated(None, async {
+        veth_pair("eth0", "lan");
+        ip("link set lo up");
+        ip("address add 10.0.1.10/24 dev eth0");
+        ip("route add unreachable 10.0.1.16/31"); // The peers, so that no test waits for them.
+        fs::write("/proc/sys/net/ipv4/ip_nonlocal_bind", "1").unwrap();
+
+        let mut node = Node { directory: tempfile::tempdir().unwrap(), balancer: None };
+        fs::set_permissions(node.expand("ROOT"), fs::Permissions::from_mode(0o755)).unwrap();
+        let issued = rcgen::generate_simple_self_signed(["shop.example".to_owned()]).unwrap();
+        node.write("site.pem", &(issued.cert.pem() + &issued.signing_key.serialize_pem()));
+        node.write("passwd", "root:x:0:0::/:/bin/sh\nvipward:x:4711:4711::/:/bin/false\n");
+        node.shell("mount --bind ROOT/passwd /etc/passwd && mount -t tmpfs none /run");
+        test(&mut node);
+    });
+}
+
+impl Node {
+    fn expand(&self, text: &str) -> String {
+        text.replace("ROOT", self.directory.path().to_str().unwrap())
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let path = self.directory.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, self.expand(text)).unwrap();
+    }
+
+    fn shell(&self, script: &str) {
+        assert!(
+            Command::new("sh").args(["-ec", &self.expand(script)]).status().unwrap().success(),
+            "{script}"
+        );
+    }
+
+    fn start_nginx(&mut self, site: &str) {
+        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+            .map(|it| format!("{it}_temp_path tmp;"))
+            .concat();
+        let http = format!("access_log conf/access.log; {temporary} include ROOT/sites/*.conf;");
+        self.write(
+            "conf/main",
+            &format!("daemon off; user root; pid pid; events {{}} http {{ {http} }}"),
+        );
+        self.write("sites/shop.conf", site);
+        self.start("/usr/sbin/nginx", "-p ROOT -c conf/main");
+    }
+
+    fn start_haproxy(&mut self, proxies: &str) {
+        self.write(
+            "conf/main",
+            &format!("global\n maxconn 100\ndefaults\n mode http\n{proxies}\n"),
+        );
+        self.start("/usr/sbin/haproxy", "-W -f ROOT/conf/main -p ROOT/pid");
+    }
+
+    fn start(&mut self, program: &str, arguments: &str) {
+        self.stop();
+        let mut command = Command::new(program);
+        command.args(self.expand(arguments).split(' '));
+
+        let pid =
+            self.balancer.insert(Process::spawn(command, &self.directory.path().join("log"))).id();
+        wait_until("the load balancer has a worker", || {
+            fs::read(format!("/proc/{pid}/task/{pid}/children")).is_ok_and(|it| !it.is_empty())
+        });
+    }
+
+    fn stop(&mut self) {
+        let Some(balancer) = self.balancer.take() else { return };
+        let pid = balancer.id();
+
+        // Dropping the process would kill only the master.
+        self.shell(&format!("kill {pid}"));
+        wait_until("the load balancer has exited", || {
+            fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty()
+        });
+    }
+
+    fn run(&self, arguments: &str) -> Ran {
+        vipward_with(self.expand(arguments).split_whitespace(), &ENVIRONMENT)
+    }
+
+    fn try_init(&self, options: &str) -> Ran {
+        self.shell("rm -rf ROOT/out");
+        self.run(&format!(
+            "init --dir ROOT/out --nodes 10.0.1.10,10.0.1.16 --witness 10.0.1.17 {options}"
+        ))
+    }
+
+    /// Returns the output of `init`, and the file that it has written.
+    fn init(&self, options: &str) -> (String, String) {
+        let ran = self.try_init(options).exits(0);
+        (
+            ran.stdout + &ran.stderr,
+            fs::read_to_string(self.expand("ROOT/out/vipward.toml")).unwrap(),
+        )
+    }
+
+    fn configure(&self, file: &str) {
+        let paths = "security.key_file = 'ROOT/out/cluster.key'\nadmin.socket = 'ROOT/socket'\nstate.directory = 'ROOT/out'";
+        self.write("vipward.toml", &format!("{paths}\n{file}"));
+    }
+
+    fn check(&self, file: &str) -> Ran {
+        self.configure(file);
+        self.run("check --cloud --config ROOT/vipward.toml")
+    }
+
+    /// Runs the daemon until its status contains `text`.
+    fn wait_for_status(&self, text: &str) {
+        let daemon = command(["run", "--config", &self.expand("ROOT/vipward.toml")], &ENVIRONMENT);
+        let _daemon = Process::spawn(daemon, &self.directory.path().join("daemon.log"));
+        wait_until(text, || {
+            std::thread::sleep(std::time::Duration::from_millis(500));
+            self.run("status --socket ROOT/socket").stdout.contains(text)
+        });
+    }
+
+    #[track_caller]
+    fn assert_has(&self, text: &str, parts: &[&str]) {
+        for part in parts {
+            assert!(text.contains(&self.expand(part)), "{part} is not in:\n{text}");
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+#[test]
+fn the_settings_for_a_strict_site_pass_until_the_site_changes() {
+    on_node(|node| {
+        node.start_nginx(STRICT_SITE);
+        let (output, file) = node.init(LAN);
+        assert!(!output.contains("weight"), "{output}");
+        node.assert_has(
+            &file,
+            &[
+                "\"ROOT/sites/*.conf\"",
+                "!ROOT/conf/access.log*",
+                "pid_file = \"ROOT/pid\"",
+                "302, 401]",
+            ],
+        );
+        let passes = [
+            "check nginx-port: passes",
+            "check nginx-certificate: passes",
+            "probe of group web: passes",
+        ];
+        node.assert_has(&node.check(&file).exits(0).stdout, &passes);
+
+        node.write("later.conf", "server { listen 80; listen 443; return 444; }");
+        node.start_nginx("include ROOT/later.conf;");
+        let gap = "parses ROOT/later.conf, which vipward does not compare";
+        node.assert_has(&node.check(&file).exits(0).stderr, &[gap, "probe of group web: fails"]);
+        node.wait_for_status("later.conf");
+    });
+}
+
+#[test]
+fn check_fails_if_a_fatal_check_or_the_comparison_cannot_work() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; return 200; }");
+        let (_, file) = node.init(LAN);
+        let (before_files, _) = file.split_once("files = [").unwrap();
+
+        for (changed, error) in [
+            (file.replace("127.0.0.1:80", "127.0.0.1:81"), "error: check nginx-port: fails"),
+            (
+                file.replace("/pid\"", "/absent\""),
+                "set `consistency.applied.pid_file` to \"ROOT/pid\"",
+            ),
+            (
+                format!("{before_files}files = ['ROOT/passwd']"),
+                "error: nginx parses ROOT/conf/main",
+            ),
+            (format!("{before_files}files = ['ROOT/absent']"), "`files` matches no file"),
+        ] {
+            node.assert_has(&node.check(&changed).exits(1).stderr, &[error]);
+        }
+    });
+}
+
+#[test]
+fn detection_is_slowed_only_if_every_port_is_bridged() {
+    on_node(|node| {
+        let site = "frontend web\n bind :80,:6443,127.0.0.1:81\n http-request return\nlisten stats\n bind :8404\n stats enable";
+        node.start_haproxy(site);
+        let (output, file) = node.init(CLOUD);
+        node.assert_has(&file, &["ports = [80, 6443]", "process = \"haproxy\"\ngrace = \"5s\""]);
+        assert!(
+            output.contains("TCP 6443 from clients") && !output.contains("TCP 8404"),
+            "{output}"
+        );
+
+        for (more, rule) in [
+            ("frontend b\n bind :5000-5020", "TCP 5000-5020"),
+            ("log-forward b\n dgram-bind :514", "UDP 514"),
+        ] {
+            node.start_haproxy(&format!("{site}\n{more}"));
+            let (output, changed) = node.init(CLOUD);
+            node.assert_has(&(output + &changed), &["grace = \"500ms\"", rule]);
+        }
+
+        // The API's address is closed, and the daemon needs no cloud to compare the ports.
+        let (_, file) = node.init(&format!("{CLOUD} --endpoint-url http://127.0.0.1:1"));
+        node.configure(&file.replace("[80, 6443]", "[80]"));
+        node.wait_for_status("TCP 6443");
+    });
+}
+
+#[test]
+fn a_listener_that_cannot_be_checked_safely_gets_no_fatal_request() {
+    on_node(|node| {
+        let counter = "bind :80\n stick-table type ip size 1k store http_err_rate(1m)\n tcp-request connection track-sc0 src";
+        for (frontend, reason) in [
+            ("bind :80\n maxconn 5", "maxconn 5"),
+            (counter, "limits for each client"),
+            ("bind 10.0.1.60:80", "10.0.1.60:80 on every node"),
+        ] {
+            let site = format!("frontend web\n {frontend}\n http-request return\n");
+            node.start_haproxy(&site);
+            let (output, file) = node.init(LAN);
+            node.assert_has(&output, &[reason]);
+            assert_eq!(file.matches("fatal = true").count(), 1, "{file}");
+
+            let (printed, _) =
+                output.split_once("to HAProxy:\n").unwrap().1.split_once("and this check").unwrap();
+            node.start_haproxy(&(site + printed));
+            let (_, file) = node.init(LAN);
+            node.assert_has(&file, &["127.0.0.1:8405", "[400] }\nfatal = true"]);
+        }
+    });
+}
+
+#[test]
+fn requests_are_adapted_to_the_listener_or_refused() {
+    on_node(|node| {
+        node.start_haproxy(
+            "frontend web\n bind :8443 accept-proxy ssl crt ROOT/site.pem\n monitor-uri /up\n redirect prefix /a if FALSE",
+        );
+        let (_, file) = node.init(&format!("{LAN} --health-url https://127.0.0.1:8443/up"));
+        node.assert_has(
+            &node.check(&file).exits(0).stdout,
+            &["check health: passes", "passes on 10.0.1.10:8443"],
+        );
+
+        let refused =
+            node.try_init(&format!("{LAN} --health-url https://127.0.0.1:8443/typo")).exits(1);
+        node.assert_has(&refused.stderr, &["`monitor-uri /typo`"]);
+        assert!(!node.directory.path().join("out").exists());
+
+        node.start_nginx(
+            "server { listen 80; error_page 400 /; location / { proxy_pass http://127.0.0.1:1; } }",
+        );
+        let (output, file) = node.init(LAN);
+        node.assert_has(&(output + &file), &["because of the backends", "tcp = \"127.0.0.1:80\""]);
+
+        node.start_haproxy("frontend database\n mode tcp\n bind :5432");
+        let (output, file) = node.init(LAN);
+        node.assert_has(&(output + &file), &["the probe was omitted", "tcp = \"127.0.0.1:5432\""]);
+    });
+}
+
+#[test]
+fn a_private_file_is_excluded_only_if_it_is_not_parsed() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; return 200; }");
+        node.shell("chmod 600 ROOT/conf/main; install -m 600 /dev/null ROOT/conf/notes");
+
+        let (output, file) = node.init(LAN);
+        node.assert_has(&file, &["digest_only = [\"ROOT/conf/main\"]", "\"!ROOT/conf/notes\""]);
+        node.assert_has(&output, &["cannot read ROOT/conf/main", "read-files.conf"]);
+        assert!(!file.contains(&node.expand("!ROOT/conf/main")), "{file}");
+    });
+}
+
+#[test]
+fn check_names_a_host_that_answers_for_the_vip() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; listen [::]:80; return 200; }");
+        node.shell(
+            "ip netns add old; ip link set lan netns old; ip -n old link set lan address 02:00:00:00:99:01 up
+             ip address add fd00::10/64 dev eth0 nodad",
+        );
+        let (_, file) = node.init(&format!("{LAN} --vip announced=fd00::60"));
+        assert!(!node.check(&file).stderr.contains("in use"));
+
+        node.shell("ip -n old address add 10.0.1.60/24 dev lan; ip -n old address add fd00::60/64 dev lan nodad; ip neigh flush all");
+        let expected = [
+            "10.0.1.60 is already in use at the MAC address 02:00:00:00:99:01",
+            "fd00::60 is already in use",
+        ];
+        node.assert_has(&node.check(&file).stderr, &expected);
+    });
+}
+
+#[test]
+fn an_import_uses_the_running_load_balancer_only_on_a_node() {
+    on_node(|node| {
+        node.start_nginx(STRICT_SITE);
+        node.write("keepalived.conf", "vrrp_instance web {\n interface eth0\n virtual_router_id 1\n virtual_ipaddress {\n 10.0.1.60\n }\n}\n");
+        let import = "import a=ROOT/keepalived.conf b=ROOT/keepalived.conf --provider announced --witness 10.0.1.17 --link b=10.0.1.16";
+
+        let file = node.run(&format!("{import} --link a=10.0.1.10")).stdout;
+        node.assert_has(
+            &file,
+            &[
+                "ROOT/sites/*.conf",
+                "nginx-port",
+                "nginx-certificate",
+                "probe.http = { url = \"http://10.0.1.60:80/\", host",
+            ],
+        );
+        vipward_config::parse(&file, "vipward.toml").unwrap();
+
+        let elsewhere = node.run(&format!("{import} --link a=10.0.1.15")).stdout;
+        assert!(elsewhere.contains("[[groups]]") && !elsewhere.contains("nginx"), "{elsewhere}");
+    });
+}

@@ -1,0 +1,70 @@
+#!/usr/bin/env python3
+"""Tests the parts of load balancer discovery that depend on systemd. Requires root.
+
+Usage: tests/discovery.py PROGRAM
+"""
+
+import re
+import sys
+import tempfile
+from pathlib import Path
+
+from harness.catalogue import image
+from harness.catalogue.sites import Feature, Nginx
+from harness.commands import REPOSITORY
+from harness.runner import isolated, judged, summarize
+from harness.site import Machine, build_router
+from harness.waiting import require, wait
+
+SITE = Nginx(Feature.PREFIX | Feature.TLS | Feature.OUTSIDE_INCLUDE)
+
+
+def boot(machine: Machine) -> None:
+    """Boots with a site that only root can read, in a unit whose name does not reveal the software."""
+    SITE.install(machine)
+    machine.chroot("sh", "-ec", "systemctl disable nginx; cd /usr/lib/systemd/system; mv nginx.service edge.service; systemctl enable edge")
+    machine.chroot("chmod", "600", SITE.site_file)
+    machine.write("usr/share/doc/vipward/examples/read-files.conf", (REPOSITORY / "config/read-files.conf").read_text())
+    machine.set_environment({"AWS_EC2_METADATA_DISABLED": "true"})
+
+    machine.power_on()
+    machine.wait_booted()
+
+
+def exercise(machine: Machine) -> None:
+    def status() -> str:
+        return machine.shell("vipward status --long || true")
+
+    output = machine.shell("vipward init --nodes 10.0.1.10,10.0.1.11 --witness 10.0.1.12 --vip announced=10.0.1.60 --probe --start")
+    require("edge.service" in machine.shell("systemctl show -P After vipward"), f"the shutdown is not ordered:\n{output}")
+
+    wait("the alarm about the private file", lambda: "config-unreadable" in status())
+    (grant,) = re.findall(r"`(sudo install [^`]*)`", output)
+    machine.shell(grant)
+
+    # The daemon finds this include only if it can read the private file, and see nginx from inside its sandbox.
+    machine.shell(f"touch /srv/later.conf; echo 'include /srv/later.conf;' >>{SITE.site_file}; systemctl reload edge")
+    wait("the warning about the new file", lambda: "parses /srv/later.conf" in status())
+    require("config-unreadable" not in status(), "the printed command has not granted access")
+    require(machine.shell(f"stat -c %a {SITE.site_file}").strip() == "600", "the private file's mode has changed")
+
+
+def main() -> int:
+    if sys.argv[1] == "--inside":
+        build_router()
+        machine = Machine(Path("/run/machines"), "lb-a", "10.0.1.10", image.stack(Path(sys.argv[2])), in_vpc=False)
+        try:
+            boot(machine)
+            exercise(machine)
+        finally:
+            machine.remove()
+        return 0
+
+    with tempfile.TemporaryDirectory(prefix="vipward-discovery-") as directory:
+        result = isolated("--inside", image.build(Path(directory), Path(sys.argv[1])))
+    judged("init and the sandboxed daemon fit a private site in its own unit", result.stdout if result.returncode else "")
+    return summarize()
+
+
+if __name__ == "__main__":
+    sys.exit(main())
