@@ -16,7 +16,7 @@ from harness.runner import isolated, judged, summarize
 from harness.site import Machine, build_router
 from harness.waiting import require, wait
 
-SITE = Nginx(Feature.PREFIX | Feature.TLS | Feature.OUTSIDE_INCLUDE)
+SITE = Nginx(Feature.TLS | Feature.OUTSIDE_INCLUDE)
 
 
 def boot(machine: Machine) -> None:
@@ -29,6 +29,7 @@ def boot(machine: Machine) -> None:
 
     machine.power_on()
     machine.wait_booted()
+    machine.shell("systemctl is-active edge || ! journalctl -u edge")
 
 
 def exercise(machine: Machine) -> None:
@@ -61,8 +62,8 @@ def main() -> int:
         return 0
 
     with tempfile.TemporaryDirectory(prefix="vipward-discovery-") as directory:
-        result = isolated("--inside", image.build(Path(directory), Path(sys.argv[1])))
-    judged("init and the sandboxed daemon fit a private site in its own unit", result.stdout if result.returncode else "")
+        result = isolated(__file__, "--inside", image.build(Path(directory), Path(sys.argv[1])))
+    judged("init and the sandboxed daemon fit a private site in its own unit", f"exit status {result.returncode}\n{result.stdout}" if result.returncode else "")
     return summarize()
 
 

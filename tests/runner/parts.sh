@@ -270,6 +270,8 @@ part_chaos-fresh() { chaos --count 100; }
 part_habits() {
     prepared package/test || return 0
     count package/consistency.py
+    build_program
+    count tests/discovery.py "${VIPWARD:-$target/debug/vipward}"
 }
 
 part_advice() {
