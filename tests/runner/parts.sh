@@ -271,7 +271,7 @@ part_habits() {
     prepared package/test || return 0
     count package/consistency.py
     build_program
-    count tests/discovery.py "${VIPWARD:-$target/debug/vipward}"
+    count tests/discovery.py "$VIPWARD"
 }
 
 part_advice() {

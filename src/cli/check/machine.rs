@@ -37,9 +37,15 @@ pub(super) fn check_stopped_node(config: &Config, findings: &mut Findings) {
     }
 }
 
-/// Tries every health check once. A failure is an error if the check is fatal or cannot be run.
+/// Tries every health check. A failure is an error if the check is fatal or cannot be run.
 pub(super) async fn try_checks(config: &Config, me: NodeId, findings: &mut Findings) {
-    let tried = checks::run_once(config, me).await;
+    let mut tried = checks::run_once(config, me).await;
+
+    // The daemon also tolerates a single failure, such as a timeout on a busy machine.
+    if tried.iter().any(|(_, outcome)| matches!(outcome, CheckOutcome::Failed(_))) {
+        tried = checks::run_once(config, me).await;
+    }
+
     if !tried.is_empty() && rustix::process::geteuid().is_root() {
         err(
             "warning: the checks ran as root, but the service runs them as its own user: test that with `sudo \
