@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use vipward_discovery::Discovery;
 use vipward_host::consistency::Settings;
 
-use super::Failure;
 use super::files::NewFile;
+use super::{Failure, pull_drop_in};
 use crate::cli::service_unit::{ServiceUnit, is_digest_only, unreadable_advice};
 use crate::cli::{block_on, fit};
 use crate::daemon::NodeIdentity;
@@ -28,7 +28,13 @@ pub(super) struct Examination {
 pub(super) fn examine(
     NodeIdentity { config, me, .. }: &NodeIdentity,
 ) -> Result<Examination, Failure> {
-    let private = unreadable_private_files(&Settings::new(config, *me))?;
+    let will_run_as_root = pull_drop_in::missing(config, Some(*me)).is_some();
+    let private = if will_run_as_root {
+        Vec::new()
+    } else {
+        unreadable_private_files(&Settings::new(config, *me))?
+    };
+
     let found = Discovery::run();
     let balancer = site::monitored(config, *me, &found);
 

@@ -78,7 +78,7 @@ pub struct StatusDocument {
     #[serde(default)]
     pub remarks: Vec<String>,
     /// Where `vipward.toml` does not fit this node's load balancer or network, such as a parsed file that is not compared.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub site_warnings: Vec<String>,
     /// The state of LVS in this node's kernel.
     #[serde(default)]

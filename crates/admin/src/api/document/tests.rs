@@ -241,7 +241,7 @@ fn the_document_is_the_contracts() {
         "preflight":{"ok":false,"checked_ms_ago":20411,"problems":["no credentials"],"unproven":[],"warnings":[]},
         "alarms":[{"name":"preflight","since":"2026-01-01T00:59:58.500Z","message":"no credentials",
             "severity":"ticket","explained":false,"group":null}],
-        "cloud":"aws","remarks":["no file matches `/etc/ngnix/*`"],
+        "cloud":"aws","remarks":["no file matches `/etc/ngnix/*`"],"site_warnings":[],
         "lvs":lvs,
         "bridges":[],"drains":[],"draining":null,
         "drill":null,
