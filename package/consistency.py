@@ -28,7 +28,7 @@ HAPROXY_FRONTEND = """
 frontend web
     bind :80
     http-request deny if { src -f /etc/haproxy/blocked.acl }
-    http-request return status 200 content-type text/plain file /var/www/html/index.html
+    http-request return status 200 content-type text/plain lf-string %[env(NODE)]
 """
 
 
@@ -38,7 +38,7 @@ def install(cluster: Cluster) -> None:
     for name in BALANCERS:
         cluster.shell(name, "echo notes >notes; echo alice:x | install -m 600 /dev/stdin older-secret")
         if cluster.balancer == "haproxy":
-            cluster.shell(name, f"echo 192.0.2.1 >blocked.acl; echo '{HAPROXY_FRONTEND}' >>haproxy.cfg")
+            cluster.shell(name, f"echo NODE={name} >>/etc/default/haproxy; echo 192.0.2.1 >blocked.acl; echo '{HAPROXY_FRONTEND}' >>haproxy.cfg")
         cluster.shell(name, f"systemctl restart {cluster.balancer}; cp -a . /srv/original")
     token = cluster.initialize()
     cluster.shell("lb-a", f"grep -q older-secret {CONFIG}")
@@ -82,7 +82,7 @@ def run_case(case: Case, cluster: Cluster) -> None:
         # `diff` scans again. A reload has then reached the master's digest, but perhaps not the reference.
         cluster.machines[master].inside("vipward", "diff", "witness")
         status = cluster.status(master)
-        return "reload" not in case.both + case.master or bool(status["reference"]["consistent"])
+        return "reload" not in case.both + case.master or bool(status["reference"]["digest"] == status["digest"])
 
     wait("the master's new reference", is_scanned)
     if not case.is_away:

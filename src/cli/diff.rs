@@ -2,15 +2,43 @@
 
 use std::path::Path;
 
-use vipward_admin::api::Client;
+use vipward_admin::api::{Client, StatusDocument};
 
 use super::{Exit, operator, print};
 
 pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
     match Client::new(socket).diff(node).await {
         // Whether stdout takes colours is seen where it is written.
-        Ok(document) if !json => print::out(document.render(true).trim_end()),
+        Ok(document) if !json => {
+            let status = Client::new(socket).status().await;
+            let classes = status.map(|it| describe_classes(&it, node)).unwrap_or_default();
+            print::out(format!("{}\n{}", document.render(true), classes.join("\n")).trim_end())
+        }
         Ok(document) => print::json(&document),
         Err(error) => operator::report_client_error(&error),
     }
+}
+
+/// The consequence for each of the two load balancers that is not in sync. Two nodes can have equal files, and both differ
+/// from the master.
+fn describe_classes(status: &StatusDocument, peer: &str) -> Vec<String> {
+    let is_balancer = status.groups.iter().any(|group| group.priority.is_some());
+    let own = status.reference.as_ref().filter(|_| is_balancer);
+    let own = own.and_then(|it| describe_class(&status.node, &status.standing, it.consistent?));
+
+    let peer = status.peers.iter().find(|it| it.name == peer && it.role != "witness");
+    let peer =
+        peer.and_then(|it| describe_class(&it.name, it.standing.as_deref()?, it.consistent?));
+
+    own.into_iter().chain(peer).collect()
+}
+
+fn describe_class(node: &str, standing: &str, is_in_sync: bool) -> Option<String> {
+    (!is_in_sync).then(|| match standing {
+        "quarantined" => format!("{node} is outdated, and therefore quarantined"),
+        "maintenance" => format!("{node} is not in sync with the master"),
+        _ => format!(
+            "{node} has drifted: it can replace a failed master, but a switchover requires --force"
+        ),
+    })
 }

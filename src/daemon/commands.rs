@@ -9,7 +9,7 @@ use vipward_admin::api::{
 };
 use vipward_admin::journal::Record;
 use vipward_admin::names::Names;
-use vipward_core::{Done, GroupId, NodeId, Refusal, Standing, Status, Switchover};
+use vipward_core::{AlarmName, Done, GroupId, NodeId, Refusal, Standing, Status, Switchover};
 
 use super::admin_handler::AdminHandler;
 use super::departure::Departure;
@@ -83,6 +83,7 @@ impl AdminHandler {
             }
         }
 
+        sentences.extend(departure.as_ref().and_then(|_| unverified_warning(before)));
         sentences.extend(departure.map(|it| it.describe(after.as_ref(), names)));
         sentences.join(". ")
     }
@@ -135,6 +136,13 @@ impl AdminHandler {
                 "{name} has a different configuration: run `sudo vipward diff {name}`, or use --force"
             )
         }));
+
+        let weakened = status.peers.iter().filter(|peer| peer.is_weakened && about.is_none());
+        reasons.extend(weakened.map(|peer| {
+let name = names.node(peer.node);
+format!("a weighted check is not passing on {name}: fix it, or first run `sudo vipward switchover GROUP --to {name}`")
+}));
+
         reasons.sort_unstable();
         reasons.dedup();
         match reasons.is_empty() {
@@ -142,6 +150,18 @@ impl AdminHandler {
             false => format!("{message}. {}", reasons.join("; ")),
         }
     }
+}
+
+/// The warning for a planned move while a load balancer has entries that it cannot compare.
+fn unverified_warning(status: &Status) -> Option<String> {
+    let alarm = AlarmName::ConfigUnreadable;
+    let mut of_peers = status.peers.iter().flat_map(|peer| &peer.alarms);
+    let is_unverified = status.alarms.iter().any(|(name, ..)| *name == alarm)
+        || of_peers.any(|it| *it.name == *alarm.as_str());
+
+    is_unverified.then(|| {
+        "Warning: part of the configuration could not be compared, and may differ (alarm config-unreadable)".into()
+    })
 }
 
 /// Whether a refusal is about a node that could not take over (`Some(Some(node))`), about all of them

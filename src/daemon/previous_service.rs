@@ -1,4 +1,4 @@
-//! Determines whether this node was in service until only its daemon restarted (rule: daemon restart).
+//! Determines whether this node was in service until only its daemon restarted (rule: missed change).
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -14,7 +14,7 @@ use vipward_admin::api::{KeyChangeDocument, ReloadDocument, ReloadRequest};
 use vipward_admin::journal::Record;
 use vipward_config as config;
 use vipward_core::Timestamp;
-use vipward_core::{CHANGES_ARBITER, Input, OnStop, ProblemSource};
+use vipward_core::{CHANGES_ARBITER, Input, ProblemSource};
 use vipward_sys::clock;
 use vipward_transport as transport;
 
@@ -157,9 +157,7 @@ impl Reloader<'_> {
         tracing::info!("shutdown requested");
         notify_systemd(&[sd_notify::NotifyState::Stopping]);
         // The event loop may have stopped already, so send errors are ignored.
-        if self.daemon.identified.config.on_stop == OnStop::Hold
-            && vipward_sys::systemd::is_shutting_down().await
-        {
+        if vipward_sys::systemd::is_shutting_down().await {
             let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
         }
         let _ = self.daemon.context.inputs.send(Input::Stop).await;

@@ -67,6 +67,8 @@ fn a_node_that_comes_back_different_is_kept_out_until_it_is_equal() {
         reason.contains("cat site.conf") && reason.contains("vipward diff lb-a")
     });
     assert_eq!(status["reference"]["consistent"], false, "{status:#}");
+    let diff = cluster.ask(1, &["diff", "lb-a"]).exits(0);
+    assert!(diff.stdout.contains("lb-b is outdated"), "{diff:?}");
     assert!(status["alarms"].as_array().unwrap().iter().any(|it| it["name"] == "quarantined"));
     let ready = get(cluster.plan.admin(1), "/readyz").unwrap();
     assert_eq!(ready.status, 503);
@@ -144,7 +146,9 @@ fn an_operator_admits_what_differs() {
     // It leads when the master dies: its configuration is the cluster's from then on.
     cluster.kill(0);
     cluster.wait_status(1, "leads", |status| status["groups"][0]["role"] == "master");
-    cluster.wait_status(1, "is the reference", |status| status["reference"]["consistent"] == true);
+    cluster.wait_status(1, "is the reference", |status| {
+        status["reference"]["digest"] == status["digest"]
+    });
     cluster.start_again(0);
     wait_standing(&cluster, 0, "quarantined");
 }

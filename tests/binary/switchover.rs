@@ -176,7 +176,19 @@ fn stopping_is_not_called_safe_while_a_weighted_check_fails_on_the_new_master() 
     let mut cluster = plan.start();
     cluster.wait_leads(0);
 
-    let advice = cluster.ask(0, &["maintenance", "on"]).exits(0).stdout;
+    cluster.wait_status(0, "is at risk", |it| {
+        it["peers"][0]["weakened"] == true && it["verdict"]["level"] == "at-risk"
+    });
+    for (node, command) in [
+        (0, &["maintenance", "on"][..]),
+        (0, &["wait", "--timeout", "1s"]),
+        (1, &["wait", "--timeout", "3s"]),
+    ] {
+        let refused = format!("{:?}", cluster.ask(node, command).exits(1));
+        assert!(refused.contains("a weighted check is not passing on lb-b"), "{refused}");
+    }
+
+    let advice = cluster.ask(0, &["switchover"]).exits(0).stdout;
     assert!(advice.contains("a weighted check is not passing on lb-b"), "{advice}");
     assert!(!advice.contains("safe to stop"), "{advice}");
 }

@@ -344,6 +344,7 @@ fn peer_row(status: &StatusDocument, peer: &PeerDocument, groups: &[GroupDocumen
     let checks = match peer.failing.as_deref() {
         Some(check) => failing_check(check),
         None if !member || !heard => none(),
+        None if peer.weakened => bad("not passing"),
         // All load balancers have the same checks, but a witness does not know whether there are any.
         None if is_witness => ("none failing".into(), Style::new()),
         None if status.checks.is_empty() => none(),

@@ -24,7 +24,8 @@ pub(super) enum Condition {
     Quorum,
     /// This node is ready, and can take over each of its groups of which it is not master.
     Eligible,
-    /// Every fatal check has passed in a run that began after the command did.
+    /// Every fatal check has passed in a run that began after the command did, and the standby passes its weighted
+    /// checks if the master does.
     Checks,
     /// Every group has a master that serves it.
     Master,
@@ -66,6 +67,7 @@ pub(super) fn unmet(status: &StatusDocument, waited: Duration) -> Vec<Unmet> {
         reasons.push((Condition::Traffic, failing_probe(node, group)));
         reasons.push((Condition::Master, not_served(group)));
         reasons.push(no_takeover(node, group));
+        reasons.push((Condition::Checks, weaker_standby(status, group)));
     }
     let reasons = reasons.into_iter();
     reasons
@@ -140,6 +142,19 @@ fn not_served(group: &GroupDocument) -> Option<String> {
     let verdict = group.verdict.as_ref()?;
     let is_served = matches!(verdict.level.as_str(), "ok" | "at-risk");
     (!is_served).then(|| format!("group {name}: {}", verdict.sentence))
+}
+
+/// A standby that fails a weighted check can be elected, but may be unable to serve. The group is not at risk if the
+/// check only reports, if it also fails on the master, or if a different standby passes it.
+fn weaker_standby(status: &StatusDocument, group: &GroupDocument) -> Option<String> {
+    let is_weakened = |node: &str| match node == status.node {
+        true => group.effective_priority < group.priority,
+        false => status.peers.iter().any(|peer| peer.name == node && peer.weakened),
+    };
+
+    let verdict = group.verdict.as_ref().filter(|it| it.level == "at-risk")?;
+    let standby = verdict.able.iter().find(|it| it.able && is_weakened(&it.node))?;
+    Some(format!("a weighted check is not passing on {}", standby.node))
 }
 
 /// A standby must itself be able to take over. On any other node, one such standby is enough.

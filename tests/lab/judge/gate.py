@@ -103,14 +103,14 @@ class Gate:
         return not references or bool(self.had(node, since, at) & references)
 
     def has_master_files(self, node, at, life):
-        """Whether the node may have loaded the files that the last master had on disk (rule: same contents)."""
+        """Whether the node may have loaded the files that the last master had on disk (rule: configuration class)."""
         last = [m for m in self.led if m.begin < at][-1]
         end = min(last.end, at)
         on_disk = self.had_on_disk(last.node, max(last.begin, end - tolerances.NOTICES_CHANGE), end)
         return bool(self.had(node, max(life.begun, at - tolerances.NOTICES_CHANGE), at) & on_disk)
 
     def only_restarted(self, life, at):
-        """Whether the node was in service until this process replaced the last, and nothing has changed (rule: daemon restart)."""
+        """Whether the node was in service until this process replaced the last, and nothing has changed (rule: missed change)."""
         earlier = [it for it in self.recording.journals[life.node].lives if it.begun < life.begun]
         if not earlier or standing_at(earlier[-1], life.begun)[0] not in SERVING:
             return False
@@ -170,7 +170,7 @@ def was_let_through(gate, mastership, verdict):
     if not gate.references(at, before=mastership):
         return  # A brand-new cluster: what it has becomes the reference.
     votes = votes_for(gate.recording, mastership)
-    equal = gate.equals_reference(node, at, mastership.life, before=mastership)
+    equal = gate.equals_reference(node, at, mastership.life, before=mastership) or gate.has_master_files(node, at, mastership.life)
     what = f"{node} became master of {mastership.group} in term {mastership.term} by {mastership.won['cause']}"
     for voter, vote in votes:
         exception = vote["exception"]

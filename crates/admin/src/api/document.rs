@@ -176,7 +176,7 @@ pub struct ReferenceDocument {
     /// The reference configuration's version, which consists of an election term and a counter, such as `42.1`. A
     /// higher version supersedes a lower one.
     pub version: String,
-    /// Whether this node's configuration matches the reference configuration, which the master sets.
+    /// Whether this node is in sync: it would serve what the master serves.
     pub consistent: Option<bool>,
 }
 
@@ -292,12 +292,15 @@ pub struct PeerDocument {
     pub standing: Option<String>,
     /// The peer's configuration digest.
     pub digest: Option<String>,
-    /// Whether the peer's configuration matches the reference configuration, which the master sets.
+    /// Whether the peer is in sync: it would serve what the master serves.
     #[serde(default)]
     pub consistent: Option<bool>,
     /// The peer's failing fatal checks, with their reasons.
     #[serde(default)]
     pub failing: Option<String>,
+    /// Whether a weighted check of the peer is failing or has not passed yet.
+    #[serde(default)]
+    pub weakened: bool,
     /// Whether the peer passes its preflight, which tests the API calls that a failover requires.
     #[serde(default)]
     pub preflight_ok: Option<bool>,

@@ -9,6 +9,9 @@ use vipward_core::{
 
 use crate::names::Names;
 
+/// The event that is logged as a warning, because no alarm outlasts the daemon that reports it.
+const SUCCESSOR_DIFFERS: &str = "successor-differs";
+
 /// An event to be written. [`Journal::write`](super::Journal::write) adds the sequence number and timestamp.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
@@ -163,7 +166,11 @@ impl Record {
     pub(super) fn log(&self, seq: u64) {
         let Self { event, group, term, cause, fields, at: _ } = self;
         let detail = serde_json::to_string(fields).unwrap_or_default();
-        tracing::info!(target: "vipward::journal", seq, group, term, cause, %detail, "{event}");
+        if *event == SUCCESSOR_DIFFERS {
+            tracing::warn!(target: "vipward::journal", seq, group, term, cause, %detail, "{event}");
+        } else {
+            tracing::info!(target: "vipward::journal", seq, group, term, cause, %detail, "{event}");
+        }
     }
 
     pub(super) fn line(&self, stamp: &Stamp<'_>) -> String {
@@ -269,6 +276,9 @@ fn describe(event: &Event, names: &Names) -> Record {
             Record::new("place-kept").with("peer", node(*kept)).with("ms", millis(*left))
         }
         EventKind::HoldRefused { reason } => Record::new("hold-refused").with("reason", *reason),
+        EventKind::SuccessorDiffers { node: successor } => {
+            Record::new(SUCCESSOR_DIFFERS).with("peer", node(*successor))
+        }
         EventKind::VotersChanged { membership: Membership { voters, former } } => {
             let names = |voters: &Voters| -> Vec<String> {
                 voters.iter().map(|(name, at)| format!("{name} {at}")).collect()

@@ -160,7 +160,7 @@ impl Gauges {
             ),
             config_consistent: gauge(
                 "vipward_config_consistent",
-                "1 if the node in the `peer` label has the reference configuration, which the master sets.",
+                "1 if the node in the `peer` label is in sync with the master.",
             ),
             config_drift: seconds(
                 "vipward_config_drift_seconds",

@@ -130,6 +130,7 @@ impl Metrics {
             | EventKind::PullFinished { .. }
             | EventKind::PlaceKept { .. }
             | EventKind::HoldRefused { .. }
+            | EventKind::SuccessorDiffers { .. }
             | EventKind::VotersChanged { .. }
             | EventKind::HandoverRefused { .. }
             | EventKind::DrillStarted { .. }

@@ -82,6 +82,7 @@ fn status() -> Status {
             consistent: Some(false),
             drift_since: Some(Timestamp::from_millis(0)),
             failing: None,
+            is_weakened: false,
             preflight_ok: Some(true),
             preflight_reason: None,
             alarms: Vec::new(),

@@ -1,8 +1,8 @@
 //! The state of the configuration consistency check: this node's configuration, the cluster's reference configuration,
 //! the peers that have answered since the check began, and how long the node was away.
 //!
-//! The configuration digest changes if a file cannot be compared, or if the load balancer has not loaded it. Comparing
-//! digests is therefore enough. The same failure on two nodes does not make them count as in sync.
+//! The configuration digest changes if a file cannot be compared, or if the load balancer has not loaded it. Two nodes
+//! can therefore be in sync although their digests differ; `config_class` decides that.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::cluster::shared::Shared;
 use crate::protocol::command::Refusal;
 use crate::protocol::input::{ConfigScan, Differences, PersistentState};
 use crate::protocol::message::Heartbeat;
-use crate::protocol::reference::{Admission, InService, Reference, ReferenceVersion};
+use crate::protocol::reference::{Admission, InService, Loads, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, NodeId, Timestamp};
 
 /// Why a rejoining node was away from the cluster. In either case, it must pass the configuration consistency check
@@ -37,6 +37,11 @@ pub(crate) struct Consistency {
     /// The last known digest of the master's configuration files on disk, with the version of its reference
     /// configuration. Only the master of the first group is tracked.
     pub(crate) master_contents: Option<Reference>,
+    /// The reachable master of the first group.
+    pub(crate) first_master: Option<NodeId>,
+    pub(crate) loads: Loads,
+    /// Whether this node was in sync at the end of the previous step.
+    pub(crate) was_in_sync: bool,
     /// The configuration with which this node is in service, or was until it began to rejoin.
     pub(crate) in_service: Option<InService>,
     /// For each node, the latest operator override (`vipward admit`) that still allows its configuration to differ.
@@ -56,15 +61,6 @@ pub(crate) struct Consistency {
     /// Whether the probation period after rejoining may be skipped. False if this node was quarantined, or entered
     /// service through an operator's override or a cold start of the cluster.
     pub(crate) may_skip_probation: bool,
-    /// The hash of this node's configuration when it last matched the cluster's reference configuration, during the
-    /// probation period after rejoining.
-    pub(crate) matched_digest: Option<Digest>,
-    /// The digests of this node's configuration and of the reference configuration. Set when the node rejoins after a
-    /// daemon restart during which neither digest changed.
-    pub(crate) tolerated: Option<(Digest, Option<Digest>)>,
-    /// The version of the reference configuration when this node entered service through a cold start: there was no
-    /// master, and all load balancers had the same configuration.
-    pub(crate) cold_start_version: Option<ReferenceVersion>,
     /// The digest of the configuration with which an operator let this node enter service (`vipward admit`).
     pub(crate) admitted: Option<Digest>,
     /// When this node's configuration began to differ from the cluster's reference configuration.
@@ -142,6 +138,9 @@ impl Consistency {
             last_scan: None,
             reference,
             master_contents: disk.master_contents,
+            first_master: None,
+            loads: disk.loads,
+            was_in_sync: false,
             in_service: disk.in_service,
             admissions: disk.admissions.clone(),
             since: now,
@@ -151,9 +150,6 @@ impl Consistency {
             deposed: false,
             healthy_since: now,
             may_skip_probation: true,
-            matched_digest: None,
-            tolerated: None,
-            cold_start_version: None,
             admitted: None,
             drift_since: None,
             unapplied_since: None,

@@ -96,6 +96,18 @@ pub(crate) fn weight(config: &Config, checks: &[Check], group: GroupId, state: C
     weights.fold(0, u32::saturating_add)
 }
 
+/// The total weight of the group's checks that are not passing. A check with `weight = 1` only reports, and is left out.
+pub(crate) fn failing_weight(config: &Config, checks: &[Check], group: GroupId) -> u32 {
+    let states = [CheckState::Failing, CheckState::Unknown].into_iter();
+    let weights = states.flat_map(|state| in_state(config, checks, group, state)).map(|check| {
+        match check.effect {
+            CheckEffect::Weight(weight @ 2..) => weight,
+            CheckEffect::Weight(_) | CheckEffect::Fatal => 0,
+        }
+    });
+    weights.fold(0, u32::saturating_add)
+}
+
 /// The worst state among the group's fatal checks (rule: unknown health).
 pub(crate) fn fatal_state(config: &Config, checks: &[Check], group: GroupId) -> CheckState {
     let occurs = |state: &CheckState| {

@@ -5,6 +5,7 @@ pub(crate) mod arbiter_binding;
 pub(crate) mod assignments;
 pub(crate) mod bounds;
 pub(crate) mod commands;
+pub(crate) mod config_class;
 pub(crate) mod consistency;
 pub(crate) mod degradation;
 pub(crate) mod electorate;

@@ -8,6 +8,8 @@ use crate::protocol::types::{NodeId, Timestamp};
 
 /// How long before a restart scheduled by the cloud this machine switches its VIP groups over to a peer.
 const RESTART_LEAD_TIME: Duration = Duration::from_secs(15 * 60);
+/// A machine that the cloud will interrupt within this time gives up its groups regardless of `moves_per_hour` and drift.
+const URGENT_NOTICE_THRESHOLD: Duration = Duration::from_secs(15 * 60);
 /// How much longer than this machine a peer must be expected to stay up to justify a switchover to it.
 const MIN_LIFETIME_GAIN: Duration = Duration::from_secs(3600);
 /// A scheduled cloud event that is further in the future than this, or has no date, counts as this far away.
@@ -34,6 +36,11 @@ impl Shared {
             NoticeKind::Doubtful => MAX_NOTICE_HORIZON,
         };
         self.notices.iter().map(within).min()
+    }
+
+    /// Whether the cloud is about to stop or restart this machine.
+    pub(crate) fn is_interruption_near(&self) -> bool {
+        self.leaves_in().is_some_and(|within| within <= URGENT_NOTICE_THRESHOLD)
     }
 
     /// Whether a scheduled cloud event requires the groups to leave this machine now.

@@ -99,7 +99,7 @@ impl Group {
     /// This node's rank as a candidate.
     pub(crate) fn own_rank(&self, shared: &Shared) -> Option<Rank> {
         Some(Rank {
-            reference: shared.matches_reference() && self.expects_claims(shared.preflight_ok()),
+            reference: shared.is_in_sync() && self.expects_claims(shared.preflight_ok()),
             standing: shared.standing,
             preflight_ok: shared.preflight_ok() && !shared.is_leaving_or_degraded(),
             holds: self.is_startup_owner(shared, shared.config.me),
@@ -129,10 +129,8 @@ impl Group {
         if !(beat.standing.is_eligible() || last) || !of_group.healthy {
             return None;
         }
-        let reference = shared.consistency.reference;
         Some(Rank {
-            reference: reference.is_none_or(|reference| reference.digest == beat.digest)
-                && self.expects_claims(beat.preflight_ok),
+            reference: shared.reports_in_sync(beat) && self.expects_claims(beat.preflight_ok),
             standing: beat.standing,
             preflight_ok: beat.preflight_ok
                 && beat.leaves_in.is_none()

@@ -7,10 +7,11 @@ use vipward_faults::fault;
 
 use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
+use crate::election::candidate_order::CandidateDelay;
 use crate::election::group::{Group, Role};
 use crate::protocol::message::{DenialReason, Heartbeat, Rank, VoteRequest};
 use crate::protocol::reference::{Exception, Reference};
-use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
+use crate::protocol::types::{Cause, Digest, NodeId, Standing, Timestamp};
 
 /// The smallest nonzero duration.
 const MIN_DURATION: std::time::Duration = std::time::Duration::from_nanos(1);
@@ -49,9 +50,13 @@ impl Group {
                 reject(DenialReason::Standing(standing))
             };
         };
-        if standing.is_eligible() && request.digest == reference.digest {
+
+        let beat = shared.live_beat(from).filter(|beat| beat.digest == request.digest);
+        let is_in_sync = beat.is_some_and(|beat| shared.reports_in_sync(beat));
+        if standing.is_eligible() && (is_in_sync || request.digest == reference.digest) {
             return Ok(None);
         }
+
         let without_condition = match request.exception {
             None => {
                 let differs = DenialReason::Digest;
@@ -79,7 +84,11 @@ impl Group {
                 return reject(DenialReason::Standing(standing));
             }
         };
-        match self.find_in_sync_node(shared, reference, from, Some(request.rank)) {
+
+        if self.is_named_successor(shared, from) && is_emergency(request.cause) {
+            return Ok(Some(exception));
+        }
+        match self.find_in_sync_node(shared, Some(reference), from, Some(request.rank)) {
             Some((node, until)) => {
                 Err(ConsistencyRejection { reason: DenialReason::ReferenceHeard(node), until })
             }
@@ -97,9 +106,26 @@ impl Group {
         let Some(reference) = shared.consistency.reference else {
             return eligible.then_some((now, None));
         };
+
+        let me = shared.config.me;
+        let after_better_nodes = |reference| match self.find_in_sync_node(
+            shared,
+            reference,
+            me,
+            self.own_rank(shared),
+        ) {
+            Some((_, until)) => until,
+            None => Some(now),
+        };
         if eligible && digest == reference.digest {
-            return Some((now, None));
+            // Voters accept the reference configuration, so a node that lacks the master's later edits must itself let
+            // a node in sync go first. A voter on an earlier release would reject that node in favour of this one.
+            let goes_first = shared.is_in_sync()
+                || self.is_named_successor(shared, me)
+                || shared.config.peers().any(|node| shared.compares_only_digests(node));
+            return Some((if goes_first { now } else { after_better_nodes(None)? }, None));
         }
+
         let quarantined = shared.standing == Standing::Quarantined;
         if eligible && shared.is_admitted(shared.config.me, digest, Some(reference)) {
             return Some((now, Some(Exception::Admitted)));
@@ -114,20 +140,25 @@ impl Group {
         } else {
             return None;
         };
-        let until = match self.find_in_sync_node(
-            shared,
-            reference,
-            shared.config.me,
-            self.own_rank(shared),
-        ) {
-            Some((_, until)) => until?,
-            None => now,
-        };
-        Some((until, Some(exception)))
+
+        // A node in sync names an exception too, because a voter on an earlier release requires one.
+        let goes_first = eligible && shared.is_in_sync()
+            || self.is_named_successor(shared, me) && is_emergency(self.wait.cause);
+        Some((if goes_first { now } else { after_better_nodes(Some(reference))? }, Some(exception)))
     }
 
-    /// Finds a reachable, electable load balancer other than `except` that is in service with the reference
-    /// configuration. `rank` is the rank of `except`.
+    /// Whether the master has just resigned in favour of `node`.
+    #[fault(ResignedMasterBlocksSuccessor = false)]
+    fn is_named_successor(&self, shared: &Shared, node: NodeId) -> bool {
+        if node == shared.config.me {
+            return self.wait.order == CandidateDelay::First
+                && shared.now < self.wait.from + shared.lease();
+        }
+        self.voter.reserved.is_some_and(|it| it.successor == node && shared.now < it.until)
+    }
+
+    /// Finds a reachable, electable load balancer other than `except` that is in sync, or has the configuration
+    /// `reference`. `rank` is the rank of `except`.
     ///
     /// Returns this node if it qualifies. Otherwise returns the peer with the latest heartbeat, and when that heartbeat
     /// expires.
@@ -135,7 +166,7 @@ impl Group {
     fn find_in_sync_node(
         &self,
         shared: &Shared,
-        reference: Reference,
+        reference: Option<Reference>,
         except: NodeId,
         rank: Option<Rank>,
     ) -> Option<(NodeId, Option<Timestamp>)> {
@@ -143,9 +174,11 @@ impl Group {
         // A node with a differing configuration that can claim the VIPs is preferred to an in-sync node that cannot.
         let can_claim = rank.is_some_and(|it| it.standing.is_eligible() && it.preflight_ok);
         let goes_first = |preflight_ok| !can_claim || self.expects_claims(preflight_ok);
+        let is_reference = |digest| reference.is_some_and(|it| it.digest == digest);
+
         let able = shared.standing.is_eligible()
             && goes_first(shared.preflight_ok())
-            && shared.digest() == reference.digest
+            && (shared.is_in_sync() || is_reference(shared.digest()))
             && self.is_fit_to_serve(shared)
             && shared.stopping.is_none()
             && shared.can_be_elected(me, &shared.reported_peers)
@@ -157,7 +190,7 @@ impl Group {
             let mut groups = beat.groups.iter().filter(|of_group| of_group.group == self.id);
             beat.standing.is_eligible()
                 && goes_first(beat.preflight_ok)
-                && beat.digest == reference.digest
+                && (shared.reports_in_sync(beat) || is_reference(beat.digest))
                 && groups.any(|of_group| of_group.healthy && of_group.priority.is_some())
         };
         let others = shared.config.peers().filter(|node| *node != except);
@@ -204,6 +237,12 @@ impl Group {
         });
         master.map(|master| master.node)
     }
+}
+
+/// Whether a master that resigns for this cause may name a drifted successor without an operator's override. The master
+/// does so only if no healthy node is in sync (rule: drift in service).
+fn is_emergency(cause: Cause) -> bool {
+    matches!(cause, Cause::CheckFailed | Cause::Preventive)
 }
 
 impl Shared {

@@ -150,10 +150,19 @@ impl Group {
         }
     }
 
-    /// Asks the voters to reserve this stopping master's role. Returns `false` if that is not configured or not
+    /// Whether a stopping master should keep its role: either that is configured, or a switchover would do harm.
+    #[fault(RestartRevertsRelease = matches!(shared.config.on_stop, OnStop::Hold))]
+    pub(crate) fn wants_reservation(&self, shared: &Shared) -> bool {
+        shared.config.on_stop == OnStop::Hold
+            || matches!(self.role, Role::Master(_))
+                && self.has_only_worse_successors(shared)
+                && !shared.is_interruption_near()
+    }
+
+    /// Asks the voters to reserve this stopping master's role. Returns `false` if that is not wanted or not
     /// possible.
     pub(crate) fn request_reservation(&mut self, cx: &mut Cx<'_>) -> bool {
-        if cx.shared.config.on_stop != OnStop::Hold {
+        if !self.wants_reservation(cx.shared) {
             return false;
         }
         let reason = if let Some(reason) = self.reason_to_leave(cx.shared) {

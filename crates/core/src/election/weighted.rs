@@ -41,11 +41,42 @@ impl Group {
                 && failing_services(*node) <= failing_services(shared.config.me)
                 // Skip older vipward versions, which report full priority while their checks are still undecided.
                 && shared.vip_report(*node, self.id).is_some()
-                // Voters reject a differing configuration while a node with the reference configuration can serve.
-                && rank.reference
+                && self.may_replace_running_master(shared, *node)
         });
 
         self.preferred_successor(shared, better)
+    }
+
+    /// Whether `node` would start an election if this master resigned in its favour, and kept running. A drifted node on
+    /// an earlier release would instead wait for a master that has the reference configuration.
+    #[fault(WeightNeedsSameClass = shared.is_node_in_sync(node))]
+    pub(super) fn may_replace_running_master(&self, shared: &Shared, node: NodeId) -> bool {
+        !shared.compares_only_digests(node)
+            || !shared.matches_reference()
+            || shared.live_beat(node).is_some_and(|beat| shared.reports_in_sync(beat))
+    }
+
+    /// With `preempt`: a reachable standby that outranks `master` because a weighted check does not pass there. Unlike
+    /// [`Self::weighted_successor`], this ignores everything that may block the failover.
+    #[fault(BlockedFailoverIsOk = None)]
+    pub(crate) fn healthier_standby(&self, shared: &Shared, master: NodeId) -> Option<NodeId> {
+        shared.config.group(self.id).filter(|it| it.preempt)?;
+
+        let priority = |node| shared.reported_priority(self.id, node).map_or(0, u8::from);
+        let penalty = |node| {
+            shared.config.priority(self.id, node).map_or(0, u8::from).saturating_sub(priority(node))
+        };
+        self.standbys(shared, Some(master)).find(|&node| {
+            (node == shared.config.me || shared.live_beat(node).is_some())
+                && priority(node) > priority(master)
+                && penalty(node) < penalty(master)
+        })
+    }
+
+    /// Whether weighted checks suggest that `standby` would serve worse than `master` (rule: weaker standby).
+    #[fault(WeakerStandbyIsOk = false)]
+    pub(crate) fn is_weaker(&self, shared: &Shared, standby: NodeId, master: NodeId) -> bool {
+        shared.failing_weight(self.id, standby) > shared.failing_weight(self.id, master)
     }
 
     /// The standby to fail over to, if the check's last run failed and flap damping allows a failover now.
@@ -71,7 +102,9 @@ impl Group {
         let Some(successor) = self.due_weighted_successor(cx.shared) else { return };
 
         // A switchover to the same standby is exactly what this failover would start.
-        if self.handover.as_ref().is_some_and(|it| it.successor() == successor) {
+        if let Some(handover) = self.handover.as_mut().filter(|it| it.successor() == successor) {
+            handover.skip_admission(cx.shared);
+
             return;
         }
         self.abandon_handover(cx);
@@ -80,16 +113,19 @@ impl Group {
         }
 
         let shared = &*cx.shared;
-        let failed = self.failed_moves.latest(successor);
+        // A failover needs no admission, so a forced switchover that found no quorum for one does not delay it.
+        let failed =
+            self.failed_moves.latest(successor).filter(|it| it.refusal != Refusal::NoMajority);
         let is_unanswered = failed.is_some_and(|it| it.refusal == Refusal::NoAnswer(successor));
         let is_running = shared.is_reachable_within(successor, shared.interval() * 3 / 2);
-        let would_refuse = self.best_of(shared, false, |node| node == successor).is_none();
+        let force = shared.has_drifted_from(successor, shared.config.me);
+        let would_refuse = self.best_of(shared, force, |node| node == successor).is_none();
 
         // A standby can win an election although it is on probation, or although a firewall drops the offer.
         if would_refuse || is_unanswered && is_running {
             self.resign(cx, Some(successor), Cause::CheckFailed);
         } else if failed.is_none_or(|it| shared.now.since(it.at) >= shared.lease()) {
-            self.hand_over(cx, successor, Cause::CheckFailed, false, None);
+            self.hand_over(cx, successor, Cause::CheckFailed, force, None);
             self.advance_handover(cx);
         }
     }

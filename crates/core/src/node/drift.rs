@@ -16,7 +16,7 @@ use crate::protocol::types::{Digest, NodeId, Standing, Timestamp};
 const DRIFT_ALARM_HEARTBEATS: u32 = 5;
 
 impl Shared {
-    /// Whether a node's configuration matches the reference configuration; `None` if unknown.
+    /// Whether a node is in sync with the master; `None` if unknown.
     pub(crate) fn is_consistent(&self, node: NodeId) -> Option<bool> {
         let me = self.config.me;
         if !self.config.is_balancer(node) {
@@ -29,7 +29,7 @@ impl Shared {
         };
         let digest = self.digest_of(node).filter(|_| !joining)?;
         match self.consistency.reference {
-            Some(reference) => Some(reference.digest == digest),
+            Some(_) => Some(self.is_node_in_sync(node)),
             // Without a reference configuration, compare with this node's configuration.
             None if self.is_witness() => Some(self.shared_of(node)? == self.config.shared),
             None => Some(self.digest().known()? == digest),
@@ -44,12 +44,11 @@ impl Shared {
     }
 
     /// The hash that the cluster-wide settings in a witness's configuration should have. It is taken from a load
-    /// balancer that has the reference configuration.
+    /// balancer that is in sync.
     fn shared_wanted(&self, witness: NodeId) -> Option<Digest> {
-        let reference = self.consistency.reference.map(|reference| reference.digest);
-        let has = |node: &NodeId| {
-            *node != witness && reference.is_some() && self.digest_of(*node) == reference
-        };
+        let reference = self.consistency.reference;
+        let has =
+            |node: &NodeId| *node != witness && reference.is_some() && self.is_node_in_sync(*node);
         let mut balancers = self
             .other_balancers()
             .chain(Some(self.config.me))

@@ -140,6 +140,8 @@ impl Node {
             standing: self.shared.standing,
             digest: self.shared.digest(),
             contents: self.shared.contents(),
+            loaded: self.shared.consistency.loads.own.unwrap_or(self.shared.digest()),
+            in_sync: Some(self.shared.is_in_sync()),
             shared: self.shared.config.shared,
             reference: self.shared.consistency.reference,
             admissions: self.shared.consistency.admissions.clone(),

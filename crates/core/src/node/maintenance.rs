@@ -64,7 +64,7 @@ impl Node {
             Role::Holding(_) => Some(Refusal::Busy),
             Role::Master(_) if group.is_moving(&self.shared) => Some(Refusal::Busy),
             Role::Master(_) => {
-                let has_no_successor = group.best_successor(&self.shared, false).is_none();
+                let has_no_successor = group.maintenance_successor(&self.shared).is_none();
                 has_no_successor.then_some(Refusal::NoSuccessor)
             }
         })

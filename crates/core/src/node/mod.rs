@@ -4,6 +4,7 @@ mod alarms;
 mod arbiter_answers;
 mod bootstrap;
 mod commands;
+mod config_history;
 mod degradation;
 mod drift;
 mod drill;
@@ -18,7 +19,6 @@ mod snapshot;
 mod standing;
 mod tasks;
 mod text;
-mod tolerated_drift;
 mod verdict;
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use crate::cluster::shared::{Cx, Shared};
 use crate::election::group::{Group, Role};
 use crate::election::lifecycle::find_mut;
 use crate::protocol::alarm::AlarmName;
-use crate::protocol::config::{Config, OnStop};
+use crate::protocol::config::Config;
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::{Input, PersistentState};
 use crate::protocol::output::Output;
@@ -298,12 +298,11 @@ impl Node {
         if self.shared.stopping.is_some() {
             return;
         }
-        // With `OnStop::Hold`, the master first waits up to one lease period for a quorum to reserve its role. If that
+
+        // A master that reserves its role first waits up to one lease period for a quorum to confirm that. If that
         // fails, it still needs time to switch over.
-        let leases = match self.shared.config.on_stop {
-            OnStop::Handover => 2,
-            OnStop::Hold => 3,
-        };
+        let reserves = self.groups.iter().any(|group| group.wants_reservation(&self.shared));
+        let leases = if reserves { 3 } else { 2 };
         let timeout = self.shared.config.call_timeout + self.shared.lease() * leases;
         self.shared.stop_limit = now + STOP_TIMEOUT;
         self.shared.stopping = Some(self.shared.stop_limit.min(now + timeout));

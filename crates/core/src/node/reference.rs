@@ -104,6 +104,10 @@ impl Node {
         {
             self.shared.consistency.reference = Some(reference);
             if before.is_none_or(|before| before.digest != reference.digest) {
+                // Peers accept this node's class only together with the current reference configuration.
+                self.shared.beat_now |= self.shared.consistency.was_in_sync
+                    && self.shared.digest() != self.shared.contents();
+
                 let elected = self.groups.first().and_then(|group| group.elected);
                 let by = elected.filter(|it| it.term == reference.version.term);
                 let by = by.map(|elected| elected.node);
@@ -178,10 +182,13 @@ impl Node {
         self.shared.consistency.last_scan = Some(last_scan);
     }
 
-    /// A reachable peer that has the reference configuration, preferably a master.
+    /// A reachable peer that is in sync or has the reference configuration, preferably a master.
     pub(super) fn reference_holder(&self) -> Option<NodeId> {
         let reference = self.shared.consistency.reference?;
-        let has = |node: &NodeId| self.shared.digest_of(*node) == Some(reference.digest);
+        let has = |node: &NodeId| {
+            self.shared.is_node_in_sync(*node)
+                || self.shared.digest_of(*node) == Some(reference.digest)
+        };
         let masters = self
             .groups
             .iter()

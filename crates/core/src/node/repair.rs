@@ -33,7 +33,8 @@ impl Node {
         if raised_at.is_some_and(|at| now.since(at) >= REPAIR_REPORT_PERIOD) {
             Cx { now, shared: &mut self.shared, out }.clear(AlarmName::ConfigPulled);
         }
-        let repaired = self.shared.standing.is_eligible() && self.shared.matches_reference();
+        let repaired = self.shared.standing.is_eligible()
+            && (self.shared.matches_reference() || self.shared.is_in_sync());
         if repaired && self.shared.consistency.pull.failed.take().is_some() {
             Cx { now, shared: &mut self.shared, out }.clear(AlarmName::PullFailed);
         }

@@ -217,6 +217,13 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
         consistent: shared.is_consistent(node),
         drift_since: peer.drift_since,
         failing: beat.and_then(|beat| beat.groups.iter().find_map(|group| group.failing.clone())),
+        // A peer with different settings may have a different configured priority.
+        is_weakened: beat.is_some_and(|beat| {
+            beat.groups.iter().any(|it| {
+                it.failing_weight > 0
+                    || beat.shared == shared.config.shared && shared.is_weakened(it.group, node)
+            })
+        }),
         preflight_ok: beat.map(|beat| beat.preflight_ok),
         preflight_reason: beat.and_then(|beat| beat.preflight_reason.clone()),
         alarms: beat.map(|beat| beat.alarms.clone()).unwrap_or_default(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Node;
 use vipward_faults::fault;
 
+use crate::cluster::config_class::ConfigClass;
 use crate::cluster::consistency::Absence;
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
@@ -16,11 +17,14 @@ use crate::protocol::config::Repair;
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::message::Heartbeat;
 use crate::protocol::output::Output;
-use crate::protocol::types::{Digest, Standing, Timestamp};
+use crate::protocol::types::{Standing, Timestamp};
 
 /// How many heartbeat intervals a configuration change may take to reach all nodes. A node that starts without a master
 /// waits this long for the other load balancers, which may have the same new configuration.
 const PROPAGATION_HEARTBEATS: u32 = 5;
+
+const DRIFTED_REASON: &str =
+    "its configuration differs, but it has missed no change that a master has loaded";
 
 /// The result of comparing this node's configuration with the reference configuration.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -29,16 +33,13 @@ pub(super) enum ComparisonResult {
     Wait(MissingInput),
     /// The cluster is brand new: there is no reference configuration.
     New,
-    Equal,
     /// The configuration differs, but an operator has overridden the consistency check for it.
     Admitted,
     /// This node's configuration differs from the reference configuration, but all load balancers have the same new
     /// configuration and there is no master.
     ColdStart,
-    /// This node's configuration differs from the reference configuration, but not because the node missed an update
-    /// while it was away. Contains the reason to log.
-    Drift(&'static str),
-    Different,
+    /// No exception applies, so the node's class decides.
+    Class(ConfigClass),
 }
 
 /// What a node still needs before it can compare its configuration with the reference configuration.
@@ -114,10 +115,6 @@ impl Node {
         let from = std::mem::replace(&mut self.shared.standing, to);
         self.shared.consistency.since = now;
         self.shared.consistency.healthy_since = now;
-        self.shared.consistency.matched_digest =
-            Some(self.shared.digest()).filter(|_| self.shared.matches_reference());
-        self.shared.consistency.cold_start_version = None;
-        self.shared.consistency.tolerated = None;
         self.shared.beat_now = true;
         if from == to {
             return;
@@ -126,7 +123,7 @@ impl Node {
         out.push(Output::Event(Event::node(EventKind::StandingChanged { from, to, reason })));
         let mut cx = Cx { now, shared: &mut self.shared, out };
         match to {
-            Standing::Quarantined => {}
+            Standing::Quarantined => cx.shared.consistency.in_service = None,
             // Keep the quarantine alarms until the repeated consistency check has a result.
             Standing::Joining => {}
             Standing::Maintenance | Standing::Probation | Standing::Ready => {
@@ -197,7 +194,6 @@ impl Node {
         }
     }
 
-    #[fault(OutdatedContentsEndProbation: is_unchanged = true)]
     fn join(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         match self.compare_with_reference(now) {
             ComparisonResult::Wait(_) => {}
@@ -205,23 +201,19 @@ impl Node {
                 let reason = "the cluster is new and has no reference configuration yet";
                 self.change_standing(now, Standing::Ready, reason, out);
             }
-            ComparisonResult::Equal => self.return_to_service(now, out),
+            ComparisonResult::Class(ConfigClass::Same) => self.return_to_service(now, out),
             ComparisonResult::Admitted => self.enter_by_admission(now, out),
             ComparisonResult::ColdStart if self.shared.all_restarted() => {
                 let reason = "all load balancers started with the same new configuration";
                 self.change_standing(now, Standing::Ready, reason, out);
             }
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
-            ComparisonResult::Drift(reason) => {
+            ComparisonResult::Class(ConfigClass::Drifted) => {
                 let is_ready = self.skips_probation().is_some();
                 let to = if is_ready { Standing::Ready } else { Standing::Probation };
-                let (digest, reference) = self.digests();
-                let is_unchanged =
-                    reference.is_some_and(|it| self.is_unchanged_since_restart(digest, it));
-                self.change_standing(now, to, reason, out);
-                self.shared.consistency.tolerated = is_unchanged.then_some((digest, reference));
+                self.change_standing(now, to, DRIFTED_REASON, out);
             }
-            ComparisonResult::Different => {
+            ComparisonResult::Class(ConfigClass::Outdated) => {
                 let reason = "its configuration differs from the reference";
                 self.change_standing(now, Standing::Quarantined, reason, out);
                 self.raise_quarantined(now, out);
@@ -229,18 +221,13 @@ impl Node {
         }
     }
 
-    /// The digests of this node's configuration and of the reference configuration.
-    fn digests(&self) -> (Digest, Option<Digest>) {
-        (self.shared.digest(), self.shared.consistency.reference.map(|it| it.digest))
-    }
-
-    /// Moves a joining node that matches the reference configuration to Probation, or directly to Ready.
+    /// Moves a joining node that is in sync to Probation, or directly to Ready.
     fn return_to_service(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         if let Some(reason) = self.skips_probation() {
             self.change_standing(now, Standing::Ready, reason, out);
             return;
         }
-        let reason = "its configuration matches the reference";
+        let reason = "its configuration matches the master's";
         self.change_standing(now, Standing::Probation, reason, out);
     }
 
@@ -269,8 +256,11 @@ impl Node {
         let reason = "there is no master, and all load balancers have the same new configuration";
         self.change_standing(now, Standing::Probation, reason, out);
         self.shared.consistency.may_skip_probation = false;
-        self.shared.consistency.cold_start_version =
-            self.shared.consistency.reference.map(|reference| reference.version);
+
+        // The election will show whether this node has missed a change. The last master already knows that it has not.
+        if !self.is_last_master() {
+            self.shared.consistency.in_service = None;
+        }
     }
 
     fn leave_quarantine(&mut self, now: Timestamp, reason: &str, out: &mut Vec<Output>) {
@@ -281,37 +271,42 @@ impl Node {
     /// Repeats the consistency check for a quarantined node.
     fn recheck_quarantine(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         match self.compare_with_reference(now) {
-            ComparisonResult::Wait(_) | ComparisonResult::Different => {}
+            ComparisonResult::Wait(_) | ComparisonResult::Class(ConfigClass::Outdated) => {}
             ComparisonResult::Admitted => self.enter_by_admission(now, out),
             ComparisonResult::ColdStart => self.enter_by_cold_start(now, out),
-            ComparisonResult::Drift(reason) => self.leave_quarantine(now, reason, out),
-            ComparisonResult::New | ComparisonResult::Equal => {
-                self.leave_quarantine(now, "its configuration now matches the reference", out);
+            ComparisonResult::Class(ConfigClass::Drifted) => {
+                self.leave_quarantine(now, DRIFTED_REASON, out)
+            }
+            ComparisonResult::New | ComparisonResult::Class(ConfigClass::Same) => {
+                self.leave_quarantine(now, "its configuration now matches the master's", out);
             }
         }
     }
 
+    #[fault(OutdatedContentsEndProbation: has_new_drift = false)]
     fn serve_probation(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         if self.end_admission(now, out) {
             return;
         }
+
+        // Drift with which the node rejoined lets it skip probation, but drift that appears afterwards does not.
+        let has_new_drift = !self.is_fit()
+            && (self.shared.consistency.was_in_sync || !self.is_unchanged_since_service());
+        self.shared.consistency.may_skip_probation &= !has_new_drift;
         if self.shared.consistency.may_skip_probation
-            && (self.shared.matches_reference()
-                || self.has_master_contents()
-                || self.shared.consistency.tolerated == Some(self.digests()))
             && let Some(reason) = self.skips_probation()
         {
             self.change_standing(now, Standing::Ready, reason, out);
             return;
         }
-        if self.shared.matches_reference() {
-            self.shared.consistency.matched_digest = Some(self.shared.digest());
-        } else if self.missed_change(now) {
+
+        if self.missed_change(now) {
             let reason = "the reference changed, but this node's configuration did not";
             self.change_standing(now, Standing::Quarantined, reason, out);
             self.raise_quarantined(now, out);
             return;
         }
+
         if !self.is_fit() || !self.is_healthy_with_quorum(now) {
             self.shared.consistency.healthy_since = now;
         } else if self.probation_ends_at() <= now {
@@ -335,27 +330,29 @@ impl Node {
     /// master's reload is detected with a delay. A later difference may be a rollout in progress, so it counts only if
     /// automatic repair is enabled.
     fn missed_change(&self, now: Timestamp) -> bool {
-        let digest = self.shared.digest();
-        let just_back = now.since(self.shared.consistency.since)
-            <= self.shared.interval() * PROPAGATION_HEARTBEATS;
-        // `overtaken`: this node became eligible because all load balancers had the same new configuration, but the
-        // reference configuration has been set again since.
-        let under = self.shared.consistency.reference.map(|reference| reference.version);
-        let overtaken =
-            self.shared.consistency.cold_start_version.is_some_and(|it| Some(it) != under);
-        (self.shared.consistency.matched_digest == Some(digest) || overtaken)
+        let consistency = &self.shared.consistency;
+        let just_back =
+            now.since(consistency.since) <= self.shared.interval() * PROPAGATION_HEARTBEATS;
+        let is_change_of_master = match consistency.in_service {
+            Some(before) => before.digest == self.shared.digest(),
+            // The node entered service by a cold start, and a master has been elected since.
+            None => consistency.first_master.is_some(),
+        };
+
+        is_change_of_master
+            && self.shared.config_class(self.attendance()) == ConfigClass::Outdated
             && !self.is_fit()
             && !self.groups.iter().any(|group| matches!(group.role, Role::Master(_)))
             && (just_back || self.shared.config.repair == Repair::Pull)
     }
 
-    /// Whether this node has the reference configuration, the same files on disk as the master, or a configuration that
+    /// Whether this node is in sync, has the reference configuration, or has a configuration that
     /// an operator accepted. Probation advances only while this is true, and restarts otherwise.
     #[fault(ProbationIgnoresDrift = true)]
     pub(super) fn is_fit(&self) -> bool {
         let shared = &self.shared;
         shared.matches_reference()
-            || self.has_master_contents()
+            || shared.is_in_sync()
             || shared.is_admitted(shared.config.me, shared.digest(), shared.consistency.reference)
     }
 
@@ -374,7 +371,7 @@ impl Node {
         let Some(admitted) = self.shared.consistency.admitted else { return false };
         let digest = self.shared.digest();
         let reference = self.shared.consistency.reference;
-        if self.shared.matches_reference() {
+        if self.shared.matches_reference() || self.shared.is_in_sync() {
             self.shared.consistency.admitted = None;
             return false;
         }
@@ -391,7 +388,7 @@ impl Node {
     }
 
     /// Compares this node's configuration with the reference configuration.
-    #[fault(JoiningSkipsComparison: equal = true)]
+    #[fault(JoiningSkipsComparison: class = ConfigClass::Same)]
     pub(super) fn compare_with_reference(&self, now: Timestamp) -> ComparisonResult {
         let shared = &self.shared;
         if shared.terms_lost.is_some() {
@@ -408,38 +405,41 @@ impl Node {
             return ComparisonResult::Wait(MissingInput::Scan);
         };
         let Some(reference) = shared.consistency.reference else { return ComparisonResult::New };
-        let equal = digest == reference.digest;
-        if equal {
-            return ComparisonResult::Equal;
+
+        let class = shared.config_class(self.attendance());
+        if digest == reference.digest {
+            return ComparisonResult::Class(class);
         }
-        if shared.is_admitted(shared.config.me, digest, Some(reference)) {
+        // The last master does not depend on an admission, so the end of one must not quarantine it.
+        if shared.is_admitted(shared.config.me, digest, Some(reference)) && !self.is_last_master() {
             return ComparisonResult::Admitted;
         }
-        if self.is_unchanged_since_restart(digest, reference.digest) {
-            return ComparisonResult::Drift(
-                "only its daemon restarted, and no configuration has changed meanwhile",
-            );
+        if self.is_unchanged_since_service() {
+            return ComparisonResult::Class(class);
         }
+
         // Only the first group's master sets the reference configuration, so the masters of other groups
         // are irrelevant here.
         let first = self.groups.first();
         if first.is_none_or(|group| group.is_cold_start(shared, shared.config.me, digest)) {
             return ComparisonResult::ColdStart;
         }
+
         let timeout = shared.interval() * PROPAGATION_HEARTBEATS;
         let awaits_master = joining
             && now.since(shared.consistency.joined_at) < timeout
             && first.is_none_or(|group| group.current_master(shared, now).is_none());
-        if self.has_master_contents() {
-            // Wait briefly for a master's heartbeat, which may show that the stored digest of the
-            // master's files is outdated.
-            return match awaits_master {
+        if class != ConfigClass::Outdated {
+            // The class rests on stored data, which a master's heartbeat may show to be obsolete. There is no other
+            // master while the role is reserved for this node.
+            let is_reserved =
+                first.is_some_and(|group| group.is_reserved_for(now, shared.config.me));
+            return match awaits_master && !is_reserved {
                 true => ComparisonResult::Wait(MissingInput::Balancers),
-                false => {
-                    ComparisonResult::Drift("it has the files that the last master has on disk")
-                }
+                false => ComparisonResult::Class(class),
             };
         }
+
         let undecided = awaits_master
             && shared
                 .other_balancers()
@@ -455,7 +455,7 @@ impl Node {
         if undecided || new || awaited {
             return ComparisonResult::Wait(MissingInput::Balancers);
         }
-        ComparisonResult::Different
+        ComparisonResult::Class(class)
     }
 }
 

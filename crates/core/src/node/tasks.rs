@@ -52,6 +52,7 @@ const TASKS_AFTER_INPUT: &[StepTask] = &[
     StepTask::after_each_step(|node, _, _| node.shared.update_arbiter_binding()),
     StepTask::after_each_step(|node, _, _| node.shared.update_pending_electorate()),
     StepTask::after_each_step(Node::apply_reference_term),
+    StepTask::after_each_step(|node, _, _| node.follow_master_configuration()),
     StepTask::at(Node::standing_changes_at, Node::update_standing),
     StepTask::after_each_step(Node::note_drift),
     StepTask::after_each_step(Node::repair),

@@ -105,9 +105,27 @@ impl Node {
             {
                 Finding::AtRisk { holder, service, risk: Risk::Unverified }
             }
-            Some(next) => Finding::Ok { holder, service, next },
+            Some(next) => match self.weighted_risk(group, master, next) {
+                Some(risk) => Finding::AtRisk { holder, service, risk },
+                None => Finding::Ok { holder, service, next },
+            },
             None => Finding::AtRisk { holder, service, risk: Risk::NoStandby },
         }
+    }
+
+    /// The risk from a weighted check that does not pass on the master, or on its standbys.
+    fn weighted_risk(&self, group: &Group, master: NodeId, next: NodeId) -> Option<Risk> {
+        let shared = &self.shared;
+        if let Some(to) = group.healthier_standby(shared, master) {
+            return Some(Risk::FailoverDue { to });
+        }
+
+        let is_sound = |node| {
+            !group.is_weaker(shared, node, master)
+                && (node == next || group.obstacle(shared, node, Some(master)).is_none())
+        };
+        (!group.standbys(shared, Some(master)).any(is_sound))
+            .then_some(Risk::WeakerStandby { next })
     }
 
     /// Assesses a group whose master does not own all VIPs. While the master's claims fail, the last known owner may

@@ -194,11 +194,16 @@ pub enum EventKind {
         /// How much longer the master role stays reserved.
         left: Duration,
     },
-    /// A master whose daemon is stopping switches over to a standby, although it was configured to keep the master role
+    /// A master whose daemon is stopping switches over to a standby, although it would prefer to keep the master role
     /// during a restart.
     HoldRefused {
         /// The reason, in one sentence.
         reason: &'static str,
+    },
+    /// A master resigns, and the node that is expected to take over has a different configuration.
+    SuccessorDiffers {
+        /// The expected successor.
+        node: NodeId,
     },
     /// The active membership changed.
     VotersChanged {

@@ -12,7 +12,7 @@ use crate::protocol::config::Config;
 use crate::protocol::drill::DrillCommand;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Presence;
-use crate::protocol::reference::{Admission, InService, Reference};
+use crate::protocol::reference::{Admission, InService, Loads, Reference};
 use crate::protocol::types::{
     AddressId, AssociationId, BootId, CallId, CheckId, Digest, GroupId, Holder, LinkId, NodeId,
     OperatorId, RequestId, Term, Timestamp,
@@ -481,6 +481,8 @@ pub struct PersistentState {
     /// The hashes of this node's configuration and of the reference configuration, saved while the node is eligible to
     /// become master. The adapter discards them when the machine has rebooted.
     pub in_service: Option<InService>,
+    /// What this node's load balancer and the master's have loaded.
+    pub loads: Loads,
     /// The last known operator overrides of the consistency check.
     pub admissions: Vec<Admission>,
     /// Whether this node is in maintenance mode.

@@ -75,6 +75,11 @@ pub struct Heartbeat {
     /// The digest of the sender's [configuration files on disk](crate::ConfigScan::contents), loaded or not. Equal to
     /// `digest` if the sender runs an earlier release.
     pub contents: Digest,
+    /// What the sender's load balancer [has loaded](crate::Loads). Equal to `digest` if the sender does not know.
+    pub loaded: Digest,
+    /// Whether the sender would serve what the master serves (rule: configuration class). `None` from release 0.2.0 or
+    /// earlier.
+    pub in_sync: Option<bool>,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.
@@ -138,6 +143,8 @@ pub struct GroupBeat {
     pub healthy: bool,
     /// The failing fatal check, with a short reason.
     pub failing: Option<Arc<str>>,
+    /// The total weight of the sender's checks that are not passing (rule: weaker standby). Zero from an earlier release.
+    pub failing_weight: u32,
     /// Whether the cloud reported the sender as the owner of all the group's addresses.
     pub holds: bool,
     /// Whether the cloud shows each VIP of the group as either unassigned or owned by a configured node. Set only while
@@ -352,7 +359,7 @@ pub struct VoteRequest {
 /// A candidate's rank. The highest-ranked candidate starts an election first (rule: order of candidates).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Rank {
-    /// Whether the candidate has the reference configuration, and its claims are not expected to fail. This outranks
+    /// Whether the candidate is in sync with the master, and its claims are not expected to fail. This outranks
     /// all other fields.
     pub reference: bool,
     /// The eligibility state: Ready outranks Probation.

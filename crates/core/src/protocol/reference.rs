@@ -21,8 +21,8 @@ pub struct Reference {
     pub digest: Digest,
 }
 
-/// The configuration digests that a node saves while it is eligible to become master. After a daemon restart, they show
-/// whether the node has missed a change (rule: daemon restart).
+/// The configuration digests that a node saves while it is eligible to become master. After an absence, they show
+/// whether the node has missed a change (rule: missed change).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct InService {
     /// The digest of the node's own configuration. After an upgrade from a version that did not save it, this is
@@ -30,6 +30,18 @@ pub struct InService {
     pub digest: Digest,
     /// The digest of the reference configuration.
     pub reference: Digest,
+}
+
+/// What a node's load balancer and the master's have loaded. A load is identified by the
+/// [digest of the files on disk](crate::ConfigScan::contents) when all of them were last loaded.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub struct Loads {
+    /// This node's load.
+    pub own: Option<Digest>,
+    /// The last known load of the first group's master.
+    pub master: Option<Digest>,
+    /// Whether this node has loaded a later version of the master's files than the master itself.
+    pub is_ahead: bool,
 }
 
 /// An operator's override of the consistency check: a node may become master with a specific configuration.

@@ -39,7 +39,7 @@ pub struct Status {
     pub digest: Digest,
     /// The cluster's reference configuration, if known.
     pub reference: Option<Reference>,
-    /// Whether the node's configuration matches the reference configuration; `None` if unknown.
+    /// Whether the node is in sync with the master; `None` if unknown.
     pub consistent: Option<bool>,
     /// When the node's configuration began to differ from the reference configuration.
     pub drift_since: Option<Timestamp>,
@@ -193,12 +193,14 @@ pub struct PeerStatus {
     pub standing: Option<Standing>,
     /// The digest of the peer's configuration, while it is reachable.
     pub digest: Option<Digest>,
-    /// Whether the peer's configuration matches the reference configuration; `None` if unknown.
+    /// Whether the peer is in sync with the master; `None` if unknown.
     pub consistent: Option<bool>,
     /// When this node saw the peer's configuration begin to differ from the reference configuration.
     pub drift_since: Option<Timestamp>,
     /// The peer's failing fatal checks, with reasons; `None` if there are none or the peer is unreachable.
     pub failing: Option<Arc<str>>,
+    /// Whether a weighted check of the reachable peer is failing or has not passed yet.
+    pub is_weakened: bool,
     /// Whether the peer's last preflight passed, while it is reachable.
     pub preflight_ok: Option<bool>,
     /// A short reason, if the preflight failed.

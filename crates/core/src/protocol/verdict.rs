@@ -173,6 +173,16 @@ pub enum Risk {
     Restarts,
     /// Flap damping would delay a failover.
     Damped,
+    /// Every standby that can take over fails a weighted check that the master passes.
+    WeakerStandby {
+        /// The standby that would take over.
+        next: NodeId,
+    },
+    /// A weighted check does not pass on the master, but the failover that this requires has not happened.
+    FailoverDue {
+        /// The standby that outranks the master.
+        to: NodeId,
+    },
     /// The master's cloud calls fail, so it would not notice or repair the loss of a VIP.
     Unverified,
     /// The master's cloud calls to claim the VIPs fail, but the last known owner of the VIPs still serves them.

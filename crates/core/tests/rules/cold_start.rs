@@ -69,15 +69,15 @@ fn restarted_node_avoids_quarantine_if_peer_soon_starts_with_same_changed_config
 
 #[test]
 fn operator_must_choose_master_if_all_nodes_restart_with_different_new_configs() {
-    // The load balancers restart with configurations that differ from each other and from the reference configuration.
+    // The load balancers reboot with configurations that differ from each other and from the reference configuration.
     let mut net = Net::settled();
     for (id, digest) in [(A, OTHER), (B, THIRD)] {
         net.kill(id);
         net.reconfigure(id, digest);
     }
     net.run(H);
-    net.start(A);
-    net.start(B);
+    net.reboot(A);
+    net.reboot(B);
     net.clear_history();
     net.run(H * 30);
     // No master is elected, the VIP does not move, and every node raises an alarm.
@@ -137,7 +137,8 @@ fn quarantine_ends_when_peer_returns_with_same_config() {
 #[test]
 fn node_with_reference_config_wins_election_when_both_nodes_restart() {
     let mut net = Net::settled();
-    net.restart_with(A, OTHER);
+    net.reconfigure(A, OTHER);
+    net.reboot(A);
     net.restart_with(B, OURS);
     net.run(LEASE * 4);
     assert_eq!(net.masters(), [B]);
@@ -235,4 +236,25 @@ fn config_hash_received_before_peer_restarted_does_not_end_quarantine() {
         rig.beat_without_reply(B, Beat { digest, ..Beat::idle() });
         assert_eq!(rig.node.status(rig.now).standing, Standing::Probation);
     }
+}
+
+#[test]
+fn interrupted_cold_start_does_not_quarantine_last_master() {
+    let mut net = Net::settled();
+    net.kill(B);
+    net.kill(A);
+    net.reconfigure(B, OTHER);
+    net.start(B);
+    net.run(H * 30);
+
+    net.restart_with(A, OTHER);
+    while net.standing(A) == Standing::Joining {
+        net.run(millis(1));
+    }
+    assert_eq!((net.masters(), net.standing(A)), (vec![], Standing::Probation));
+
+    net.kill(B);
+    net.restart_with(A, OTHER);
+    net.run(H * 10);
+    assert_eq!(net.masters(), [A]);
 }

@@ -141,3 +141,14 @@ fn unreadable_file_raises_alarm() {
     rig.input(scan_result(OURS));
     assert_eq!(rig.alarms(), []);
 }
+
+#[test]
+fn drift_alarm_of_witness_suggests_commands_that_work_there() {
+    let mut net = Net::settled();
+    net.reload(W, OTHER);
+    net.run(H * 7);
+
+    let (_, _, message) = net.node_status(W).alarms.remove(0);
+    assert!(message.contains("; run `sudo vipward diff lb-a`"), "{message}");
+    assert!(message.ends_with("`sudo vipward sync` on witness"), "{message}");
+}

@@ -397,6 +397,7 @@ impl Rig {
                 vips: beat.vips.clone(),
                 stopping: false,
                 has_arbiter_vote: false,
+                failing_weight: 0,
                 hold: beat.hold.filter(|_| group == WEB),
             }
         });
@@ -407,6 +408,8 @@ impl Rig {
             standing: beat.standing,
             digest: beat.digest,
             contents: beat.contents.unwrap_or(beat.digest),
+            loaded: beat.digest,
+            in_sync: None,
             shared: beat.shared,
             reference: self.reference,
             admissions: beat.admissions,

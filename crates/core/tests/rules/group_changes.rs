@@ -366,6 +366,7 @@ fn node_is_quarantined_if_it_loses_saved_vip_list_while_vip_changes_group() {
         addresses: None,
         master_contents: None,
         in_service: None,
+        loads: Loads::default(),
         ..net.disk(A).unwrap()
     };
     net.set_disk(A, disk);

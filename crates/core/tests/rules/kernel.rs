@@ -402,10 +402,11 @@ fn stopping_master_exits_after_timeout_if_vip_stays_in_kernel() {
 
 #[test]
 fn stopping_master_waits_for_successor_with_config_drift() {
-    // The only possible successor has a different configuration, which a stopping master accepts.
+    // The only possible successor has a different configuration, which a master accepts at a shutdown.
     let mut rig = serving_master();
     let drifted = Beat { digest: Digest([8; 32]), ..Beat::idle() };
     rig.beat(B, drifted.clone());
+    rig.input(Input::ShutsDown);
     let (_, request) = offer(&rig.input(Input::Stop));
     let out = answer_offer(&mut rig, B, request.send, Ok(Done::Accepted));
     // The daemon does not exit until the successor has taken over the VIP.

@@ -136,6 +136,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                     }),
                     stopping: rng.b(),
                     has_arbiter_vote: rng.b(),
+                    failing_weight: if rng.b() { u32::MAX } else { 0 },
                     hold: rng.hold(),
                 })
                 .collect();
@@ -147,6 +148,8 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 standing: rng.standing(),
                 digest: rng.digest(),
                 contents: rng.digest(),
+                loaded: rng.digest(),
+                in_sync: rng.reference().map(|it| it.digest == rng.digest()),
                 shared: rng.digest(),
                 reference: rng.reference(),
                 admissions: rng.admissions(),

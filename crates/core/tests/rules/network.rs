@@ -27,6 +27,7 @@ struct Host {
 
 /// An entry in the queue of things that happen at a later virtual time.
 #[derive(Clone)]
+#[allow(clippy::large_enum_variant)] // Most events are inputs, so a box would only add an allocation.
 enum Event {
     /// An input for the node `to`. It is dropped if that node has restarted since the input was queued.
     Input { to: NodeId, incarnation: BootId, input: Input },

@@ -250,7 +250,7 @@ fn quarantined_former_master_keeps_vip_but_starts_no_election() {
     let mut rig = holding();
     rig.pass(H * 20);
     let term = rig.group().term.0;
-    rig.reference = Some(reference(term, 7, OTHER));
+    rig.reference = Some(reference(term + 1, 0, OTHER));
     rig.answering = vec![B, W];
     let mut out = Vec::new();
     for _ in 0..10 {

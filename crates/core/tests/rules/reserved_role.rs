@@ -419,7 +419,8 @@ fn master_whose_daemon_restarts_with_different_config_does_not_keep_its_role() {
     net.reconfigure(A, Digest([9; 32]));
     net.start(A);
     net.run(H * 10);
-    assert_eq!((net.masters(), net.standing(A)), (vec![B], Standing::Quarantined));
+    assert_eq!((net.masters(), net.standing(A)), (vec![B], Standing::Ready));
+    assert_eq!(net.node_status(A).consistent, Some(false));
     assert_eq!(net.moves, [B]);
 }
 

@@ -86,8 +86,9 @@ fn stopping_master_resigns_even_if_successor_does_not_accept() {
 }
 
 #[test]
-fn stopping_master_hands_over_to_standby_with_config_drift() {
+fn stopping_master_hands_over_to_standby_with_config_drift_at_shutdown() {
     let mut rig = master();
+    rig.input(Input::ShutsDown);
     rig.beat(B, Beat { digest: Digest([8; 32]), ..Beat::idle() });
     let (to, request) = offer(&rig.input(Input::Stop));
     assert_eq!(to, B);

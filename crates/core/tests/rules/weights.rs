@@ -79,3 +79,47 @@ fn master_with_lowered_priority_keeps_role_if_standby_has_cloud_termination_noti
     net.run(H * 60);
     assert_eq!(net.role_changes(), []);
 }
+
+#[test]
+fn explain_predicts_failover_by_weight() {
+    let predicted = |net: &Net| net.explain(A, WEB).unwrap().cases.pop().unwrap().outcome;
+    let mut net = cluster();
+    assert_eq!(predicted(&net), Prediction::TakesOver(B));
+
+    set_health(&mut net, B, false);
+    net.run(H);
+    assert_eq!(predicted(&net), Prediction::Outage);
+}
+
+#[test]
+fn standby_with_failing_weighted_check_is_a_risk_and_gets_no_vip_by_maintenance_or_restart() {
+    let mut net = cluster();
+    set_health(&mut net, B, false);
+    net.run(H);
+    for node in [A, B, W] {
+        let finding = crate::takeover::verdict(&net, node).finding;
+        assert!(matches!(finding, Finding::AtRisk { risk: Risk::WeakerStandby { next: B }, .. }));
+    }
+
+    net.input(A, Input::Maintenance { id: OperatorId(1), node: A, on: true });
+    assert_eq!(net.command_results, [Err(Refusal::NoSuccessor)]);
+
+    net.input(A, Input::Stop);
+    net.run(H * 2);
+    net.start(A);
+    net.run(H * 10);
+    assert_eq!((net.masters(), net.moves), (vec![A], vec![]));
+}
+
+#[test]
+fn check_that_only_reports_does_not_make_standby_a_risk() {
+    let (name, effect) = ("certificate".into(), CheckEffect::Weight(1));
+    let check = CheckConfig { name, rise: 2, fall: 2, effect, groups: vec![] };
+    let mut net =
+        Net::new([A, B, W].map(|me| with(config(me), |it| it.checks = vec![check.clone()])));
+    set_health(&mut net, B, false);
+    net.run(H * 20);
+
+    assert_eq!(crate::takeover::verdict(&net, A).finding.level(), Level::Ok);
+    assert!(net.node_status(A).peers[0].is_weakened);
+}

@@ -11,6 +11,7 @@ use vipward_core::{
 
 use crate::clock::{Nanos, SEC};
 use crate::faults::Fault;
+use crate::oracle::Files;
 use crate::plan::{Bystander, CONSISTENCY_KINDS, Kind, Mix, Scenario};
 use crate::rng::Rng;
 use crate::world::{Command, Event, World};
@@ -37,23 +38,8 @@ pub(crate) struct ConsistencyPlan {
     pub(crate) equal_end: bool,
 }
 
-/// The configuration of a node: what is on its disk, and what its load balancer has loaded.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Files {
-    disk: u8,
-    loaded: u8,
-}
-
 impl Files {
-    fn applied(configuration: u8) -> Self {
-        Self { disk: configuration, loaded: configuration }
-    }
-
-    fn is_applied(self) -> bool {
-        self.disk == self.loaded
-    }
-
-    fn digest(self) -> Digest {
+    pub(crate) fn digest(self) -> Digest {
         let byte =
             if self.is_applied() { 0x10 + self.disk } else { 0x80 | self.disk << 3 | self.loaded };
         Digest([byte; 32])
@@ -156,13 +142,14 @@ impl World {
         }
     }
 
-    fn any_configuration(&mut self) -> u8 {
+    pub(crate) fn any_configuration(&mut self) -> u8 {
         self.rng.below(u64::from(CONFIGURATIONS)) as u8
     }
 
     /// Replaces a node's configuration files, and notifies its daemon through a scan or a reload.
     pub(crate) fn change(&mut self, node: usize, files: Files) {
         self.trace.line(self.now, node, || format!("has {files:?}"));
+        self.forget_master_files();
         let host = &mut self.hosts[node];
         if host.config.scanned {
             host.files = files;
@@ -275,8 +262,11 @@ impl World {
             let what = "the master's configuration is not applied".into();
             return self.step(node, Input::PullFinished(PullOutcome::Failed { what }));
         };
-        if host.config.scanned {
-            host.files = Files::applied(to);
+
+        self.forget_master_files();
+        self.forget_mastership(node);
+        if self.hosts[node].config.scanned {
+            self.hosts[node].files = Files::applied(to);
             self.scanned(node, incarnation);
         } else {
             self.change(node, Files::applied(to));

@@ -6,10 +6,10 @@ use vipward_core::{Answer, CallId, Config, Node, PersistentState, Request};
 
 use crate::announced::{AllowRules, ClockStop};
 use crate::clock::{Clock, Nanos};
-use crate::consistency::Files;
 use crate::firewall_lock::FirewallLock;
 use crate::kernel::{AdapterState, Kernel};
 use crate::network::Route;
+use crate::oracle::Files;
 use crate::plan::{ADDRESSES, GROUPS, MACHINES};
 use crate::world::Event;
 

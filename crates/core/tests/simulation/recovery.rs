@@ -69,12 +69,9 @@ impl World {
             .flat_map(|group| (0..self.plan.addresses(group)).map(move |address| (group, address)))
             .filter(|(group, _)| !self.plan.is_announced(*group));
         match class {
-            FaultClass::ReservedRole => {
-                nodes.filter_map(|node| self.core(node)).any(|(core, now)| {
-                    self.plan.reserves_role()
-                        && core.status(now).groups.iter().any(|it| it.held.is_some())
-                })
-            }
+            FaultClass::ReservedRole => nodes
+                .filter_map(|node| self.core(node))
+                .any(|(core, now)| core.status(now).groups.iter().any(|it| it.held.is_some())),
             FaultClass::TakenVip => places.any(|(group, address)| {
                 self.master_of(group).is_some_and(|master| {
                     self.observer.owns(master, group, address)

@@ -82,7 +82,7 @@ impl World {
         self.stop(node);
     }
 
-    fn shut_down(&mut self, node: usize) {
+    pub(crate) fn shut_down(&mut self, node: usize) {
         let incarnation = self.hosts[node].incarnation;
         self.local(node, incarnation, Input::ShutsDown);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use vipward_core::{
-    Admission, ArbiterBinding, Assignment, Digest, GroupId, InService, Membership, NodeId,
+    Admission, ArbiterBinding, Assignment, Digest, GroupId, InService, Loads, Membership, NodeId,
     PersistentState, Reference, ReferenceVersion, Term, Voters,
 };
 use vipward_sys::machine_boot;
@@ -105,6 +105,30 @@ struct RejoinState {
     master_contents: Option<ReferenceState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     in_service: Option<InServiceState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loads: Option<LoadsState>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+struct LoadsState {
+    own: Option<String>,
+    master: Option<String>,
+    is_ahead: bool,
+}
+
+impl LoadsState {
+    fn encode(loads: Loads) -> Option<Self> {
+        (loads != Loads::default()).then(|| Self {
+            own: loads.own.map(|it| it.to_string()),
+            master: loads.master.map(|it| it.to_string()),
+            is_ahead: loads.is_ahead,
+        })
+    }
+
+    fn decode(&self) -> Loads {
+        let digest = |text: &Option<String>| text.as_ref()?.parse().ok();
+        Loads { own: digest(&self.own), master: digest(&self.master), is_ahead: self.is_ahead }
+    }
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -319,6 +343,11 @@ impl StateFile {
             reference: self.reference.as_ref().and_then(ReferenceState::decode),
             master_contents: self.rejoin().and_then(|it| it.master_contents.as_ref()?.decode()),
             in_service: self.rejoin().and_then(|it| it.in_service.as_ref()?.decode()),
+            loads: self
+                .rejoin()
+                .and_then(|it| it.loads.as_ref())
+                .map(LoadsState::decode)
+                .unwrap_or_default(),
             admissions: (0..).map(NodeId).zip(nodes).filter_map(admission).collect(),
             maintenance: self.maintenance,
             membership: self.voters.clone().map(|voters| Membership {
@@ -378,6 +407,7 @@ impl StateFile {
                 ceiling: durable.ceiling.0,
                 master_contents: durable.master_contents.map(ReferenceState::encode),
                 in_service: durable.in_service.and_then(InServiceState::encode),
+                loads: LoadsState::encode(durable.loads),
             }),
             admissions: durable.admissions.iter().filter_map(admission).collect(),
             maintenance: durable.maintenance,

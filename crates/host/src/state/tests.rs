@@ -36,6 +36,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         reference: None,
         master_contents: None,
         in_service: None,
+        loads: vipward_core::Loads::default(),
         admissions: Vec::new(),
         maintenance: false,
         membership: None,
@@ -349,7 +350,15 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
     let master_contents = whole().reference.map(|it| Reference { digest: Digest([3; 32]), ..it });
     let in_service =
         Some(vipward_core::InService { digest: Digest([4; 32]), reference: Digest([5; 32]) });
-    let _ = write(reopen().0, PersistentState { master_contents, in_service, ..whole() }).await;
+    let loads = vipward_core::Loads {
+        own: Some(Digest([6; 32])),
+        master: Some(Digest([7; 32])),
+        is_ahead: true,
+    };
+    let _ =
+        write(reopen().0, PersistentState { master_contents, in_service, loads, ..whole() }).await;
+    assert_eq!(reopen().1.durable.unwrap().loads, loads);
+
     let evidence = || {
         let loaded = reopen().1;
         let state = loaded.durable.unwrap();

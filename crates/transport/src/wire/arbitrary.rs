@@ -132,6 +132,7 @@ fn group_beat() -> impl Strategy<Value = GroupBeat> {
             vips: more.3,
             stopping: more.2[1],
             has_arbiter_vote: more.2[2],
+            failing_weight: u32::from(more.2[1]) * 50,
         })
 }
 
@@ -208,6 +209,8 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     standing,
                     digest,
                     contents: if preflight_ok { digest } else { shared },
+                    loaded: if preflight_ok { shared } else { digest },
+                    in_sync: reference.map(|_| preflight_ok),
                     shared,
                     reference,
                     admissions,

@@ -40,6 +40,12 @@ pub(super) struct WireHeartbeat<'a> {
     /// The digest of the sender's configuration files on disk, whether loaded or not; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     contents: Option<String>,
+    /// The digest of the files that the sender's load balancer has loaded; absent if it equals `digest`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loaded: Option<String>,
+    /// Whether the sender would serve what the master serves; absent in release 0.2.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    in_sync: Option<bool>,
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -155,6 +161,8 @@ struct WireGroup<'a> {
     stopping: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_arbiter_vote: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failing_weight: Option<u32>,
 }
 
 /// The state of a group's VIPs on the sender.
@@ -268,6 +276,8 @@ impl<'a> WireHeartbeat<'a> {
             standing: beat.standing.into(),
             digest: names.json_cache.digest.write(&beat.digest, ToString::to_string)?,
             contents: (beat.contents != beat.digest).then(|| beat.contents.to_string()),
+            loaded: (beat.loaded != beat.digest).then(|| beat.loaded.to_string()),
+            in_sync: beat.in_sync,
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: WireReference::write(beat.reference, names)?,
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -305,6 +315,8 @@ impl<'a> WireHeartbeat<'a> {
             standing: self.standing.into(),
             digest: whole,
             contents: self.contents.as_deref().map_or(Ok(whole), digest)?,
+            loaded: self.loaded.as_deref().map_or(Ok(whole), digest)?,
+            in_sync: self.in_sync,
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: WireReference::read(self.reference, names)?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,
@@ -350,6 +362,7 @@ impl<'a> WireGroup<'a> {
             vips: beat.vips.as_ref().map(WireVips::encode),
             stopping: beat.stopping,
             has_arbiter_vote: beat.has_arbiter_vote,
+            failing_weight: Some(beat.failing_weight).filter(|it| *it > 0),
             hold: beat.hold.map(|hold| WireReservation::encode(hold, names)).transpose()?,
         })
     }
@@ -369,6 +382,7 @@ impl<'a> WireGroup<'a> {
             vips: self.vips.map(WireVips::decode),
             stopping: self.stopping,
             has_arbiter_vote: self.has_arbiter_vote,
+            failing_weight: self.failing_weight.unwrap_or_default(),
             hold: self.hold.map(|hold| hold.decode(names)).transpose()?.flatten(),
         })
     }

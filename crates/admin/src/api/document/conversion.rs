@@ -257,6 +257,7 @@ impl StatusContext<'_> {
             standing: peer.standing.map(|standing| Standing::as_str(standing).to_owned()),
             digest: peer.digest.as_ref().map(Digest::to_string),
             consistent: peer.consistent,
+            weakened: peer.is_weakened,
             failing: peer.failing.as_deref().map(str::to_owned),
             preflight_ok: peer.preflight_ok,
             preflight_reason: peer.preflight_reason.as_deref().map(str::to_owned),

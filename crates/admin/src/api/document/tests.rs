@@ -84,6 +84,7 @@ pub(in crate::api) fn status() -> Status {
                 consistent: Some(true),
                 drift_since: None,
                 failing: Some("nginx (status 503)".into()),
+                is_weakened: false,
                 preflight_ok: Some(false),
                 preflight_reason: Some("no credentials".into()),
                 alarms: vec![vipward_core::AlarmSummary {
@@ -103,6 +104,7 @@ pub(in crate::api) fn status() -> Status {
                 consistent: None,
                 drift_since: None,
                 failing: None,
+                is_weakened: false,
                 preflight_ok: None,
                 preflight_reason: None,
                 alarms: Vec::new(),
@@ -229,12 +231,12 @@ fn the_document_is_the_contracts() {
         "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
         "peers":[
             {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,
-                "failing":"nginx (status 503)","preflight_ok":false,"preflight_reason":"no credentials",
+                "failing":"nginx (status 503)","weakened":false,"preflight_ok":false,"preflight_reason":"no credentials",
                 "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"one_way":null,"links":[
                 {"address":"10.0.1.11:7400","up":true,"rtt_us":310,"last_heard_ms":90},
                 {"address":"10.0.9.11:7400","up":false,"rtt_us":null,"last_heard_ms":null}]},
             {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,
-                "failing":null,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"links":[
+                "failing":null,"weakened":false,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],
         "checks":[{"name":"nginx","target":"http://127.0.0.1/health","state":"passing","since":"2026-01-01T00:59:00.000Z","reason":"status 503","fatal":false,"passed_ms_ago":null,"runs":true,"certificate_expires":null}],"failing":null,

@@ -224,7 +224,16 @@ impl Node {
 
     pub(crate) fn drift_message(&self, node: NodeId) -> String {
         let (name, remedy) = (self.shared.config.name(node), self.drift_remedy(node));
-        format!("the configuration of {name} differs from the reference; {remedy}")
+        format!("the configuration of {name} differs from {}; {remedy}", self.drift_baseline(node))
+    }
+
+    /// Names the configuration from which `node` has drifted.
+    pub(super) fn drift_baseline(&self, node: NodeId) -> &'static str {
+        let reference = self.shared.consistency.reference;
+        match reference.is_some_and(|it| self.shared.digest_of(node) == Some(it.digest)) {
+            true => "the master's files",
+            false => "the reference",
+        }
     }
 
     pub(crate) fn pending_message(&self, first: &Pending, others: usize) -> String {

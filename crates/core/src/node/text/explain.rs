@@ -98,14 +98,57 @@ impl Node {
             add(Failure::Check(id), format!("check {} on {name}", check.name), then);
         }
         if shared.fatal_checks(group.id).next().is_none() {
-            let then = "the failure is NOT detected: no check has `fatal = true`";
             add(
                 Failure::Unchecked,
                 format!("the load balancer on {name}"),
-                (Prediction::Outage, then.into()),
+                self.after_weighted_failure(group, master),
             );
         }
         cases
+    }
+
+    /// Predicts the outcome if the master's load balancer fails in a group without a fatal check.
+    fn after_weighted_failure(&self, group: &Group, master: NodeId) -> (Prediction, String) {
+        let shared = &self.shared;
+        let checks = shared.config.checks.iter().filter(|it| it.concerns(group.id));
+        let weighted: Vec<(&str, u32)> = checks
+            .filter_map(|check| match check.effect {
+                CheckEffect::Weight(weight) => Some((check.name.as_str(), weight)),
+                CheckEffect::Fatal => None,
+            })
+            .collect();
+        if weighted.is_empty() {
+            return (
+                Prediction::Outage,
+                "the failure is NOT detected: no check has `fatal = true`".into(),
+            );
+        }
+
+        let preempts = shared.config.group(group.id).is_some_and(|it| it.preempt);
+        let Some(next) = group.successor(shared, Some(master), None) else {
+            return (Prediction::Outage, format!("OUTAGE expected: {}", self.no_successor(group)));
+        };
+        let is_decisive = |weight| {
+            let lowered = shared.config.priority(group.id, master).map(|it| it.less(weight));
+            preempts
+                && shared.is_host_healthy(next)
+                && shared.reported_priority(group.id, next) > lowered
+        };
+        let decisive: Vec<&str> = weighted
+            .iter()
+            .filter(|(_, weight)| is_decisive(*weight))
+            .map(|(name, _)| *name)
+            .collect();
+
+        if decisive.is_empty() {
+            let then = "OUTAGE expected: no check has `fatal = true`, and no single `weight` causes a failover";
+            return (Prediction::Outage, then.into());
+        }
+        self.after_service_failure(
+            group,
+            master,
+            &format!("if check {} fails", decisive.join(" or ")),
+        )
     }
 
     /// How long the standby `next` waits for an unreachable master before it starts an election.

@@ -45,10 +45,11 @@ impl Node {
                 "maintenance mode is enabled; `sudo vipward maintenance off` disables it".into(),
             ),
             Standing::Probation => Some(self.why_on_probation()),
-            Standing::Ready if self.shared.is_witness() || self.shared.matches_reference() => None,
+            Standing::Ready if self.shared.is_witness() || self.shared.is_in_sync() => None,
             Standing::Ready => Some(format!(
-                "its configuration differs from the reference, so it becomes master only if no node in sync is \
+                "its configuration differs from {}, so it becomes master only if no node in sync is \
                  available; {}",
+                self.drift_baseline(self.shared.config.me),
                 self.drift_remedy(self.shared.config.me)
             )),
         }
@@ -117,11 +118,9 @@ impl Node {
             ),
             ComparisonResult::Wait(MissingInput::Majority)
             | ComparisonResult::New
-            | ComparisonResult::Equal
             | ComparisonResult::Admitted
             | ComparisonResult::ColdStart
-            | ComparisonResult::Drift(_)
-            | ComparisonResult::Different => alone,
+            | ComparisonResult::Class(_) => alone,
         }
     }
 
@@ -286,7 +285,10 @@ impl Node {
             Some(name) => format!("; run `sudo vipward diff {name}` and fix the differences"),
             None => "; fix the differences".into(),
         };
-        sentence + &look + &format!(", or override with `sudo vipward admit {me}`")
+        sentence
+            + &look
+            + &self.sync_remedy(self.shared.config.me)
+            + &format!(", or override with `sudo vipward admit {me}`")
     }
 
     /// The message for a group that has neither a known master nor an eligible load balancer.

@@ -197,9 +197,24 @@ impl Node {
         let other = || self.reference_holder().or_else(|| self.shared.other_balancers().next());
         let with = self.shared.config.name(if me { other().unwrap_or(node) } else { node });
         // A witness has no load balancer configuration to compare, so name a node on which to run the command.
-        let on = self.reference_holder().filter(|_| self.shared.is_witness());
+        let on = self.reference_holder().filter(|_| self.shared.is_witness() && !me);
         let on = on.map_or_else(String::new, |on| format!("on {}: ", self.shared.config.name(on)));
-        format!("{on}run `sudo vipward diff {with}` and fix the differences")
+        format!(
+            "{on}run `sudo vipward diff {with}` and fix the differences{}",
+            self.sync_remedy(node)
+        )
+    }
+
+    /// The clause that suggests `vipward sync`; empty if there is no node to copy from.
+    pub(super) fn sync_remedy(&self, node: NodeId) -> String {
+        let command = match (self.first_master(), self.reference_holder()) {
+            (Some(master), _) if master != node => "`sudo vipward sync`".into(),
+            (None, Some(holder)) if holder != node => {
+                format!("`sudo vipward sync --from {}`", self.shared.config.name(holder))
+            }
+            (Some(_) | None, _) => return String::new(),
+        };
+        format!(", or run {command} on {}", self.shared.config.name(node))
     }
 
     /// The remedy for nodes that reject each other's messages.

@@ -61,6 +61,14 @@ impl Node {
                         "{serves}; flap damping would delay a failover by up to {} s",
                         self.damping_left(group)
                     ),
+                    Risk::FailoverDue { to } => format!(
+                        "{serves}; a weighted check is not passing there, but {} has not taken over",
+                        name(to)
+                    ),
+                    Risk::WeakerStandby { next } => format!(
+                        "{serves}; {} would be elected, but may be unable to serve",
+                        name(next)
+                    ),
                     Risk::Unverified => format!(
                         "{serves}; its cloud calls fail, so it cannot verify or reclaim a VIP"
                     ),
@@ -274,6 +282,12 @@ impl Node {
                     advice
                         .add_remedy("find the cause of the failovers: `sudo vipward events --all`");
                 }
+                if let Risk::WeakerStandby { next } = risk {
+                    self.on_weighted_failure(*next, &mut advice);
+                }
+                if group.healthier_standby(&self.shared, *holder).is_some() {
+                    self.on_blocked_failover(group, *holder, *risk, &mut advice);
+                }
                 // Without quorum the master releases these VIPs, so service depends on other voters too.
                 let mut needed = vec![*holder];
                 if group.releases(&self.shared) {
@@ -286,16 +300,17 @@ impl Node {
                 }
                 let needed: Vec<&str> =
                     needed.iter().map(|it| self.shared.config.name(*it)).collect();
+                let impact = match self.shared.failing_weight(group.id, *holder) > 0 {
+                    true => "clients may be affected",
+                    false => "clients are not affected yet",
+                };
                 let holder = self.shared.config.name(*holder);
                 on_unchecked(*service, &mut advice);
                 if *risk == Risk::Restarts {
                     advice.remedy.clear();
                     advice.add_remedy(format!("wait for vipward on {holder} to restart"));
                 }
-                advice.caution(format!(
-                    "clients are not affected yet; do not restart or stop {}",
-                    needed.join(" or ")
-                ));
+                advice.caution(format!("{impact}; do not restart or stop {}", needed.join(" or ")));
             }
             Finding::CutOff { .. } => self.on_cut_off(&mut advice, now),
             Finding::Refused { by, differs } if *differs != Mismatch::List => {
@@ -351,6 +366,32 @@ impl Node {
             advice.remedy.insert(place, UNCONFIRMED_REMEDY.into());
         }
         advice
+    }
+
+    fn on_weighted_failure(&self, node: NodeId, advice: &mut Advice) {
+        let name = self.shared.config.name(node);
+        advice.add_cause(format!("a weighted check is not passing on {name}"));
+        advice.add_remedy(format!("on {name}: fix the service or the check; `sudo vipward status` there shows what the check tests"));
+    }
+
+    /// Adds advice for a master that keeps the group although a weighted check ranks it below a standby.
+    fn on_blocked_failover(&self, group: &Group, master: NodeId, risk: Risk, advice: &mut Advice) {
+        self.on_weighted_failure(master, advice);
+
+        if let Risk::FailoverDue { to } = risk {
+            let is_unsuitable = match to == self.shared.config.me {
+                true => self.shared.is_leaving_or_degraded(),
+                false => !self.shared.is_host_healthy(to),
+            };
+            if is_unsuitable {
+                let to = self.shared.config.name(to);
+                advice.add_cause(format!("{to} is degraded, or scheduled for an interruption"));
+            }
+            advice.add_remedy(format!(
+                "or `sudo vipward switchover {} --force`",
+                self.group_name(group)
+            ));
+        }
     }
 
     fn on_outage(

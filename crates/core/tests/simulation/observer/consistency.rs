@@ -46,12 +46,15 @@ pub(crate) struct ConsistencyState {
     accepted: [Nanos; MACHINES],
     /// By group: the planned switchover that the next election should complete, if any.
     handover: [Option<Handover>; GROUPS],
+    /// By group: the successor that a failing or interrupted master last named.
+    emergency_successor: [Option<usize>; GROUPS],
     /// By node: the configurations with which the node has been eligible since its machine booted. Each entry is (the
     /// node's digest, the reference configuration's digest at that time).
     in_service: [Vec<(Digest, Digest)>; MACHINES],
-    /// By node: the configurations with which the node was eligible to become master before its daemon last started (a
-    /// snapshot of `in_service`).
-    before_restart: [Vec<(Digest, Digest)>; MACHINES],
+    /// By node: a copy of `in_service` from when the node last had to rejoin.
+    before_absence: [Vec<(Digest, Digest)>; MACHINES],
+    /// By node: the last term in which it was master of the first group.
+    mastered: [Option<u64>; MACHINES],
     /// Every configuration that a master of the first group has had.
     of_masters: Vec<MasterFiles>,
 }
@@ -157,6 +160,9 @@ struct CandidacyFacts {
     /// Whether the candidate is in service: its configuration matched when it rejoined, an operator admitted it, or it
     /// is master of a different group.
     serves: bool,
+    /// Whether the candidate has the files of a master, or is the successor that a failing or interrupted master named.
+    has_master_contents: bool,
+    is_emergency_successor: bool,
     /// Indexed by voter. `granted`: it voted for this candidate. `better`: a better candidate that it could reach when
     /// it voted. `cold`: it saw identical configurations on all load balancers.
     granted: [bool; VOTER_SLOTS],
@@ -312,7 +318,6 @@ impl Observer {
     /// again.
     pub(super) fn consistency_started(&mut self, node: usize, disk: Option<&PersistentState>) {
         self.consistency.boots[node].push(self.incarnations[node].boot);
-        self.consistency.before_restart[node].clone_from(&self.consistency.in_service[node]);
         let config = &self.incarnations[node].config;
         let maintained = disk.is_some_and(|disk| disk.maintenance) && self.is_balancer(node);
         let configured = (!config.scanned).then_some((config.shared, true));
@@ -347,6 +352,7 @@ impl Observer {
     }
 
     fn require_rejoin(&mut self, node: usize, absence: Absence) {
+        self.consistency.before_absence[node].clone_from(&self.consistency.in_service[node]);
         let floor = self.in_force();
         let eligibility = &mut self.incarnations[node].eligibility;
         eligibility.absence = absence;
@@ -361,10 +367,8 @@ impl Observer {
     fn update_rejoin_passed(&mut self, node: usize) {
         let eligibility = &self.incarnations[node].eligibility;
         let Some((digest, _)) = eligibility.configured else { return };
-        let restarted_under = |reference: &Reference| {
-            eligibility.absence == Absence::Birth
-                && self.consistency.before_restart[node].contains(&(digest, reference.digest))
-        };
+        let restarted_under =
+            |reference: &Reference| self.has_missed_nothing(node, digest, reference);
         let accepts = |reference: &Reference| {
             Some(*reference) >= eligibility.floor
                 && (reference.digest == digest || restarted_under(reference))
@@ -375,15 +379,23 @@ impl Observer {
         self.incarnations[node].eligibility.passed |= passes;
     }
 
+    /// Whether, since its machine booted, a node has been in service with `digest` under the same reference
+    /// configuration, or with any digest as the last master (rule: missed change).
+    fn has_missed_nothing(&self, node: usize, digest: Digest, reference: &Reference) -> bool {
+        self.consistency.before_absence[node].contains(&(digest, reference.digest))
+            || !self.consistency.before_absence[node].is_empty()
+                && self.consistency.mastered[node] >= Some(reference.version.term.0)
+    }
+
     /// Whether a node's configuration files equal those that a master had on disk, at reference version `oldest` or
-    /// later. The node must also have loaded them, or have the same unloaded changes as that master.
+    /// later. The node must also have loaded them, unless that master had not loaded them either.
     fn has_master_contents(&self, node: usize, oldest: Option<Reference>) -> bool {
         let eligibility = &self.incarnations[node].eligibility;
         let Some((digest, is_applied)) = eligibility.configured else { return false };
         self.consistency.of_masters.iter().any(|master| {
             Some(master.reference) >= oldest
                 && master.contents == eligibility.contents.unwrap_or(digest)
-                && (is_applied || master.digest == digest)
+                && (is_applied || master.digest != master.contents)
         })
     }
 
@@ -402,6 +414,9 @@ impl Observer {
             self.consistency.in_service[node].push(served);
         }
         let contents = incarnation.eligibility.contents.unwrap_or(digest);
+        if let Some(mastership) = &incarnation.masterships[0] {
+            self.consistency.mastered[node] = Some(mastership.term);
+        }
         let files = MasterFiles { reference, digest, contents };
         if incarnation.masterships[0].is_some() && !self.consistency.of_masters.contains(&files) {
             self.consistency.of_masters.push(files);

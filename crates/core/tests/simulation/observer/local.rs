@@ -1,8 +1,6 @@
 //! Checks that a node's kernel addresses and hooks follow its role.
 
-use vipward_core::{
-    Config, Event, EventKind, Hook, HookPoint, OnIsolation, OnStop, Presence, RoleName,
-};
+use vipward_core::{Config, Event, EventKind, Hook, HookPoint, OnIsolation, Presence, RoleName};
 
 use crate::kernel::VipIndex;
 use crate::observer::{Observer, letter};
@@ -31,9 +29,7 @@ impl Local {
     fn fits(&self, config: &Config, group: usize, role: RoleName) -> bool {
         let last = self.last_hook[group].as_ref();
         match role {
-            RoleName::Master if self.stopped => {
-                !needs_undo(last) || config.on_stop == OnStop::Hold && !config.hooks.on_stop
-            }
+            RoleName::Master if self.stopped => !needs_undo(last) || !config.hooks.on_stop,
             RoleName::Master => last == Some(&HookPoint::Master),
             RoleName::Holding if self.stopped => !needs_undo(last),
             RoleName::Holding if releases(config, group) => last != Some(&HookPoint::Master),

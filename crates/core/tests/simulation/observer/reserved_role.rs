@@ -45,6 +45,11 @@ impl Reservations {
 }
 
 impl Observer {
+    /// Whether a voter has reserved the master role, and the master has not given it up.
+    pub(crate) fn has_seen_reservation(&self) -> bool {
+        self.reservations.reserved.iter().flatten().any(Option::is_some)
+    }
+
     /// Records from a voter's heartbeat reply the groups in which it reserves the master role for the restarting
     /// sender.
     pub(super) fn reservation_answered(

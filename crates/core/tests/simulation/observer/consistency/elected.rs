@@ -60,6 +60,8 @@ impl Observer {
     ) {
         let (group, term) = (request.group.index(), request.term.0);
         self.record_reference(node, at, request.reference, true);
+        // The node may have won the first group in this step, and not have sent a heartbeat yet.
+        self.note_service(node, request.reference);
         let eligibility = &self.incarnations[node].eligibility;
         if eligibility.configured.map(|configured| configured.0) != Some(request.digest) {
             let (who, configured) = (letter(node), eligibility.configured);
@@ -83,6 +85,8 @@ impl Observer {
             reference: request.reference,
             force,
             serves: eligibility.passed || is_master || admitted,
+            has_master_contents: self.has_master_contents(node, request.reference),
+            is_emergency_successor: self.consistency.emergency_successor[group] == Some(node),
             granted: [false; VOTER_SLOTS],
             better: [None; MACHINES],
             cold: [false; MACHINES],
@@ -125,7 +129,7 @@ impl Observer {
     ) -> Option<usize> {
         let own = candidacy.digest;
         let Reference { digest, .. } = reference?;
-        if self.is_admitted(candidate, own, reference) {
+        if candidacy.is_emergency_successor || self.is_admitted(candidate, own, reference) {
             return None;
         }
         let incarnation = &self.incarnations[voter];
@@ -234,6 +238,7 @@ impl Observer {
         let Some(force) = candidacy.force else { return Ok(()) };
         let newer = candidacy.reference.filter(|reference| *reference > force);
         let equal = candidacy.digest == force.digest
+            || candidacy.has_master_contents
             || newer.is_some_and(|reference| reference.digest == candidacy.digest);
         if candidacy.standing.is_eligible()
             && (equal || self.is_admitted(node, candidacy.digest, candidacy.force))

@@ -1,7 +1,7 @@
 //! Checks probation: the waiting period in which a node that has been down or partitioned ranks last in elections and
 //! cannot be the target of a switchover.
 
-use vipward_core::{Cause, Event, EventKind, NodeId, Reference, Standing};
+use vipward_core::{Cause, Event, EventKind, NodeId, Standing};
 
 use crate::clock::{Moment, Nanos};
 use crate::observer::arbiter::record_lease;
@@ -65,6 +65,8 @@ impl Observer {
             |to: usize| Handover { to, at: at.min(self.consistency.accepted[to]), references };
         let handover = to.filter(|_| planned).map(handover);
         self.consistency.handover[group] = handover;
+        self.consistency.emergency_successor[group] =
+            to.filter(|_| matches!(cause, Cause::CheckFailed | Cause::Preventive));
     }
 
     pub(in crate::observer) fn consistency_event(
@@ -87,6 +89,8 @@ impl Observer {
         }
         if known == Standing::Maintenance {
             self.incarnations[node].eligibility.absence = Absence::Other;
+            self.consistency.before_absence[node].clone_from(&self.consistency.in_service[node]);
+            self.update_rejoin_passed(node);
             match self.consistency.pending_returns[node].checked_sub(1) {
                 Some(left) => self.consistency.pending_returns[node] = left,
                 None => self.violate("I5", || format!("{who} leaves maintenance unasked")),
@@ -113,7 +117,7 @@ impl Observer {
     }
 
     /// Checks the configuration of a node that has completed its probation. It must match the reference configuration,
-    /// the master's files, or the node's own configuration before a daemon restart. Otherwise an operator must have
+    /// the master's files, or the node's own configuration before its absence. Otherwise an operator must have
     /// admitted it.
     pub(in crate::observer) fn check_completed_probation(&mut self) {
         let Some(node) = self.consistency.served.take() else { return };
@@ -128,10 +132,8 @@ impl Observer {
                 node,
                 eligibility.sent_reference.min(eligibility.received_reference),
             );
-        let restarted =
-            |it: &Reference| self.consistency.before_restart[node].contains(&(digest, it.digest));
         let equal =
-            equal || eligibility.absence == Absence::Birth && known.iter().flatten().any(restarted);
+            equal || known.iter().flatten().any(|it| self.has_missed_nothing(node, digest, it));
         if !equal && !self.is_admitted(node, digest, eligibility.sent_reference) {
             let who = letter(node);
             self.violate("I5", || format!("{who} is Ready with {:x}, not {known:?}", digest.0[0]));

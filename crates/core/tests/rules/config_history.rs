@@ -130,7 +130,7 @@ fn restarted_node_is_eligible_if_its_config_matches_last_config_of_dead_master()
 }
 
 #[test]
-fn master_that_restarts_with_config_drift_is_replaced_by_standby() {
+fn master_that_restarts_with_unloaded_edit_keeps_its_role() {
     let holding = |node| with(scanned(node), |config| config.on_stop = OnStop::Hold);
     let mut net = Net::new([A, B, W].map(holding));
     net.input(A, scan_result(OURS));
@@ -144,7 +144,7 @@ fn master_that_restarts_with_config_drift_is_replaced_by_standby() {
     net.start(A);
     net.input(A, scan(UNLOADED, OTHER, false));
     net.run(H * 7);
-    assert_eq!((net.standing(A), net.masters()), (Standing::Ready, vec![B]));
+    assert_eq!((net.standing(A), net.masters()), (Standing::Ready, vec![A]));
 }
 
 #[test]

@@ -1,0 +1,126 @@
+//! Classifies a load balancer's configuration relative to the master's (rule: configuration class).
+//!
+//! "The master" is the current or last master of the first group. Each load balancer classifies itself with
+//! [`classify`], and reports the result in its heartbeats. Nodes may have seen different versions of a dead master's
+//! files, so they could block each other's elections if each classified its peers.
+
+use vipward_faults::fault;
+
+use crate::cluster::shared::Shared;
+use crate::protocol::message::Heartbeat;
+use crate::protocol::reference::Loads;
+use crate::protocol::types::{Digest, NodeId};
+
+/// How a load balancer's configuration relates to the master's.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ConfigClass {
+    /// The node would serve what the master serves, and may be the target of any move.
+    Same,
+    /// The node differs, but a rollout may be in progress. It replaces a failed master if no healthy node is the same.
+    Drifted,
+    /// The node differs, and was away during a change. It is quarantined.
+    Outdated,
+}
+
+/// What a load balancer and the master have on disk, and what they have loaded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConfigFacts {
+    /// The digest of the node's files on disk.
+    pub(crate) contents: Digest,
+    /// Whether the node's load balancer has loaded those files.
+    pub(crate) is_loaded: bool,
+    /// Whether the node has exactly the reference configuration, which is what the master has loaded.
+    pub(crate) has_reference: bool,
+    /// The digest of the master's files on disk, if known.
+    pub(crate) master_contents: Option<Digest>,
+    pub(crate) loads: Loads,
+}
+
+/// Whether a node can have missed a change.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Attendance {
+    MissedNothing,
+    AwayDuringChange,
+}
+
+/// The only comparison on which elections, moves, quarantine and the status are based.
+#[fault(OlderLoadCounts: is_load_current = true)]
+#[fault(MasterContentsIgnored: is_same = facts.has_reference)]
+#[fault(MissedEditCountsAsSame if facts.has_reference = ConfigClass::Same)]
+pub(crate) fn classify(facts: &ConfigFacts, attendance: Attendance) -> ConfigClass {
+    let Loads { own, master, is_ahead } = facts.loads;
+    let is_load_current = facts.is_loaded || is_ahead || own.is_some() && own == master;
+    let is_same = match facts.master_contents {
+        Some(master_contents) => facts.contents == master_contents && is_load_current,
+        None => facts.has_reference,
+    };
+
+    if is_same {
+        ConfigClass::Same
+    } else if facts.has_reference || attendance == Attendance::MissedNothing {
+        ConfigClass::Drifted
+    } else {
+        ConfigClass::Outdated
+    }
+}
+
+impl Shared {
+    /// This node's class.
+    pub(crate) fn config_class(&self, attendance: Attendance) -> ConfigClass {
+        let consistency = &self.consistency;
+        if consistency.first_master == Some(self.config.me) {
+            return ConfigClass::Same;
+        }
+
+        let facts = ConfigFacts {
+            contents: self.contents(),
+            is_loaded: self.is_applied(),
+            has_reference: self.matches_reference(),
+            master_contents: consistency.master_contents.map(|it| it.digest),
+            loads: consistency.loads,
+        };
+        classify(&facts, attendance)
+    }
+
+    /// Whether this node's class is [`ConfigClass::Same`]. True if there is no reference configuration yet.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.config_class(Attendance::MissedNothing) == ConfigClass::Same
+    }
+
+    /// Whether a heartbeat shows that its sender's class is [`ConfigClass::Same`]. The digest decides if the sender
+    /// reports no class, or knows a different reference configuration.
+    pub(crate) fn reports_in_sync(&self, beat: &Heartbeat) -> bool {
+        let Some(reference) = self.consistency.reference else { return true };
+
+        let is_informed = beat.reference.is_some_and(|it| it.digest == reference.digest);
+        beat.in_sync.filter(|_| is_informed).unwrap_or(beat.digest == reference.digest)
+    }
+
+    /// Whether `node` is known to be in sync. A peer's report does not count if the peer lacks a running master's
+    /// files, because the report may predate the master's latest edit.
+    pub(crate) fn is_node_in_sync(&self, node: NodeId) -> bool {
+        if node == self.config.me {
+            return self.is_in_sync();
+        }
+        let Some(beat) = self.live_beat(node) else { return false };
+
+        let master = self.consistency.first_master;
+        let master_contents = master.and_then(|it| self.contents_of(it));
+        master == Some(node)
+            || self.reports_in_sync(beat) && master_contents.is_none_or(|it| it == beat.contents)
+    }
+
+    /// Whether a planned move from `master` to `successor` would change what clients get. Until there is a reference
+    /// configuration, the two nodes must have equal digests.
+    pub(crate) fn has_drifted_from(&self, successor: NodeId, master: NodeId) -> bool {
+        match self.consistency.reference {
+            Some(_) => !self.is_node_in_sync(successor),
+            None => self.digest_of(master).is_some_and(|it| Some(it) != self.digest_of(successor)),
+        }
+    }
+
+    /// Whether a peer runs release 0.2.0 or earlier, which only compares digests with the reference configuration.
+    pub(crate) fn compares_only_digests(&self, node: NodeId) -> bool {
+        self.live_beat(node).is_some_and(|beat| beat.in_sync.is_none())
+    }
+}

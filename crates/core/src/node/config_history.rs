@@ -1,0 +1,197 @@
+//! Records the history on which a node's configuration class depends: the master's files, what each load balancer has
+//! loaded, and whether this node was away during a change.
+
+use std::sync::Arc;
+
+use vipward_faults::fault;
+
+use super::Node;
+use crate::cluster::config_class::{Attendance, ConfigClass, ConfigFacts, classify};
+use crate::protocol::message::Heartbeat;
+use crate::protocol::reference::{InService, Loads, Reference};
+use crate::protocol::types::{NodeId, Standing};
+
+impl Node {
+    /// The reachable master of the first group, whose configuration becomes the reference configuration.
+    pub(super) fn first_master(&self) -> Option<NodeId> {
+        self.groups.first()?.current_master(&self.shared, self.shared.now)
+    }
+
+    /// The digest of the configuration files on the disk of the first group's master; `None` if it is unknown, or if
+    /// the master or the reference configuration has changed since it was reported.
+    #[fault(OutdatedContentsCount: is_current = true)]
+    fn master_contents(&self) -> Option<Reference> {
+        let shared = &self.shared;
+        let first = self.groups.first()?;
+        let is_of_master = |beat: &&Heartbeat| {
+            beat.groups.iter().any(|it| it.group == first.id && it.mastered.is_some())
+        };
+        let master = self.first_master();
+        let contents = if master == Some(shared.config.me) {
+            Reference { digest: shared.contents().known()?, ..shared.consistency.reference? }
+        } else if let Some(beat) = master.and_then(|it| shared.live_beat(it)).filter(is_of_master) {
+            // Ignore the master's configuration files while they add VIPs that peers have not confirmed. A node that
+            // starts without saved state would use those VIPs without waiting for confirmation.
+            let digest = beat.contents.known().filter(|_| beat.assignments.is_empty())?;
+            Reference { digest, ..beat.reference? }
+        } else {
+            shared.consistency.master_contents?
+        };
+        let is_current = contents.version >= shared.consistency.reference?.version
+            && contents.version.term >= first.term();
+        is_current.then_some(contents)
+    }
+
+    /// Updates this node's knowledge of the master's configuration.
+    pub(super) fn follow_master_configuration(&mut self) {
+        self.shared.consistency.first_master = self.first_master();
+        if self.shared.is_witness() {
+            return;
+        }
+
+        self.shared.consistency.master_contents = self.master_contents();
+        if self.shared.config.scanned {
+            self.shared.consistency.loads = self.loads();
+        }
+    }
+
+    /// What this node's load balancer and the master's have loaded.
+    #[fault(LaterLoadIgnored: is_ahead = false)]
+    #[fault(RevertedLoadCounts: has_master_loaded = false)]
+    fn loads(&self) -> Loads {
+        let consistency = &self.shared.consistency;
+        let before = consistency.loads;
+
+        let has_missed_no_reload = || {
+            self.shared.has_quorum_since_rejoin()
+                && consistency.in_service.map(|it| it.reference)
+                    == consistency.reference.map(|it| it.digest)
+        };
+        let own = match &consistency.last_scan {
+            Some(scan) if scan.stopped => before.own,
+            Some(scan) if scan.is_applied() => Some(scan.contents),
+            // If no daemon has seen the load, identify it by the digest, which covers the list of unloaded files.
+            Some(scan) => before.own.or_else(|| has_missed_no_reload().then_some(scan.digest)),
+            None => before.own,
+        };
+        let master = match consistency.first_master {
+            Some(master) if master == self.shared.config.me => own,
+            Some(master) => self.shared.live_beat(master).map(|it| it.loaded).or(before.master),
+            None => before.master,
+        };
+
+        let master_contents = consistency.master_contents.map(|it| it.digest);
+        let has_master_loaded = master == master_contents;
+        let stays_ahead = before.is_ahead && (own, master) == (before.own, before.master);
+        let is_ahead =
+            !has_master_loaded && (stays_ahead || own.is_some() && own == master_contents);
+
+        Loads { own, master, is_ahead }
+    }
+
+    /// Whether this node can have missed a change since it was last in service, whatever the reason for its absence
+    /// (rule: missed change).
+    pub(super) fn attendance(&self) -> Attendance {
+        if self.is_unchanged_since_service() || self.is_last_master() {
+            Attendance::MissedNothing
+        } else {
+            Attendance::AwayDuringChange
+        }
+    }
+
+    /// Whether neither this node's configuration nor the reference configuration has changed since the node was last
+    /// in service. A reboot counts as a change.
+    #[fault(DaemonRestartQuarantines = false)]
+    pub(super) fn is_unchanged_since_service(&self) -> bool {
+        let consistency = &self.shared.consistency;
+        let Some((before, reference)) = consistency.in_service.zip(consistency.reference) else {
+            return false;
+        };
+
+        before.reference == reference.digest
+            && before.digest.known().is_none_or(|it| it == self.shared.digest())
+    }
+
+    /// Whether this node won the first group's latest election, and its machine has not rebooted since it was in service.
+    #[fault(LastMasterQuarantined = false)]
+    #[fault(ReplacedMasterMissesNothing: is_latest = true)]
+    pub(super) fn is_last_master(&self) -> bool {
+        let consistency = &self.shared.consistency;
+        let Some(first) = self.groups.first() else { return false };
+        let Some(won) = first.won else { return false };
+
+        let is_latest =
+            won == first.term() && consistency.reference.is_none_or(|it| it.version.term <= won);
+        is_latest && consistency.in_service.is_some()
+    }
+
+    /// Stores the digests with which this node can later show that it has missed no change, and announces a change of
+    /// its class.
+    #[fault(MaintenanceErasesHistory if matches!(self.shared.standing, Standing::Maintenance) = { self.shared.consistency.in_service = None; })]
+    pub(super) fn remember_configurations(&mut self) {
+        self.follow_master_configuration();
+        if self.shared.is_witness() {
+            return;
+        }
+
+        let is_in_sync = self.shared.is_in_sync();
+        self.shared.beat_now |= self.shared.consistency.was_in_sync != is_in_sync;
+        self.shared.consistency.was_in_sync = is_in_sync;
+
+        let (digest, is_fit) = (self.shared.digest(), self.is_fit());
+        let consistency = &mut self.shared.consistency;
+        consistency.in_service = match self.shared.standing {
+            Standing::Quarantined => None,
+            // The node must be quarantined when its admission ends, even if its daemon restarts.
+            Standing::Ready | Standing::Probation if consistency.admitted.is_some() => None,
+            // After a cold start, the election shows whether the node has missed a change.
+            Standing::Probation if consistency.in_service.is_none() && !is_fit => None,
+            Standing::Ready | Standing::Probation => {
+                consistency.reference.map(|it| InService { digest, reference: it.digest })
+            }
+            Standing::Joining | Standing::Maintenance => consistency
+                .in_service
+                .map(|it| InService { digest: it.digest.known().unwrap_or(digest), ..it }),
+        };
+    }
+
+    /// Predicts whether a reboot would leave `node` quarantined. If so, returns the node that would then be master of
+    /// the first group.
+    pub(super) fn master_after_quarantining_reboot(&self, node: NodeId) -> Option<NodeId> {
+        let shared = &self.shared;
+        let (contents, reference) = (shared.contents_of(node)?, shared.consistency.reference?);
+        let (master, reference_then) = match self.first_master()? {
+            master if master != node => (master, reference.digest),
+            _ => {
+                let successor = self.groups.first()?.successor(shared, Some(node), Some(node))?;
+                let loaded = shared
+                    .digest_of(successor)
+                    .filter(|it| Some(*it) == shared.contents_of(successor));
+                (successor, loaded.unwrap_or(reference.digest))
+            }
+        };
+
+        let facts = ConfigFacts {
+            contents,
+            is_loaded: true,
+            has_reference: contents == reference_then,
+            master_contents: Some(shared.contents_of(master)?),
+            loads: Loads::default(),
+        };
+        let is_accepted = classify(&facts, Attendance::AwayDuringChange) != ConfigClass::Outdated
+            || reference_then == reference.digest
+                && shared.is_admitted(node, contents, Some(reference));
+        (!is_accepted).then_some(master)
+    }
+
+    /// A warning for each load balancer in service that its next reboot would quarantine.
+    pub(super) fn reboot_warnings(&self) -> Vec<(NodeId, Arc<str>)> {
+        let shared = &self.shared;
+        let in_service = shared.config.members().filter(|node| {
+            shared.config.is_balancer(*node)
+                && shared.standing_of(*node).is_some_and(Standing::is_eligible)
+        });
+        let warning = |node| Some((node, self.reboot_warning(node)?.into()));
+        in_service.filter_map(warning).collect()
+    }
+}

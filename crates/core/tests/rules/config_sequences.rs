@@ -1,0 +1,394 @@
+//! Enumerates every sequence of configuration events on two load balancers, and compares the cluster's behaviour with
+//! the oracle (rule: configuration class). `VIPWARD_EVENTS` sets the length of the sequences.
+//!
+//! Sequences that lead to the same true files, history and stored evidence are continued only once.
+
+use std::collections::{BTreeSet, HashSet};
+
+use vipward_core::*;
+
+use crate::config_class::{cluster, fail_weighted_check, scan_of};
+use crate::fixture::*;
+use crate::handover::switchover;
+use crate::network::Net;
+use crate::oracle::{Files, Rejoin};
+use crate::takeover::verdict;
+
+const DEFAULT_LENGTH: usize = 5;
+/// The bit that marks a version as one that the load balancer refuses to load.
+const INVALID: u8 = 0x20;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Action {
+    /// Writes the next version. Both nodes go through the same versions.
+    Edit,
+    /// Restores the first version.
+    Revert,
+    Reload,
+    /// Writes an invalid file, with which reloads fail and the load balancer cannot start.
+    RejectedReload,
+    DaemonRestart,
+    /// Also starts a dead machine.
+    Reboot,
+    /// Enters or leaves maintenance mode.
+    Maintenance,
+    Death,
+}
+
+const ACTIONS: [Action; 8] = [
+    Action::Edit,
+    Action::Revert,
+    Action::Reload,
+    Action::RejectedReload,
+    Action::DaemonRestart,
+    Action::Reboot,
+    Action::Maintenance,
+    Action::Death,
+];
+
+#[derive(Clone, Debug, Default)]
+struct Machine {
+    files: Files,
+    is_down: bool,
+    is_in_maintenance: bool,
+    /// Whether the node has been down, in maintenance or quarantined since it was last in service.
+    is_away: bool,
+    /// The node's files and the release when the node was last in service, unless it has rebooted since.
+    last_service: Option<(Files, u8)>,
+    /// The master's files when this node and a master were last running together.
+    seen_master: Option<Files>,
+    has_missed_election: bool,
+}
+
+impl Machine {
+    fn has_balancer(&self) -> bool {
+        self.files.loaded & INVALID == 0
+    }
+
+    fn can_serve(&self) -> bool {
+        !self.is_away && self.has_balancer()
+    }
+}
+
+/// The current or last master.
+#[derive(Clone, Debug)]
+struct Master {
+    node: NodeId,
+    is_running: bool,
+    files: Files,
+    release: u8,
+    /// The versions that masters have had on disk since one last had all its files loaded.
+    drafts: BTreeSet<u8>,
+}
+
+#[derive(Clone)]
+struct State {
+    net: Net,
+    machines: [Machine; 2],
+    master: Master,
+    term: Option<Term>,
+    path: Vec<(NodeId, Action)>,
+}
+
+impl State {
+    fn new() -> Self {
+        let master = Master {
+            node: A,
+            is_running: true,
+            files: Files::default(),
+            release: 0,
+            drafts: BTreeSet::new(),
+        };
+        let mut state = Self {
+            net: cluster(config),
+            machines: Default::default(),
+            master,
+            term: None,
+            path: Vec::new(),
+        };
+        state.settle();
+        state
+    }
+
+    fn require(&self, condition: bool, problem: &str) {
+        assert!(
+            condition,
+            "{problem} after {:?}\n{:?}\n{:?}",
+            self.path, self.machines, self.master
+        );
+    }
+
+    /// The state after `action`; `None` if the action is impossible.
+    fn after(&self, node: NodeId, action: Action) -> Option<Self> {
+        let machine = &self.machines[node.index()];
+        let files = machine.files;
+        if machine.is_down && action != Action::Reboot
+            || action == Action::Reload && files.disk & INVALID != 0
+        {
+            return None;
+        }
+
+        let mut next = self.clone();
+        next.path.push((node, action));
+        match action {
+            Action::Edit => next.write(node, Files { disk: (files.disk & !INVALID) + 1, ..files }),
+            Action::Revert => next.write(node, Files { disk: 0, ..files }),
+            Action::Reload => next.write(node, Files::applied(files.disk)),
+            Action::RejectedReload => {
+                next.write(node, Files { disk: files.disk | INVALID, ..files })
+            }
+            Action::DaemonRestart => next.restart_daemon(node),
+            Action::Reboot => next.reboot(node),
+            Action::Maintenance => next.toggle_maintenance(node),
+            Action::Death => next.kill(node),
+        }
+        next.settle();
+
+        let was_serving =
+            self.master.is_running && self.machines[self.master.node.index()].can_serve();
+        if was_serving && !matches!(action, Action::Reboot | Action::Death) {
+            let is_kept =
+                next.master.node == self.master.node || self.may_be_same(next.master.files);
+            next.require(
+                next.master.is_running && is_kept,
+                "a planned action changed what clients get",
+            );
+        }
+        Some(next)
+    }
+
+    fn write(&mut self, node: NodeId, files: Files) {
+        let machine = &mut self.machines[node.index()];
+        machine.files = files;
+
+        let passed = machine.has_balancer();
+        let scan = if passed {
+            scan_of(files)
+        } else {
+            ConfigScan { stopped: true, ..scan_of(Files::applied(files.disk)) }
+        };
+        self.net.input(node, Input::Manifest(scan));
+        self.net.input(node, Input::CheckResult { check: CheckId(0), passed });
+    }
+
+    fn kill(&mut self, node: NodeId) {
+        self.net.kill(node);
+        let machine = &mut self.machines[node.index()];
+        (machine.is_down, machine.is_away, machine.last_service) = (true, true, None);
+    }
+
+    fn reboot(&mut self, node: NodeId) {
+        self.kill(node);
+        self.settle();
+
+        self.net.reboot(node);
+        self.machines[node.index()].is_down = false;
+        self.write(node, Files::applied(self.machines[node.index()].files.disk));
+    }
+
+    fn restart_daemon(&mut self, node: NodeId) {
+        self.net.input(node, Input::Stop);
+        while self.net.status(node).is_some() {
+            self.net.run(H / 4);
+        }
+
+        self.record_handover();
+
+        self.net.start(node);
+        self.machines[node.index()].is_away = true;
+        self.write(node, self.machines[node.index()].files);
+    }
+
+    fn toggle_maintenance(&mut self, node: NodeId) {
+        let on = !self.machines[node.index()].is_in_maintenance;
+        self.net.input(node, Input::Maintenance { id: OperatorId(1), node, on });
+        self.net.run(H * 2);
+        if on {
+            self.record_handover();
+        }
+
+        let machine = &mut self.machines[node.index()];
+        machine.is_in_maintenance = self.net.standing(node) == Standing::Maintenance;
+        machine.is_away |= machine.is_in_maintenance;
+    }
+
+    /// Lets elections and probation finish, and checks who is in service.
+    fn settle(&mut self) {
+        self.net.run(H * 12);
+        self.net.clear_history();
+
+        // A new master is judged by its predecessor's files, and the standby by the new master's.
+        let master = self.net.masters().pop();
+        let is_cold_start = self.is_cold_start();
+        if let Some(master) = master {
+            self.check_eligibility(master, is_cold_start);
+            self.record_master(master);
+        }
+        self.master.is_running = master.is_some();
+        for node in [A, B].into_iter().filter(|node| Some(*node) != master) {
+            self.check_eligibility(node, is_cold_start || self.is_cold_start());
+        }
+
+        self.record_service();
+        let is_served = master.is_some_and(|it| self.machines[it.index()].can_serve());
+        self.require(
+            is_served || !self.machines.iter().any(Machine::can_serve),
+            "a needless outage",
+        );
+    }
+
+    /// A master that hands over stays in service until its successor has taken over.
+    fn record_handover(&mut self) {
+        if let Some(master) = self.net.masters().pop() {
+            self.record_master(master);
+            self.record_service();
+        }
+    }
+
+    fn record_service(&mut self) {
+        for machine in self.machines.iter_mut().filter(|it| !it.is_away) {
+            machine.last_service = Some((machine.files, self.master.release));
+        }
+    }
+
+    fn is_cold_start(&self) -> bool {
+        let [a, b] = &self.machines;
+        !self.master.is_running && !a.is_down && !b.is_down && a.files.disk == b.files.disk
+    }
+
+    fn record_master(&mut self, node: NodeId) {
+        let files = self.machines[node.index()].files;
+        (self.master.node, self.master.files) = (node, files);
+        if files.is_applied() {
+            self.master.release = files.loaded;
+            self.master.drafts.clear();
+        }
+        self.master.drafts.insert(files.disk);
+
+        let is_new_term =
+            std::mem::replace(&mut self.term, self.net.term(node)) != self.net.term(node);
+        for machine in &mut self.machines {
+            machine.has_missed_election =
+                machine.is_down && (machine.has_missed_election || is_new_term);
+            if !machine.is_down {
+                machine.seen_master = Some(files);
+            }
+        }
+    }
+
+    /// Whether a node may count as the same. If it has loaded one of the master's drafts, either class is right.
+    fn may_be_same(&self, files: Files) -> bool {
+        files.can_replace(self.master.files)
+            || files.disk == self.master.files.disk && self.master.drafts.contains(&files.loaded)
+    }
+
+    fn check_eligibility(&mut self, node: NodeId, is_cold_start: bool) {
+        let machine = &self.machines[node.index()];
+        if machine.is_down || machine.is_in_maintenance {
+            return;
+        }
+
+        // A stopped load balancer will load the files on disk.
+        let files =
+            if machine.has_balancer() { machine.files } else { Files::applied(machine.files.disk) };
+        let seen_master = machine.seen_master.filter(|_| !machine.has_missed_election);
+        let rejoin = Rejoin {
+            files,
+            master: seen_master.filter(|it| *it == self.master.files),
+            release: Some(self.master.release),
+            is_last_master: self.master.node == node && machine.last_service.is_some(),
+            is_unchanged: machine.last_service == Some((machine.files, self.master.release)),
+        };
+        let is_required = !machine.is_away || rejoin.must_be_eligible();
+        // A node cannot know of edits that a master made and never loaded, if that master died before the node returned.
+        let is_uninformed = seen_master
+            .is_some_and(|it| it.loaded == self.master.files.loaded && files.can_replace(it));
+        let is_allowed = is_required || is_cold_start || is_uninformed || self.may_be_same(files);
+
+        let is_eligible = self.net.standing(node).is_eligible();
+        self.require(is_eligible || !is_required, "a wrong quarantine");
+        self.require(!is_eligible || is_allowed, "an outdated node is eligible");
+
+        let machine = &mut self.machines[node.index()];
+        machine.is_away = !is_eligible;
+        machine.last_service.take_if(|_| !is_eligible);
+    }
+
+    /// Checks the status, a switchover and a weighted failover, on copies of the cluster.
+    fn check_moves(&self) {
+        let master = self.master.node;
+        let standby = if master == A { B } else { A };
+        let machine = &self.machines[standby.index()];
+        if !self.master.is_running || machine.is_down || !machine.has_balancer() {
+            return;
+        }
+
+        let is_in_sync = self.net.node_status(standby).consistent == Some(true);
+        self.require(
+            is_in_sync || !machine.files.can_replace(self.master.files),
+            "an identical node differs",
+        );
+        self.require(!is_in_sync || self.may_be_same(machine.files), "a different node is in sync");
+        for observer in [master, W] {
+            let peer =
+                self.net.node_status(observer).peers.into_iter().find(|it| it.node == standby);
+            self.require(peer.unwrap().consistent == Some(is_in_sync), "the nodes disagree");
+        }
+
+        let mut net = self.net.clone();
+        net.input(master, switchover(Some(standby), false));
+        net.run(H);
+        self.require(
+            (net.masters() == [standby]) == (is_in_sync && machine.can_serve()),
+            "a wrong switchover result",
+        );
+
+        let mut net = self.net.clone();
+        fail_weighted_check(&mut net, master);
+        let has_moved = net.masters() == [standby];
+        self.require(has_moved == machine.can_serve(), "a wrong weighted failover result");
+        self.require(
+            has_moved || verdict(&net, W).finding.level() != Level::Ok,
+            "a blocked failover is OK",
+        );
+    }
+
+    /// Everything that the following events depend on, without terms and times.
+    fn key(&self) -> String {
+        let stored = [A, B].map(|node| {
+            let disk = self.net.disk(node).unwrap();
+            let digests = [
+                disk.reference.map(|it| it.digest),
+                disk.master_contents.map(|it| it.digest),
+                disk.in_service.map(|it| it.digest),
+                disk.in_service.map(|it| it.reference),
+                disk.loads.own,
+                disk.loads.master,
+            ];
+            let standing = self.net.status(node).map(|_| self.net.standing(node));
+            (digests.map(|it| Some(it?.0[0])), disk.loads.is_ahead, disk.won.is_empty(), standing)
+        });
+        format!("{:?} {:?} {stored:?}", self.machines, self.master)
+    }
+}
+
+#[test]
+fn every_sequence_of_config_events_agrees_with_oracle() {
+    let length = std::env::var("VIPWARD_EVENTS").map_or(DEFAULT_LENGTH, |it| it.parse().unwrap());
+    let mut seen = HashSet::new();
+    let mut states = vec![State::new()];
+
+    for remaining in (0..length).rev() {
+        for state in std::mem::take(&mut states) {
+            let events = [A, B].into_iter().flat_map(|node| ACTIONS.map(|action| (node, action)));
+            for next in events.filter_map(|(node, action)| state.after(node, action)) {
+                if seen.insert(next.key()) {
+                    next.check_moves();
+                    states.extend((remaining > 0).then_some(next));
+                }
+            }
+        }
+    }
+
+    assert!(seen.len() > 1 << length, "the events reached only {} states", seen.len());
+}
