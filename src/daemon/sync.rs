@@ -5,11 +5,12 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use vipward_admin::api::{ReloadCommand, ReloadRequest, SyncManifests, SyncRequest};
 use vipward_admin::journal::Record;
 use vipward_core::NodeId;
 use vipward_host::consistency::ManifestSession as _;
+use vipward_manifest::Manifest;
 
 use super::admin_handler::AdminHandler;
 
@@ -18,6 +19,9 @@ const REPAIR_WAIT: Duration = Duration::from_secs(10);
 /// The consistency check resumes after this time, even if the sync never reports its end. It exceeds the sum of the
 /// sync's time limits.
 const MAX_SUSPENSION: Duration = Duration::from_secs(600);
+/// A peer serves the result of its last scan, which follows a reload or an edit with a short delay.
+const SETTLING_PAUSE: Duration = Duration::from_millis(500);
+const SETTLING_ATTEMPTS: usize = 4;
 
 /// The task that suspends the consistency check during a sync.
 pub(super) struct RunningSync {
@@ -31,8 +35,7 @@ impl AdminHandler {
     pub(super) async fn sync(&self, request: SyncRequest, by: String) -> Result<Vec<u8>, String> {
         match request {
             SyncRequest::Manifests { node } => {
-                let mut peer = self.consistency.session(self.peer_named(&node)?);
-                let theirs = peer.manifest().await.map_err(|error| error.to_string())?;
+                let theirs = self.settled_manifest(&node).await?;
                 let own = self.consistency.current_manifest().await;
                 json(&SyncManifests { own: own.map_err(|error| error.to_string())?, theirs })
             }
@@ -61,6 +64,23 @@ impl AdminHandler {
                 Ok(Vec::new())
             }
         }
+    }
+
+    /// Fetches a peer's manifest until it stops changing, so that a sync directly after a change copies that change.
+    /// If it never does, the result is the latest one, and each entry is still verified when it is fetched.
+    async fn settled_manifest(&self, node: &str) -> Result<Manifest, String> {
+        let mut peer = self.consistency.session(self.peer_named(node)?);
+        let mut manifest = peer.manifest().await.map_err(|error| error.to_string())?;
+
+        for _ in 0..SETTLING_ATTEMPTS {
+            sleep(SETTLING_PAUSE).await;
+            let latest = peer.manifest().await.map_err(|error| error.to_string())?;
+            if latest == manifest {
+                break;
+            }
+            manifest = latest;
+        }
+        Ok(manifest)
     }
 
     fn peer_named(&self, name: &str) -> Result<NodeId, String> {
