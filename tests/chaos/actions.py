@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
+from harness.catalogue.sites import CLIENT_ACCOUNT, Feature
+
 from .cluster import CONFIG, Cluster
-from .layout import ADDRESSES, BALANCERS, Layout
+from .layout import ADDRESSES, BALANCERS, Layout, peer_of
 
 EC2_WRITES = ["AssociateAddress", "DisassociateAddress", "AssignPrivateIpAddresses", "UnassignPrivateIpAddresses", "ReplaceRoute"]
 EC2_CALLS = [*EC2_WRITES, "DescribeAddresses", "DescribeNetworkInterfaces", "DescribeRouteTables"]
-MAIN_FILES = {"nginx": "/etc/nginx/nginx.conf", "haproxy": "/etc/haproxy/haproxy.cfg"}
 
 
 class Effect(enum.Flag):
@@ -34,6 +35,20 @@ class Effect(enum.Flag):
     BLIP = enum.auto()
 
 
+class Symptom(enum.Enum):
+    """How a failure shows, which determines the documented time in which it is detected."""
+
+    NONE = enum.auto()
+    # The load balancer's processes end.
+    EXIT = enum.auto()
+    # The load balancer closes its listeners, but its processes may wait for open connections.
+    STOP = enum.auto()
+    HANG = enum.auto()
+    # The node's heartbeats end.
+    SILENCE = enum.auto()
+    LOST_ROUTE = enum.auto()
+
+
 Body = Callable[[Cluster, str], Iterator[None] | None]
 
 
@@ -42,17 +57,21 @@ class Action:
     name: str
     body: Body
     effect: Effect
+    symptom: Symptom
     applies: Callable[[Layout], bool]
     on_witness: bool
     can_be_brief: bool
 
 
-ACTIONS: list[Action] = []
+ACTIONS: dict[str, Action] = {}
 
 
-def action(effect: Effect = Effect.NONE, applies: Callable[[Layout], bool] = bool, *, on_witness: bool = False, lasts: bool = False) -> Callable[[Body], Body]:
+def action(
+    effect: Effect = Effect.NONE, symptom: Symptom = Symptom.NONE, *, applies: Callable[[Layout], bool] = bool, on_witness: bool = False, lasts: bool = False
+) -> Callable[[Body], Body]:
     def register(body: Body) -> Body:
-        ACTIONS.append(Action(body.__name__, body, effect, applies, on_witness, inspect.isgeneratorfunction(body) and not lasts))
+        can_be_brief = inspect.isgeneratorfunction(body) and not lasts
+        ACTIONS[body.__name__] = Action(body.__name__, body, effect, symptom, applies, on_witness, can_be_brief)
         return body
 
     return register
@@ -62,6 +81,23 @@ def in_cloud(layout: Layout) -> bool:
     return layout.in_cloud
 
 
+def has_arbiter(layout: Layout) -> bool:
+    return layout.arbiter
+
+
+def has_http_check(layout: Layout) -> bool:
+    """The imported check, `killall -0`, does not ask whether the process responds."""
+    return not layout.imported
+
+
+def has_passwords(layout: Layout) -> bool:
+    return Feature.PASSWORDS in layout.site.features
+
+
+def has_plain_ruleset(layout: Layout) -> bool:
+    return layout.firewall not in ("ufw", "firewalld")
+
+
 def others(cluster: Cluster, node: str) -> list[str]:
     return [name for name in cluster.layout.nodes if name != node]
 
@@ -69,28 +105,28 @@ def others(cluster: Cluster, node: str) -> list[str]:
 # Failures of processes and hosts
 
 
-@action(Effect.SERVICE)
+@action(Effect.SERVICE, Symptom.EXIT)
 def kill_balancer(cluster: Cluster, node: str) -> Iterator[None]:
     cluster.on(node, f"pkill -KILL -x {cluster.layout.balancer}; systemctl stop {cluster.layout.balancer}")
     yield
     cluster.on(node, f"systemctl start {cluster.layout.balancer}")
 
 
-@action(Effect.SERVICE)
+@action(Effect.SERVICE, Symptom.HANG, applies=has_http_check)
 def freeze_balancer(cluster: Cluster, node: str) -> Iterator[None]:
     cluster.on(node, f"pkill -STOP -x {cluster.layout.balancer}")
     yield
     cluster.on(node, f"pkill -CONT -x {cluster.layout.balancer}")
 
 
-@action(Effect.VOTING | Effect.RESTART, on_witness=True)
+@action(Effect.VOTING | Effect.RESTART, Symptom.SILENCE, on_witness=True)
 def kill_daemon(cluster: Cluster, node: str) -> Iterator[None]:
     cluster.on(node, "systemctl kill --kill-whom=main -s KILL vipward; systemctl stop vipward")
     yield
     cluster.on(node, "systemctl start vipward")
 
 
-@action(Effect.VOTING | Effect.RESTART, on_witness=True)
+@action(Effect.VOTING | Effect.RESTART, Symptom.SILENCE, on_witness=True)
 def freeze_daemon(cluster: Cluster, node: str) -> Iterator[None]:
     """systemd's watchdog restarts it after ten seconds."""
     cluster.on(node, "systemctl kill --kill-whom=main -s STOP vipward")
@@ -98,7 +134,7 @@ def freeze_daemon(cluster: Cluster, node: str) -> Iterator[None]:
     cluster.on(node, "systemctl kill --kill-whom=main -s CONT vipward")
 
 
-@action(Effect.SERVICE | Effect.VOTING | Effect.RESTART, on_witness=True)
+@action(Effect.SERVICE | Effect.VOTING | Effect.RESTART, Symptom.SILENCE, on_witness=True)
 def cut_power(cluster: Cluster, node: str) -> Iterator[None]:
     cluster.power_off(node)
     yield
@@ -108,29 +144,38 @@ def cut_power(cluster: Cluster, node: str) -> Iterator[None]:
 # Failures of the network, the API and the store
 
 
-@action(Effect.SERVICE | Effect.VOTING | Effect.API, on_witness=True)
+@action(Effect.SERVICE | Effect.VOTING | Effect.API, Symptom.SILENCE, on_witness=True)
 def isolate(cluster: Cluster, node: str) -> Iterator[None]:
     """The node still receives packets, but none of its own arrive."""
-    with cluster.breaking(*((node, to) for to in [*others(cluster, node), "api", "store"])), cluster.dropping({node: ""}):
+    with cluster.breaking(*((node, to) for to in [*others(cluster, node), "api", "store"])), cluster.filtering({node: ""}):
         yield
 
 
-@action(Effect.VOTING, on_witness=True)
+@action(Effect.VOTING, Symptom.SILENCE, on_witness=True)
 def cut_link(cluster: Cluster, node: str) -> Iterator[None]:
     peer = others(cluster, node)[0]
-    with cluster.breaking((node, peer)), cluster.dropping({node: f"ip daddr {ADDRESSES[peer]}", peer: f"ip daddr {ADDRESSES[node]}"}):
+    with cluster.breaking((node, peer)), cluster.filtering({node: f"ip daddr {ADDRESSES[peer]}", peer: f"ip daddr {ADDRESSES[node]}"}):
         yield
 
 
-@action(Effect.VOTING, on_witness=True)
+@action(Effect.VOTING, Symptom.SILENCE, on_witness=True)
 def block_heartbeat_port(cluster: Cluster, node: str) -> Iterator[None]:
     """As with a wrong security group, the node can connect to its peers, but they cannot connect to it."""
     peers = others(cluster, node)
-    with cluster.breaking(*((node, peer) for peer in peers)), cluster.dropping(dict.fromkeys(peers, f"ip daddr {ADDRESSES[node]} tcp dport 7400-7401")):
+    with cluster.breaking(*((node, peer) for peer in peers)), cluster.filtering(dict.fromkeys(peers, f"ip daddr {ADDRESSES[node]} tcp dport 7400-7401")):
         yield
 
 
-@action(Effect.SERVICE)
+@action(Effect.VOTING, Symptom.SILENCE, on_witness=True)
+def reject_heartbeats(cluster: Cluster, node: str) -> Iterator[None]:
+    """A firewall between two nodes responds with ICMP errors, which a program sees as refused connections."""
+    peer = others(cluster, node)[0]
+    matches = {source: f"ip daddr {ADDRESSES[to]} tcp dport 7400-7401" for source, to in [(node, peer), (peer, node)]}
+    with cluster.breaking((node, peer)), cluster.filtering(matches, "reject with icmp port-unreachable"):
+        yield
+
+
+@action(Effect.SERVICE, Symptom.LOST_ROUTE)
 def delete_default_route(cluster: Cluster, node: str) -> Iterator[None]:
     cluster.on(node, "ip route flush exact 0.0.0.0/0; ip -6 route flush exact ::/0")
     yield
@@ -143,29 +188,29 @@ def fail_calls(cluster: Cluster, nodes: tuple[str, ...], service: str, calls: li
         yield
 
 
-@action(Effect.API, in_cloud)
+@action(Effect.API, applies=in_cloud)
 def hang_api(cluster: Cluster, node: str) -> Iterator[None]:
     yield from fail_calls(cluster, (node,), "api", EC2_CALLS, black_hole=True)
 
 
-@action(Effect.API, in_cloud)
+@action(Effect.API, applies=in_cloud)
 def hang_api_everywhere(cluster: Cluster, _: str) -> Iterator[None]:
     yield from fail_calls(cluster, BALANCERS, "api", EC2_CALLS, black_hole=True)
 
 
-@action(Effect.API, in_cloud)
+@action(Effect.API, applies=in_cloud)
 def deny_writes(cluster: Cluster, node: str) -> Iterator[None]:
     yield from fail_calls(cluster, (node,), "api", EC2_WRITES, deny=["*"])
 
 
-@action(Effect.API, in_cloud)
+@action(Effect.API, applies=in_cloud)
 def lose_api_responses(cluster: Cluster, node: str) -> Iterator[None]:
     """The calls take effect, so the node can still move a VIP."""
     with cluster.faulty_calls([{"when": {"source": ADDRESSES[node], "mutating": True}, "answer": "closed"}]):
         yield
 
 
-@action(Effect.VOTING, lambda layout: layout.arbiter)
+@action(Effect.VOTING, Symptom.SILENCE, applies=has_arbiter)
 def hang_store(cluster: Cluster, node: str) -> Iterator[None]:
     yield from fail_calls(cluster, (node,), "store", ["GetObject", "PutObject"], black_hole=True)
 
@@ -180,31 +225,64 @@ def switch_over(cluster: Cluster, node: str) -> None:
 
 @action(Effect.MOVE, lasts=True)
 def enter_maintenance(cluster: Cluster, node: str) -> Iterator[None]:
-    cluster.on(node, "vipward maintenance on")
+    if cluster.on(node, "vipward maintenance on"):
+        cluster.in_maintenance.add(node)
     yield
+    cluster.in_maintenance.discard(node)
     cluster.on(node, "vipward maintenance off")
 
 
-def roll_out(cluster: Cluster, first: str, nodes: tuple[str, ...], path: str, old: str, new: str, reload: str) -> Iterator[None]:
-    """Changes a file on one node, and on the others after the pause."""
-    for node in sorted(nodes, key=lambda name: name != first):
-        cluster.edit(node, path, old, new)
-        cluster.on(node, reload)
-        if node == first:
-            yield
+@action(Effect.DRIFT)
+def roll_out_release(cluster: Cluster, node: str) -> Iterator[None]:
+    """Like every rollout, it changes one node, and the others after the pause."""
+    release = next(cluster.releases)
+    cluster.write_release(node, release)
+    cluster.reload_balancer(node)
+    yield
+    cluster.write_release(peer_of(node), release)
+    cluster.reload_balancer(peer_of(node))
 
 
 @action(Effect.DRIFT)
-def roll_out_balancer_change(cluster: Cluster, node: str) -> Iterator[None]:
-    balancer = cluster.layout.balancer
-    yield from roll_out(cluster, node, BALANCERS, MAIN_FILES[balancer], "", "# A new release.\n", f"timeout 5 systemctl reload {balancer}")
+def edit_without_reload(cluster: Cluster, node: str) -> Iterator[None]:
+    """The release takes effect at the next restart or reload, which the trial's repairs supply."""
+    release = next(cluster.releases)
+    cluster.write_release(node, release)
+    yield
+    cluster.write_release(peer_of(node), release)
+
+
+@action(Effect.DRIFT, applies=has_passwords)
+def remove_account(cluster: Cluster, node: str) -> Iterator[None]:
+    """The change takes effect without a reload."""
+    cluster.edit(node, cluster.layout.site.password_file, CLIENT_ACCOUNT, "")
+    yield
+    cluster.edit(peer_of(node), cluster.layout.site.password_file, CLIENT_ACCOUNT, "")
+
+
+@action(Effect.DRIFT, lasts=True)
+def reload_rejected_site(cluster: Cluster, node: str) -> Iterator[None]:
+    """The load balancer keeps its previous configuration, but could not start again."""
+    site = cluster.layout.site
+    cluster.rewrite(node, site.site_file, lambda text: text + site.mistake)
+    cluster.reload_balancer(node)
+    yield
+    cluster.edit(node, site.site_file, site.mistake, "")
+    cluster.reload_balancer(node)
 
 
 @action(Effect.DRIFT)
 def add_vip(cluster: Cluster, node: str) -> Iterator[None]:
     added = cluster.layout.address("10.0.1.70")
-    if all(added not in machine.read(CONFIG) for machine in cluster.machines.values()):
-        yield from roll_out(cluster, node, cluster.layout.nodes, CONFIG, " }]\n", f" }}, {added}]\n", "vipward reload")
+    if any(added in machine.read(CONFIG) for machine in cluster.machines.values()):
+        return
+
+    old, new = ("\n]\n", f"\n{added},\n]\n") if cluster.layout.imported else (" }]\n", f" }}, {added}]\n")
+    for name in [node, *others(cluster, node)]:
+        cluster.edit(name, CONFIG, old, new)
+        cluster.on(name, "vipward reload")
+        if name == node:
+            yield
 
 
 @action(Effect.DRIFT, lasts=True)
@@ -219,7 +297,7 @@ def add_mistyped_vip(cluster: Cluster, _: str) -> Iterator[None]:
             yield
 
 
-@action(Effect.VOTING | Effect.RESTART | Effect.DRIFT, on_witness=True, lasts=True)
+@action(Effect.VOTING | Effect.RESTART | Effect.DRIFT, Symptom.SILENCE, on_witness=True, lasts=True)
 def change_port(cluster: Cluster, node: str) -> Iterator[None]:
     """A membership change. Until the other nodes have the new file, they do not know the restarted node."""
     if not cluster.membership_change.acquire(blocking=False):
@@ -246,12 +324,12 @@ def reload_invalid_file(cluster: Cluster, node: str) -> Iterator[None]:
 # Administrators and their tools
 
 
-@action(Effect.MOVE | Effect.RESTART, on_witness=True)
+@action(Effect.MOVE | Effect.RESTART, Symptom.SILENCE, on_witness=True)
 def restart_daemon(cluster: Cluster, node: str) -> None:
     cluster.on(node, "systemctl restart vipward")
 
 
-@action(Effect.MOVE | Effect.RESTART, on_witness=True)
+@action(Effect.MOVE | Effect.RESTART, Symptom.SILENCE, on_witness=True)
 def reboot(cluster: Cluster, node: str) -> None:
     # A frozen process would delay the shutdown by systemd's timeout.
     cluster.on(node, f"pkill -CONT -x '{cluster.layout.balancer}|vipward'")
@@ -259,32 +337,33 @@ def reboot(cluster: Cluster, node: str) -> None:
     cluster.power_on(node)
 
 
-@action(Effect.SERVICE)
+@action(Effect.SERVICE, Symptom.STOP)
 def restart_balancer(cluster: Cluster, node: str) -> None:
-    cluster.on(node, f"timeout 5 systemctl restart {cluster.layout.balancer}")
+    cluster.on(node, f"timeout 15 systemctl restart {cluster.layout.balancer}")
 
 
 @action()
 def redeploy_same_file(cluster: Cluster, node: str) -> None:
-    cluster.edit(node, MAIN_FILES[cluster.layout.balancer], "", "")
+    cluster.edit(node, cluster.layout.site.main_file, "", "")
 
 
 @action()
 def leave_backup_file(cluster: Cluster, node: str) -> None:
-    path = MAIN_FILES[cluster.layout.balancer]
+    path = cluster.layout.site.main_file
     cluster.on(node, f"cp {path} {path}.$$~")
 
 
-@action()
+@action(applies=has_plain_ruleset)
 def reload_firewall(cluster: Cluster, node: str) -> None:
-    """Replaces the ruleset by one with a blocklist."""
+    """Flushes the ruleset, and loads it again with a blocklist."""
     ranges = ",".join(f"11.{number >> 7}.{number % 128 * 2}.0/24" for number in range(20_000))
     blocklist = f"set blocked {{ type ipv4_addr; flags interval; elements = {{ {ranges} }}; }}"
     chain = "chain input { type filter hook input priority 0; ip saddr @blocked drop; }"
-    cluster.on(node, "nft -f -", f"flush ruleset\ntable inet firewall {{\n{blocklist}\n{chain}\n}}\n")
+    rules = 'include "/etc/nftables.conf"' if cluster.layout.firewall else "flush ruleset"
+    cluster.on(node, "nft -f -", f"{rules}\ntable inet firewall {{\n{blocklist}\n{chain}\n}}\n")
 
 
-@action(Effect.BLIP, on_witness=True)
+@action(Effect.BLIP, Symptom.LOST_ROUTE, on_witness=True)
 def reconfigure_network(cluster: Cluster, node: str) -> None:
     cluster.on(node, f"ip address del {ADDRESSES[node]}/16 dev eth0; networkctl reconfigure eth0")
 

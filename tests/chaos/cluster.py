@@ -1,42 +1,47 @@
-"""A cluster that `vipward init` has configured, and the means to disturb it."""
+"""The machines of a trial, and the means to disturb them."""
 
 import contextlib
 import itertools
 import json
+import re
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from harness.catalogue import backend, image
 from harness.cloud import Cloud
-from harness.commands import REPOSITORY
-from harness.containers import DEBIAN_ROOT
 from harness.metadata import Request, serving
 from harness.network import nft
 from harness.site import ROUTER, Machine, build_router
 
-from .image import PROGRAM
-from .layout import ADDRESSES, BALANCERS, KINDS, Layout
+from .layout import ADDRESSES, Layout
 
 CONFIG = "/etc/vipward/vipward.toml"
 WEBHOOK_PORT = 8080
-WEBHOOK = '\n[[webhooks]]\nname = "log"\nformat = "json"\nurl_file = "/etc/vipward/webhook.url"\n'
+RELEASE = re.compile(r"(?<=release=)\d+")
+APPROVAL = re.compile(r"safe to stop the load balancer on (lb-.)")
 
 
 class Cluster:
     def __init__(self, layout: Layout, layer: Path, seed: int) -> None:
         build_router()
-        self.layout, self.program = layout, layer / PROGRAM
-        image = f"{layer}:{DEBIAN_ROOT}"
-        self.machines = {name: Machine(Path("/run/machines"), name, ADDRESSES[name], image, in_vpc=layout.in_cloud) for name in layout.nodes}
+        self.layout, self.program = layout, layer / image.PROGRAM
+        self.machines = {name: Machine(Path("/run/machines"), name, ADDRESSES[name], image.stack(layer), in_vpc=layout.in_cloud) for name in layout.nodes}
         self.cloud = Cloud(list(self.machines.values()), list(layout.vips.values()) if layout.in_cloud else [], seed)
+
         self.timeline: list[tuple[float, str]] = []
         self.failover_reports: list[dict[str, Any]] = []
+        # When a command has told the operator that a node's load balancer can be stopped, and that node.
+        self.approvals: list[tuple[float, str]] = []
+        self.in_maintenance: set[str] = set()
+        self.releases = itertools.count(2)
         # The paths that are currently broken, as pairs of a node and a node, "api" or "store".
         self.broken: list[tuple[str, str]] = []
         # The manual allows one change of the membership at a time.
         self.membership_change = threading.Lock()
+
         self._rules: list[dict[str, Any]] = []
         self._tables = itertools.count()
         self._power = {name: threading.Lock() for name in layout.nodes}
@@ -44,43 +49,9 @@ class Cluster:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        with self.cloud.running(self.program), serving((ROUTER, WEBHOOK_PORT), self._receive_webhook):
-            for name, machine in self.machines.items():
-                machine.chroot("systemctl", "enable", "vipward", *([self.layout.balancer] if name in BALANCERS else []))
-                machine.write("etc/vipward/webhook.url", f"http://{ROUTER}:{WEBHOOK_PORT}/")
-                machine.chroot("sh", "-c", "chown vipward /etc/vipward/webhook.url && chmod 600 /etc/vipward/webhook.url")
-                machine.power_on()
-                machine.wait_booted()
-            self._initialize()
+        """Runs the services around the machines."""
+        with self.cloud.running(self.program), backend.running(), serving((ROUTER, WEBHOOK_PORT), self._receive_webhook):
             yield
-
-    def _initialize(self) -> None:
-        layout, first = self.layout, self.machines["lb-a"]
-        vip, option = KINDS[layout.kind]
-        options = [f"--nodes {','.join(ADDRESSES[name] for name in BALANCERS)} --vip {option} --balancer {layout.balancer}"]
-        options += ["--arbiter s3=votes" if layout.arbiter else f"--witness {ADDRESSES['witness']}"]
-        options += [f"--region eu-west-1 --endpoint-url {self.cloud.url}"] * (layout.in_cloud or layout.arbiter)
-        if "--seamless" in first.shell("vipward init --help"):  # Earlier releases lack both options.
-            options += ["--seamless"] * layout.seamless + [f"--probe http://{f'[{vip}]' if ':' in vip else vip}/"] * layout.probe
-        first.shell(f"vipward init {' '.join(options)}")
-        first.write(CONFIG, self._extend(first.read(CONFIG)))
-        token = first.shell("vipward init --print-token")
-        for name, machine in self.machines.items():
-            if name in BALANCERS:
-                # A VIP that is added later may need the capabilities.
-                machine.write("etc/systemd/system/vipward.service.d/kernel-addresses.conf", (REPOSITORY / "config/kernel-addresses.conf").read_text())
-            machine.shell("vipward init --join; systemctl daemon-reload", token)
-        for machine in self.machines.values():
-            machine.shell("systemctl start vipward")
-
-    def _extend(self, text: str) -> str:
-        """Adds what `init` has no option for. A short probation only saves time."""
-        layout = self.layout
-        text = (text if "[timing]" in text else f"{text}\n[timing]\n").replace("[timing]\n", '[timing]\nprobation = "2s"\n')
-        if layout.second_group:
-            text += f'\n[[groups]]\nname = "api"\npriority = {{ lb-a = 100, lb-b = 200 }}\naddresses = [{layout.address(layout.vips["api"])}]\n'
-            text += "seamless = true\n" * ("seamless" in text)
-        return text + WEBHOOK * layout.webhooks
 
     def _receive_webhook(self, request: Request) -> bytes:
         report = json.loads(request.body)
@@ -97,14 +68,30 @@ class Cluster:
         done = self.machines[node].attempt(script, text)
         if done.returncode:
             self.note(f"{node}: `{script}` exited with {done.returncode}: {' '.join(done.stdout.split())[-400:]}")
+        elif approval := APPROVAL.search(" ".join(done.stdout.split())):
+            self.approvals.append((time.monotonic(), approval[1]))
         return done.returncode == 0
 
-    def edit(self, node: str, path: str, old: str, new: str) -> None:
-        """Replaces the first occurrence of `old`. The file is replaced atomically, as deployment tools do it."""
+    def rewrite(self, node: str, path: str, change: Callable[[str], str]) -> None:
+        """Replaces a file atomically, as deployment tools do it."""
         with self._editing:
             machine = self.machines[node]
-            machine.write("etc/edited", machine.read(path).replace(old, new, 1))
+            machine.write("etc/edited", change(machine.read(path)))
             (machine.root / "etc/edited").replace(machine.root / path.lstrip("/"))
+
+    def edit(self, node: str, path: str, old: str, new: str) -> None:
+        """Replaces the first occurrence of `old`."""
+        self.rewrite(node, path, lambda text: text.replace(old, new, 1))
+
+    def write_release(self, node: str, release: int) -> None:
+        """Keeps a newer release, which an overlapping rollout may have written."""
+        self.rewrite(node, self.layout.site.site_file, lambda text: RELEASE.sub(lambda old: str(max(int(old[0]), release)), text))
+
+    def written_release(self, node: str) -> int:
+        return int(RELEASE.findall(self.machines[node].read(self.layout.site.site_file))[0])
+
+    def reload_balancer(self, node: str) -> None:
+        self.on(node, f"timeout 5 systemctl reload {self.layout.balancer}")
 
     def power_off(self, node: str, *, orderly: bool = False) -> None:
         with self._power[node]:
@@ -125,10 +112,10 @@ class Cluster:
             self.broken.remove(path)
 
     @contextlib.contextmanager
-    def dropping(self, matches: dict[str, str]) -> Iterator[None]:
-        """The network drops the packets from each node that match its nftables expression."""
+    def filtering(self, matches: dict[str, str], verdict: str = "drop") -> Iterator[None]:
+        """The network applies `verdict` to the packets from each node that match its nftables expression."""
         table = f"netdev fault{next(self._tables)}"
-        chains = [f'chain {node} {{ type filter hook ingress device "{node}" priority 0; {match} drop; }}\n' for node, match in matches.items()]
+        chains = [f'chain {node} {{ type filter hook ingress device "{node}" priority 0; {match} {verdict}; }}\n' for node, match in matches.items()]
         nft(f"table {table} {{\n{''.join(chains)}}}\n")
         yield
         nft(f"delete table {table}\n")

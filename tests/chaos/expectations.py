@@ -1,76 +1,138 @@
 """What an operator can expect of any quorum-based failover tool, given what was done to the cluster."""
 
-from dataclasses import dataclass
+import bisect
+from dataclasses import dataclass, replace
+
+from harness.client import Sample
 
 from .actions import Effect
-from .layout import BALANCERS
+from .history import History
+from .layout import BALANCERS, Layout, peer_of
 from .plan import Plan
 
-# How long clients may wait after the last action, if there is a way to serve them.
-RECOVERY_SECONDS = 20
-# The same if API calls can hang, because each failed call takes its timeout.
-RECOVERY_SECONDS_WITH_API_FAULTS = 60
-
-
-def affected(plan: Plan, effect: Effect) -> set[str]:
-    """The nodes on which a step has any of these effects."""
-    return {step.node for step in plan.steps if step.action.effect & effect}
-
-
-def targets(plan: Plan, action: str) -> set[str]:
-    return {step.node for step in plan.steps if step.action.name == action}
-
-
-def recovery_seconds(plan: Plan) -> int:
-    return RECOVERY_SECONDS_WITH_API_FAULTS if plan.layout.in_cloud and affected(plan, Effect.API) else RECOVERY_SECONDS
+# The time in which the cluster learns of a change: a reload is detected within a second, and heartbeats then report it.
+PROPAGATION_SECONDS = 2.5
+# How far the observed moment of a change can be from the real one.
+UNCERTAINTY_SECONDS = 0.3
 
 
 def must_stay(plan: Plan, owner: str) -> bool:
     """Whether nothing gives a reason to move a VIP: its owner is intact, and misses at most one other voter."""
-    absent = affected(plan, Effect.VOTING | Effect.RESTART)
-    return owner not in affected(plan, Effect.SERVICE | Effect.MOVE) | absent and len(absent) <= 1 and not targets(plan, "switch_over")
+    absent = plan.affected(Effect.VOTING | Effect.RESTART)
+    return owner not in plan.affected(Effect.SERVICE | Effect.MOVE) | absent and len(absent) <= 1 and not plan.targets("switch_over")
+
+
+def is_single_planned_move(plan: Plan) -> bool:
+    disturbing = [step for step in plan.steps if step.action.effect]
+    return len(disturbing) == 1 and Effect.MOVE in disturbing[0].action.effect
 
 
 def must_lose_nothing(plan: Plan, owner: str) -> bool:
     if must_stay(plan, owner):
-        return owner not in affected(plan, Effect.BLIP)
-    disturbing = [step for step in plan.steps if step.action.effect]
-    if len(disturbing) == 1 and disturbing[0].action.effect & Effect.MOVE:
+        return owner not in plan.affected(Effect.BLIP)
+    if is_single_planned_move(plan):
         return True
+
     # A cloud keeps delivering without a quorum, so only a broken load balancer excuses a loss.
-    return plan.layout.in_cloud and not (affected(plan, Effect.SERVICE | Effect.BLIP) | targets(plan, "reboot")) & set(BALANCERS)
+    return plan.layout.in_cloud and not (plan.affected(Effect.SERVICE | Effect.BLIP) | plan.targets("reboot")) & set(BALANCERS)
 
 
 @dataclass(frozen=True)
 class Situation:
-    """The state of the machines and the network at one moment."""
+    """What is possible at one moment."""
 
-    plan: Plan
+    at: float
+    layout: Layout
     # The load balancers that respond to a remote client on their own address.
     serving: set[str]
-    # The nodes whose daemon is running.
+    # The nodes whose daemon is running, and was at the previous moment.
     running: set[str]
     broken: set[tuple[str, str]]
+    # The load balancers that maintenance excludes, or that the consistency check may exclude.
+    excluded: frozenset[str] = frozenset()
+
+    def are_connected(self, first: str, second: str) -> bool:
+        return not {(first, second), (second, first)} & self.broken
 
     def has_quorum(self, node: str, without: str | None = None) -> bool:
-        voters = self.running - {node, without} | ({"store"} if self.plan.layout.arbiter else set())
-        return node in self.running and any(not {(node, voter), (voter, node)} & self.broken for voter in voters)
+        voters = self.running - {node, without} | ({"store"} if self.layout.arbiter else set())
+        return node in self.running and any(self.are_connected(node, voter) for voter in voters)
 
     def is_able(self, node: str, owner: str | None, without: str | None = None) -> bool:
-        can_claim = not self.plan.layout.in_cloud or node == owner or (node, "api") not in self.broken
+        can_claim = not self.layout.in_cloud or node == owner or (node, "api") not in self.broken
         return node in self.serving and self.has_quorum(node, without) and can_claim
 
-    def can_be_served(self, owner: str | None) -> bool:
-        """Maintenance excludes a node on purpose, and so does the consistency check if it was away while files differed."""
-        excluded = targets(self.plan, "enter_maintenance")
-        if affected(self.plan, Effect.DRIFT):
-            excluded |= affected(self.plan, Effect.RESTART)
-        return any(self.is_able(node, owner) for node in BALANCERS if node not in excluded)
+    def candidates(self, owner: str | None) -> set[str]:
+        """The load balancers that could keep or take a VIP of `owner`."""
+        return {node for node in BALANCERS if self.is_able(node, owner) and node not in self.excluded}
 
     def survives_loss_of(self, owner: str) -> bool:
-        return any(self.is_able(node, owner, without=owner) for node in BALANCERS if node != owner)
+        return self.is_able(peer_of(owner), owner, without=owner)
 
-    def may_report_outage(self, node: str) -> bool:
-        """Although clients are served: a mistyped VIP is in fact down, and a new process without the API cannot know the owner."""
-        is_blind = (node, "api") in self.broken and node in affected(self.plan, Effect.RESTART)
-        return self.plan.layout.in_cloud and (is_blind or bool(targets(self.plan, "add_mistyped_vip")))
+
+class Agreement:
+    """Tracks who may have missed a change since the load balancers last ran together with the same files."""
+
+    def __init__(self, files: dict[str, int]) -> None:
+        self._files = files
+        self._releases = dict.fromkeys(BALANCERS, 1)
+        self._disturbed = 0.0
+        # Since the last agreement: the nodes that a change may have left behind, and those that were away.
+        self._overtaken: set[str] = set()
+        self._absent: set[str] = set()
+
+    def advance(self, situation: Situation, files: dict[str, int], releases: dict[str, int]) -> set[str]:
+        """`releases` are those of the serving nodes. Returns the nodes that the consistency check may exclude."""
+        overtaken = {peer_of(node) for node, release in releases.items() if release != self._releases[node]}
+        if files != self._files:
+            overtaken = set(BALANCERS)
+        absent = {node for node in BALANCERS if not situation.has_quorum(node)} | situation.excluded
+
+        self._files = files
+        self._releases |= releases
+        self._overtaken |= overtaken
+        self._absent |= absent
+
+        are_together = not absent and situation.are_connected(*BALANCERS) and situation.serving == set(BALANCERS)
+        are_equal = len(set(files.values())) == len(set(releases.values())) == 1
+        if overtaken or not (are_together and are_equal):
+            self._disturbed = situation.at
+        elif situation.at - self._disturbed >= PROPAGATION_SECONDS:
+            self._overtaken, self._absent = set(), set()
+
+        return self._overtaken & self._absent
+
+
+def neighbouring(samples: list[Sample], at: float) -> list[Sample]:
+    """The last request before `at`, and the first after it."""
+    index = bisect.bisect(samples, at, key=lambda sample: sample.sent)
+    return samples[max(index - 1, 0) : index + 1]
+
+
+def inspection(history: History, node: str, at: float) -> Sample | None:
+    """The response of a load balancer on its own address, if it was serving at that time."""
+    samples = neighbouring(history.inspections[node], at)
+    return samples[0] if samples and all(it.is_prompt and it.server == node for it in samples) else None
+
+
+class Situations:
+    """The situation at each snapshot of a history."""
+
+    def __init__(self, history: History) -> None:
+        self.all: list[Situation] = []
+        agreement = Agreement(history.snapshots[0].files)
+        maintenance = [period for period in history.periods if period.step.action.name == "enter_maintenance"]
+
+        for previous, snapshot in zip([history.snapshots[0], *history.snapshots], history.snapshots):
+            served = {node: sample.release for node in BALANCERS if (sample := inspection(history, node, snapshot.at))}
+            running = {node for node, _ in snapshot.daemons.items() & previous.daemons.items()} - snapshot.frozen
+            excluded = frozenset(it.step.node for it in maintenance if it.began <= snapshot.at <= it.ended)
+            situation = Situation(snapshot.at, history.plan.layout, set(served), running, snapshot.broken, excluded)
+
+            doubtful = agreement.advance(situation, snapshot.files, served)
+            self.all.append(replace(situation, excluded=excluded | doubtful))
+
+    def around(self, at: float) -> list[Situation]:
+        """Every situation that may have applied at that time. There is at least one."""
+        first, last = (bisect.bisect(self.all, at + offset, key=lambda it: it.at) for offset in (-UNCERTAINTY_SECONDS, UNCERTAINTY_SECONDS))
+        return self.all[max(first - 1, 0) : last + 1]

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from harness.catalogue.sites import Site
 from harness.cloud import ALLOCATION, ELASTIC_IP, ROUTE_TABLE, ROUTED_IP
 
 BALANCERS = ("lb-a", "lb-b")
@@ -19,12 +20,20 @@ KINDS = {
 @dataclass(frozen=True)
 class Layout:
     kind: str
-    balancer: str
-    arbiter: bool
-    second_group: bool
-    seamless: bool
-    probe: bool
-    webhooks: bool
+    site: Site
+    # A key of the catalogue's FIREWALLS.
+    firewall: str | None = None
+    # Whether the configuration comes from `vipward import`, with a weighted check and preemption.
+    imported: bool = False
+    arbiter: bool = False
+    second_group: bool = False
+    seamless: bool = False
+    probe: bool = False
+    webhooks: bool = False
+
+    @property
+    def balancer(self) -> str:
+        return self.site.program
 
     @property
     def in_cloud(self) -> bool:
@@ -39,9 +48,19 @@ class Layout:
         """The VIP of each group."""
         return {"web": KINDS[self.kind][0]} | ({"api": "10.0.1.51"} if self.second_group else {})
 
+    @property
+    def first_owners(self) -> dict[str, str]:
+        """The master of each group when the steps begin."""
+        return dict(zip(self.vips, BALANCERS))
+
     def address(self, ip: str) -> str:
         """An entry of `addresses` for a further VIP."""
         return f'{{ kind = "{"secondary-ip" if self.in_cloud else "announced"}", ip = "{ip}" }}'
 
     def __str__(self) -> str:
-        return " ".join([self.kind, self.balancer, *(name for name, value in vars(self).items() if value is True)])
+        options = [name for name, value in vars(self).items() if value is True]
+        return " ".join(filter(None, [self.kind, str(self.site), self.firewall, *options]))
+
+
+def peer_of(balancer: str) -> str:
+    return next(name for name in BALANCERS if name != balancer)

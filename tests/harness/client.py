@@ -53,6 +53,11 @@ class Sample:
     def is_prompt(self) -> bool:
         return bool(self.server) and not self.is_delayed
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether the connection was established, and then ended without a proper response."""
+        return self.error not in ("", REFUSED, UNREACHABLE, HUNG)
+
 
 def secure(connection: socket.socket, service: Service) -> socket.socket:
     return UNVERIFIED_TLS.wrap_socket(connection, server_hostname=service.host) if service.tls else connection

@@ -66,6 +66,7 @@ install_prerequisites() {
         lab | terraform | lvs | keepalived | alibaba) "tests/$part/run" --prepare ;;
         docs) tests/alerts --prepare ;;
         package-build) need_package_tools && package/test --prepare ;;
+        chaos) need_package_tools && tests/chaos/run --prepare ;;
         acceptance) need_acceptance_tools && tests/acceptance/run --prepare ;;
         arbiter) tests/stores --prepare ;;
         sessions) tests/recipes/run --prepare ;;
@@ -209,6 +210,7 @@ part_fuzz() { count tests/fuzz; }
 part_histories() {
     count python3 -B -m unittest discover -s tests/lab
     count python3 -B -m unittest discover -s tests/runner
+    count python3 -B -m unittest discover -s tests/chaos -t tests
 }
 
 part_docs() {
@@ -262,10 +264,12 @@ chaos() {
     count tests/chaos/run "$@"
 }
 
-# Each of these seeds fails with the previous release.
-part_chaos() { chaos --at-once 3 1013 1016 1124; }
+# A bridged failure and a missed release, each on a site that differs from Debian's default, behind a firewall.
+part_chaos() { chaos --require bridge --require quarantine 399 838; }
 
 part_chaos-fresh() { chaos --count 100; }
+
+part_chaos-sabotage() { chaos --sabotage; }
 
 part_habits() {
     prepared package/test || return 0

@@ -1,7 +1,7 @@
 """The application behind the catalogue's load balancers."""
 
+import asyncio
 import contextlib
-import http.server
 import threading
 from collections.abc import Iterator
 
@@ -9,50 +9,35 @@ from ..site import ROUTER
 
 PORT = 9000
 ADDRESS = f"{ROUTER}:{PORT}"
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+UPGRADE = b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
+# A load balancer that resumes after a hang forwards its whole accept queue at once.
+BACKLOG = 1024
 
 
-class Handler(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
+async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Answers requests until one turns the connection into a stream, as for a WebSocket. It then returns whatever arrives."""
+    with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
+        while b"upgrade: echo" not in (await reader.readuntil(b"\r\n\r\n")).lower():
+            writer.write(RESPONSE)
 
-    def handle(self) -> None:
-        with contextlib.suppress(OSError):  # The load balancer may die at any time.
-            super().handle()
-
-    def do_GET(self) -> None:
-        if self.headers["Upgrade"]:
-            self.echo()
-            return
-
-        self.send_response(200)
-        self.send_header("Content-Length", "0")
-        self.end_headers()
-
-    def echo(self) -> None:
-        """Turns the connection into a stream, as a WebSocket server does, and returns whatever arrives."""
-        self.send_response(101)
-        self.send_header("Connection", "upgrade")
-        self.send_header("Upgrade", "echo")
-        self.end_headers()
-
-        self.close_connection = True
-        while message := self.connection.recv(4096):
-            self.connection.sendall(message)
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
-
-
-class Server(http.server.ThreadingHTTPServer):
-    # A load balancer that resumes after a hang forwards its whole accept queue at once.
-    request_queue_size = 1024
+        writer.write(UPGRADE)
+        while message := await reader.read(4096):
+            writer.write(message)
 
 
 @contextlib.contextmanager
 def running() -> Iterator[None]:
     """Serves on the router, which must have been built."""
-    with Server((ROUTER, PORT), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    with asyncio.Runner() as runner:
+        server = runner.run(asyncio.start_server(serve, ROUTER, PORT, backlog=BACKLOG))
+        loop = runner.get_loop()
+        thread = threading.Thread(target=loop.run_forever, daemon=True)
+        thread.start()
+
         try:
             yield
         finally:
-            server.shutdown()
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join()
+            server.close()

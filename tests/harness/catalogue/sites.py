@@ -132,6 +132,7 @@ class Nginx(Site):
         if Feature.PASSWORDS in self.features:
             machine.write(self.password_file, "owner:{PLAIN}password\n" + CLIENT_ACCOUNT)
         if Feature.PREFIX in self.features:
+            machine.chroot("ln", "-s", "/usr/lib/nginx/modules", "/usr/local/nginx/modules")
             unit = "/usr/lib/systemd/system/nginx.service"
             machine.write(unit, machine.read(unit).replace("sbin/nginx ", f"sbin/nginx -p /usr/local/nginx/ -c {self.main_file} "))
 

@@ -1,0 +1,151 @@
+"""Shows on made-up histories that each property can fail, and that the plans have the promised mix."""
+
+import unittest
+from collections.abc import Callable
+from dataclasses import replace
+
+from harness.catalogue.sites import Nginx
+from harness.client import REFUSED, Sample
+from harness.cloud import Transfer
+from harness.lasting_client import Session, Wait
+
+from .actions import ACTIONS, Effect
+from .history import History, Period, Report, Snapshot
+from .layout import BALANCERS, Layout
+from .plan import Plan, Step, draw
+from .properties import evaluate
+
+END = 40
+TIMES = [tenth / 10 for tenth in range(10 * END)]
+LAN = Layout("announced", Nginx())
+CLOUD = Layout("secondary-ip", Nginx())
+LOST = Sample(0, 0, "", REFUSED)
+
+
+def answer(server: str, release: int = 1) -> Sample:
+    return Sample(0, 0, server, release=release)
+
+
+def requests(outcomes: dict[float, Sample]) -> list[Sample]:
+    """Each outcome applies from its time until the next one."""
+    return [replace(outcomes[max(since for since in outcomes if since <= at)], sent=at, ended=at) for at in TIMES]
+
+
+def healthy(layout: Layout, *steps: tuple[str, str, float, float]) -> History:
+    """A history in which the steps, each with its node, beginning and end, have had no effect."""
+    periods = [Period(Step(number, ACTIONS[name], node), began, began, ended) for number, (name, node, began, ended) in enumerate(steps)]
+    return History(
+        plan=Plan(0, layout, [period.step for period in periods]),
+        start=0,
+        end=END,
+        periods=periods,
+        snapshots=[Snapshot(at, dict.fromkeys(layout.nodes, 1), set(), set(), set(), dict.fromkeys(BALANCERS, 0)) for at in TIMES],
+        inspections={node: requests({0: answer(node)}) for node in BALANCERS},
+        requests={("web", 80): requests({0: answer("lb-a")})},
+        owners={"web": [(0, "lb-a")]},
+        sessions={"stream": []},
+    )
+
+
+def failover(layout: Layout, outage: float, *steps: tuple[str, str, float, float]) -> History:
+    """lb-a's load balancer is killed at 20 s."""
+    history = healthy(layout, *steps, ("kill_balancer", "lb-a", 20, END))
+    history.inspections["lb-a"] = requests({0: answer("lb-a"), 20: LOST})
+    history.requests["web", 80] = requests({0: answer("lb-a"), 20: LOST, 20 + outage: answer("lb-b")})
+    history.owners["web"].append((20 + outage, "lb-b"))
+    return history
+
+
+def during(history: History, began: float, ended: float, change: Callable[[Snapshot], object]) -> None:
+    for snapshot in history.snapshots:
+        if began <= snapshot.at < ended:
+            change(snapshot)
+
+
+def after_missed_release(outage: float) -> History:
+    history = failover(LAN, outage, ("kill_daemon", "lb-b", 1, 10), ("roll_out_release", "lb-a", 4, END))
+    history.inspections["lb-a"] = requests({0: answer("lb-a"), 4: answer("lb-a", 2), 20: LOST})
+    during(history, 1, 10, lambda it: it.daemons.pop("lb-b"))
+    during(history, 4, END, lambda it: it.files.update({"lb-a": 1}))
+    return history
+
+
+def reports(level: str, alarms: dict[str, str]) -> dict[str, list[Report]]:
+    return {"lb-b": [Report(at, {"web": level}, {"web": level}, alarms) for at in range(END)]}
+
+
+class PropertyTests(unittest.TestCase):
+    def assert_violates(self, history: History, *names: str) -> None:
+        self.assertEqual({finding.name for finding in evaluate(history) if finding.violation}, set(names))
+
+    def test_detection_must_not_be_three_times_slower(self) -> None:
+        self.assert_violates(failover(LAN, 0.6))
+        self.assert_violates(failover(LAN, 1.6), "outage")
+
+    def test_measured_delay_of_cloud_extends_budget(self) -> None:
+        history = failover(CLOUD, 5)
+        self.assert_violates(history, "outage")
+
+        history.transfers.append(Transfer(CLOUD.vips["web"], "lb-b", requested=20.7, delivered=25))
+        self.assert_violates(history)
+
+    def test_bridged_failure_must_not_refuse_connection(self) -> None:
+        self.assert_violates(failover(replace(CLOUD, seamless=True), 0))
+        self.assert_violates(failover(replace(CLOUD, seamless=True), 0.2), "bridge")
+
+    def test_node_that_missed_release_must_not_serve(self) -> None:
+        self.assert_violates(after_missed_release(END))
+        self.assert_violates(after_missed_release(0.5), "quarantine")
+
+    def test_rejoined_node_with_same_files_must_take_over(self) -> None:
+        history = failover(LAN, END, ("edit_without_reload", "lb-a", 1, 2), ("kill_daemon", "lb-b", 6, 10))
+        during(history, 1, END, lambda it: it.files.update(dict.fromkeys(BALANCERS, 1)))
+        during(history, 6, 10, lambda it: it.daemons.pop("lb-b"))
+        self.assert_violates(history, "takeover")
+
+    def test_switchover_must_not_restore_older_release(self) -> None:
+        history = healthy(LAN, ("roll_out_release", "lb-a", 1, END), ("switch_over", "lb-a", 10, 11))
+        history.requests["web", 80] = requests({0: answer("lb-a", 2), 10.5: answer("lb-b", 1)})
+        self.assert_violates(history, "rollback")
+
+    def test_connection_may_be_reset_but_must_not_hang(self) -> None:
+        history = failover(LAN, 0.5)
+        history.sessions["stream"] = [Session(0, "lb-a", [Wait(20, 22)], cut=22)]
+        self.assert_violates(history)
+
+        history.sessions["stream"] = [Session(0, "lb-a", [Wait(20)])]
+        self.assert_violates(history, "hang")
+
+    def test_failure_of_standby_must_not_affect_clients(self) -> None:
+        history = healthy(LAN, ("kill_balancer", "lb-b", 20, END))
+        history.requests["web", 80] = requests({0: answer("lb-a"), 20: LOST, 20.1: answer("lb-a")})
+        history.sessions["stream"] = [Session(0, "lb-a", cut=20)]
+        self.assert_violates(history, "harm", "streams")
+
+    def test_one_failure_justifies_one_move(self) -> None:
+        history = failover(CLOUD, 0.5)
+        history.owners["web"].append((30, "lb-a"))
+        self.assert_violates(history, "moves")
+
+    def test_two_nodes_must_not_answer_for_vip(self) -> None:
+        self.assert_violates(replace(healthy(LAN), double_answers={"web": [3]}), "split-brain")
+
+    def test_status_must_agree_with_client(self) -> None:
+        self.assert_violates(replace(healthy(LAN), reports=reports("ok", {})))
+        self.assert_violates(replace(healthy(LAN), reports=reports("down", {})), "status")
+        self.assert_violates(replace(after_missed_release(END), reports=reports("ok", {})), "status")
+
+    def test_healthy_cluster_must_not_page(self) -> None:
+        self.assert_violates(replace(healthy(LAN), reports=reports("ok", {"no-standby": "page"})), "paging")
+
+    def test_node_that_is_safe_to_stop_must_not_serve(self) -> None:
+        self.assert_violates(replace(healthy(LAN, ("switch_over", "lb-a", 5, 6)), approvals=[(6, "lb-a")]), "advice")
+
+
+class PlanTests(unittest.TestCase):
+    def test_fifth_of_seeds_has_node_away_during_change(self) -> None:
+        def misses_change(plan: Plan) -> bool:
+            changes = [step for step in plan.steps if step.action.effect == Effect.DRIFT]
+            return any(away.phase < change.phase <= (away.last_phase or 0) for away in plan.steps for change in changes)
+
+        self.assertGreaterEqual(sum(misses_change(draw(seed)) for seed in range(1000)), 200)
