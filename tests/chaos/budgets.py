@@ -42,7 +42,7 @@ def detection(layout: Layout, symptom: Symptom) -> float:
         case Symptom.HANG:
             return failed_requests + CHECK_TIMEOUT
         case Symptom.SILENCE:
-            return lease(layout)
+            return lease(layout) + heartbeat(layout)
         case Symptom.LOST_ROUTE:
             return LOST_ROUTE
         case Symptom.NONE:
@@ -58,7 +58,7 @@ def for_step(layout: Layout, step: Step, others: list[Step]) -> float:
     """The budget of a step, given the other steps that have begun."""
     if step.action.symptom is Symptom.NONE:
         return 0.0
-    seconds = detection(layout, step.action.symptom) + heartbeat(layout) + ELECTION
+    seconds = detection(layout, step.action.symptom) + ELECTION
 
     # A master waits one lease for an unreachable standby, a restarted voter waits one, and the arbiter's record must expire.
     if any(it.action.effect & (Effect.VOTING | Effect.RESTART) for it in others):

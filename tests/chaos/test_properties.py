@@ -81,6 +81,7 @@ class PropertyTests(unittest.TestCase):
     def test_detection_must_not_be_three_times_slower(self) -> None:
         self.assert_violates(failover(LAN, 0.6))
         self.assert_violates(failover(LAN, 1.6), "outage")
+        self.assert_violates(failover(replace(LAN, imported=True), 2.3), "outage")
 
     def test_measured_delay_of_cloud_extends_budget(self) -> None:
         history = failover(CLOUD, 5)
