@@ -1,5 +1,6 @@
 //! Chooses the keys of `[consistency]`, taking the service's access to the files into account.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use vipward_config::Config;
@@ -9,10 +10,13 @@ use vipward_host::consistency::Settings;
 use vipward_manifest::{Recommendation, exclusion, literal_pattern, printable};
 
 use super::Subject;
+use super::node_lines::NodeLines;
 use crate::cli::service_unit::{ServiceUnit, read_access_command};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
+/// The size of the largest file that the consistency check compares.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 /// The directories that the service's sandbox hides, and the setting that reveals each.
 const SANDBOXED: [(&str, &str); 4] = [
     ("/home", "ProtectHome=read-only"),
@@ -31,7 +35,7 @@ impl Subject<'_> {
                 self.warn_about_sandbox(balancer);
                 Recommendation {
                     pid_file: balancer.pid_file.clone(),
-                    ignore: own_listeners(balancer, config, me),
+                    ignore: self.node_specific_lines(balancer, config, me),
                     ..files
                 }
             }
@@ -49,6 +53,35 @@ impl Subject<'_> {
 
         self.handle_unreadable(&mut files, Settings::new(config, me));
         files
+    }
+
+    /// The `ignore` expressions for the lines that must differ between the nodes.
+    fn node_specific_lines(
+        &mut self,
+        balancer: &Balancer,
+        config: &Config,
+        me: NodeId,
+    ) -> Vec<String> {
+        let address = |node: &vipward_config::Node| Some(node.links.first()?.ip());
+        let Some(own) = config.nodes.get(me.index()).and_then(address) else { return Vec::new() };
+        let peers: Vec<_> =
+            config.nodes.iter().filter_map(address).filter(|it| *it != own).collect();
+
+        let is_comparable = |path: &&PathBuf| {
+            path.metadata().is_ok_and(|it| it.is_file() && it.len() <= MAX_FILE_BYTES)
+        };
+        let mut lines = NodeLines::default();
+        for content in balancer.files.parsed.iter().filter(is_comparable).flat_map(fs::read) {
+            lines.read(&String::from_utf8_lossy(&content), own, &peers);
+        }
+
+        for directive in lines.embedded() {
+            self.warn(&format!(
+                "`{directive} {own}` shares its line with other settings, so the load balancers' files will never \
+                 match; put it on a line of its own on each load balancer"
+            ));
+        }
+        lines.ignore()
     }
 
     /// Excludes the files that the service cannot read, except those that the load balancer parses.
@@ -117,25 +150,4 @@ pub(in crate::cli) fn access_warning(unreadable: &[(PathBuf, String)]) -> Option
         printable(&first.to_string_lossy()),
         read_access_command()
     ))
-}
-
-/// The `ignore` expression for listeners on the node's own address, which must differ between the nodes.
-fn own_listeners(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<String> {
-    let is_bound = |node: &vipward_config::Node| {
-        node.links
-            .first()
-            .is_some_and(|link| balancer.listeners.iter().any(|it| it.address.ip() == link.ip()))
-    };
-
-    // With `ip_nonlocal_bind`, one file can list the addresses of all nodes.
-    let bound: Vec<usize> = config
-        .nodes
-        .iter()
-        .enumerate()
-        .filter(|(_, it)| is_bound(it))
-        .map(|(index, _)| index)
-        .collect();
-    Vec::from_iter(
-        (bound == [me.index()]).then(|| r"^\s*(listen|bind)\s+\[?{{link:0}}\]?[:;\s]".to_owned()),
-    )
 }

@@ -7,6 +7,7 @@
 
 mod checks;
 mod files;
+mod node_lines;
 mod probe;
 mod request;
 mod summary;
