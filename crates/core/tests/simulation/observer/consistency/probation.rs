@@ -113,6 +113,19 @@ impl Observer {
             let new =
                 !self.terms_preserved && received_reference.is_none() && sent_reference.is_none();
             self.incarnations[node].eligibility.passed |= cold || new;
+            self.note_rejoin_without_missed_change(node);
+        }
+    }
+
+    /// The last master has missed nothing at the time when it rejoins. An election during its probation does not undo
+    /// that, unless the node's configuration or the reference configuration's digest changes too.
+    fn note_rejoin_without_missed_change(&mut self, node: usize) {
+        let eligibility = &self.incarnations[node].eligibility;
+        let newest = eligibility.sent_reference.max(eligibility.received_reference);
+        let Some(((digest, _), reference)) = eligibility.configured.zip(newest) else { return };
+
+        if self.has_missed_nothing(node, digest, &reference) {
+            self.consistency.before_absence[node].push((digest, reference.digest));
         }
     }
 
