@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 sys.path[0] = str(Path(__file__).resolve().parents[1])
-from chaos import trial  # noqa: E402
+from chaos import differential, trial  # noqa: E402
 from chaos.campaign import FINDINGS, Campaign  # noqa: E402
 from chaos.plan import draw  # noqa: E402
 from chaos.properties import NAMES  # noqa: E402
@@ -37,23 +37,32 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--reduce", action="store_true", help="after a failure, find the fewest steps that violate the same property")
     parser.add_argument("--require", action="append", default=[], choices=NAMES, metavar="PROPERTY", help="fail unless a passing seed exercises this property")
     parser.add_argument("--sabotage", nargs="*", choices=list(SABOTAGES), help="test the judge with these sabotaged clusters, or with all")
+    parser.add_argument("--differential", action="store_true", help="compare clusters with and without seamless; a SEED is then the number of a case")
     parser.add_argument("--prepare", action="store_true", help="only create the machines' image")
     parser.add_argument("--program", type=Path, default=os.environ.get("VIPWARD", TARGET / "debug/vipward"), help="the binary (default: $VIPWARD, or the dev build)")
     parser.add_argument("--logs", type=Path, default=TARGET / "test-logs/chaos", help="where the logs are kept")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    parser.add_argument("--without-seamless", action="store_true", help=argparse.SUPPRESS)
     return parser.parse_args()
 
 
 def run_trial(arguments: argparse.Namespace) -> None:
     """Runs inside the namespaces that the campaign has created."""
+    (seed,) = arguments.seeds
+    plan = differential.plan_of(seed, seamless=not arguments.without_seamless) if arguments.differential else draw(seed, arguments.steps)
+
     sabotage = SABOTAGES[arguments.sabotage[0]] if arguments.sabotage else None
-    findings = trial.run(draw(arguments.seeds[0], arguments.steps), arguments.inside, arguments.logs, sabotage)
+    findings = trial.run(plan, arguments.inside, arguments.logs, sabotage)
     (arguments.logs / FINDINGS).write_text(json.dumps([asdict(finding) for finding in findings]))
 
 
 def select_jobs(arguments: argparse.Namespace, campaign: Campaign) -> list[Callable[[], None]]:
     if arguments.sabotage is not None:
         return [partial(campaign.run_sabotage, name, arguments.first) for name in arguments.sabotage or SABOTAGES]
+
+    if arguments.differential:
+        numbers = arguments.seeds or range(arguments.first, arguments.first + len(differential.CASES))
+        return [partial(campaign.run_differential, number) for number in numbers]
 
     seeds = arguments.seeds or range(arguments.first, arguments.first + arguments.count)
     return [partial(campaign.run_seed, seed, arguments.steps, reduce=arguments.reduce) for seed in seeds]

@@ -1,6 +1,7 @@
 """Runs many trials, each in its own namespaces, and reports their results."""
 
 import json
+import pickle
 import shutil
 import time
 from collections import Counter
@@ -9,6 +10,8 @@ from pathlib import Path
 
 from harness.runner import isolated, judged
 
+from .differential import disadvantages, experience_in, plan_of, status_errors
+from .history import History
 from .known_failures import KnownFailure, expected_in
 from .plan import Plan, draw
 from .properties import NAMES
@@ -34,11 +37,15 @@ class Result:
     def unexplained(self) -> set[str]:
         return self.violations().keys() - {name for failure in self.known_failures() for name in failure.violates}
 
-    def report(self) -> str:
+    def history(self) -> History:
+        history: History = pickle.loads((self.logs / "history.pickle").read_bytes())
+        return history
+
+    def report(self, replay: str = "") -> str:
         lines = [f"{name}: {violation}" for name, violation in self.violations().items()]
         if (timeline := self.logs / "timeline").exists():
             lines.append(timeline.read_text().rstrip())
-        return "\n".join([*lines, f"Logs: {self.logs}", f"To replay: tests/chaos/run {self.plan.seed} --steps {selection(self.plan)}", ""])
+        return "\n".join([*lines, f"Logs: {self.logs}", f"To replay: tests/chaos/run {self.plan.seed} {replay or f'--steps {selection(self.plan)}'}", ""])
 
 
 def selection(plan: Plan) -> str:
@@ -75,6 +82,21 @@ class Campaign:
             judged(f"{name} is caught by {sabotage.violates}: {violation}")
         else:
             judged(f"{name} is caught by {sabotage.violates}", result.report())
+
+    def run_differential(self, number: int) -> None:
+        """Each of the two clusters must also satisfy every property by itself."""
+        seamless = self._attempt(plan_of(number, seamless=True), f"{number}-seamless", "--differential")
+        plain = self._attempt(plan_of(number, seamless=False), f"{number}-plain", "--differential", "--without-seamless")
+
+        name = f"case {number}: {seamless.plan}"
+        if failed := [result for result in (seamless, plain) if result.violations()]:
+            judged(name, failed[0].report("--differential"))
+            return
+
+        with_bridge, without_bridge = experience_in(seamless.history()), experience_in(plain.history())
+        problems = disadvantages(with_bridge, without_bridge) + status_errors(seamless.history())
+        report = "\n".join([*problems, seamless.report("--differential")]) if problems else ""
+        judged(f"{name}: failed connections with seamless: {with_bridge}; without: {without_bridge}", report)
 
     def require_judged(self, name: str) -> None:
         passed = [result for result in self.results if not result.violations()]

@@ -51,6 +51,9 @@ class Report:
     sentences: dict[str, str]
     # The severity of each active alarm.
     alarms: dict[str, str]
+    # The bridge of the group "web": the node that would get its connections, and how many it has passed on.
+    bridge_target: str | None = None
+    bridged: int = 0
 
 
 @dataclass
@@ -73,6 +76,8 @@ class History:
     # The lasting connections to the group "web", by the kind of client.
     sessions: dict[str, list[Session]] = field(default_factory=dict)
     reports: dict[str, list[Report]] = field(default_factory=dict)
+    # Each daemon's last status before the judged time.
+    first_reports: dict[str, Report] = field(default_factory=dict)
     failover_reports: list[dict[str, Any]] = field(default_factory=list)
     approvals: list[tuple[float, str]] = field(default_factory=list)
     notes: list[tuple[float, str]] = field(default_factory=list)

@@ -83,6 +83,7 @@ class Observer:
             double_answers={group: [at for at, macs in watch.answers if len(macs) > 1] for group, watch in self.watches.items()},
             sessions={kind: list(client.sessions) for kind, client in self.lasting.items()},
             reports={node: [it for it in reports if self.start <= it.at <= end] for node, reports in self.reports.items()},
+            first_reports={node: it for node, reports in self.reports.items() for it in reports if it.at < self.start},
             failover_reports=list(cluster.failover_reports),
             approvals=list(cluster.approvals),
             notes=list(cluster.timeline),
@@ -139,7 +140,8 @@ class Observer:
             levels = {group["name"]: group["verdict"]["level"] for group in status["groups"]}
             sentences = {group["name"]: group["verdict"]["sentence"] for group in status["groups"]}
             alarms = {alarm["name"]: alarm["severity"] for alarm in status["alarms"]}
-            self.reports[node].append(Report(time.monotonic(), levels, sentences, alarms))
+            bridge = next((it for it in status["bridges"] if it["group"] == "web"), {"to": None, "connections": 0})
+            self.reports[node].append(Report(time.monotonic(), levels, sentences, alarms, bridge["to"], bridge["connections"]))
 
 
 def is_daemon(pid: int) -> bool:

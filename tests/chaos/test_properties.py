@@ -10,6 +10,7 @@ from harness.cloud import Transfer
 from harness.lasting_client import Session, Wait
 
 from .actions import ACTIONS, Effect
+from .differential import disadvantages, experience_in, status_errors
 from .history import History, Period, Report, Snapshot
 from .layout import BALANCERS, Layout
 from .plan import Plan, Step, draw
@@ -141,6 +142,33 @@ class PropertyTests(unittest.TestCase):
 
     def test_node_that_is_safe_to_stop_must_not_serve(self) -> None:
         self.assert_violates(replace(healthy(LAN, ("switch_over", "lb-a", 5, 6)), approvals=[(6, "lb-a")]), "advice")
+
+
+class DifferentialTests(unittest.TestCase):
+    def compare(self, seamless: History, plain: History) -> list[str]:
+        return disadvantages(experience_in(seamless), experience_in(plain))
+
+    def test_seamless_must_not_refuse_more(self) -> None:
+        self.assertEqual(self.compare(failover(CLOUD, 0.5), failover(CLOUD, 0.5)), [])
+        self.assertEqual(self.compare(failover(CLOUD, 0.7), failover(CLOUD, 0.5)), ["more connections fail with seamless: port 80"])
+
+    def test_seamless_must_not_cut_stream_twice(self) -> None:
+        cuts = [Session(0, "lb-a", cut=20), Session(20, "lb-b", cut=30)]
+        once, twice = (replace(healthy(CLOUD), sessions={"stream": cuts[:count]}) for count in (1, 2))
+        self.assertEqual(self.compare(twice, once), ["more connections fail with seamless: stream"])
+
+    def test_hang_without_seamless_is_no_excuse(self) -> None:
+        history = replace(healthy(CLOUD), sessions={"stream": [Session(0, "lb-a", [Wait(20)])]})
+        self.assertEqual(self.compare(history, history), ["left hanging with seamless: stream"])
+
+    def test_status_must_count_bridged_connections(self) -> None:
+        history = failover(CLOUD, 0)
+        armed = Report(0, {}, {}, {}, "lb-b")
+        history.first_reports["lb-a"] = armed
+
+        for count, errors in [(199, 1), (200, 0), (201, 1)]:
+            history.reports["lb-a"] = [replace(armed, bridged=count)]
+            self.assertEqual(len(status_errors(history)), errors)
 
 
 class PlanTests(unittest.TestCase):

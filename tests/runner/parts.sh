@@ -271,6 +271,8 @@ part_chaos-fresh() { chaos --count 100; }
 
 part_chaos-sabotage() { chaos --sabotage; }
 
+part_chaos-differential() { chaos --differential; }
+
 part_habits() {
     prepared package/test || return 0
     count package/consistency.py
