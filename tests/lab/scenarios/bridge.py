@@ -1,5 +1,6 @@
 """With `seamless`, a standby accepts the new connections that the master would refuse."""
 import dataclasses
+import functools
 import json
 import sys
 from pathlib import Path
@@ -282,32 +283,33 @@ def upgrade(lab: Lab) -> str:
     previous, current = Path(str(PREVIOUS)).resolve(), lab.world.binary
     for node in lab:
         node.daemon.command[0] = previous
-    master, standby = seamless.start(lab, is_armed=lambda node: "draining is ready" in (node.directory / "log").read_text(encoding="utf-8"))
+    master, standby = seamless.start(lab)
     callers = seamless.Callers(lab, 50)
+
     # when the nodes are upgraded in the documented order, then no connection breaks,
-    for node in (lab.witness, standby):
+    for node in (lab.witness, standby, master):
         replace_program(lab, node, current)
-    wait_until("the standby names the old node", lambda: "earlier release" in "".join(standby.status()["bridges"][0]["problems"]))
-    replace_program(lab, master, current)
+        wait_until("the bridge is armed", lambda: seamless.is_ready(master))
+
     # also in the first move afterwards.
-    wait_until("the bridge is armed", lambda: seamless.is_ready(master))
     seamless.switch_over(lab, master, standby)
     account = callers.end_unharmed()
-    # When one node is rolled back, then moves in both directions and a dead Nginx are handled as without `seamless`.
+
+    # When one node is rolled back, then the two releases drain and bridge connections in both directions.
     replace_program(lab, master, previous)
     for old, new in ((standby, master), (master, standby)):
-        since = now()
+        wait_until("the bridge is armed", functools.partial(seamless.is_ready, old))
+        callers = seamless.Callers(lab, 10)
         seamless.switch_over(lab, old, new)
-        none_refused(lab, since)
-        lab.gap_below(1000, "a switchover between the releases", since)
-        new.stop_nginx()
-        is_refused(lab, old)
-        new.start_nginx()
-        lab.users.served_by(new)
+        callers.end_unharmed()
+
+        wait_until("the bridge is armed", functools.partial(seamless.is_ready, new))
+        is_bridged(lab, new, old, lab.settings.groups[0].addresses)
+
     lab.harmless_from_now()
     lab.expect(moves={"web": [3, 3]}, master={"web": standby.name})
     return account
 
 
 if PREVIOUS:
-    scenario("upgrade", "from the previous release with `seamless`: connections survive", **seamless.SETTINGS, timing={"on_stop": "hold", "probation": "1s"})(upgrade)
+    scenario("upgrade", "from the previous release with `seamless`: a mixed pair bridges", **seamless.SETTINGS, timing={"on_stop": "hold", "probation": "1s"})(upgrade)

@@ -33,6 +33,7 @@ class Callers:
         self.captures = [capture(lab, name) for name in ("client", "lb-a", "lb-b")] if CAPTURE and address == CAPTURE else []
         command = ["ip", "netns", "exec", "client", sys.executable, CALLERS, address, str(count), str(life), self.told]
         command += [] if beside else ["--none-beside"]
+        self.told.unlink(missing_ok=True)
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE)
         wait_until("all callers are connected", self.told.exists)
 
@@ -72,7 +73,7 @@ def is_ready(master):
     return True
 
 
-def start(lab, is_armed=is_ready):
+def start(lab):
     """A cluster that keeps connections, each balancer with a large file whose bytes are known."""
     pattern = bytes(range(251)) * 4096
     for node in lab.balancers:
@@ -82,7 +83,7 @@ def start(lab, is_armed=is_ready):
         kind = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=service"]
         subprocess.run(["openssl", "req", "-x509", *kind, *files], check=True, capture_output=True)
     master, standby = lab.start()
-    wait_until("the bridge is armed", lambda: all(is_armed(node) for node in lab.balancers), within=60)
+    wait_until("the bridge is armed", lambda: all(is_ready(node) for node in lab.balancers), within=60)
     return master, standby
 
 
