@@ -274,14 +274,17 @@ class Host:
         return subprocess.run(command, capture_output=True, text=True, timeout=within, check=False, env=CLEAN)
 
     def get(self, path):
-        """One document from the operators' socket. Raises `Unmet` while nobody answers."""
+        """One document from the operators' socket. Raises `Unmet` while nobody answers, or the answer is an error."""
         connection = http.client.HTTPConnection("localhost", timeout=5)
         try:
             connection.sock = socket.socket(socket.AF_UNIX)
             connection.sock.settimeout(5)
             connection.sock.connect(str(self.socket))
             connection.request("GET", path)
-            return connection.getresponse().read().decode()
+            response = connection.getresponse()
+            body = response.read().decode()
+            demand(response.status == 200, f"{self.name} answers {path} with {response.status}: {body.strip()}")
+            return body
         except (OSError, http.client.HTTPException) as error:
             raise Unmet(f"{self.name} does not answer {path}: {error!r}") from error
         finally:

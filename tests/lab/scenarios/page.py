@@ -43,10 +43,11 @@ class Page:
 def page(lab):
     # Given a cluster that serves, and somebody who looks at the standby's page,
     master, standby = lab.start()
-    demand(len(standby.get("/").encode()) <= LARGEST_PAGE, "the page is too large")
     with Browser(standby.name) as browser:
         shown = Page(browser, lab.directory)
         shown.says("ok", f"{master} serves", f"{standby} can take over")
+        size = browser.run("return performance.getEntriesByType('navigation')[0].decodedBodySize")
+        demand(0 < size <= LARGEST_PAGE, f"the page has {size} bytes")
         demand("MASTER" in shown.card(master) and "198.51.100" in shown.card(master), f"the master's card: {shown.card(master)!r}")
         # when the master dies, then the page says who serves, and what the next failure would be;
         died = now()
