@@ -43,8 +43,8 @@ use vipward_transport as transport;
 use self::operator::OperatorArgs;
 use self::selectors::{GroupSelector, NodeSelector};
 use crate::daemon::{self, ProtocolVersion, RunError, RunOptions};
-use crate::demo;
 use crate::demo::{DemoArgs, DemoServiceArgs};
+use crate::{DEFAULT_CONFIG, demo};
 
 /// High availability for self-hosted load balancers: fails virtual IPs over to a healthy node, without multicast.
 ///
@@ -364,8 +364,6 @@ enum LvsAction {
     Undrain,
 }
 
-/// Where packages install the configuration file.
-const DEFAULT_CONFIG: &str = "/etc/vipward/vipward.toml";
 /// The admin socket to use when the configuration file cannot be loaded.
 const DEFAULT_SOCKET: &str = "/run/vipward/admin.sock";
 

@@ -1,5 +1,6 @@
 //! Serves the requests of `vipward sync`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -13,12 +14,15 @@ use vipward_host::consistency::ManifestSession as _;
 use vipward_manifest::Manifest;
 
 use super::admin_handler::AdminHandler;
+use crate::sync_paths;
 
 /// How long a sync waits for an automatic repair to end.
 const REPAIR_WAIT: Duration = Duration::from_secs(10);
 /// The consistency check resumes after this time, even if the sync never reports its end. It exceeds the sum of the
 /// sync's time limits.
 const MAX_SUSPENSION: Duration = Duration::from_secs(600);
+const UNFINISHED_WARNING: &str = "a sync did not finish; run `sudo vipward sync --recover`";
+const RECORD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A peer serves the result of its last scan, which follows a reload or an edit with a short delay.
 const SETTLING_PAUSE: Duration = Duration::from_millis(500);
 const SETTLING_ATTEMPTS: usize = 4;
@@ -100,7 +104,7 @@ impl AdminHandler {
         let (end, ended) = oneshot::channel();
         let task = tokio::spawn(async move {
             if timeout(MAX_SUSPENSION, ended).await.is_err() {
-                tracing::warn!("a sync did not finish; run `sudo vipward sync --recover`");
+                tracing::warn!("{UNFINISHED_WARNING}");
             }
             checker.resume(suspension).await;
         });
@@ -114,6 +118,28 @@ impl AdminHandler {
 
         drop(end);
         let _ = task.await; // The task is cancelled only at shutdown.
+    }
+}
+
+/// Waits for a sync that began before this daemon started, because its files may still be rolled back.
+pub(super) async fn wait_until_finished(config_file: PathBuf) {
+    let Ok(directory) = sync_paths::directory(&config_file) else { return };
+    let record = sync_paths::unfinished_record(&directory);
+    let Ok(metadata) = tokio::fs::metadata(&record).await else { return };
+
+    tracing::warn!(
+        "this node cannot become master until the current sync has ended; if none is running, run `sudo vipward sync \
+         --recover`"
+    );
+    let finished = async {
+        while tokio::fs::metadata(&record).await.is_ok() {
+            sleep(RECORD_POLL_INTERVAL).await;
+        }
+    };
+
+    let age = metadata.modified().ok().and_then(|at| at.elapsed().ok()).unwrap_or_default();
+    if timeout(MAX_SUSPENSION.saturating_sub(age), finished).await.is_err() {
+        tracing::warn!("{UNFINISHED_WARNING}");
     }
 }
 

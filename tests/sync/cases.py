@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from harness.client import request
 from harness.commands import REPOSITORY
-from harness.waiting import require, wait
+from harness.waiting import eventually, require, wait
 
 from .cluster import CONFIG, Cluster
 
@@ -116,7 +116,7 @@ def a_rejected_reload_is_rolled_back(cluster: Cluster) -> None:
 def every_signal_causes_a_rollback(cluster: Cluster) -> None:
     for name in ("INT", "TERM", "HUP", "KILL"):
         with without_effect(cluster), sync_in_progress(cluster):
-            access = cluster.standby.shell(f"stat -c '%U %a' {RECORDS} /etc/{{nginx,vipward}}/.vipward-pull")
+            access = cluster.standby.shell(f"stat -c '%U %a' {RECORDS}/pull /etc/{{nginx,vipward}}/.vipward-pull")
             require(access == "root 700\n" * 3, f"the records and staging directories have the owners and modes {access}")
             cluster.run("vipward sync --yes", "already running", succeeds=False)
 
@@ -133,6 +133,21 @@ def files_that_are_rolled_back_do_not_end_the_quarantine(cluster: Cluster) -> No
         cluster.standby.shell("kill $(</run/sync.pid); rm /run/pause")
 
     cluster.master.shell(f"cat >{CONFIG}; vipward reload", settings)
+
+
+def a_restarted_daemon_ignores_files_that_are_rolled_back(cluster: Cluster) -> None:
+    standby = cluster.standby
+    with without_effect(cluster):
+        with sync_in_progress(cluster):
+            # Otherwise, systemd would start the daemon only after nginx's reload.
+            standby.shell("systemctl restart --job-mode=ignore-dependencies vipward")
+            wait("the end of the daemon's start", lambda: not cluster.status()["muted_ms"])
+            require(not eventually(lambda: cluster.status()["standing"] != "joining", 3), "the daemon has compared the new files")
+            standby.shell("kill $(</run/sync.pid); rm /run/pause")
+
+        wait("the quarantine", lambda: cluster.status()["standing"] == "quarantined")
+
+    cluster.run(f"vipward diff {cluster.master.name}", "moves_per_hour")
 
 
 def a_power_failure_is_rolled_back_at_the_next_boot(cluster: Cluster) -> None:
@@ -259,6 +274,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_rejected_reload_is_rolled_back,
         every_signal_causes_a_rollback,
         files_that_are_rolled_back_do_not_end_the_quarantine,
+        a_restarted_daemon_ignores_files_that_are_rolled_back,
         a_power_failure_is_rolled_back_at_the_next_boot,
         the_standby_is_ready_after_a_sync_and_its_probation,
         a_witness_gets_only_the_settings,

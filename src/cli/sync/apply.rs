@@ -18,7 +18,11 @@ pub(super) const INTERRUPTED: &str = "the sync was interrupted";
 
 pub(super) async fn apply(client: &Client, proposal: &Proposal, records: &Records) -> Result<()> {
     let interrupted = catch_signals()?;
-    let mut reloads = Reloads { balancer: proposal.balancer.clone(), daemon: false };
+    let mut reloads = Reloads {
+        balancer: proposal.balancer.clone(),
+        daemon: false,
+        daemon_boot: proposal.daemon_boot.clone(),
+    };
     records.save(&reloads)?;
 
     let mut transaction = Transaction { client, records, reloads: &mut reloads };
@@ -149,7 +153,10 @@ impl Transaction<'_> {
         {
             state += &format!("\nloading the restored files failed: {error}");
         }
-        if self.reloads.daemon
+
+        let status = self.client.status().await;
+        let has_restarted = status.is_ok_and(|status| status.boot != self.reloads.daemon_boot);
+        if (self.reloads.daemon || has_restarted)
             && let Err(error) = reload_daemon(self.client).await
         {
             state += &format!("\nloading the restored vipward.toml failed: {error}");

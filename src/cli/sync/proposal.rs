@@ -27,6 +27,7 @@ pub(super) struct Proposal {
     /// The load balancer, if it must be reloaded.
     pub(super) balancer: Option<Balancer>,
     pub(super) reloads_daemon: bool,
+    pub(super) daemon_boot: String,
 }
 
 impl Proposal {
@@ -85,7 +86,15 @@ impl Proposal {
             report.warnings.push("this node is a master, so the changes affect clients".to_owned());
         }
 
-        Ok(Self { node: status.node, from, covers_files, preview, balancer, reloads_daemon })
+        Ok(Self {
+            node: status.node,
+            from,
+            covers_files,
+            preview,
+            balancer,
+            reloads_daemon,
+            daemon_boot: status.boot,
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -1,7 +1,7 @@
 //! What a sync needs to be rolled back after its process has died: a directory of root's, and a guard process.
 
 use std::fs::{self, File, TryLockError};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::balancer::Balancer;
 use super::trust;
-use crate::cli::DEFAULT_CONFIG;
+use crate::sync_paths;
 
-/// Not below the state directory, which belongs to the daemon's user.
-const SYSTEM_DIRECTORY: &str = "/var/lib/vipward-sync";
+/// The daemon's user can find out whether a sync is unfinished, but can read nothing.
+const DIRECTORY_MODE: u32 = 0o711;
 /// A killed sync can release its lock slightly after its guard has started.
 const LOCK_ATTEMPTS: u32 = 20;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -30,19 +30,16 @@ pub(super) struct Records {
 #[derive(Deserialize, Serialize)]
 pub(super) struct Reloads {
     pub(super) balancer: Option<Balancer>,
-    /// Whether the daemon may have loaded the new `vipward.toml`.
+    /// Whether the daemon may have been told to load the new `vipward.toml`.
     pub(super) daemon: bool,
+    /// The daemon's boot ID before the sync. A later daemon may have loaded the new file at its start.
+    pub(super) daemon_boot: String,
 }
 
 impl Records {
     /// The records for the daemon with the configuration file `config`.
     pub(super) fn of(config: &Path) -> Result<Self> {
-        let config = std::path::absolute(config)?;
-        let directory = match config == Path::new(DEFAULT_CONFIG) {
-            true => SYSTEM_DIRECTORY.into(),
-            false => config.with_added_extension("sync"),
-        };
-        Ok(Self { directory })
+        Ok(Self { directory: sync_paths::directory(config)? })
     }
 
     /// Creates the directory, and excludes other syncs until the returned file is closed.
@@ -50,10 +47,14 @@ impl Records {
         let cannot_use = || format!("cannot use {}", self.directory.display());
         fs::DirBuilder::new()
             .recursive(true)
-            .mode(0o700)
+            .mode(DIRECTORY_MODE)
             .create(&self.directory)
             .with_context(cannot_use)?;
         trust::require_exclusive(&self.directory)?;
+
+        // The umask may have removed permissions.
+        fs::set_permissions(&self.directory, fs::Permissions::from_mode(DIRECTORY_MODE))
+            .with_context(cannot_use)?;
 
         let lock = File::open(&self.directory).with_context(cannot_use)?;
         for _ in 0..LOCK_ATTEMPTS {
@@ -97,7 +98,7 @@ impl Records {
     }
 
     fn file(&self) -> PathBuf {
-        self.directory.join("reloads.json")
+        sync_paths::unfinished_record(&self.directory)
     }
 }
 

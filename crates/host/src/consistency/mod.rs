@@ -217,10 +217,16 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         self.settings.borrow().shared.digest
     }
 
-    /// Scans again and again, and tells the core of each change. First of all it brings a repair
-    /// to an end that an earlier life of this process began.
-    async fn run(self, tasks: ScanTaskState, inputs: mpsc::Sender<Input>) {
+    /// Scans repeatedly, and reports each change to the core. A sync or a repair that began before this process must
+    /// end first.
+    async fn run(
+        self,
+        tasks: ScanTaskState,
+        inputs: mpsc::Sender<Input>,
+        files_settled: impl Future<Output = ()>,
+    ) {
         let guard = self.repairing.lock().await;
+        files_settled.await;
         self.recover().await;
         drop(guard);
         scan::run(self, tasks, inputs).await;

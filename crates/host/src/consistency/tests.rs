@@ -165,7 +165,7 @@ impl Node {
         let (tell, inputs) = mpsc::channel(64);
         let (orders, of_core) = mpsc::channel(4);
         let tasks = vec![
-            tokio::spawn(consistency.clone().run(tasks, tell.clone())),
+            tokio::spawn(consistency.clone().run(tasks, tell.clone(), async {})),
             tokio::spawn(consistency.clone().execute(of_core, tell)),
         ];
         Running { consistency, orders, inputs, tasks }
