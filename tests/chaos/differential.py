@@ -61,14 +61,13 @@ def disadvantages(seamless: Experience, plain: Experience) -> list[str]:
 
 
 def status_errors(history: History) -> list[str]:
-    """Until the cloud is asked to move the VIP, a response from the standby can only have come through the bridge."""
-    event, reports = history.periods[0], history.reports[MASTER]
-    moved = min((it.requested for it in history.transfers if it.requested > event.began), default=history.end)
+    """Until the cloud has moved the VIP, a response from the standby can only have come through the bridge."""
+    moved = min((at for at, _ in history.moves("web")), default=history.end)
     by_standby = [it for samples in history.requests.values() for it in samples if it.server == STANDBY]
 
     at_least = sum(it.ended < moved for it in by_standby)
     at_most = len(by_standby) + sum(len(sessions) for sessions in history.sessions.values())
-    reported = reports[-1].bridged - history.first_reports[MASTER].bridged
+    reported = history.reports[MASTER][-1].bridged - history.first_reports[MASTER].bridged
 
     errors = []
     if history.first_reports[MASTER].bridge_target != STANDBY:

@@ -163,10 +163,11 @@ class DifferentialTests(unittest.TestCase):
 
     def test_status_must_count_bridged_connections(self) -> None:
         history = failover(CLOUD, 0)
+        history.owners["web"][-1] = (23, "lb-b")
         armed = Report(0, {}, {}, {}, "lb-b")
         history.first_reports["lb-a"] = armed
 
-        for count, errors in [(199, 1), (200, 0), (201, 1)]:
+        for count, errors in [(29, 1), (30, 0), (200, 0), (201, 1)]:
             history.reports["lb-a"] = [replace(armed, bridged=count)]
             self.assertEqual(len(status_errors(history)), errors)
 
