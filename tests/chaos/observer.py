@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from harness.client import TIMEOUT, Client
 from harness.lasting_client import LastingClient, keep_alive, stream
@@ -140,7 +141,7 @@ class Observer:
             levels = {group["name"]: group["verdict"]["level"] for group in status["groups"]}
             sentences = {group["name"]: group["verdict"]["sentence"] for group in status["groups"]}
             alarms = {alarm["name"]: alarm["severity"] for alarm in status["alarms"]}
-            bridge = next((it for it in status["bridges"] if it["group"] == "web"), {"to": None, "connections": 0})
+            bridge: dict[str, Any] = next((it for it in status["bridges"] if it["group"] == "web"), {"to": None, "connections": 0})
             self.reports[node].append(Report(time.monotonic(), levels, sentences, alarms, bridge["to"], bridge["connections"]))
 
 
