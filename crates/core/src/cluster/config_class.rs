@@ -9,7 +9,7 @@ use vipward_faults::fault;
 use crate::cluster::shared::Shared;
 use crate::protocol::message::Heartbeat;
 use crate::protocol::reference::Loads;
-use crate::protocol::types::{Digest, NodeId};
+use crate::protocol::types::{Digest, NodeId, Standing};
 
 /// How a load balancer's configuration relates to the master's.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -117,6 +117,18 @@ impl Shared {
             Some(_) => !self.is_node_in_sync(successor),
             None => self.digest_of(master).is_some_and(|it| Some(it) != self.digest_of(successor)),
         }
+    }
+
+    /// Whether the last heartbeat of `peer`, however old, shows that it could be elected with different files than this
+    /// node's. A restart of its daemon would not change that.
+    pub(crate) fn was_last_seen_drifted(&self, peer: NodeId) -> bool {
+        let Some((beat, ..)) = self.peer(peer).and_then(|it| it.beat.as_ref()) else {
+            return false;
+        };
+        let Some(contents) = beat.contents.known() else { return false };
+
+        let is_excluded = matches!(beat.standing, Standing::Quarantined | Standing::Maintenance);
+        !is_excluded && (contents != self.contents() || !self.reports_in_sync(beat))
     }
 
     /// Whether a peer runs release 0.2.0 or earlier, which only compares digests with the reference configuration.

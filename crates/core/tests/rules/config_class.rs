@@ -179,6 +179,23 @@ fn drifted_standby_takes_over_if_stopped_master_does_not_return() {
 }
 
 #[test]
+fn drifted_standby_that_returns_first_from_overlapping_restarts_does_not_take_over() {
+    let mut net = cluster(config);
+    write(&mut net, &[A], RELEASED);
+    for node in [B, A] {
+        net.input(node, Input::Stop);
+        net.run(H);
+    }
+
+    for (node, files) in [(B, Files::default()), (A, RELEASED)] {
+        net.start(node);
+        write(&mut net, &[node], files);
+        net.run(H * 8);
+    }
+    assert_eq!((net.masters(), net.holder()), (vec![A], Some(A)));
+}
+
+#[test]
 fn outdated_standby_takes_over_by_weight_as_last_resort() {
     let mut net = cluster(|me| with(config(me), |it| it.last_resort = true));
     net.reboot(B);
