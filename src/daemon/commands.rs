@@ -35,6 +35,8 @@ impl AdminHandler {
         }
         let (command, record) = to_core_command(&order, &names)?;
         self.journals.record(record(by));
+        self.consistency.refresh().await;
+
         // A drill measures the move with its own probe, and stops no load balancer.
         let status = self.status().await.filter(|status| status.drill.is_none());
 
@@ -139,9 +141,12 @@ impl AdminHandler {
 
         let weakened = status.peers.iter().filter(|peer| peer.is_weakened && about.is_none());
         reasons.extend(weakened.map(|peer| {
-let name = names.node(peer.node);
-format!("a weighted check is not passing on {name}: fix it, or first run `sudo vipward switchover GROUP --to {name}`")
-}));
+            let name = names.node(peer.node);
+            format!(
+                "a weighted check is not passing on {name}: fix it, or first run \
+                 `sudo vipward switchover GROUP --to {name}`"
+            )
+        }));
 
         reasons.sort_unstable();
         reasons.dedup();

@@ -159,6 +159,8 @@ impl Reloader<'_> {
         // The event loop may have stopped already, so send errors are ignored.
         if vipward_sys::systemd::is_shutting_down().await {
             let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
+        } else {
+            self.subsystems.handler.consistency.refresh().await;
         }
         let _ = self.daemon.context.inputs.send(Input::Stop).await;
     }

@@ -129,6 +129,27 @@ fn a_node_whose_lvs_table_differs_is_kept_out() {
     cluster.assert_undisturbed();
 }
 
+/// A command's output is otherwise scanned only every 10 s.
+#[test]
+fn a_switchover_directly_after_a_change_is_refused() {
+    let cluster = compared();
+    wait_standing(&cluster, 1, "ready");
+
+    site(&cluster.plan, 0, "8");
+    let refused = cluster.ask(0, &["switchover", "web", "--to", "lb-b"]).exits(1);
+    assert!(refused.sentence().contains("a different configuration"), "{refused:?}");
+}
+
+#[test]
+fn a_stop_directly_after_a_change_reserves_the_role() {
+    let mut cluster = compared();
+    wait_standing(&cluster, 1, "ready");
+
+    site(&cluster.plan, 0, "8");
+    cluster.node(0).signal(Signal::TERM);
+    cluster.wait_journal(WITNESS, "the reservation", |entry| entry["event"] == "place-kept");
+}
+
 #[test]
 fn an_operator_admits_what_differs() {
     let mut cluster = back_with_another();

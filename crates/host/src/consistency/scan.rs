@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use vipward_core::{ConfigScan, Digest, Input};
 use vipward_manifest::{EntryName, ExternalInputs, Manifest, Scanner};
 use vipward_sys::machine_boot;
@@ -31,6 +31,8 @@ const PENDING_RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// CPU. The pause is also at least [`SCAN_DELAY_FACTOR`] times the duration of the last scan, up to [`SCAN_INTERVAL`].
 const MIN_SCAN_DELAY: Duration = Duration::from_millis(100);
 const SCAN_DELAY_FACTOR: u32 = 5;
+/// How long a planned move waits for a scan.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many entries one message names.
 const MAX_NAMED_ENTRIES: usize = 3;
 
@@ -40,6 +42,12 @@ pub(super) struct Request {
 }
 
 impl<P: ManifestPeers> ConsistencyChecker<P> {
+    /// Tells the core of the latest file changes, so that a planned move directly after one does not revert it. The
+    /// move goes ahead with the previous scan if the disk or a command is too slow.
+    pub async fn refresh(&self) {
+        let _ = timeout(REFRESH_TIMEOUT, self.scan_now()).await;
+    }
+
     /// The state as of now: what it was a moment ago is not believed.
     pub(super) async fn scan_now(&self) -> Result<Arc<ConfigSnapshot>, ConsistencyError> {
         let (reply, known) = oneshot::channel();
