@@ -78,14 +78,14 @@ impl Subsystems {
         let kernel = kernel::spawn(context, config, follow_own_mac(daemon), outputs.kernel);
         let checks = checks::spawn(context, config, outputs.run_checks);
         let peers = peer_queries::LinkPeers(fetcher.clone());
-        let files_settled = super::sync::wait_until_finished(daemon.options.config.clone());
+        let unfinished_sync = super::sync::unfinished(&daemon.options.config);
         let consistency = consistency::spawn(
             context,
             config,
             peers,
             notifier,
             outputs.consistency,
-            files_settled,
+            unfinished_sync,
         );
         let (notifications, event_feed) = Notifications::spawn(daemon);
         let observer = Arc::new(HookObserver {

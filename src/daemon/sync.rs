@@ -1,6 +1,6 @@
 //! Serves the requests of `vipward sync`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -121,12 +121,15 @@ impl AdminHandler {
     }
 }
 
-/// Waits for a sync that began before this daemon started, because its files may still be rolled back.
-pub(super) async fn wait_until_finished(config_file: PathBuf) {
-    let Ok(directory) = sync_paths::directory(&config_file) else { return };
-    let record = sync_paths::unfinished_record(&directory);
-    let Ok(metadata) = tokio::fs::metadata(&record).await else { return };
+/// The end of a sync that began before this daemon started, and whose files may still be rolled back. Blocks.
+pub(super) fn unfinished(config_file: &Path) -> Option<impl Future<Output = ()> + use<>> {
+    let record = sync_paths::unfinished_record(&sync_paths::directory(config_file).ok()?);
+    let age = record.metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default();
 
+    Some(wait_for_removal(record, MAX_SUSPENSION.saturating_sub(age)))
+}
+
+async fn wait_for_removal(record: PathBuf, time_limit: Duration) {
     tracing::warn!(
         "this node cannot become master until the current sync has ended; if none is running, run `sudo vipward sync \
          --recover`"
@@ -137,8 +140,7 @@ pub(super) async fn wait_until_finished(config_file: PathBuf) {
         }
     };
 
-    let age = metadata.modified().ok().and_then(|at| at.elapsed().ok()).unwrap_or_default();
-    if timeout(MAX_SUSPENSION.saturating_sub(age), finished).await.is_err() {
+    if timeout(time_limit, finished).await.is_err() {
         tracing::warn!("{UNFINISHED_WARNING}");
     }
 }

@@ -18,8 +18,8 @@ pub struct Handle<P> {
     pub checker: ConsistencyChecker<P>,
 }
 
-/// Starts scanning this node's configuration, and executing the core's comparisons and repairs. The first scan
-/// waits for `files_settled`.
+/// Starts scanning this node's configuration, and executing the core's comparisons and repairs. The core
+/// learns of no scan until `unfinished_sync` has ended.
 #[must_use]
 pub fn spawn<P: ManifestPeers>(
     context: &Context,
@@ -27,14 +27,14 @@ pub fn spawn<P: ManifestPeers>(
     peers: P,
     notifier: InotifyHandle,
     orders: mpsc::Receiver<ConsistencyCommand>,
-    files_settled: impl Future<Output = ()> + Send + 'static,
+    unfinished_sync: Option<impl Future<Output = ()> + Send + 'static>,
 ) -> Handle<P> {
     let (settings, current) = watch::channel(Arc::new(Settings::new(config, context.me)));
     let (checker, tasks) = ConsistencyChecker::new(current, peers, notifier);
     tasks.history.send_replace(checker.settings().stored_history());
     let path = config.state.directory.join(restart::HISTORY_FILE);
     context.spawn(json_file::store(path, tasks.history.subscribe()));
-    context.spawn(checker.clone().run(tasks, context.inputs.clone(), files_settled));
+    context.spawn(checker.clone().run(tasks, context.inputs.clone(), unfinished_sync));
     context.spawn(checker.clone().execute(orders, context.inputs.clone()));
     Handle { settings, checker }
 }

@@ -217,19 +217,25 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
         self.settings.borrow().shared.digest
     }
 
-    /// Scans repeatedly, and reports each change to the core. A sync or a repair that began before this process must
-    /// end first.
+    /// Scans repeatedly, and reports each change to the core. A repair or a sync that began before this process must
+    /// end before the first report.
     async fn run(
         self,
         tasks: ScanTaskState,
         inputs: mpsc::Sender<Input>,
-        files_settled: impl Future<Output = ()>,
+        unfinished_sync: Option<impl Future<Output = ()>>,
     ) {
-        let guard = self.repairing.lock().await;
-        files_settled.await;
+        let suspension = self.suspend().await;
         self.recover().await;
-        drop(guard);
-        scan::run(self, tasks, inputs).await;
+
+        let waiting = unfinished_sync.map(|end| (end, suspension));
+        let resumption = async {
+            if let Some((end, suspension)) = waiting {
+                end.await;
+                self.resume(suspension).await;
+            }
+        };
+        tokio::join!(scan::run(self.clone(), tasks, inputs), resumption);
     }
 
     /// Executes the core's commands, one at a time.

@@ -165,7 +165,11 @@ impl Node {
         let (tell, inputs) = mpsc::channel(64);
         let (orders, of_core) = mpsc::channel(4);
         let tasks = vec![
-            tokio::spawn(consistency.clone().run(tasks, tell.clone(), async {})),
+            tokio::spawn(consistency.clone().run(
+                tasks,
+                tell.clone(),
+                None::<std::future::Ready<()>>,
+            )),
             tokio::spawn(consistency.clone().execute(of_core, tell)),
         ];
         Running { consistency, orders, inputs, tasks }

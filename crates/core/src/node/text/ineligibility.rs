@@ -109,9 +109,10 @@ impl Node {
             ComparisonResult::Wait(MissingInput::Agreement) => {
                 PendingCondition::transient("it is adopting the cluster membership")
             }
-            ComparisonResult::Wait(MissingInput::Scan) => {
-                PendingCondition::transient("its configuration is still being scanned")
-            }
+            ComparisonResult::Wait(MissingInput::Scan) => PendingCondition::with_remedy(
+                "its configuration is still being scanned or synced",
+                "wait; if a sync was interrupted, run `sudo vipward sync --recover` on that node",
+            ),
             ComparisonResult::Wait(MissingInput::Balancers) => PendingCondition::transient(
                 "its configuration differs from the reference and there is no master, so it is waiting for the \
                  other load balancers",
