@@ -302,6 +302,19 @@ fn files_in_a_directory_that_the_master_cannot_read_are_not_removed() {
 }
 
 #[test]
+fn a_directory_in_place_of_a_file_is_refused_with_advice_that_works() {
+    let standby = Standby::new();
+    fs::create_dir(standby.plan.path("site/allow")).unwrap();
+    standby.offer("site/allow", "all\n", |_| {});
+
+    standby.assert_refused(&["--yes"], "move the local one away");
+
+    fs::remove_dir(standby.plan.path("site/allow")).unwrap();
+    standby.sync(&["--yes"]);
+    assert_eq!(standby.read("site/allow"), "all\n");
+}
+
+#[test]
 fn local_files_that_other_users_can_change_are_not_trusted() {
     for path in ["lb-b.toml", "lb-b.toml.sync", "site", ""] {
         let standby = Standby::new();

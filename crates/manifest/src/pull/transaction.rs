@@ -148,7 +148,12 @@ fn try_exchange(beside: &OwnedFd) -> io::Result<()> {
 
 pub(super) fn unreachable(path: &str, error: io::Error) -> PullError {
     let what = format!("cannot reach {} without following links", printable(path));
-    PullError::failed(what, error)
+    if !matches!(error.kind(), io::ErrorKind::NotADirectory | io::ErrorKind::Other) {
+        return PullError::failed(what, error);
+    }
+
+    let advice = "if one node has a file where the other has a directory, move the local one away, and try again";
+    PullError::failed(what, io::Error::other(format!("{error}; {advice}")))
 }
 
 /// After an error, nothing more is done.
