@@ -2,6 +2,7 @@
 
 mod check;
 mod cleanup;
+mod config_test;
 mod diff;
 mod drill;
 mod events;

@@ -143,6 +143,7 @@ def a_restarted_daemon_ignores_files_that_are_rolled_back(cluster: Cluster) -> N
             standby.shell("systemctl restart --job-mode=ignore-dependencies vipward")
             wait("the end of the daemon's start", lambda: not cluster.status()["muted_ms"])
             require(not eventually(lambda: cluster.status()["standing"] != "joining", 3), "the daemon has compared the new files")
+            cluster.run(f"vipward status; timeout 10 vipward diff {cluster.master.name}", "sync --recover")
             standby.shell("kill $(</run/sync.pid); rm /run/pause")
 
         wait("the quarantine", lambda: cluster.status()["standing"] == "quarantined")
@@ -223,6 +224,18 @@ def wait_fails_after_a_rejected_reload_but_not_for_a_password_file(cluster: Clus
     cluster.run("systemctl reload nginx; vipward wait --timeout 30s")
 
 
+def wait_fails_for_a_certificate_without_its_key(cluster: Cluster) -> None:
+    cluster.standby.shell(NEW_KEY.replace("new.key", "/run/new.key"))
+    cluster.run("vipward wait --timeout 5s", "key values mismatch", succeeds=False)
+
+    cluster.run("mv /run/new.key /etc/nginx/ssl; systemctl reload nginx; vipward wait --timeout 30s")
+
+
+def wait_fails_for_a_removed_acl(cluster: Cluster) -> None:
+    cluster.run("mv /etc/haproxy/blocked.acl /run; vipward wait --timeout 5s", "blocked.acl", succeeds=False)
+    cluster.run("mv /run/blocked.acl /etc/haproxy; vipward wait --timeout 30s")
+
+
 def wait_accepts_an_unloaded_acl_only_on_request(cluster: Cluster) -> None:
     cluster.standby.shell("echo 203.0.113.2 >>/etc/haproxy/blocked.acl")
 
@@ -283,6 +296,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_load_balancer_that_cannot_start_is_repaired,
         a_load_balancer_without_a_unit_is_reloaded_by_signal,
         wait_fails_after_a_rejected_reload_but_not_for_a_password_file,
+        wait_fails_for_a_certificate_without_its_key,
         a_node_that_joins_with_pull_repairs_itself,
         terraforms_script_installs_the_same_drop_in_except_on_a_witness,
         no_request_was_lost,
@@ -293,6 +307,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_rejected_reload_is_rolled_back,
         the_standby_is_ready_after_a_sync_and_its_probation,
         a_load_balancer_that_cannot_start_is_repaired,
+        wait_fails_for_a_removed_acl,
         wait_accepts_an_unloaded_acl_only_on_request,
         no_request_was_lost,
     ],

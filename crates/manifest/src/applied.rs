@@ -114,6 +114,13 @@ pub(crate) fn running(pid_file: &Path) -> BalancerState {
     }
 }
 
+/// When the load balancer of this pid file last loaded its files, if that is known. Blocks.
+#[must_use]
+pub fn last_load(pid_file: &Path) -> Option<SystemTime> {
+    let BalancerState::Since(load) = running(pid_file) else { return None };
+    Some(load.over_by())
+}
+
 /// What is remembered of a file: its content when the balancer loaded it, if that is known.
 pub(crate) type Loaded = Option<Hash>;
 

@@ -26,6 +26,7 @@ mod walk;
 mod watch;
 
 pub use accounts::Accounts;
+pub use applied::last_load;
 pub use compare::*;
 pub use content::{ContentError, content};
 pub use digest::ParseHashError;

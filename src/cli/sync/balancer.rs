@@ -14,8 +14,8 @@ use vipward_host::consistency::run_repair_command;
 use vipward_manifest::{ExternalInputs, Patterns, RawScanSettings, Scanner, Settings, Variables};
 
 use super::apply::INTERRUPTED;
-use super::config_test::{COMMAND_TIMEOUT, ConfigTest, shell_line};
 use super::settings::LocalFile;
+use crate::cli::config_test::{COMMAND_TIMEOUT, ConfigTest, shell_line};
 use crate::cli::print::file_list;
 use crate::cli::wait::error_log;
 

@@ -4,7 +4,7 @@
 //!  proposal ──> report (diff, consent) ──> apply: swap, test, reload, commit or roll back
 //!    ├─ settings, toml_patch: the new vipward.toml        └─ records: lock, rollback record, recovery guard
 //!    ├─ files: the compared files that can be copied
-//!    └─ balancer, config_test: the test and reload commands
+//!    └─ balancer: the test and reload commands
 //! ```
 //!
 //! The command runs as root, and everything about the peer comes from the unprivileged daemon. Patterns and commands
@@ -12,7 +12,6 @@
 
 mod apply;
 mod balancer;
-mod config_test;
 mod files;
 mod proposal;
 mod records;

@@ -1,15 +1,17 @@
 //! The condition that the load balancer has loaded its files. A reload command succeeds even if nginx then rejects
 //! them, and such a node serves only until its next restart.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::timeout;
 use vipward_admin::api::{Client, ClientError};
 use vipward_discovery::{Balancer, Discovery};
-use vipward_manifest::printable;
+use vipward_manifest::{last_load, printable};
 
 use super::conditions::{self, Condition, Unmet};
+use crate::cli::config_test::ConfigTest;
 use crate::cli::print::file_list;
 
 pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet> {
@@ -22,24 +24,64 @@ pub(super) async fn unmet(client: &Client, time_limit: Duration) -> Option<Unmet
 }
 
 async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
-    let Some(mut unloaded) = client.unloaded().await? else {
+    let Some(unloaded) = client.unloaded().await? else {
         // An older daemon does not list the files.
         return Ok(conditions::alarm(&client.status().await?, "config-unapplied"));
     };
-    if unloaded.files.is_empty() {
-        return Ok(None);
-    }
+    let Some(pid_file) = unloaded.pid_file else { return Ok(None) };
 
     let discovery = Discovery::run();
-    let balancer = unloaded.pid_file.and_then(|path| discovery.by_pid_file(&path));
-    unloaded.files.retain(|path| balancer.is_none_or(|it| may_need_reload(it, Path::new(path))));
+    let balancer = discovery.by_pid_file(&pid_file);
+    let needs_reload =
+        |path: &&String| balancer.is_none_or(|it| may_need_reload(it, Path::new(path)));
 
-    let Some(files) = file_list(unloaded.files.iter()) else { return Ok(None) };
-    Ok(Some(format!(
-        "the load balancer has not loaded the change to {files}; reload it or, if it has rejected the reload, see {}; \
-         for a change that needs no reload, use --allow-unloaded",
-        error_log(balancer)
-    )))
+    let pending: Vec<&String> = unloaded.files.iter().filter(needs_reload).collect();
+    if let Some(files) = file_list(pending.into_iter()) {
+        return Ok(Some(format!(
+            "the load balancer has not loaded the change to {files}; reload it or, if it has rejected the reload, see \
+             {}; for a change that needs no reload, use --allow-unloaded",
+            error_log(balancer)
+        )));
+    }
+
+    // Other changes can also make a reload fail, such as a removed map, or a new certificate without its key.
+    match balancer.filter(|it| !unloaded.files.is_empty() || has_newer_files(it, &pid_file)) {
+        Some(balancer) => Ok(failed_test(balancer).await),
+        None => Ok(None),
+    }
+}
+
+/// Whether a file that a reload reads is newer than the last reload, even if it is not compared.
+fn has_newer_files(balancer: &Balancer, pid_file: &Path) -> bool {
+    let Some(loaded_at) = last_load(pid_file) else { return false };
+    let is_newer = |path: &Path| changed_at(path).is_some_and(|at| at > loaded_at);
+
+    balancer.files.parsed.iter().chain(&balancer.files.certificates).any(|path| {
+        let mut entries = path.read_dir().into_iter().flatten().flatten();
+        is_newer(path) || entries.any(|entry| is_newer(&entry.path()))
+    })
+}
+
+/// Unlike the modification time, the change time is not preserved when a file is copied.
+fn changed_at(path: &Path) -> Option<SystemTime> {
+    let metadata = path.metadata().ok()?;
+    let (seconds, nanoseconds) =
+        (metadata.ctime().try_into().ok()?, metadata.ctime_nsec().try_into().ok()?);
+
+    SystemTime::UNIX_EPOCH.checked_add(Duration::new(seconds, nanoseconds))
+}
+
+/// Lets the load balancer test its files, if the caller may run a program as its user.
+async fn failed_test(balancer: &Balancer) -> Option<String> {
+    let caller = rustix::process::geteuid();
+    let test = ConfigTest::discovered(balancer)
+        .filter(|_| caller.is_root() || caller.as_raw() == balancer.uid)?;
+
+    let error = test.run().await.err()?.to_string().replace('\n', "; ");
+    Some(format!(
+        "the load balancer could not load its current files, because `{test}` fails ({error}); fix them and reload it, \
+         or use --allow-unloaded"
+    ))
 }
 
 /// If discovery is incomplete, only the files that are known to take effect without a reload are exempt.
