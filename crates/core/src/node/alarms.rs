@@ -198,9 +198,18 @@ impl Node {
         for (alarm, (since, _)) in &self.shared.alarms {
             let (name, severity) = (alarm.as_str(), alarm.severity());
             let age = self.shared.now.since(*since);
+            let is_probe =
+                matches!(alarm, AlarmName::VipUnreachable(_) | AlarmName::ProbeUnanswered(_));
+            let group =
+                alarm.group().filter(|_| is_probe).and_then(|it| self.shared.config.group(it));
+            let groups = Vec::from_iter(group.map(|it| it.name.as_str().into()));
+
             match all.iter_mut().find(|it| *it.name == *name && it.severity == severity) {
-                Some(known) => known.age = known.age.max(age),
-                None => all.push(AlarmSummary { name: name.into(), severity, age }),
+                Some(known) => {
+                    known.age = known.age.max(age);
+                    known.groups.extend(groups);
+                }
+                None => all.push(AlarmSummary { name: name.into(), severity, age, groups }),
             }
         }
         all

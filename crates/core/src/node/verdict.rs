@@ -13,7 +13,7 @@ use crate::election::ability::VIP_CLAIM;
 use crate::election::group::Group;
 use crate::protocol::alarm::AlarmName;
 use crate::protocol::event::{CheckState, OwnershipName};
-use crate::protocol::message::GroupBeat;
+use crate::protocol::message::{AlarmSummary, GroupBeat};
 use crate::protocol::types::{GroupId, Holder, NodeId, Timestamp};
 use crate::protocol::verdict::{Finding, Outage, Risk, ServiceHealth, StandbyReadiness, Verdict};
 
@@ -224,8 +224,17 @@ impl Node {
         if node == self.shared.config.me {
             return self.shared.alarms.contains_key(&name);
         }
+
+        let group = name.group().and_then(|it| self.shared.config.group(it));
+        let concerns_group = |alarm: &AlarmSummary| match group {
+            None => true,
+            Some(_) if alarm.groups.is_empty() => self.groups.len() == 1,
+            Some(group) => alarm.groups.iter().any(|it| **it == *group.name.as_str()),
+        };
+
         let beat = self.shared.peer(node).and_then(|peer| peer.beat.as_ref());
-        beat.is_some_and(|(beat, ..)| beat.alarms.iter().any(|it| *it.name == *name.as_str()))
+        let mut alarms = beat.into_iter().flat_map(|(beat, ..)| &beat.alarms);
+        alarms.any(|it| *it.name == *name.as_str() && concerns_group(it))
     }
 
     fn group_beat(&self, group: &Group, node: NodeId) -> Option<&GroupBeat> {

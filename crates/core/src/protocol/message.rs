@@ -121,6 +121,8 @@ pub struct AlarmSummary {
     pub severity: Severity,
     /// How long the alarm has been active.
     pub age: Duration,
+    /// For an alarm of the probe, the names of the affected groups. Version 0.2.0 does not send them.
+    pub groups: Vec<Arc<str>>,
 }
 
 /// The LVS state in a heartbeat.

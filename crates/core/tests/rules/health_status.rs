@@ -66,6 +66,33 @@ fn master_reports_an_outage_while_every_peer_that_can_probe_fails() {
 }
 
 #[test]
+fn master_reports_an_outage_only_for_the_group_whose_probes_fail() {
+    let mut net = settled([A, B, W].map(|node| {
+        with(checked(node), |config| {
+            let (addresses, address_names) = Default::default();
+            config.groups.push(GroupConfig {
+                name: "mail".into(),
+                addresses,
+                address_names,
+                ..config.groups[0].clone()
+            });
+        })
+    }));
+
+    for (failing, expected) in [(1, vec![GroupId(1)]), (0, vec![GroupId(0), GroupId(1)])] {
+        for node in [B, W] {
+            let with = ProblemSource::Probe(GroupId(failing));
+            net.input(node, Input::Problems { with, problems: vec!["status 502".into()] });
+        }
+        net.run(H * 3);
+
+        let down =
+            net.node_status(A).verdict.into_iter().filter(|it| it.finding.level() == Level::Down);
+        assert_eq!(down.map(|it| it.group).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn failing_end_to_end_probe_of_vip_reports_outage_but_causes_no_failover() {
     let mut net = settled([A, B, W].map(checked));
     let with = ProblemSource::Probe(GroupId(0));

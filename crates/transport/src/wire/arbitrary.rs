@@ -233,8 +233,13 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
 }
 
 fn alarm() -> impl Strategy<Value = AlarmSummary> {
-    (free_text(), prop::sample::select(Severity::ALL.to_vec()), duration())
-        .prop_map(|(name, severity, age)| AlarmSummary { name, severity, age })
+    (
+        free_text(),
+        prop::sample::select(Severity::ALL.to_vec()),
+        duration(),
+        prop::collection::vec(free_text(), 0..3),
+    )
+        .prop_map(|(name, severity, age, groups)| AlarmSummary { name, severity, age, groups })
 }
 
 fn version() -> impl Strategy<Value = ReferenceVersion> {

@@ -21,6 +21,8 @@ use super::{
 
 /// Limit on the alarms decoded from one heartbeat. Further alarms are ignored.
 const MAX_ALARMS: usize = 64;
+/// Limit on the groups decoded from one alarm.
+const MAX_ALARM_GROUPS: usize = 256;
 
 /// The body of a heartbeat request.
 #[derive(Debug, Deserialize, Serialize)]
@@ -85,11 +87,18 @@ struct WireAlarm {
     name: String,
     severity: String,
     age_us: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<String>,
 }
 
 impl WireAlarm {
-    fn encode(AlarmSummary { name, severity, age }: &AlarmSummary) -> Self {
-        Self { name: name.to_string(), severity: severity.as_str().into(), age_us: micros(*age) }
+    fn encode(AlarmSummary { name, severity, age, groups }: &AlarmSummary) -> Self {
+        Self {
+            name: name.to_string(),
+            severity: severity.as_str().into(),
+            age_us: micros(*age),
+            groups: groups.iter().map(ToString::to_string).collect(),
+        }
     }
 
     fn decode(&self) -> AlarmSummary {
@@ -98,6 +107,7 @@ impl WireAlarm {
             name: sanitize_text(&self.name),
             severity: known.unwrap_or(Severity::Ticket),
             age: Duration::from_micros(self.age_us),
+            groups: self.groups.iter().take(MAX_ALARM_GROUPS).map(|it| sanitize_text(it)).collect(),
         }
     }
 }

@@ -88,6 +88,7 @@ pub(in crate::api) fn status() -> Status {
                 preflight_ok: Some(false),
                 preflight_reason: Some("no credentials".into()),
                 alarms: vec![vipward_core::AlarmSummary {
+                    groups: Vec::new(),
                     name: "preflight".into(),
                     severity: vipward_core::Severity::Ticket,
                     age: Duration::from_secs(60),

@@ -12,6 +12,7 @@ mod ineligibility;
 mod obstacles;
 mod one_way;
 pub(super) mod reload;
+mod summary;
 mod verdict;
 
 use crate::node::Node;

@@ -1,4 +1,4 @@
-//! The text of a group's health assessment: a one-sentence summary, and advice for the operator.
+//! The causes and advice that accompany the summary of a group's health.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::clause;
 use super::obstacles::{LVS_REMEDY, built_in_remedy};
 use super::one_way::OneWay;
 use crate::addresses::ownership::Address;
-use crate::election::group::{Group, Role};
+use crate::election::group::Group;
 use crate::node::Node;
 use crate::protocol::address_kind::AddressKind;
 use crate::protocol::alarm::AlarmName;
@@ -47,165 +47,15 @@ impl Advice {
 }
 
 impl Node {
-    pub(crate) fn sentence(&self, group: &Group, finding: &Finding, now: Timestamp) -> String {
-        let shared = &self.shared;
-        let name = |node: &NodeId| shared.config.name(*node);
-        let what = self.describe_vips(group);
-        match finding {
-            Finding::Down(outage) => self.outage(group, outage),
-            Finding::AtRisk { holder, service, risk } => {
-                let serves = self.serves(&what, *holder, *service);
-                match risk {
-                    Risk::NoStandby => format!("{serves}; {}", self.no_successor(group)),
-                    Risk::Damped => format!(
-                        "{serves}; flap damping would delay a failover by up to {} s",
-                        self.damping_left(group)
-                    ),
-                    Risk::FailoverDue { to } => format!(
-                        "{serves}; a weighted check is not passing there, but {} has not taken over",
-                        name(to)
-                    ),
-                    Risk::WeakerStandby { next } => format!(
-                        "{serves}; {} would be elected, but may be unable to serve",
-                        name(next)
-                    ),
-                    Risk::Unverified => format!(
-                        "{serves}; its cloud calls fail, so it cannot verify or reclaim a VIP"
-                    ),
-                    Risk::ClaimsFail { master } if master == holder => {
-                        format!(
-                            "{serves}, as last seen; its cloud calls fail, so no failover is possible"
-                        )
-                    }
-                    Risk::ClaimsFail { master } => {
-                        format!(
-                            "{serves}, as last seen; the new master {} cannot claim it",
-                            name(master)
-                        )
-                    }
-                    Risk::TooFewServers => {
-                        format!("{serves}; an LVS service there has too few real servers")
-                    }
-                    Risk::NoMaster => {
-                        format!("{serves}; {} has no master yet", self.group_name(group))
-                    }
-                    Risk::Restarts => format!(
-                        "{serves}; its daemon is restarting, and failover is suspended until it returns"
-                    ),
-                }
-            }
-            Finding::CutOff { holder } => {
-                let me = name(&shared.config.me);
-                let reachable = shared.reachable_peers(now);
-                let reachability = match reachable.is_empty() {
-                    true if self.is_new(now) => {
-                        return format!("{me} has just started, and has not reached any peer yet");
-                    }
-                    true => format!("{me} cannot reach any peer"),
-                    false => {
-                        format!("{me} has no quorum: it can reach only {}", self.names(&reachable))
-                    }
-                };
-                format!("{reachability}{}", self.shown_at(group, &what, holder.as_ref()))
-            }
-            Finding::Refused { by, differs } => {
-                let (peers, me) = (self.names(by), name(&shared.config.me));
-                match differs {
-                    Mismatch::List => {
-                        format!("{me} is rejected by {peers}: it is missing from [[nodes]] there")
-                    }
-                    // If only one peer rejects this node, either of the two may be misconfigured.
-                    Mismatch::Key | Mismatch::Cluster | Mismatch::Version if by.len() == 1 => {
-                        format!("{me} and {peers} reject each other: {}", differs.describe())
-                    }
-                    Mismatch::Key | Mismatch::Cluster | Mismatch::Version => {
-                        format!("{me} is rejected by {peers}: {}", differs.describe())
-                    }
-                }
-            }
-            Finding::Ok { holder, service, next } => {
-                let serves = self.serves(&what, *holder, *service);
-                format!("{serves}; {} can take over", name(next))
-            }
-        }
-    }
-
-    fn outage(&self, group: &Group, outage: &Outage) -> String {
-        let name = |node: &NodeId| self.shared.config.name(*node);
-        let what = self.describe_vips(group);
-        match outage {
-            Outage::NotMoved { master, holder } => {
-                let does = match self.are_calls_failing(group, *master) {
-                    true => "cannot claim",
-                    false => "is claiming",
-                };
-                let claim_phrase = format!("the new master {} {does}", name(master));
-                let missing = self.name_vips(group, |it| !it.is_at(*master, self.shared.config.me));
-                let what = missing.unwrap_or(what);
-                match holder {
-                    Some(holder) => {
-                        format!(
-                            "{what} is still on {}; {claim_phrase} it",
-                            self.describe_owner(holder)
-                        )
-                    }
-                    None => format!("{claim_phrase} {what}"),
-                }
-            }
-            Outage::Failing { holder, next } => {
-                let why = self.why_failing(group, *holder);
-                // Drop the error in parentheses after the check's name, because the list of causes already shows it.
-                let why = why.split(" (").next().unwrap_or_default();
-                let unknown = self.is_untested(group, *holder);
-                let unknown = if unknown { ", so its health is unknown" } else { "" };
-                let follows = match (next, self.damping_left(group)) {
-                    (Some(next), left @ 1..) if self.master(group, self.shared.now).is_some() => {
-                        format!("{} takes over in {left} s", name(next))
-                    }
-                    _ => self.follows(group, *next),
-                };
-                format!("{} holds {what} but {why}{unknown}; {follows}", name(holder))
-            }
-            Outage::NotConfigured { holder } => {
-                format!(
-                    "{} holds {what}, but a VIP is not on a working interface there",
-                    name(holder)
-                )
-            }
-            Outage::NotForwarding { holder } => {
-                format!("{} holds {what}, but cannot forward an LVS service", name(holder))
-            }
-            Outage::ProbeFails { holder } if *holder == self.shared.config.me => {
-                // A heartbeat names a peer's alarms, but not their groups.
-                let scope = if self.groups.len() > 1 { " for at least one group" } else { "" };
-                format!(
-                    "{} has {what}, but the VIP probes from its peers fail{scope}",
-                    name(holder)
-                )
-            }
-            Outage::ProbeFails { holder } => {
-                let me = name(&self.shared.config.me);
-                format!("{} has {what}, but the VIP probe from {me} fails", name(holder))
-            }
-            Outage::NoMaster { holder, next } => {
-                let place = match holder {
-                    Some(holder) => format!("{what} is still on {}", self.describe_owner(holder)),
-                    None => format!("{} has no master", self.group_name(group)),
-                };
-                format!("{place}; {}", self.follows(group, *next))
-            }
-        }
-    }
-
     /// Why `holder` cannot serve, as a phrase that follows its name.
-    fn why_failing(&self, group: &Group, holder: NodeId) -> String {
+    pub(super) fn why_failing(&self, group: &Group, holder: NodeId) -> String {
         let obstacle = group.ineligibility(&self.shared, holder);
         let why = obstacle.map(|it| self.why_unable(group.id, holder, &it));
         why.unwrap_or_else(|| "is failing a fatal check".into())
     }
 
     /// Whether a fatal check fails because its program cannot run, which reveals nothing about the load balancer.
-    fn is_untested(&self, group: &Group, holder: NodeId) -> bool {
+    pub(super) fn is_untested(&self, group: &Group, holder: NodeId) -> bool {
         self.failing(group.id, holder).is_some_and(|failing| failing.contains(CHECK_NOT_RUNNABLE))
     }
 
@@ -219,13 +69,6 @@ impl Node {
             "flap damping: {} has failed over repeatedly within the last hour",
             self.group_name(group)
         )
-    }
-
-    fn follows(&self, group: &Group, next: Option<NodeId>) -> String {
-        match next {
-            Some(next) => format!("{} is about to take over", self.shared.config.name(next)),
-            None => self.no_successor(group),
-        }
     }
 
     /// Describes a group in which no standby is expected to serve. A standby that fails only its
@@ -621,12 +464,16 @@ impl Node {
     }
 
     /// Names all VIPs of a group, or the group if none of their IP addresses is known.
-    fn describe_vips(&self, group: &Group) -> String {
+    pub(super) fn describe_vips(&self, group: &Group) -> String {
         self.name_vips(group, |_| true).unwrap_or_else(|| self.group_name(group).into())
     }
 
     /// Formats the selected VIPs for a message: the first known IP address, and how many more are known.
-    fn name_vips(&self, group: &Group, is_selected: impl Fn(&Address) -> bool) -> Option<String> {
+    pub(super) fn name_vips(
+        &self,
+        group: &Group,
+        is_selected: impl Fn(&Address) -> bool,
+    ) -> Option<String> {
         let names = self.shared.config.group(group.id).map_or(&[][..], |it| &it.address_names);
         let selected = group.ownership.addresses.iter().filter(|(_, it)| is_selected(it));
         // The name of a secondary IP or of a layer 2 VIP is its IP address.
@@ -638,21 +485,12 @@ impl Node {
         })
     }
 
-    fn group_name(&self, group: &Group) -> &str {
+    pub(super) fn group_name(&self, group: &Group) -> &str {
         self.shared.config.group(group.id).map_or("?", |group| group.name.as_str())
     }
 
-    fn serves(&self, what: &str, holder: NodeId, service: ServiceHealth) -> String {
-        let name = self.shared.config.name(holder);
-        match service {
-            ServiceHealth::Passes => format!("{name} serves {what}"),
-            ServiceHealth::Unchecked => format!("{name} holds {what} (no health check)"),
-            ServiceHealth::Unknown => format!("{name} holds {what}"),
-        }
-    }
-
     /// Names a VIP's owner, and mentions if it is down, unreachable or outside the cluster.
-    fn describe_owner(&self, holder: &Holder) -> String {
+    pub(super) fn describe_owner(&self, holder: &Holder) -> String {
         match holder {
             Holder::Node(node) => {
                 let name = self.shared.config.name(*node);
@@ -667,31 +505,6 @@ impl Node {
                 }
             }
             Holder::Outside(id) => format!("{id}, which is not a cluster member"),
-        }
-    }
-
-    fn shown_at(&self, group: &Group, what: &str, holder: Option<&Holder>) -> String {
-        let was_master = matches!(group.role, Role::Holding(_));
-        match holder {
-            None => format!("; the owner of {what} is unknown"),
-            Some(Holder::Node(node)) if *node == self.shared.config.me => {
-                // A different node may have taken over by `until`, so only a later cloud API read shows that the VIPs
-                // are still here.
-                let until = self.shared.answered_at() + self.shared.lease() * 2;
-                let last_verified =
-                    group.ownership.addresses.values().filter_map(|it| it.verified_at).max();
-                match last_verified.is_some_and(|at| at > until) {
-                    true => format!("; the cloud reports that {what} is still on this node"),
-                    false => format!(
-                        "; {what} was on this node at the last cloud read, but may have failed over since"
-                    ),
-                }
-            }
-            Some(Holder::Node(node)) => {
-                let taken = if was_master { ", which has taken over" } else { "" };
-                format!("; the cloud reports {what} on {}{taken}", self.shared.config.name(*node))
-            }
-            Some(Holder::Outside(id)) => format!("; the cloud reports {what} on {id}"),
         }
     }
 }
