@@ -132,8 +132,8 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
         err(format_args!("warning: lvs: {warning}"));
     }
     let status = daemon.status().await;
-    service::check(config, *me, status.as_ref().ok()).await;
-    site::check(config, *me, status.as_ref().ok(), &mut findings).await;
+    let is_discovered = site::check(config, *me, status.as_ref().ok(), &mut findings).await;
+    service::check(config, *me, status.as_ref().ok(), is_discovered).await;
     if let (Ok(status), Ok(report)) = (status, daemon.check().await) {
         if let Ok((_, node)) = config.node(name) {
             machine::check_egress_routes(config, node, &mut findings).await;

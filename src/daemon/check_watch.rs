@@ -29,7 +29,20 @@ pub(super) fn spawn(
 ) -> watch::Sender<Arc<Config>> {
     let (reload, config) = watch::channel(Arc::new(config.clone()));
     let reasons = handler.reasons.clone();
-    context.spawn(watch_results(context.clone(), config.clone(), reasons, metrics.clone()));
+    let (publish, expiring) = watch::channel(Vec::new());
+    context.spawn(super::site_watch::watch_certificates(
+        context.me,
+        config.clone(),
+        Arc::clone(handler),
+        publish,
+    ));
+    context.spawn(watch_results(
+        context.clone(),
+        config.clone(),
+        reasons,
+        expiring,
+        metrics.clone(),
+    ));
     context.spawn(watch_default_routes(context.clone(), config.clone()));
     context.spawn(watch_ipv6(context.me, config.clone(), Arc::clone(handler)));
     context.spawn(super::site_watch::watch(context.me, config.clone(), Arc::clone(handler)));
@@ -41,6 +54,7 @@ async fn watch_results(
     context: Context,
     config: watch::Receiver<Arc<Config>>,
     results: FailureReasons,
+    expiring: watch::Receiver<Vec<String>>,
     metrics: Metrics,
 ) {
     let mut blind = Alarm::new(ProblemSource::HiddenProcesses, context.inputs.clone());
@@ -48,7 +62,7 @@ async fn watch_results(
     loop {
         sleep(RESULT_INTERVAL).await;
         let config = Arc::clone(&config.borrow());
-        let (mut problems, mut hidden) = (Vec::new(), Vec::new());
+        let (mut problems, mut hidden) = (expiring.borrow().clone(), Vec::new());
         for (id, check) in (0..=u8::MAX).map(CheckId).zip(config.checks_of(context.me)) {
             if results.last_run(id).is_some_and(|run| run.is_blind) {
                 hidden.push(format!(

@@ -1,6 +1,8 @@
-//! Keeps the status's warnings about the load balancer and the LAN current. They never affect an election.
+//! Keeps the status's warnings about the load balancer and the LAN current, and describes the load balancer to the
+//! health checks.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -9,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vipward_config::Config;
 use vipward_core::{NodeId, RoleName};
-use vipward_discovery::Discovery;
+use vipward_discovery::{Balancer, Discovery};
 use vipward_sys::clock;
 
 use super::admin_handler::AdminHandler;
@@ -18,6 +20,8 @@ use crate::site::{self, GapKind};
 /// How often to look for a reason to repeat the examination early.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const EXAMINATION_INTERVAL: Duration = Duration::from_secs(60);
+/// The load balancer may log each aborted handshake.
+const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Examines the site periodically, and after a change to the compared files or to this node's VIPs.
 pub(super) async fn watch(
@@ -25,6 +29,9 @@ pub(super) async fn watch(
     config: watch::Receiver<Arc<Config>>,
     handler: Arc<AdminHandler>,
 ) {
+    let initial = Arc::clone(&config.borrow());
+    discover(&initial, me, &handler).await;
+
     let (mut examined, mut due) = (None, clock::now());
     loop {
         sleep(POLL_INTERVAL).await;
@@ -32,6 +39,10 @@ pub(super) async fn watch(
         let owned = owned_vips(&config, &handler).await;
         let state = Some((handler.consistency.snapshot().map(|it| it.digest), owned.clone()));
         if state == examined && clock::now() < due {
+            // The checks need the new process soon after a restart.
+            if handler.reasons.balancer().is_some_and(|it| !is_running(&it)) {
+                discover(&config, me, &handler).await;
+            }
             continue;
         }
         (examined, due) = (state, clock::now() + EXAMINATION_INTERVAL);
@@ -41,7 +52,7 @@ pub(super) async fn watch(
             warnings.clear(); // The new master may have replied.
         }
 
-        warnings.extend(spawn_blocking(move || gaps(&config, me)).await.unwrap_or_default());
+        warnings.extend(discover(&config, me, &handler).await);
         *handler.site_warnings.lock().unwrap_or_else(PoisonError::into_inner) = warnings;
     }
 }
@@ -58,13 +69,53 @@ async fn owned_vips(config: &Config, handler: &AdminHandler) -> Vec<IpAddr> {
     groups.flat_map(|it| it.current_addresses()).filter_map(|(_, address)| address.ip()).collect()
 }
 
-fn gaps(config: &Config, me: NodeId) -> Vec<String> {
-    if config.consistency.files.is_empty() && config.groups.iter().all(|it| it.seamless.is_none()) {
+/// Describes the load balancer to the health checks, and returns the gaps. If it is not running, the last description stays.
+async fn discover(config: &Arc<Config>, me: NodeId, handler: &AdminHandler) -> Vec<String> {
+    let has_bridge = config.groups.iter().any(|it| it.seamless.is_some());
+    if config.consistency.files.is_empty() && !has_bridge && config.checks_of(me).next().is_none() {
         return Vec::new();
     }
 
-    let found = Discovery::run();
-    let gaps =
-        site::monitored(config, me, &found).into_iter().flat_map(|it| site::gaps(config, me, it));
-    gaps.filter(|it| it.kind != GapKind::Accepted).map(|it| it.message).collect()
+    let (config, checks) = (Arc::clone(config), handler.reasons.clone());
+    let examination = spawn_blocking(move || {
+        let found = Discovery::run();
+        let Some(balancer) = site::monitored(&config, me, &found) else { return Vec::new() };
+        checks.set_balancer(balancer.clone());
+
+        let gaps = site::gaps(&config, me, balancer).into_iter();
+        gaps.filter(|it| it.kind != GapKind::Accepted).map(|it| it.message).collect()
+    });
+    examination.await.unwrap_or_default()
+}
+
+/// Publishes warnings about the certificates that no HTTPS check reports.
+pub(super) async fn watch_certificates(
+    me: NodeId,
+    config: watch::Receiver<Arc<Config>>,
+    handler: Arc<AdminHandler>,
+    expiring: watch::Sender<Vec<String>>,
+) {
+    let (mut examined, mut due) = (Vec::new(), clock::now());
+    loop {
+        if let Some(balancer) = handler.reasons.balancer()
+            && is_running(&balancer)
+            && (balancer.listeners != examined || clock::now() >= due)
+        {
+            let checks: Vec<_> = config.borrow().checks_of(me).cloned().collect();
+            let survey = site::certificates::survey(&balancer.listeners, &[], &checks).await;
+
+            let interval = if survey.expiring.is_empty() {
+                CERTIFICATE_INTERVAL
+            } else {
+                EXAMINATION_INTERVAL
+            };
+            (examined, due) = (balancer.listeners.clone(), clock::now() + interval);
+            expiring.send_replace(survey.expiring);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn is_running(balancer: &Balancer) -> bool {
+    Path::new(&format!("/proc/{}", balancer.pid)).exists()
 }

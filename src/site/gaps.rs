@@ -79,6 +79,16 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
         }));
     }
 
+    let passwords: Vec<_> = files.referenced.iter().filter(|it| !is_compared(it)).collect();
+    let is_chosen = settings.files.is_empty() || passwords.iter().all(|it| patterns.excludes(it));
+    gaps.extend(list(&passwords).map(|paths| {
+        let kind = if is_chosen { GapKind::Accepted } else { GapKind::Partial };
+        kind.with(&format!(
+            "{name} reads passwords from {paths}, which vipward does not compare, so a failover can restore a removed \
+             user's access; list it in `consistency.files` and `consistency.digest_only` on every node"
+        ))
+    }));
+
     let written: Vec<PathBuf> = files.written.iter().map(PathBuf::from).collect();
     let compared: Vec<_> = written.iter().filter(|it| it.is_file() && is_compared(it)).collect();
     gaps.extend(list(&compared).map(|paths| {

@@ -1,13 +1,14 @@
 //! Relates `vipward.toml` to the load balancer that is really running. `init`, `import`, `check` and the daemon share
 //! this view, so that they report the same gaps.
 
+pub(crate) mod certificates;
 mod conflicts;
 mod gaps;
 mod traffic;
 
 pub(crate) use conflicts::{conflicts_as_owner, conflicts_on_lan};
 pub(crate) use gaps::{GapKind, gaps};
-pub(crate) use traffic::{Ports, destinations, port_ranges};
+pub(crate) use traffic::{Ports, client_address, destinations, local_addresses, port_ranges};
 use vipward_config::{Check, CheckKind, Config};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery};

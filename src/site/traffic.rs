@@ -1,11 +1,12 @@
 //! Finds the listeners that receive the traffic of a group's VIPs.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use vipward_config::{Address, Config, Group};
 use vipward_core::NodeId;
 use vipward_discovery::{Listener, Purpose};
+use vipward_sys::netlink::Netlink;
 
 /// The addresses at which the group's clients arrive on the node `me`. A cloud translates an Elastic IP to a private
 /// address, which by default is the node's own.
@@ -74,4 +75,23 @@ pub(crate) fn port_ranges(ports: &BTreeSet<u16>) -> Vec<String> {
         _ => run.iter().map(u16::to_string).collect(),
     })
     .collect()
+}
+
+/// This host's addresses, except those that only it or its link can reach.
+pub(crate) async fn local_addresses() -> Vec<IpAddr> {
+    let snapshot = async { Netlink::open()?.snapshot().await }.await.unwrap_or_default();
+    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    snapshot
+        .addresses
+        .iter()
+        .map(|it| it.ip)
+        .filter(|ip| !ip.is_loopback() && !is_link_local(ip))
+        .collect()
+}
+
+/// Where this host can reach a listener as a client would. Access rules often treat loopback differently.
+pub(crate) fn client_address(listener: &Listener, local: &[IpAddr]) -> Option<SocketAddr> {
+    let own = local.iter().find(|ip| listener.accepts(**ip));
+    own.map(|ip| SocketAddr::new(*ip, listener.address.port()))
+        .or_else(|| listener.loopback_address())
 }

@@ -1,6 +1,7 @@
 //! `init`, `import`, `check --cloud` and `status` beside a real nginx or HAProxy, on a LAN in a network namespace.
 
 use std::fs;
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -100,6 +101,9 @@ impl Node {
     }
 
     fn stop(&mut self) {
+        if self.balancer.is_some() {
+            self.signal_workers("CONT");
+        }
         let Some(balancer) = self.balancer.take() else { return };
         let pid = balancer.id();
 
@@ -140,14 +144,45 @@ impl Node {
         self.run("check --cloud --config ROOT/vipward.toml")
     }
 
+    fn start_daemon(&self) -> Process {
+        let daemon = command(["run", "--config", &self.expand("ROOT/vipward.toml")], &ENVIRONMENT);
+        Process::spawn(daemon, &self.directory.path().join("daemon.log"))
+    }
+
     /// Runs the daemon until its status contains `text`.
     fn wait_for_status(&self, text: &str) {
-        let daemon = command(["run", "--config", &self.expand("ROOT/vipward.toml")], &ENVIRONMENT);
-        let _daemon = Process::spawn(daemon, &self.directory.path().join("daemon.log"));
+        let _daemon = self.start_daemon();
         wait_until(text, || {
             std::thread::sleep(std::time::Duration::from_millis(500));
             self.run("status --socket ROOT/socket").stdout.contains(text)
         });
+    }
+
+    fn wait_for_log(&self, text: &str) {
+        wait_until(text, || {
+            fs::read_to_string(self.expand("ROOT/daemon.log")).unwrap().contains(text)
+        });
+    }
+
+    /// Waits until the last run of the daemon's first check has the failure `reason`, or has passed.
+    fn wait_for_check(&self, reason: Option<&str>) {
+        wait_until(reason.unwrap_or("the check passes"), || {
+            std::thread::sleep(std::time::Duration::from_millis(200));
+            let status = self.run("status --json --socket ROOT/socket").stdout;
+            let check = &serde_json::from_str::<serde_json::Value>(&status).unwrap_or_default()["checks"]
+                [0];
+            match reason {
+                Some(reason) => check["reason"].to_string().contains(reason),
+                None => check["state"] == "passing" && check["reason"].is_null(),
+            }
+        });
+    }
+
+    fn signal_workers(&self, signal: &str) {
+        let pid = self.balancer.as_ref().unwrap().id();
+        self.shell(&format!(
+            "for it in $(cat /proc/{pid}/task/{pid}/children); do kill -{signal} $it; done"
+        ));
     }
 
     #[track_caller]
@@ -251,7 +286,7 @@ fn a_listener_that_cannot_be_checked_safely_gets_no_fatal_request() {
     on_node(|node| {
         let counter = "bind :80\n stick-table type ip size 1k store http_err_rate(1m)\n tcp-request connection track-sc0 src";
         for (frontend, reason) in [
-            ("bind :80\n maxconn 5", "maxconn 5"),
+            ("bind :3306\n mode tcp", "passes every connection to a backend"),
             (counter, "limits for each client"),
             ("bind 10.0.1.60:80", "10.0.1.60:80 on every node"),
         ] {
@@ -262,7 +297,7 @@ fn a_listener_that_cannot_be_checked_safely_gets_no_fatal_request() {
             assert_eq!(file.matches("fatal = true").count(), 1, "{file}");
 
             let (printed, _) =
-                output.split_once("to HAProxy:\n").unwrap().1.split_once("and this check").unwrap();
+                output.split_once("to HAProxy:\n").unwrap().1.split_once("and reload").unwrap();
             node.start_haproxy(&(site + printed));
             let (_, file) = node.init(LAN);
             node.assert_has(&file, &["127.0.0.1:8405", "[400] }\nfatal = true"]);
@@ -295,20 +330,32 @@ fn requests_are_adapted_to_the_listener_or_refused() {
 
         node.start_haproxy("frontend database\n mode tcp\n bind :5432");
         let (output, file) = node.init(LAN);
-        node.assert_has(&(output + &file), &["the probe was omitted", "tcp = \"127.0.0.1:5432\""]);
+        node.assert_has(
+            &(output + &file),
+            &["no HTTP service was found on TCP 5432", "tcp = \"127.0.0.1:5432\""],
+        );
     });
 }
 
 #[test]
-fn a_private_file_is_excluded_only_if_it_is_not_parsed() {
+fn a_private_file_is_excluded_only_if_it_is_not_used() {
     on_node(|node| {
-        node.start_nginx("server { listen 80; return 200; }");
+        node.start_nginx("server { listen 80; auth_basic_user_file users; return 200; }");
+        node.shell("install -m 640 /dev/null ROOT/conf/users");
         node.shell("chmod 600 ROOT/conf/main; install -m 600 /dev/null ROOT/conf/notes");
 
         let (output, file) = node.init(LAN);
-        node.assert_has(&file, &["digest_only = [\"ROOT/conf/main\"]", "\"!ROOT/conf/notes\""]);
+        node.assert_has(
+            &file,
+            &["digest_only = [\"ROOT/conf/main\", \"ROOT/conf/users\"]", "\"!ROOT/conf/notes\""],
+        );
         node.assert_has(&output, &["cannot read ROOT/conf/main", "read-files.conf"]);
-        assert!(!file.contains(&node.expand("!ROOT/conf/main")), "{file}");
+        for used in ["!ROOT/conf/main", "!ROOT/conf/users"] {
+            assert!(!file.contains(&node.expand(used)), "{file}");
+        }
+
+        let excluded = node.check(&file.replace("conf/notes", "conf/users"));
+        node.assert_has(&excluded.stderr, &["reads passwords from ROOT/conf/users"]);
     });
 }
 
@@ -328,6 +375,12 @@ fn check_names_a_host_that_answers_for_the_vip() {
             "10.0.1.60 is already in use at the MAC address 02:00:00:00:99:01",
             "fd00::60 is already in use",
         ];
+        node.assert_has(&node.check(&file).stderr, &expected);
+
+        // The master has the VIPs itself.
+        node.shell(
+            "ip address add 10.0.1.60/24 dev eth0; ip address add fd00::60/64 dev eth0 nodad",
+        );
         node.assert_has(&node.check(&file).stderr, &expected);
     });
 }
@@ -353,5 +406,124 @@ fn an_import_uses_the_running_load_balancer_only_on_a_node() {
 
         let elsewhere = node.run(&format!("{import} --link a=10.0.1.15")).stdout;
         assert!(elsewhere.contains("[[groups]]") && !elsewhere.contains("nginx"), "{elsewhere}");
+    });
+}
+
+#[test]
+fn the_printed_health_listener_needs_no_change_to_the_settings() {
+    on_node(|node| {
+        let site = "frontend database\n mode tcp\n bind 10.0.1.60:5432\n";
+        node.start_haproxy(site);
+        let (output, file) = node.init(LAN);
+        let (printed, _) =
+            output.split_once("to HAProxy:\n").unwrap().1.split_once("and reload").unwrap();
+
+        node.start_haproxy(&format!("{site}{printed}"));
+        node.configure(&file);
+        let _daemon = node.start_daemon();
+        node.wait_for_check(None);
+
+        node.signal_workers("STOP");
+        node.wait_for_check(Some("the health listener on 127.0.0.1:8405"));
+
+        node.start_haproxy(site);
+        node.wait_for_check(None);
+    });
+}
+
+#[test]
+fn a_full_haproxy_passes_its_check_unless_it_is_frozen() {
+    on_node(|node| {
+        node.start_haproxy(
+            "frontend web\n bind :80\nbackend active\n server a 127.0.0.1:1 check inter 1s",
+        );
+        node.configure(&node.init(LAN).1);
+
+        let _clients: Vec<_> =
+            (0..110).map(|_| TcpStream::connect("10.0.1.10:80").unwrap()).collect();
+        let _daemon = node.start_daemon();
+        node.wait_for_log("because of maxconn");
+        node.wait_for_check(None);
+
+        node.signal_workers("STOP");
+        node.wait_for_check(Some("timed out"));
+    });
+}
+
+#[test]
+fn a_certificate_is_monitored_without_http_or_a_client_certificate() {
+    on_node(|node| {
+        let mut expired = rcgen::CertificateParams::default();
+        expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        node.write("old.pem", &(expired.self_signed(&key).unwrap().pem() + &key.serialize_pem()));
+
+        let backend = std::net::TcpListener::bind("127.0.0.1:1883").unwrap();
+        backend.set_nonblocking(true).unwrap();
+        node.start_haproxy(
+            "listen queue\n mode tcp\n bind :8883 accept-proxy ssl crt ROOT/old.pem\n server a 127.0.0.1:1883
+             frontend api\n bind :443 ssl crt ROOT/old.pem ca-file ROOT/site.pem verify required",
+        );
+
+        let (output, file) = node.init(LAN);
+        node.assert_has(&output, &["monitored on port 443, 8883", "on port 443 expired"]);
+        assert!(!node.check(&file).stderr.contains("HTTPS check"));
+        node.wait_for_status("8883");
+        assert!(backend.accept().is_err(), "a handshake has reached the backend");
+    });
+}
+
+#[test]
+fn the_probe_prefers_a_request_that_reaches_a_backend() {
+    on_node(|node| {
+        let site = "server_name shop.example; ssl_certificate ROOT/site.pem; ssl_certificate_key ROOT/site.pem;
+                    location / { proxy_pass http://127.0.0.1:81; }";
+        for (default, listen, expected) in [
+            (
+                "301 https://$host",
+                "443 ssl",
+                "https://10.0.1.60:443/, which tests the VIP and the route",
+            ),
+            (
+                "200",
+                "80",
+                "http://10.0.1.60:80/ as shop.example, which tests the VIP and the route",
+            ),
+            ("403", "9000", "http://10.0.1.60:80/, which tests the VIP but no backend"),
+        ] {
+            node.start_nginx(&format!(
+                "server {{ listen {listen}; {site} }} server {{ listen 80 default_server; return {default}; }}
+                 server {{ listen 127.0.0.1:81; return 200; }}"
+            ));
+            node.assert_has(&node.init(LAN).0, &[expected]);
+        }
+    });
+}
+
+#[test]
+fn a_relative_path_that_only_root_can_resolve_is_reported_as_unknown() {
+    on_node(|node| {
+        node.start_haproxy("frontend web\n bind :80");
+        node.start("/usr/bin/env", "-C ROOT /usr/sbin/haproxy -W -f conf/main -p ROOT/pid");
+        node.configure(&node.init(LAN).1);
+
+        // Without capabilities, even root cannot read the working directory of a process that has them.
+        let program = command(["check"], &ENVIRONMENT).get_program().to_owned();
+        let mut check = Command::new("setpriv");
+        check.args(["--bounding-set=-all", "--inh-caps=-all"]).arg(program).envs(ENVIRONMENT);
+        check.args(["check", "--cloud", "--config", &node.expand("ROOT/vipward.toml")]);
+
+        let warnings = String::from_utf8(check.output().unwrap().stderr).unwrap();
+        node.assert_has(&warnings, &["the relative path conf/main", "the listeners are unknown"]);
+    });
+}
+
+#[test]
+fn a_renamed_nginx_is_found_by_its_title() {
+    on_node(|node| {
+        node.start_nginx("server { listen 80; return 200; }");
+        node.shell("ln -s /usr/sbin/nginx ROOT/edge");
+        node.start(&node.expand("ROOT/edge"), "-p ROOT -c conf/main");
+        node.assert_has(&node.init(LAN).1, &["process = \"edge\"", "ROOT/sites/*.conf"]);
     });
 }

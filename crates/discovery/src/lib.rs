@@ -8,6 +8,7 @@
 //! temporary directories and query DNS, and the unprivileged daemon could not run it. The files are those on disk, which
 //! the next reload will load. The listeners are those that the kernel has now.
 
+mod activity;
 mod balancer;
 mod files;
 mod haproxy;
@@ -24,9 +25,11 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 
+pub use activity::Activity;
 pub use balancer::Balancer;
 pub use files::{Files, is_private};
-pub use listener::{Frontend, Listener, Protocol, Purpose, Site};
+pub use listener::{Frontend, HEALTH_LISTENER, Listener, Protocol, Purpose, Site};
+pub use reader::read_regular_file;
 pub use vipward_manifest::Proxy;
 
 const TIME_LIMIT: Duration = Duration::from_secs(20);

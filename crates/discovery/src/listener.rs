@@ -1,7 +1,10 @@
 //! A listening socket, and what the configuration specifies for its connections.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
+
+/// The name of the HAProxy frontend, or of the nginx server, that an operator adds for vipward's health checks.
+pub const HEALTH_LISTENER: &str = "vipward-health";
 
 /// An open socket of the load balancer.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -19,6 +22,15 @@ impl Listener {
         let own = self.address.ip();
         let has_family = own.is_ipv4() == ip.is_ipv4() || own.is_ipv6() && !self.frontend.ipv6_only;
         own == ip || own.is_unspecified() && has_family
+    }
+
+    /// Where a check can reach the socket. Only a loopback address is the same on every node, with or without the VIP.
+    #[must_use]
+    pub fn loopback_address(&self) -> Option<SocketAddr> {
+        let candidates =
+            [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), self.address.ip()];
+        let ip = candidates.into_iter().find(|ip| ip.is_loopback() && self.accepts(*ip))?;
+        Some(SocketAddr::new(ip, self.address.port()))
     }
 
     /// Whether this is a TCP socket.
@@ -43,6 +55,10 @@ pub struct Frontend {
     pub ipv6_only: bool,
     /// The servers, in the order of the configuration.
     pub sites: Vec<Site>,
+    /// Whether the listener is named [`HEALTH_LISTENER`].
+    pub is_health_listener: bool,
+    /// Whether the configuration passes a request for `/` to a backend, if the request has no known server name.
+    pub forwards_by_default: bool,
     /// Whether HAProxy has no backend for a request that matches no rule, and responds with status 503.
     pub lacks_default_backend: bool,
     /// HAProxy's `maxconn`, if this frontend can be full while others still accept connections.
@@ -86,6 +102,8 @@ pub struct Site {
     pub name: String,
     /// The certificate as the configuration names it, if the server has its own.
     pub certificate: Option<String>,
+    /// Whether the configuration passes a request for `/` to a backend. An access rule may still intercept it.
+    pub forwards: bool,
 }
 
 impl Site {
@@ -101,8 +119,11 @@ impl Site {
                 && !label.starts_with('-')
                 && label.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
         };
-        (name.len() < 254 && name.split('.').all(is_label))
-            .then(|| Self { name, certificate: certificate.map(str::to_owned) })
+        (name.len() < 254 && name.split('.').all(is_label)).then(|| Self {
+            name,
+            certificate: certificate.map(str::to_owned),
+            forwards: false,
+        })
     }
 }
 
@@ -113,6 +134,8 @@ pub(crate) struct Declared {
     pub(crate) ip: Option<IpAddr>,
     pub(crate) ports: RangeInclusive<u16>,
     pub(crate) frontend: Frontend,
+    /// Whether the directive has nginx's `default_server`.
+    pub(crate) is_default: bool,
 }
 
 impl Declared {
@@ -123,6 +146,11 @@ impl Declared {
             host => host.parse().ok(),
         };
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-        Some(Self { ip, ports: first.parse().ok()?..=last.parse().ok()?, frontend })
+        Some(Self {
+            ip,
+            ports: first.parse().ok()?..=last.parse().ok()?,
+            frontend,
+            is_default: false,
+        })
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the main processes of load balancers in `/proc`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -45,24 +45,45 @@ pub(crate) fn family(name: &str) -> Option<Proxy> {
 
 /// The main processes: first those of root, and among them the newest first. An old one lingers after an upgrade.
 pub(crate) fn main_processes() -> Vec<Process> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let stats = pids.filter_map(|pid| Stat::from_read(text(pid, "stat").as_bytes()).ok());
-    let mut stats: Vec<Stat> = stats.filter(|it| family(&it.comm).is_some()).collect();
-    stats.sort_by_key(|it| Reverse(it.starttime));
+    let stats = all_stats();
+
+    // Reading the command line of a hung process can block, so an unknown name needs a worker as evidence.
+    let parents: BTreeSet<_> = stats.iter().map(|it| (it.ppid, &it.comm)).collect();
+    let candidates = stats
+        .iter()
+        .filter(|it| family(&it.comm).is_some() || parents.contains(&(it.pid, &it.comm)));
 
     let mut processes: Vec<Process> =
-        stats.iter().filter_map(|it| Process::read(it, &stats)).collect();
+        candidates.filter_map(|it| Process::read(it, &stats)).collect();
     processes.sort_by_key(|it| it.uid != 0);
     processes
+}
+
+/// Every visible process, the newest first.
+pub(crate) fn all_stats() -> Vec<Stat> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let mut stats: Vec<Stat> =
+        pids.filter_map(|pid| Stat::from_read(text(pid, "stat").as_bytes()).ok()).collect();
+
+    stats.sort_by_key(|it| Reverse((it.starttime, it.pid)));
+    stats
 }
 
 impl Process {
     /// Returns `None` for a worker, or for a tool with a similar name.
     fn read(stat: &Stat, all: &[Stat]) -> Option<Self> {
-        let proxy = family(&stat.comm)?;
+        let workers = all.iter().filter(|it| it.ppid == stat.pid && it.comm == stat.comm);
+        let children: Vec<i32> = workers.map(|it| it.pid).collect();
+
         let line = text(stat.pid, "cmdline");
         let line = line.trim_end_matches('\0');
+
+        // nginx keeps its title if the program is renamed.
+        let proxy = family(&stat.comm).or_else(|| {
+            let (title, _) = line.split_once(MASTER_TITLE)?;
+            family(title).filter(|_| !title.contains(['\0', ' ']))
+        })?;
         let words: Vec<&str> = match proxy {
             Proxy::Nginx => line.split_once(MASTER_TITLE)?.1.split_whitespace().collect(),
             Proxy::Haproxy => line.split('\0').collect(),
@@ -88,7 +109,7 @@ impl Process {
             uid: second_value("Uid:")?,
             gid: second_value("Gid:")?,
             words: words.into_iter().map(str::to_owned).collect(),
-            children: all.iter().filter(|it| it.ppid == stat.pid).map(|it| it.pid).collect(),
+            children,
             has_own_pid_namespace: second_value("NSpid:").is_some(),
         })
     }
@@ -123,6 +144,13 @@ impl Process {
         fs::read_link(self.path("cwd")).unwrap_or_else(|_| "/".into())
     }
 
+    /// Whether `path` is relative to a hidden working directory, which is evidently not that of a systemd service.
+    pub(crate) fn cannot_resolve(&self, path: &Path) -> bool {
+        path.is_relative()
+            && fs::read_link(self.path("cwd")).is_err()
+            && !Path::new("/").join(path).exists()
+    }
+
     /// The initial environment, which is empty if it is hidden.
     pub(crate) fn environment(&self) -> BTreeMap<String, String> {
         let text = text(self.pid, "environ");
@@ -149,7 +177,7 @@ pub(crate) fn read_pid_file(path: &Path) -> io::Result<Option<i32>> {
 }
 
 /// A file of a process, which is empty if the process is hidden or has exited.
-fn text(pid: i32, file: &str) -> String {
+pub(crate) fn text(pid: i32, file: &str) -> String {
     let bytes = fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
 }

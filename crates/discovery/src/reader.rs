@@ -79,6 +79,14 @@ impl Reader {
         }
     }
 
+    /// Records that `path` cannot be resolved, because only root may read a process's working directory.
+    pub(crate) fn report_relative(&mut self, path: &str) {
+        self.report(format!(
+            "it was started with the relative path {path}, which only root can resolve; start it with an absolute path, \
+             so that vipward's daemon can examine it"
+        ));
+    }
+
     fn report_unreadable(&mut self, path: &Path, error: &io::Error) {
         self.report(format!("cannot read {}: {error}", path.display()));
     }
@@ -95,7 +103,7 @@ impl Reader {
 }
 
 /// Reads a file of limited size. A pipe or a device is not opened, because that could block.
-pub(crate) fn read_regular_file(path: &Path) -> io::Result<String> {
+pub fn read_regular_file(path: &Path) -> io::Result<String> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }

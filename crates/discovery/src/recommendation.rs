@@ -16,6 +16,10 @@ const MAX_SUBDIRECTORIES: usize = 50;
 const MAX_COMPARED: usize = 32;
 const MAX_LISTED: usize = 8;
 const CERTIFICATE_NAMES: &str = "*.{crt,cer,csr,der,ocsp,p12,pfx}";
+/// The names of manual backups, such as `nginx.conf.20261229`. They are less certain than the usual leftovers, so they
+/// are excluded only where discovery shows that the load balancer does not read them.
+const BACKUP_NAMES: &str =
+    "*{.conf[._-]*[0-9],.cfg[._-]*[0-9],[._-]20[0-9][0-9][01-]*[0-9],.backup,.bkp,[_-]bak}";
 
 impl Files {
     /// The patterns that compare these files; `None` if no file is known. Blocks.
@@ -49,12 +53,21 @@ impl Files {
         Some(patterns)
     }
 
-    fn inputs(&self) -> impl Iterator<Item = &PathBuf> {
+    /// The files that determine what the load balancer serves, except keys and certificates.
+    pub fn inputs(&self) -> impl Iterator<Item = &PathBuf> {
         self.parsed.iter().chain(&self.referenced)
     }
 
     fn compare_directory(&self, proxy: Proxy, root: &Path) -> Recommendation {
-        let mut patterns = Recommendation::for_directory(root, &self.subdirectories(proxy, root));
+        let subdirectories = self.subdirectories(proxy, root);
+        let mut patterns = Recommendation::for_directory(root, &subdirectories);
+
+        let names: Vec<_> = subdirectories.iter().map(|it| literal_pattern(it)).collect();
+        let base = literal_pattern(root);
+        patterns.leftovers.push(format!("!{base}/{BACKUP_NAMES}"));
+        if !names.is_empty() {
+            patterns.leftovers.push(format!("!{base}/{}/{BACKUP_NAMES}", alternatives(&names)));
+        }
 
         // A directory of certificates may also contain configuration, such as ssl/options.conf.
         for exclusion in

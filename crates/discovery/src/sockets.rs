@@ -43,7 +43,10 @@ fn frontend(address: SocketAddr, is_udp: bool, declared: &[Declared]) -> Option<
     });
 
     let mut merged = matching.next()?.frontend.clone();
-    for Declared { frontend, .. } in matching {
+    for Declared { frontend, is_default, .. } in matching {
+        if *is_default {
+            merged.forwards_by_default = frontend.forwards_by_default;
+        }
         merged.purpose = merged.purpose.min(frontend.purpose);
         merged.tls |= frontend.tls;
         merged.proxy_protocol |= frontend.proxy_protocol;

@@ -18,6 +18,8 @@ pub struct TcpSocket {
     pub state: TcpState,
     /// The bytes sent or queued but not yet acknowledged. A FIN counts as one.
     pub unacknowledged: u32,
+    /// The bytes that have not been read, or the connections that a listener has not accepted.
+    pub waiting: u32,
 }
 
 /// The IPv4 and IPv6 sockets of this network namespace.
@@ -35,10 +37,18 @@ pub fn sockets() -> io::Result<impl Iterator<Item = io::Result<TcpSocket>>> {
 ///
 /// If a table cannot be read.
 pub fn listeners() -> io::Result<Vec<SocketAddr>> {
+    Ok(listening_sockets()?.iter().map(|it| it.local).collect())
+}
+
+/// Like [`listeners`], with the length of each accept queue.
+///
+/// # Errors
+///
+/// If a table cannot be read.
+pub fn listening_sockets() -> io::Result<Vec<TcpSocket>> {
     let is_connection =
         |it: &io::Result<TcpSocket>| it.as_ref().is_ok_and(|it| it.state != TcpState::Listen);
-    let listeners = tables()?.flat_map(|table| parse(table).take_while(|it| !is_connection(it)));
-    listeners.map(|socket| Ok(socket?.local)).collect()
+    tables()?.flat_map(|table| parse(table).take_while(|it| !is_connection(it))).collect()
 }
 
 fn tables() -> io::Result<impl Iterator<Item = BufReader<File>>> {
@@ -55,8 +65,14 @@ fn parse_line(line: &str) -> Option<TcpSocket> {
     let mut fields = line.split_ascii_whitespace().skip(1);
     let (local, remote) = (parse_address(fields.next()?)?, parse_address(fields.next()?)?);
     let state = TcpState::from_u8(u8::from_str_radix(fields.next()?, 16).ok()?)?;
-    let unacknowledged = u32::from_str_radix(fields.next()?.split_once(':')?.0, 16).ok()?;
-    Some(TcpSocket { local, remote, state, unacknowledged })
+    let mut queues = fields.next()?.split(':').map(|it| u32::from_str_radix(it, 16).ok());
+    Some(TcpSocket {
+        local,
+        remote,
+        state,
+        unacknowledged: queues.next()??,
+        waiting: queues.next()??,
+    })
 }
 
 /// The kernel prints an address as 32-bit words in native byte order.

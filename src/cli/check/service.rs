@@ -12,7 +12,12 @@ use super::super::print::err;
 
 /// Warns about checks that connect to a VIP, and about certificates. Only a running daemon's `status` has the
 /// addresses of Elastic IPs.
-pub(super) async fn check(config: &Config, me: NodeId, status: Option<&StatusDocument>) {
+pub(super) async fn check(
+    config: &Config,
+    me: NodeId,
+    status: Option<&StatusDocument>,
+    is_discovered: bool,
+) {
     let addresses = status.iter().flat_map(|it| &it.groups).flat_map(|group| &group.addresses);
     let read = addresses.filter_map(|it| it.address.as_ref()?.parse().ok());
     let vips: Vec<IpAddr> = config.vips().chain(read).collect();
@@ -23,7 +28,7 @@ pub(super) async fn check(config: &Config, me: NodeId, status: Option<&StatusDoc
             err(format_args!("warning: {warning}"));
         }
     }
-    for warning in certificate_warnings(config, me).await {
+    for warning in certificate_warnings(config, me, is_discovered).await {
         err(format_args!("warning: {warning}"));
     }
     let alarms = status.iter().flat_map(|it| &it.alarms);

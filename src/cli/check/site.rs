@@ -6,8 +6,9 @@ use vipward_admin::api::StatusDocument;
 use vipward_config::{Config, Group};
 use vipward_core::NodeId;
 use vipward_discovery::{Balancer, Discovery};
+use vipward_host::checks::health_listener;
 use vipward_host::consistency::Settings;
-use vipward_manifest::{EntryName, ExternalInputs, Scanner, printable};
+use vipward_manifest::{EntryName, ExternalInputs, Patterns, Scanner, printable};
 use vipward_sys::http::HttpClient;
 
 use super::Findings;
@@ -15,31 +16,52 @@ use crate::cli::fit;
 use crate::cli::print::err;
 use crate::site::{self, GapKind};
 
+const PACKAGE_FILES: [&str; 2] = ["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
+
+/// Returns whether the load balancer's listeners were discovered.
 pub(super) async fn check(
     config: &Config,
     me: NodeId,
     status: Option<&StatusDocument>,
     findings: &mut Findings,
-) {
+) -> bool {
     let groups: Vec<&Group> = config.groups.iter().filter(|it| it.includes(me)).collect();
     if groups.is_empty() {
-        return;
+        return false;
     }
 
     let found = spawn_blocking(Discovery::run).await.unwrap_or_default();
     let mut errors = Vec::from_iter(ineffective_comparison(config, me));
     let mut warnings = site::conflicts_on_lan(config, me).await;
 
-    if let Some(balancer) = site::monitored(config, me, &found) {
+    let balancer = site::monitored(config, me, &found);
+    if let Some(balancer) = balancer {
         findings.good(format_args!("load balancer: {}", fit::headline(balancer)));
         warnings.extend(fit::incomplete(balancer));
         for gap in site::gaps(config, me, balancer) {
             let list = if gap.kind == GapKind::Ineffective { &mut errors } else { &mut warnings };
             list.push(gap.message);
         }
+
+        for check in config.checks_of(me) {
+            if let Some(address) = health_listener(check, balancer) {
+                findings.good(format_args!(
+                    "health listener: the daemon tests {address} with check {}",
+                    check.name
+                ));
+            }
+        }
+
+        let destinations: Vec<_> =
+            groups.iter().flat_map(|it| site::destinations(config, it, me)).collect();
+        let survey = site::certificates::survey(&balancer.listeners, &destinations, &[]).await;
+        warnings.extend(survey.expiring.into_iter().chain(survey.unmonitored));
+
         for group in groups {
             warnings.extend(try_probe(config, group, me, balancer, findings).await);
         }
+    } else if let Some(problem) = unused_files(config, &found).filter(|_| errors.is_empty()) {
+        errors.push(problem);
     } else if !config.consistency.files.is_empty() {
         warnings.push(format!(
             "the load balancer's files and listeners are unknown: {}",
@@ -57,6 +79,22 @@ pub(super) async fn check(
 
     warnings.iter().for_each(|it| err(format_args!("warning: {it}")));
     errors.iter().for_each(|it| findings.problem(it));
+    balancer.is_some_and(|it| !it.listeners.is_empty())
+}
+
+/// An error if a package's default configuration is compared, although nothing suggests that a process uses it. A pid
+/// file is the operator's evidence for a program that discovery does not recognize.
+fn unused_files(config: &Config, found: &Discovery) -> Option<String> {
+    if !found.unknown.is_empty() || config.consistency.pid_file.is_some() {
+        return None;
+    }
+
+    let patterns = Patterns::parse(&config.consistency.files).ok()?;
+    let main = PACKAGE_FILES.into_iter().find(|it| patterns.matches(it.as_ref()))?;
+    Some(format!(
+        "[consistency] compares {main}, but no running nginx or HAProxy uses that file; start the load balancer, or \
+         set `consistency.files` and `consistency.applied.pid_file` to its real paths"
+    ))
 }
 
 /// Why `[consistency]` could not detect a missed change, whichever software the load balancer is.
@@ -86,11 +124,17 @@ async fn try_probe(
 ) -> Option<String> {
     let (probe, name) = (group.probe.as_ref()?, &group.name);
     let (destinations, port) = (site::destinations(config, group, me), probe.target.port());
-    let local = fit::local_addresses().await;
+    let local = site::local_addresses().await;
+
+    if balancer.listeners.is_empty() && !balancer.unknown.is_empty() {
+        return Some(format!(
+            "probe of group {name}: not tested, because the listeners are unknown; run this command as root"
+        ));
+    }
 
     let listeners = balancer.listeners.iter().filter(|it| it.is_tcp() && it.address.port() == port);
     let mut listeners = listeners.filter(|it| destinations.iter().any(|ip| it.accepts(*ip)));
-    let Some(address) = listeners.find_map(|it| fit::client_address(it, &local)) else {
+    let Some(address) = listeners.find_map(|it| site::client_address(it, &local)) else {
         return Some(format!(
             "probe of group {name}: not tested, because no known listener on port {port} is reachable without the VIP"
         ));
@@ -108,4 +152,29 @@ async fn try_probe(
     Some(format!(
         "probe of group {name}: fails on {address}: {why}; if the site is working, set `host` or `status` in `probe.http`"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use vipward_test_support::sample_config::config_with;
+
+    use super::*;
+
+    #[test]
+    fn a_packages_files_are_unused_unless_a_hidden_process_or_a_pid_file_may_explain_them() {
+        let mut config =
+            vipward_config::parse(&config_with("/healthz", "/"), "vipward.toml").unwrap();
+        config.consistency.files = vec!["/etc/nginx/**/*".into()];
+        config.consistency.pid_file = None;
+        assert!(unused_files(&config, &Discovery::default()).is_some());
+
+        let hidden = Discovery {
+            unknown: vec!["nginx is running in a container".into()],
+            ..Discovery::default()
+        };
+        assert_eq!(unused_files(&config, &hidden), None);
+
+        config.consistency.pid_file = Some("/run/edge.pid".into());
+        assert_eq!(unused_files(&config, &Discovery::default()), None);
+    }
 }

@@ -3,17 +3,17 @@
 //! The kernel accepts TCP connections for a frozen process, and an ordinary request would test the backends, which a
 //! failover cannot repair. The default check therefore sends a malformed request, which the load balancer rejects itself.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 
-use vipward_discovery::{Listener, Protocol, Proxy, Purpose};
+use vipward_discovery::{HEALTH_LISTENER, Listener, Protocol, Proxy, Purpose};
 use vipward_manifest::toml_string;
 use vipward_sys::clock;
 use vipward_sys::http::HttpTarget;
 
 use super::request::{Failure, Request, TIMEOUT};
-use super::{Subject, loopback_address, may_speak_http};
-use crate::site::port_ranges;
+use super::{Subject, may_speak_http};
+use crate::cli::block_on;
+use crate::site::certificates;
 
 const FATAL: &str = "fatal = true";
 /// The smallest effect that a check can have.
@@ -21,6 +21,8 @@ const REPORTING: &str = "weight = 1";
 const MAX_CERTIFICATE_CHECKS: usize = 8;
 /// The first port that is suggested for a health listener.
 const HEALTH_PORT: u16 = 8405;
+/// The usual ports of SSH and MySQL, whose servers block a host that keeps connecting without logging in.
+const LOGIN_PORTS: [u16; 4] = [22, 2222, 3306, 3307];
 
 /// One `[[checks]]` table.
 #[derive(Clone, Debug)]
@@ -99,31 +101,27 @@ impl Subject<'_> {
             it.frontend.connection_limit.is_none() || it.frontend.purpose == Purpose::Status
         };
 
-        let (unlimited, limited): (Vec<_>, Vec<_>) =
-            self.listeners.iter().filter(is_uncounted).partition(is_unlimited);
-        if let Some(request) = unlimited.into_iter().find_map(|it| self.rejected_request(it)) {
+        // The daemon tolerates a full frontend, but a response is better evidence.
+        let mut listeners: Vec<_> = self.listeners.iter().filter(is_uncounted).collect();
+        listeners.sort_by_key(|it| !is_unlimited(it));
+        if let Some(request) = listeners.into_iter().find_map(|it| self.rejected_request(it)) {
             return Some(CheckTable::http(name, &request, FATAL));
         }
 
-        let reporting = limited.into_iter().find_map(|it| self.rejected_request(it));
-        let check = reporting.map(|it| CheckTable::http(name, &it, REPORTING)).or_else(|| {
-            let address = self
-                .services()
-                .filter(is_uncounted)
-                .filter(is_unlimited)
-                .find_map(loopback_address)?;
-            TcpStream::connect_timeout(&address, TIMEOUT)
-                .ok()
-                .map(|_| CheckTable::tcp(self.proxy, address))
-        });
-
         self.warnings.push(format!(
-            "a frozen {} would cause no failover, because {}. {}",
+            "the checks detect that {} has exited, but not that it is frozen, because {}. {}",
             self.proxy.name(),
             self.obstacle(),
             self.health_listener()
         ));
-        check
+
+        // A connection detects a closed listener while a process lingers, but a TCP proxy passes it to a backend.
+        let is_tolerated = |it: &&Listener| !LOGIN_PORTS.contains(&it.address.port());
+        let harmless = self.services().filter(is_uncounted).filter(is_tolerated);
+        let address = harmless.filter(is_unlimited).find_map(Listener::loopback_address)?;
+        TcpStream::connect_timeout(&address, TIMEOUT)
+            .ok()
+            .map(|_| CheckTable::tcp(self.proxy, address))
     }
 
     /// The check of the user's own URL. Fails if the load balancer rejects every form of the request.
@@ -166,15 +164,13 @@ impl Subject<'_> {
         })
     }
 
-    /// Checks that report the expiry of each certificate. They are not fatal, because sites come and go.
+    /// Checks that report the expiry of HTTPS certificates. They are not fatal, because sites come and go. The daemon
+    /// monitors the remaining certificates without a check.
     pub(in crate::cli) fn certificate_checks(&mut self) -> Vec<CheckTable> {
-        let (mut checks, mut unmonitored) = (Vec::new(), BTreeSet::new());
-        for listener in self.certificate_listeners() {
-            let Some(request) = (checks.len() < MAX_CERTIFICATE_CHECKS)
-                .then(|| self.named_request(&listener))
-                .flatten()
-            else {
-                unmonitored.insert(listener.address.port());
+        let mut checks = Vec::new();
+        for listener in certificates::listeners(&self.listeners) {
+            let has_room = checks.len() < MAX_CERTIFICATE_CHECKS;
+            let Some(request) = has_room.then(|| self.named_request(&listener)).flatten() else {
                 continue;
             };
 
@@ -190,12 +186,12 @@ impl Subject<'_> {
             ));
         }
 
-        if !unmonitored.is_empty() {
-            self.warn(&format!(
-                "not every certificate on TCP {} is monitored, so one can expire unnoticed on a standby (docs/certificates.md)",
-                port_ranges(&unmonitored).join(", ")
-            ));
-        } else if checks.is_empty()
+        let survey = block_on(certificates::survey(&self.listeners, &self.destinations, &[]))
+            .unwrap_or_default();
+        self.warnings.extend(survey.expiring.into_iter().chain(survey.unmonitored));
+        self.monitored_tls_ports = survey.ports;
+
+        if self.listeners.iter().all(|it| !it.is_tcp() || !it.frontend.tls)
             && self.balancer.is_some_and(|it| !it.files.certificates.is_empty())
         {
             self.warn("the configuration names certificates that no TCP listener presents, so their expiry is not monitored (docs/certificates.md)");
@@ -203,33 +199,9 @@ impl Subject<'_> {
         checks
     }
 
-    /// For each certificate, a TLS listener that is reduced to one site with that certificate.
-    fn certificate_listeners(&self) -> Vec<Listener> {
-        let (mut ports, mut certificates, mut found) =
-            (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        let mut secure: Vec<_> =
-            self.listeners.iter().filter(|it| it.is_tcp() && it.frontend.tls).collect();
-        secure.sort_by_key(|it| loopback_address(it).is_none());
-
-        for listener in secure.into_iter().filter(|it| ports.insert(it.address.port())) {
-            let sites = &listener.frontend.sites;
-            if sites.iter().all(|it| it.certificate.is_none()) {
-                found.push(listener.clone());
-                continue;
-            }
-
-            for site in sites.iter().filter(|it| certificates.insert(&it.certificate)) {
-                let mut reduced = listener.clone();
-                reduced.frontend.sites = vec![site.clone()];
-                found.push(reduced);
-            }
-        }
-        found
-    }
-
     /// A malformed HTTPS request that passes, preferably with a server name, which selects the certificate.
     fn named_request(&self, listener: &Listener) -> Option<Request> {
-        let address = loopback_address(listener).filter(|_| may_speak_http(listener))?;
+        let address = listener.loopback_address().filter(|_| may_speak_http(listener))?;
         let mut variants = Request::root(address, true).malformed().variants(listener);
         variants.rotate_left(1);
         self.first_rejected(variants, address)
@@ -237,7 +209,7 @@ impl Subject<'_> {
 
     /// A malformed request that the load balancer itself answers on this listener.
     fn rejected_request(&self, listener: &Listener) -> Option<Request> {
-        let address = loopback_address(listener).filter(|_| may_speak_http(listener))?;
+        let address = listener.loopback_address().filter(|_| may_speak_http(listener))?;
         let request = |tls| Request::root(address, tls).malformed();
         let requests = match listener.frontend.protocol == Protocol::Http {
             true => request(listener.frontend.tls).variants(listener),
@@ -280,14 +252,12 @@ impl Subject<'_> {
         };
         let address = listener.address;
 
-        if loopback_address(listener).is_none() {
+        if listener.loopback_address().is_none() {
             format!("a check cannot reach its listener {address} on every node")
         } else if listener.frontend.counts_connections {
             format!("a check of {address} would count towards its limits for each client")
-        } else if let Some(limit) = listener.frontend.connection_limit {
-            format!(
-                "a check of {address} would also fail whenever that frontend has reached `maxconn {limit}`"
-            )
+        } else if !may_speak_http(listener) {
+            format!("its listener {address} passes every connection to a backend")
         } else {
             format!(
                 "it does not reject a malformed HTTP request with its built-in error page on {address}"
@@ -300,17 +270,28 @@ impl Subject<'_> {
         let address =
             format!("127.0.0.1:{}", (HEALTH_PORT..=u16::MAX).find(is_free).unwrap_or(HEALTH_PORT));
 
+        let server = format!(
+            "server {{ listen {address}; server_name {HEALTH_LISTENER}; access_log off; return 200; }}"
+        );
         let listener = match self.proxy {
+            Proxy::Nginx if self.listeners.iter().any(may_speak_http) => {
+                format!("nginx's `http` block:\n  {server}")
+            }
             Proxy::Nginx => format!(
-                "nginx's `http` block:\n  server {{ listen {address}; access_log off; return 200; }}"
+                "nginx, inside the `http` block if there is one already:\n  http {{\n    {server}\n  }}"
             ),
             Proxy::Haproxy => format!(
-                "HAProxy:\n  frontend vipward-health\n    mode http\n    bind {address}\n    monitor-uri /"
+                "HAProxy:\n  frontend {HEALTH_LISTENER}\n    mode http\n    bind {address}\n    monitor-uri /"
             ),
         };
-        format!(
-            "Add this listener to {listener}\nand this check to vipward.toml on every node:\n  [[checks]]\n  \
-             name = \"health\"\n  http = \"http://{address}/\"\n  {FATAL}"
-        )
+
+        let next = match self.balancer {
+            Some(_) => "and reload it. The process check then tests the listener, with no change to vipward.toml".to_owned(),
+            None => format!(
+                "and this check to vipward.toml on every node:\n  [[checks]]\n  name = \"health\"\n  \
+                 http = \"http://{address}/\"\n  {FATAL}"
+            ),
+        };
+        format!("On each load balancer, add this listener to {listener}\n{next}")
     }
 }

@@ -1,11 +1,10 @@
 //! Chooses the keys of `[consistency]`, taking the service's access to the files into account.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use vipward_config::Config;
 use vipward_core::NodeId;
-use vipward_discovery::{Balancer, is_private};
+use vipward_discovery::{Balancer, is_private, read_regular_file};
 use vipward_host::consistency::Settings;
 use vipward_manifest::{Recommendation, exclusion, literal_pattern, printable};
 
@@ -15,8 +14,6 @@ use crate::cli::service_unit::{ServiceUnit, read_access_command};
 
 /// The capacity of `consistency.files`, of which `lvs.file` may need one.
 const MAX_PATTERNS: usize = 63;
-/// The size of the largest file that the consistency check compares.
-const MAX_FILE_BYTES: u64 = 16 << 20;
 /// The directories that the service's sandbox hides, and the setting that reveals each.
 const SANDBOXED: [(&str, &str); 4] = [
     ("/home", "ProtectHome=read-only"),
@@ -67,12 +64,9 @@ impl Subject<'_> {
         let peers: Vec<_> =
             config.nodes.iter().filter_map(address).filter(|it| *it != own).collect();
 
-        let is_comparable = |path: &&PathBuf| {
-            path.metadata().is_ok_and(|it| it.is_file() && it.len() <= MAX_FILE_BYTES)
-        };
         let mut lines = NodeLines::default();
-        for content in balancer.files.parsed.iter().filter(is_comparable).flat_map(fs::read) {
-            lines.read(&String::from_utf8_lossy(&content), own, &peers);
+        for content in balancer.files.parsed.iter().flat_map(|it| read_regular_file(it)) {
+            lines.read(&content, own, &peers);
         }
 
         for directive in lines.embedded() {
@@ -84,7 +78,7 @@ impl Subject<'_> {
         lines.ignore()
     }
 
-    /// Excludes the files that the service cannot read, except those that the load balancer parses.
+    /// Excludes the files that the service cannot read, except those that the load balancer uses.
     fn handle_unreadable(&mut self, files: &mut Recommendation, mut settings: Settings) {
         settings.wanted.files = files.patterns();
         let unreadable = ServiceUnit::read().unreadable_files(&settings).unwrap_or_else(|why| {
@@ -92,24 +86,24 @@ impl Subject<'_> {
             Vec::new()
         });
 
-        let known = self.balancer.map(|it| &it.files.parsed).filter(|it| !it.is_empty());
+        let known = self.balancer.map(|it| &it.files).filter(|it| !it.parsed.is_empty());
         let real: Vec<PathBuf> =
-            known.into_iter().flatten().flat_map(|it| it.canonicalize()).collect();
-        let is_parsed = |path: &Path| match known {
-            Some(parsed) => parsed.iter().chain(&real).any(|it| it.starts_with(path)),
+            known.iter().flat_map(|it| it.inputs()).flat_map(|it| it.canonicalize()).collect();
+        let is_used = |path: &Path| match known {
+            Some(known) => known.inputs().chain(&real).any(|it| it.starts_with(path)),
             None => {
                 path.ends_with(self.proxy.name())
                     || path.extension().is_some_and(|it| it == "conf" || it == "cfg" || it == "d")
             }
         };
-        let (parsed, others): (Vec<_>, Vec<_>) =
-            unreadable.into_iter().partition(|(path, _)| is_parsed(path));
+        let (used, others): (Vec<_>, Vec<_>) =
+            unreadable.into_iter().partition(|(path, _)| is_used(path));
 
         if known.is_none() {
             let below = |path: &Path| if path.is_dir() { "/**" } else { "" };
-            files.digest_only.extend(parsed.iter().map(|(it, _)| literal_pattern(it) + below(it)));
+            files.digest_only.extend(used.iter().map(|(it, _)| literal_pattern(it) + below(it)));
         }
-        self.warnings.extend(access_warning(&parsed));
+        self.warnings.extend(access_warning(&used));
 
         for (path, message) in
             others.iter().take(MAX_PATTERNS.saturating_sub(settings.wanted.files.len()))
@@ -121,12 +115,7 @@ impl Subject<'_> {
 
     fn warn_about_sandbox(&mut self, balancer: &Balancer) {
         for (directory, setting) in SANDBOXED {
-            let mut used = balancer
-                .files
-                .parsed
-                .iter()
-                .chain(&balancer.files.referenced)
-                .chain(&balancer.pid_file);
+            let mut used = balancer.files.inputs().chain(&balancer.pid_file);
             if let Some(file) = used.find(|it| it.starts_with(directory)) {
                 self.warn(&format!(
                     "the service's sandbox hides {}; on each load balancer, run `sudo systemctl edit vipward`, and add \

@@ -12,6 +12,7 @@ mod probe;
 mod request;
 mod summary;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -24,10 +25,9 @@ use vipward_core::{NodeId, Timestamp};
 use vipward_discovery::{Balancer, Discovery, Frontend, Listener, Protocol, Proxy, Purpose};
 use vipward_manifest::printable;
 use vipward_sys::clock;
-use vipward_sys::netlink::Netlink;
 
 use super::block_on;
-use crate::site::Ports;
+use crate::site::{Ports, local_addresses};
 
 /// After this time, no further variants of a failing request are tried.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -44,6 +44,8 @@ pub(super) struct Subject<'a> {
     /// This host's addresses.
     local: Vec<IpAddr>,
     deadline: Timestamp,
+    /// The ports on which a certificate has been seen.
+    monitored_tls_ports: BTreeSet<u16>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -99,6 +101,7 @@ impl<'a> Subject<'a> {
             destinations,
             local,
             deadline,
+            monitored_tls_ports: BTreeSet::new(),
             warnings: Vec::new(),
         }
     }
@@ -172,33 +175,6 @@ pub(super) fn local_node(config: &Config) -> Option<NodeId> {
     balancers
         .find(|(_, it)| it.links.iter().any(|link| local.contains(&link.ip())))
         .map(|(id, _)| id)
-}
-
-/// This host's addresses, except those that only it or its link can reach.
-pub(super) async fn local_addresses() -> Vec<IpAddr> {
-    let snapshot = async { Netlink::open()?.snapshot().await }.await.unwrap_or_default();
-    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    snapshot
-        .addresses
-        .iter()
-        .map(|it| it.ip)
-        .filter(|ip| !ip.is_loopback() && !is_link_local(ip))
-        .collect()
-}
-
-/// Where this host can reach a listener as a client would. Access rules often treat loopback differently.
-pub(super) fn client_address(listener: &Listener, local: &[IpAddr]) -> Option<SocketAddr> {
-    let own = local.iter().find(|ip| listener.accepts(**ip));
-    own.map(|ip| SocketAddr::new(*ip, listener.address.port()))
-        .or_else(|| loopback_address(listener))
-}
-
-/// Where a check can reach a listener. Only a loopback address is the same on every node, with or without the VIP.
-fn loopback_address(listener: &Listener) -> Option<SocketAddr> {
-    let candidates =
-        [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), listener.address.ip()];
-    let ip = candidates.into_iter().find(|ip| ip.is_loopback() && listener.accepts(*ip))?;
-    Some(SocketAddr::new(ip, listener.address.port()))
 }
 
 /// Whether the load balancer may answer HTTP requests itself, instead of passing them on.

@@ -6,16 +6,19 @@ use vipward_discovery::{Listener, Protocol};
 use vipward_sys::http::HttpTarget;
 
 use super::request::{Failure, Request};
-use super::{Subject, client_address, may_speak_http};
+use super::{Subject, may_speak_http};
+use crate::site::{client_address, port_ranges};
 
 /// The ports on which the backends of a TCP listener usually serve HTTP and HTTPS.
 const HTTP_PORTS: [u16; 2] = [80, 8080];
 const HTTPS_PORTS: [u16; 3] = [443, 6443, 8443];
+const PUBLIC_PORTS: [u16; 2] = [80, 443];
 
 /// The `probe` keys of a group.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct Probe {
-    pub(super) request: Request,
+    request: Request,
+    outcome: Outcome,
     pub(in crate::cli) port: u16,
     /// Whether the load balancer limits the request rate of each client.
     is_rate_limited: bool,
@@ -27,7 +30,28 @@ impl Probe {
         // A certificate rarely names an IP address.
         let insecure = target.is_https() && target.server_name().parse::<IpAddr>().is_ok();
         let request = Request { url: target.to_string(), insecure, ..Request::default() };
-        Self { request, port: target.port(), is_rate_limited: false }
+        Self { request, outcome: Outcome::Assumed, port: target.port(), is_rate_limited: false }
+    }
+
+    /// The request, and what its response shows.
+    pub(super) fn describe(&self) -> String {
+        let scope = match self.outcome {
+            Outcome::Forwarded | Outcome::BackendsFail => {
+                "tests the VIP and the route to a backend".to_owned()
+            }
+            Outcome::Passes => "tests the VIP; whether it reaches a backend is unknown".to_owned(),
+            Outcome::Inconclusive(status) | Outcome::PlainRedirect(status) => {
+                format!("tests the VIP, but status {status} may not come from a backend")
+            }
+            Outcome::LocalContent
+            | Outcome::LocalStatus(_)
+            | Outcome::Malformed
+            | Outcome::Untested => {
+                "tests the VIP but no backend, because the load balancer answers it".to_owned()
+            }
+            Outcome::Assumed => "was not tested".to_owned(),
+        };
+        format!("{}, which {scope}", self.request.describe())
     }
 
     pub(in crate::cli) fn to_toml(&self) -> String {
@@ -37,17 +61,50 @@ impl Probe {
 }
 
 /// What the responses of a listener show, the best outcome first.
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Outcome {
+    /// A success on a route to a backend.
+    Forwarded,
+    /// The user's own URL passes, and its route is unknown.
     Passes,
-    /// A client error, such as a demand for a login, also proves that the VIP works.
-    ClientError,
+    /// A redirect or a client error on a route to a backend. A rule of the load balancer may have caused it.
+    Inconclusive(u16),
+    /// Like `Inconclusive`, but a redirect without TLS is usually the load balancer's redirect to HTTPS.
+    PlainRedirect(u16),
+    /// A success on a route without a backend, such as a default site.
+    LocalContent,
     /// The request seems right, but the backends are failing.
     BackendsFail,
+    /// A redirect or a client error on a route without a backend. It still proves that the VIP works.
+    LocalStatus(u16),
     /// Only a malformed request gets a response.
     Malformed,
     /// The listener is bound to a VIP that this node does not have.
     Untested,
+    /// No listener is known.
+    Assumed,
+}
+
+impl Outcome {
+    /// Judges the result of a request that accepts only 2xx. Returns `None` if the request is unusable.
+    fn of(result: &Result<(), Failure>, request: &Request, listener: &Listener) -> Option<Self> {
+        Some(match (result, request.is_forwarded(listener)) {
+            (Ok(()), Some(true)) => Self::Forwarded,
+            (Ok(()), Some(false)) => Self::LocalContent,
+            (Ok(()) | Err(Failure::Status(300..400)), None) => Self::Passes,
+            (&Err(Failure::Status(status @ 300..500)), Some(false)) => Self::LocalStatus(status),
+            (&Err(Failure::Status(status @ 300..400)), _) if !request.is_https() => {
+                Self::PlainRedirect(status)
+            }
+            (&Err(Failure::Status(status @ 300..500)), _) => Self::Inconclusive(status),
+            (Err(Failure::Status(503)), _) if listener.frontend.lacks_default_backend => {
+                return None;
+            }
+            (Err(Failure::Status(502..=504)), _) => Self::BackendsFail,
+            (Err(Failure::Timeout), _) if may_speak_http(listener) => Self::BackendsFail,
+            (Err(_), _) => return None,
+        })
+    }
 }
 
 impl Subject<'_> {
@@ -70,10 +127,17 @@ impl Subject<'_> {
             return Some(wanted);
         }
 
-        let mut best: Option<(Outcome, Probe)> = None;
+        let mut best: Option<Probe> = None;
         for listener in same.into_iter().chain(others) {
             let (own, is_rate_limited) =
                 (listener.address.port(), listener.frontend.counts_requests);
+
+            // Once a request gets a response, an unusual port is no improvement: a firewall may reserve it for administrators.
+            let is_answered = best.as_ref().is_some_and(|it| it.outcome < Outcome::Malformed);
+            if is_answered && !PUBLIC_PORTS.contains(&own) {
+                continue;
+            }
+
             let is_suitable = own == port
                 && (listener.frontend.protocol != Protocol::Http
                     || listener.frontend.tls == target.is_https());
@@ -89,16 +153,16 @@ impl Subject<'_> {
             else {
                 continue;
             };
-            if best.as_ref().is_none_or(|(best, _)| outcome < *best) {
-                best = Some((outcome, Probe { request, port: own, is_rate_limited }));
+            if best.as_ref().is_none_or(|best| outcome < best.outcome) {
+                best = Some(Probe { request, outcome, port: own, is_rate_limited });
             }
-            if outcome <= Outcome::BackendsFail {
+            if outcome <= Outcome::Passes {
                 break;
             }
         }
 
-        self.warn_about_probe(target, best.as_ref());
-        best.map(|(_, probe)| probe)
+        self.warn_about_probe(best.as_ref());
+        best
     }
 
     /// The best form of `request` on one listener.
@@ -110,23 +174,24 @@ impl Subject<'_> {
             return may_speak_http(listener).then(|| (Outcome::Untested, named.malformed()));
         };
 
-        let mut results = Vec::new();
-        for request in self.in_time(variants) {
-            match request.send(address, None) {
-                Ok(()) => return Some((Outcome::Passes, request)),
-                Err(Failure::Status(status @ 400..500)) => {
-                    results.push((
-                        Outcome::ClientError,
-                        Request { status: vec![200, 301, 302, status], ..request },
-                    ));
-                }
-                Err(Failure::Status(503)) if listener.frontend.lacks_default_backend => {}
-                Err(Failure::Status(502..=504)) => results.push((Outcome::BackendsFail, request)),
-                Err(Failure::Timeout) if may_speak_http(listener) => {
-                    results.push((Outcome::BackendsFail, request))
-                }
-                Err(_) => {}
+        let mut results: Vec<(Outcome, Request)> = Vec::new();
+        for mut request in self.in_time(variants) {
+            let has_content = results.iter().any(|(outcome, _)| *outcome <= Outcome::LocalContent);
+            if has_content && request.is_forwarded(listener) == Some(false) {
+                continue;
             }
+
+            let result =
+                Request { status: (200..300).collect(), ..request.clone() }.send(address, None);
+            let Some(outcome) = Outcome::of(&result, &request, listener) else { continue };
+            if outcome <= Outcome::Passes {
+                return Some((outcome, request));
+            }
+
+            if let Err(Failure::Status(status @ 400..500)) = result {
+                request.status = vec![200, 301, 302, status];
+            }
+            results.push((outcome, request));
         }
 
         // A site's own response says more than that of the default server.
@@ -138,18 +203,25 @@ impl Subject<'_> {
         })
     }
 
-    fn warn_about_probe(&mut self, target: &HttpTarget, chosen: Option<&(Outcome, Probe)>) {
-        let Some((outcome, probe)) = chosen else {
+    fn warn_about_probe(&mut self, chosen: Option<&Probe>) {
+        let Some(probe) = chosen else {
+            let ports = port_ranges(&self.ports().tcp).join(", ");
             return self.warn(&format!(
-                "the probe was omitted, because the request for {target} got no HTTP response; if the service uses HTTP, \
-                 set the group's `probe.http` (docs/probe.md)"
+                "the probe was omitted, because it requires HTTP, and no HTTP service was found on TCP {ports}. Failover \
+                 does not need the probe, but no alarm will report a firewall or route that blocks the VIP (docs/probe.md)"
             ));
         };
 
         let fix = "so it does not test the backends; to test them, set a working URL and `host` in `probe.http` (docs/probe.md)";
         let request = probe.request.describe();
-        match outcome {
-            Outcome::Passes | Outcome::ClientError => {}
+        match probe.outcome {
+            Outcome::Forwarded
+            | Outcome::Passes
+            | Outcome::Inconclusive(_)
+            | Outcome::PlainRedirect(_)
+            | Outcome::LocalContent
+            | Outcome::LocalStatus(_)
+            | Outcome::Assumed => {}
             Outcome::BackendsFail => self.warn(&format!(
                 "the probe of {request} is failing, apparently because of the backends, and will raise an alarm until they respond"
             )),

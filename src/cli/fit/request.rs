@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
-use vipward_discovery::Listener;
+use vipward_discovery::{Listener, Protocol};
 use vipward_manifest::toml_string;
 use vipward_sys::http::{HttpClient, HttpError, HttpOptions, HttpTarget, ProxyProtocol, Trust};
 
@@ -56,10 +56,29 @@ impl Request {
         let lenient = Self { insecure: self.is_https(), ..plain.clone() };
 
         let mut variants = vec![plain, lenient.clone()];
-        let sites = listener.frontend.sites.iter().take(MAX_NAMES).filter(|_| !self.names_site());
+        let mut sites: Vec<_> = listener.frontend.sites.iter().collect();
+        sites.sort_by_key(|it| !it.forwards);
+
+        let sites = sites.into_iter().take(MAX_NAMES).filter(|_| !self.names_site());
         variants.extend(sites.map(|it| Self { host: Some(it.name.clone()), ..lenient.clone() }));
         variants.dedup();
         variants
+    }
+
+    /// Whether the configuration passes this request to a backend; `None` if that is unknown.
+    pub(super) fn is_forwarded(&self, Listener { frontend, .. }: &Listener) -> Option<bool> {
+        let target = self.url.parse::<HttpTarget>().ok()?;
+        let name = self.host.as_deref().unwrap_or(target.server_name());
+
+        match frontend.protocol {
+            Protocol::Tcp => Some(true),
+            Protocol::Http if target.path() == "/" => {
+                let site = frontend.sites.iter().find(|it| it.name == name);
+                site.map(|it| it.forwards)
+                    .or((!self.names_site()).then_some(frontend.forwards_by_default))
+            }
+            Protocol::Http | Protocol::Unknown | Protocol::Udp => None,
+        }
     }
 
     /// Whether the user has chosen a site in the URL.
@@ -68,7 +87,7 @@ impl Request {
         self.url.parse::<HttpTarget>().is_ok_and(|it| is_site(it.server_name()))
     }
 
-    fn is_https(&self) -> bool {
+    pub(super) fn is_https(&self) -> bool {
         self.url.starts_with("https:")
     }
 

@@ -53,7 +53,13 @@ impl Subject<'_> {
         );
         lines.push(format!("compared: {}", files.compared.join(", ")));
         lines.extend(checks.iter().map(|it| format!("check {}: {}", it.name, it.target())));
-        lines.extend(probes.iter().map(|it| format!("probe: {}", it.request.describe())));
+        if !self.monitored_tls_ports.is_empty() {
+            lines.push(format!(
+                "certificates: monitored on port {}",
+                port_ranges(&self.monitored_tls_ports).join(", ")
+            ));
+        }
+        lines.extend(probes.iter().map(|it| format!("probe: {}", it.describe())));
         Some(lines.iter().map(|it| printable(it)).collect::<Vec<_>>().join("\n  "))
     }
 

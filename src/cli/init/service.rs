@@ -163,12 +163,13 @@ impl Service {
             .iter()
             .flat_map(|it| &it.pid_file)
             .map(|it| format!(", the pid file {}", it.display()));
-        let check = self.checks.first().map_or("", CheckTable::target);
+        let checks: Vec<_> =
+            self.checks.iter().map(|it| format!("{} ({})", it.name, it.target())).collect();
 
         self.warnings.push(format!(
-            "{name} was not examined, because {reason}. The configuration assumes a process named {name}, files in \
-             /etc/{name}{} and port {ports}, and checks {check}. `sudo vipward check --cloud` on a load balancer tests \
-             these assumptions",
+            "{name} was not examined, because {reason}. The configuration has the checks {}, and assumes files in \
+             /etc/{name}{} and port {ports}. `sudo vipward check --cloud` on a load balancer tests these assumptions",
+            checks.join(" and "),
             String::from_iter(pid_file)
         ));
     }

@@ -38,7 +38,14 @@ pub(crate) fn read(process: &Process, reader: &mut Reader) {
     reader.has_master = process.words.iter().any(|it| it.starts_with("-W"));
 
     let mut parser = Parser::new(&directory, environment);
-    for source in sources.iter().map(|it| resolve(&directory, it)) {
+    for source in sources {
+        let given = Path::new(values("-C").next().map_or("", String::as_str)).join(source);
+        if process.cannot_resolve(&given) {
+            reader.report_relative(&given.to_string_lossy());
+            continue;
+        }
+
+        let source = resolve(&directory, source);
         let shown = source.display().to_string();
         let files = match source.is_dir() {
             true => reader.expand(&format!("{}/*.cfg", glob::Pattern::escape(&shown))),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::listener::Declared;
-use crate::{Frontend, Protocol, Purpose, Site};
+use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site};
 
 /// The sections that inherit from `defaults`.
 const PROXIES: [&str; 3] = ["frontend", "listen", "backend"];
@@ -47,7 +47,9 @@ struct Section {
     tracks_requests: bool,
     has_status_page: bool,
     has_default_backend: bool,
+    has_backend_rules: bool,
     has_content: bool,
+    is_health_listener: bool,
 }
 
 impl Sections {
@@ -83,6 +85,11 @@ impl Sections {
                 frontend.purpose = section.purpose(*bind.ports.start());
                 frontend.proxy_protocol |= section.expects_proxy_protocol;
                 frontend.sites = [&section.sites, names].concat();
+                for site in &mut frontend.sites {
+                    site.forwards = section.has_backend();
+                }
+                frontend.forwards_by_default = section.has_backend();
+                frontend.is_health_listener = section.is_health_listener;
                 frontend.lacks_default_backend = !section.has_default_backend;
                 frontend.connection_limit =
                     frontend.connection_limit.or(section.maxconn).filter(is_own_limit);
@@ -100,7 +107,11 @@ impl Sections {
             _ => PROXIES.contains(&kind).then_some(""),
         };
         let inherited = parent.and_then(|name| self.all.get(*self.defaults.get(name)?));
-        let section = Section { kind: kind.to_owned(), ..inherited.cloned().unwrap_or_default() };
+        let section = Section {
+            kind: kind.to_owned(),
+            is_health_listener: arguments.first() == Some(&HEALTH_LISTENER),
+            ..inherited.cloned().unwrap_or_default()
+        };
 
         if kind == "defaults" {
             for name in arguments.first().into_iter().chain([&""]) {
@@ -137,8 +148,8 @@ impl Section {
             ["default_backend" | "server" | "server-template", ..] => {
                 self.has_default_backend = true
             }
-            ["use_backend" | "redirect", ..]
-            | ["http-request", "return" | "redirect" | "use-service", ..] => {
+            ["use_backend", ..] => self.has_backend_rules = true,
+            ["redirect", ..] | ["http-request", "return" | "redirect" | "use-service", ..] => {
                 self.has_content = true
             }
             _ => {}
@@ -180,9 +191,12 @@ impl Section {
         }
     }
 
+    fn has_backend(&self) -> bool {
+        self.has_default_backend || self.has_backend_rules
+    }
+
     fn purpose(&self, port: u16) -> Purpose {
-        let serves_clients =
-            self.has_default_backend || self.has_content || [80, 443].contains(&port);
+        let serves_clients = self.has_backend() || self.has_content || [80, 443].contains(&port);
         match self.kind.as_str() {
             "peers" => Purpose::Peers,
             "global" => Purpose::Status,

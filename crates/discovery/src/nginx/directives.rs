@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use super::root_route::RootRoute;
 use super::syntax::{Statement, Statements};
 use crate::files::resolve;
 use crate::listener::Declared;
 use crate::reader::Reader;
-use crate::{Frontend, Protocol, Purpose, Site};
+use crate::{Frontend, HEALTH_LISTENER, Protocol, Purpose, Site};
 
 const MAX_INCLUDE_DEPTH: usize = 16;
 const MAX_NAMES_PER_SERVER: usize = 2;
@@ -72,6 +73,7 @@ struct Server {
     tls: bool,
     has_status_page: bool,
     has_content: bool,
+    root: RootRoute,
 }
 
 impl Parser<'_> {
@@ -99,9 +101,14 @@ impl Parser<'_> {
     fn text(&mut self, text: &str) {
         for statement in Statements(text) {
             match statement {
-                Statement::Open(name) => {
+                Statement::Open(words) => {
+                    let name = words.first().cloned().unwrap_or_default();
                     if name == "server" {
                         self.server = Server::default();
+                    } else if name == "location"
+                        && self.blocks.last().is_some_and(|it| it == "server")
+                    {
+                        self.server.root.enter_location(words.get(1..).unwrap_or_default());
                     }
                     self.blocks.push(name);
                 }
@@ -133,6 +140,7 @@ impl Parser<'_> {
                 self.server.has_content |= name.ends_with("_pass")
                     || name.starts_with("content_by_")
                     || ["root", "alias", "try_files"].contains(&name);
+                self.server.root.directive(&self.blocks, name, arguments);
                 self.output(name, first);
                 self.input(name, arguments);
             }
@@ -231,15 +239,20 @@ impl Server {
             self.has_status_page && !self.has_content && !["80", "443"].contains(&ports);
         let sites =
             self.names.iter().filter_map(|name| Site::new(name, self.certificate.as_deref()));
+        let forwards = self.root.forwards();
         let frontend = Frontend {
             protocol,
             purpose: if is_status { Purpose::Status } else { Purpose::Service },
             tls: self.tls || has("ssl"),
             proxy_protocol: has("proxy_protocol"),
             ipv6_only: !has("ipv6only=off"),
-            sites: sites.take(MAX_NAMES_PER_SERVER).collect(),
+            sites: sites.take(MAX_NAMES_PER_SERVER).map(|it| Site { forwards, ..it }).collect(),
+            forwards_by_default: forwards,
+            is_health_listener: self.names.iter().any(|it| it == HEALTH_LISTENER),
             ..Frontend::default()
         };
-        Declared::new(host, ports, frontend)
+
+        let is_default = has("default_server") || has("default");
+        Some(Declared { is_default, ..Declared::new(host, ports, frontend)? })
     }
 }

@@ -1,6 +1,7 @@
 //! Locates the configuration of nginx, from its command line and the options with which it was built.
 
 pub(crate) mod directives;
+mod root_route;
 pub(crate) mod syntax;
 
 use std::collections::BTreeMap;
@@ -29,8 +30,14 @@ pub(crate) fn read(process: &Process, program: Option<&Path>, reader: &mut Reade
     let setting =
         |option, key, default| given.get(&option).cloned().unwrap_or_else(|| built(key, default));
 
-    let prefix = resolve(&process.directory(), &setting('p', "--prefix", "/usr/local/nginx"));
-    let main = resolve(&prefix, &setting('c', "--conf-path", "conf/nginx.conf"));
+    let prefix = setting('p', "--prefix", "/usr/local/nginx");
+    let main = setting('c', "--conf-path", "conf/nginx.conf");
+    if process.cannot_resolve(&Path::new(&prefix).join(&main)) {
+        return reader.report_relative(&prefix);
+    }
+
+    let prefix = resolve(&process.directory(), &prefix);
+    let main = resolve(&prefix, &main);
     reader.has_master = true;
     reader.test_arguments = vec![
         "-t".into(),

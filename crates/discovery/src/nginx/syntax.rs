@@ -3,8 +3,8 @@
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) enum Statement {
     Directive(Vec<String>),
-    /// The start of a block, with the block's name.
-    Open(String),
+    /// The start of a block, with the block's name and arguments.
+    Open(Vec<String>),
     Close,
 }
 
@@ -30,7 +30,7 @@ impl Iterator for Statements<'_> {
                 self.skip_lua()?;
                 return Some(Statement::Directive(words));
             } else {
-                return Some(Statement::Open(words.into_iter().next().unwrap_or_default()));
+                return Some(Statement::Open(words));
             }
         }
     }

@@ -58,6 +58,23 @@ fn nginx_listeners_are_found_among_lua_code_and_tables() {
 }
 
 #[test]
+fn only_a_backend_for_the_root_path_counts_as_forwarding() {
+    for (server, expected) in [
+        ("location / { location /a { return 404; } proxy_pass http://b; }", true),
+        ("if ($bot) { return 403; } location / { uwsgi_pass b; }", true),
+        ("location / { try_files $uri @app; } location @app { proxy_pass http://b; }", true),
+        ("index index.php; location ~ php$ { fastcgi_pass b; }", true),
+        ("location /api/ { proxy_pass http://b; }", false),
+        ("return 301 https://a; location / { proxy_pass http://b; }", false),
+        ("location = / { return 302 /a; } location / { proxy_pass http://b; }", false),
+    ] {
+        let found =
+            Tree::new(&[("main", &format!("http {{ server {{ {server} }} }}"))]).read_nginx("main");
+        assert_eq!(found.declared[0].frontend.forwards_by_default, expected, "{server}");
+    }
+}
+
+#[test]
 fn haproxy_listeners_inherit_their_defaults() {
     let found = Tree::new(&[("main", HAPROXY)]).read_haproxy("main");
 

@@ -31,6 +31,8 @@ fn leftovers_are_compared_only_where_nginx_may_read_them() {
     let compared = [
         "nginx/upstreams/a.conf",
         "nginx/streams/a~",
+        "nginx/streams/a.20261229",
+        "nginx/upstreams/sale-20261229.conf",
         "nginx/conf.d/a.conf.orig",
         "nginx/later/a.conf~",
         "nginx/odd/a~",
@@ -38,6 +40,9 @@ fn leftovers_are_compared_only_where_nginx_may_read_them() {
     let ignored = [
         "nginx/nginx.conf.4711.2026-12-01@10:00:00~",
         "nginx/nginx.conf.dpkg-dist",
+        "nginx/nginx.conf.20261229",
+        "nginx/upstreams/a.conf.1",
+        "nginx/sites-available/default_2026-12-29",
         "nginx/#nginx.conf#",
         "nginx/upstreams/a.conf.bak",
         "nginx/snippets/a.conf.rpmnew",

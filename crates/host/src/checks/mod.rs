@@ -2,6 +2,7 @@
 //!
 //! The core interprets the results (`rise`, `fall`, `weight`, `fatal`).
 
+mod balancer;
 mod command;
 mod exit;
 mod expiry;
@@ -15,6 +16,8 @@ mod tests;
 
 use std::time::Duration;
 
+use balancer::Review;
+pub use balancer::health_listener;
 use command::CommandCheck;
 pub use expiry::{expiry_time, expiry_warning};
 use process::ProcessCheck;
@@ -38,6 +41,8 @@ use crate::Context;
 enum CheckError {
     #[error("timed out after {0:?}")]
     Timeout(Duration),
+    #[error("the health listener on {0} is not responding")]
+    Unresponsive(std::net::SocketAddr),
     #[error("{0}")]
     Http(#[from] HttpError),
     #[error("{0}")]
@@ -188,7 +193,8 @@ async fn repeat(
     reasons: FailureReasons,
     mut run_now: watch::Receiver<()>,
 ) {
-    let mut runner = Runner::new(check.kind);
+    let mut runner = Runner::new(check.kind.clone());
+    let mut review = Review::default();
     let is_fatal = check.effect == CheckEffect::Fatal;
     reasons.set_last_run(id, LastRun { is_fatal, is_blind: false, passed_at: None });
     let mut last = None;
@@ -209,6 +215,7 @@ async fn repeat(
         }
         let began = clock::now();
         let verdict = runner.attempt_with_grace(check.timeout, grace.unwrap_or_default()).await;
+        let verdict = review.apply(&check, reasons.balancer().filter(|_| scheduled), verdict).await;
         let passed = verdict.is_ok();
         let exited = grace.is_some() && exit::is_exit(&verdict);
         gone = exited || gone && !passed;

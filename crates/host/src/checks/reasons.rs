@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use vipward_core::{CheckId, Timestamp};
+use vipward_discovery::Balancer;
 use vipward_sys::http::CertificateValidity;
 
 use super::CheckError;
@@ -12,12 +13,13 @@ use super::CheckError;
 const MAX_REASON_CHARS: usize = 500;
 
 /// The latest failure reason of each check that is currently failing, and the certificate that each HTTPS check last
-/// saw. Cheap to clone.
+/// saw. It also carries the description of the load balancer to the checks. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct FailureReasons {
     reasons: Arc<Mutex<BTreeMap<u8, FailureReason>>>,
     certificates: Arc<Mutex<BTreeMap<u8, CertificateValidity>>>,
     runs: Arc<Mutex<BTreeMap<u8, LastRun>>>,
+    balancer: Arc<Mutex<Option<Arc<Balancer>>>>,
 }
 
 /// The result of a check's last finished run.
@@ -84,7 +86,18 @@ impl FailureReasons {
         lock(&self.certificates).extend(validity.map(|validity| (check.0, validity)));
     }
 
-    /// Discards everything, because a reload may give the IDs to different checks.
+    /// The load balancer as it was last discovered. It may have exited since.
+    #[must_use]
+    pub fn balancer(&self) -> Option<Arc<Balancer>> {
+        lock(&self.balancer).clone()
+    }
+
+    /// Describes the load balancer to the checks, which must not wait for its files themselves.
+    pub fn set_balancer(&self, balancer: Balancer) {
+        *lock(&self.balancer) = Some(Arc::new(balancer));
+    }
+
+    /// Discards all results, because a reload may give the IDs to different checks.
     pub(super) fn forget(&self) {
         self.all().clear();
         lock(&self.certificates).clear();

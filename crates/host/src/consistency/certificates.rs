@@ -18,13 +18,13 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 const PLACEHOLDER: &str = "/etc/ssl/certs/ssl-cert-snakeoil.pem";
 
 /// Warns about each certificate that the compared files name if it is overdue for renewal, or if it is not compared
-/// itself and the node has no HTTPS check.
-pub async fn certificate_warnings(config: &Config, me: NodeId) -> Vec<String> {
+/// itself and the node has no HTTPS check. If the load balancer `is_discovered`, the daemon needs no such check.
+pub async fn certificate_warnings(config: &Config, me: NodeId, is_discovered: bool) -> Vec<String> {
     let settings =
         Settings { commands: Vec::new(), packages: Vec::new(), ..Settings::new(config, me) };
     let Ok(scan) = scan_once(&settings).await else { return Vec::new() };
     let is_https = |check: &Check| matches!(&check.kind, CheckKind::Http { url } if url.is_https());
-    let monitored = config.checks_of(me).any(is_https);
+    let monitored = is_discovered || config.checks_of(me).any(is_https);
     spawn_blocking(move || warnings(&scan.files, monitored)).await.unwrap_or_default()
 }
 
@@ -40,7 +40,8 @@ fn warnings(files: &[PathBuf], monitored: bool) -> Vec<String> {
             (!compared && !monitored).then(|| {
                 format!(
                     "the certificate {shown} is neither compared nor monitored, so it can expire \
-                     unnoticed on a standby; add an HTTPS check (docs/certificates.md)"
+                     unnoticed on a standby; add it to `consistency.files`, or add an HTTPS check if it serves HTTPS \
+                     (docs/certificates.md)"
                 )
             })
         })

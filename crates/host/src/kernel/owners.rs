@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};
 use std::os::fd::IntoRawFd as _;
 use std::time::Duration;
 
 use pnet_datalink::{Channel, ChannelType, Config, MacAddr, NetworkInterface};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
+use socket2::SockRef;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use vipward_sys::clock;
@@ -24,10 +25,20 @@ const REQUEST: [u8; 8] = [0, 1, 8, 0, 6, 4, 0, 1];
 const REPLY: [u8; 8] = [0, 1, 8, 0, 6, 4, 0, 2];
 const ETHERNET_HEADER_BYTES: usize = 14;
 
+/// The start of a neighbour solicitation. The kernel computes the checksum.
+const SOLICITATION: [u8; 8] = [135, 0, 0, 0, 0, 0, 0, 0];
+const ADVERTISEMENT: u8 = 136;
+/// The types and lengths of the options that contain a MAC address.
+const SOURCE_MAC: [u8; 2] = [1, 1];
+const TARGET_MAC: [u8; 2] = [2, 1];
+const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
+/// Neighbours discard a solicitation with any other hop limit.
+const HOP_LIMIT: u32 = 255;
+
 /// The MAC addresses of the other hosts that answer for `ip`, on `interface` or else in the subnet of `ip`.
 ///
-/// For IPv6, or without `CAP_NET_RAW`, the kernel resolves the address. That finds at most one host, and none if this
-/// host has the address itself.
+/// For an IPv6 address that this host lacks, or without `CAP_NET_RAW`, the kernel resolves the address. That finds at
+/// most one host, and none if this host has the address itself.
 ///
 /// # Errors
 ///
@@ -44,13 +55,15 @@ pub async fn address_owners(ip: IpAddr, interface: Option<&str>) -> io::Result<B
     let link = ethernet.find(|it| interface.map_or_else(|| has_subnet(it), |name| it.name == name));
     let Some(link) = link.cloned() else { return Ok(BTreeSet::new()) };
 
+    let is_local = view.addresses.iter().any(|it| it.ip == ip);
     let probed = match ip {
         IpAddr::V4(ip) => spawn_blocking(move || probe(&link, ip)).await?.ok(),
+        IpAddr::V6(ip) if is_local => spawn_blocking(move || solicit(&link, ip)).await?.ok(),
         IpAddr::V6(_) => None,
     };
     let owners = match probed {
         Some(owners) => owners,
-        None if view.addresses.iter().any(|it| it.ip == ip) => Vec::new(),
+        None if is_local => Vec::new(),
         None => Vec::from_iter(resolve(&netlink, ip).await?),
     };
 
@@ -102,6 +115,41 @@ fn replying_host(frame: &[u8], ip: Ipv4Addr) -> Option<[u8; 6]> {
     let (mac, rest) =
         frame.get(ETHERNET_HEADER_BYTES..)?.strip_prefix(&REPLY)?.split_first_chunk()?;
     rest.starts_with(&ip.octets()).then_some(*mac)
+}
+
+/// Sends a neighbour solicitation from the link-local address (RFC 4861). Unlike duplicate address detection, it gets
+/// unicast replies, which do not redirect the clients.
+fn solicit(link: &Link, ip: Ipv6Addr) -> io::Result<Vec<[u8; 6]>> {
+    let raw = socket_with(
+        AddressFamily::INET6,
+        SocketType::RAW,
+        SocketFlags::CLOEXEC,
+        Some(ipproto::ICMPV6),
+    )?;
+    let socket = UdpSocket::from(raw);
+    SockRef::from(&socket).set_multicast_hops_v6(HOP_LIMIT)?;
+    socket.set_multicast_loop_v6(false)?;
+    socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
+
+    let group = SOLICITED_NODES | Ipv6Addr::from_bits(ip.to_bits() & 0xff_ffff);
+    let message =
+        [&SOLICITATION[..], &ip.octets(), &SOURCE_MAC, &link.mac.unwrap_or_default()].concat();
+    socket.send_to(&message, SocketAddrV6::new(group, 0, 0, link.index))?;
+
+    let (mut owners, deadline) = (Vec::new(), clock::now() + REPLY_TIMEOUT);
+    let mut buffer = [0; 64];
+    while let Ok(length) = socket.recv(&mut buffer) {
+        owners.extend(buffer.get(..length).and_then(|it| advertising_host(it, ip)));
+        if clock::now() >= deadline {
+            break;
+        }
+    }
+    Ok(owners)
+}
+
+fn advertising_host(message: &[u8], ip: Ipv6Addr) -> Option<[u8; 6]> {
+    let ([ADVERTISEMENT, ..], rest) = message.split_first_chunk::<8>()? else { return None };
+    rest.strip_prefix(&ip.octets())?.strip_prefix(&TARGET_MAC)?.first_chunk().copied()
 }
 
 /// Makes the kernel resolve `ip`, by sending it an empty datagram.

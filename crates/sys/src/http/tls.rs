@@ -91,17 +91,7 @@ impl TlsState {
         }
         let (trust, certificate) = (trust.clone(), Arc::clone(&self.certificate));
         let loading = spawn_blocking(move || {
-            let provider = Arc::new(ring::default_provider());
-            let algorithms = provider.signature_verification_algorithms;
-            let verifier = Verifier { roots: load_roots(&trust)?, algorithms, certificate };
-            let mut settings = ClientConfig::builder_with_provider(provider)
-                .with_safe_default_protocol_versions()
-                .map_err(|error| error.to_string())?
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(verifier))
-                .with_no_client_auth();
-            // A resumed session would hide the server's current certificate.
-            settings.resumption = Resumption::disabled();
+            let settings = client_settings(load_roots(&trust)?, certificate)?;
             Ok(Arc::clone(cached.insert(Arc::new(settings))))
         });
         loading.await.map_err(io::Error::other)?.map_err(HttpError::Trust)
@@ -131,6 +121,37 @@ impl TlsState {
         }
         Err(HttpError::Certificate(describe(cause)))
     }
+}
+
+/// Settings that record the validity of the server's certificate in `certificate`.
+fn client_settings(
+    roots: Option<RootCertStore>,
+    certificate: Arc<Mutex<Option<CertificateValidity>>>,
+) -> Result<ClientConfig, String> {
+    let provider = Arc::new(ring::default_provider());
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Verifier { roots, algorithms, certificate };
+    let mut settings = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    // A resumed session would hide the server's current certificate.
+    settings.resumption = Resumption::disabled();
+    Ok(settings)
+}
+
+/// The validity of the certificate that `target` presents. The handshake is then aborted, so the server needs no client
+/// certificate, may use any protocol, and contacts no backend. The caller applies the timeout.
+pub async fn presented_certificate(target: &HttpTarget) -> Option<CertificateValidity> {
+    let state = TlsState::default();
+    let trusts_nothing =
+        client_settings(Some(RootCertStore::empty()), Arc::clone(&state.certificate)).ok()?;
+
+    let stream = super::connect(target, Duration::MAX).await.ok()?;
+    let _rejected = state.handshake(Arc::new(trusts_nothing), target, stream).await;
+    state.certificate()
 }
 
 /// The text must not contain the current time, because a changed failure reason is sent to all peers.

@@ -1,0 +1,130 @@
+//! Corrects a check's result with what is known about the running load balancer.
+//!
+//! A process that exists may be frozen, which its health listener reveals. Conversely, an HAProxy that has reached a
+//! `maxconn` stops accepting connections, including those of a check. A failover would only break its connections, and
+//! overload the backends that the limit protects.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+use vipward_config::{Check, CheckKind};
+use vipward_core::CheckEffect;
+use vipward_discovery::{Activity, Balancer, Listener, Proxy};
+use vipward_sys::http::HttpClient;
+use vipward_sys::tcp_table;
+
+use super::CheckError;
+
+/// An HAProxy that accepts no connections, and handles no event for this long, counts as frozen.
+const MAX_INACTIVITY: Duration = Duration::from_secs(5);
+const OBSERVATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Reviews the results of one check.
+#[derive(Default)]
+pub(super) struct Review {
+    /// While the check times out, the last activity and when it was first seen.
+    activity: Option<(Activity, Instant)>,
+    /// A running observation holds a clone, so that a hanging one occupies only one thread.
+    observing: Arc<()>,
+}
+
+impl Review {
+    pub(super) async fn apply(
+        &mut self,
+        check: &Check,
+        balancer: Option<Arc<Balancer>>,
+        mut result: Result<(), CheckError>,
+    ) -> Result<(), CheckError> {
+        let Some(balancer) = balancer else { return result };
+
+        let health = health_listener(check, &balancer);
+        if let (Some(address), Ok(())) = (health, &result) {
+            result = request(address, check.timeout).await;
+        }
+
+        let unresponsive = match &result {
+            Err(CheckError::Unresponsive(address)) => Some(*address),
+            Err(CheckError::Timeout(_)) => loopback_target(&check.kind),
+            Ok(()) | Err(_) => None,
+        };
+        let may_be_excused = check.effect == CheckEffect::Fatal && balancer.proxy == Proxy::Haproxy;
+        let Some(address) = unresponsive.filter(|_| may_be_excused) else {
+            self.activity = None;
+            return result;
+        };
+
+        let Some(activity) = self.observe(balancer, address).await else { return result };
+        if self.activity.is_none() {
+            tracing::warn!(
+                check = check.name,
+                "HAProxy is not accepting connections, probably because of maxconn; the check passes while HAProxy is active"
+            );
+        }
+        if self.is_recent(activity) { Ok(()) } else { result }
+    }
+
+    /// The load balancer's activity, if connections are waiting at its listener for `address`.
+    async fn observe(&self, balancer: Arc<Balancer>, address: SocketAddr) -> Option<Activity> {
+        let permit =
+            (Arc::strong_count(&self.observing) == 1).then(|| Arc::clone(&self.observing))?;
+        let observation = spawn_blocking(move || {
+            let _permit = permit;
+            let is_target = |it: &&Listener| {
+                it.is_tcp() && it.address.port() == address.port() && it.accepts(address.ip())
+            };
+            let targets: Vec<_> =
+                balancer.listeners.iter().filter(is_target).map(|it| it.address).collect();
+
+            let sockets = tcp_table::listening_sockets().ok()?;
+            let has_queue = sockets.iter().any(|it| it.waiting > 0 && targets.contains(&it.local));
+            has_queue.then(|| balancer.activity())?
+        });
+        timeout(OBSERVATION_TIMEOUT, observation).await.ok()?.ok()?
+    }
+
+    fn is_recent(&mut self, activity: Activity) -> bool {
+        self.activity.take_if(|(known, _)| *known != activity);
+        let (_, since) = self.activity.get_or_insert((activity, Instant::now()));
+        since.elapsed() < MAX_INACTIVITY
+    }
+}
+
+/// The address of the health listener that `check` tests in addition to the load balancer's process or unit.
+#[must_use]
+pub fn health_listener(check: &Check, balancer: &Balancer) -> Option<SocketAddr> {
+    let (CheckKind::Process { name } | CheckKind::Unit { name }) = &check.kind else { return None };
+    if ![&balancer.name, balancer.proxy.name()].contains(&name.trim_end_matches(".service")) {
+        return None;
+    }
+
+    balancer
+        .listeners
+        .iter()
+        .filter(|it| it.frontend.is_health_listener)
+        .find_map(Listener::loopback_address)
+}
+
+/// Only a timeout is a failure. A connection is refused during a restart, and after the listener has been removed.
+async fn request(address: SocketAddr, limit: Duration) -> Result<(), CheckError> {
+    let Ok(target) = format!("http://{address}/").parse() else { return Ok(()) };
+    let response = timeout(limit, HttpClient::new(target).get()).await;
+    response.map(drop).map_err(|_| CheckError::Unresponsive(address))
+}
+
+fn loopback_target(kind: &CheckKind) -> Option<SocketAddr> {
+    let address = match kind {
+        CheckKind::Tcp { addr } => *addr,
+        CheckKind::Http { url } => {
+            let ip: IpAddr = url.host()?.replace("localhost", "127.0.0.1").parse().ok()?;
+            SocketAddr::new(ip, url.port())
+        }
+        CheckKind::Command { .. }
+        | CheckKind::Process { .. }
+        | CheckKind::Unit { .. }
+        | CheckKind::Interface { .. } => return None,
+    };
+    address.ip().is_loopback().then_some(address)
+}
