@@ -34,6 +34,7 @@ KINDS = {
     "socket": "`IP:port`",
     "ip": "IP address",
     "duration": "duration",
+    "grace": "`\"auto\"` or duration",
     "size": "size",
     "instance-id": "`i-…`",
     "interface-id": "`eni-…`",

@@ -76,7 +76,8 @@ impl Subsystems {
         spawn_arbiter(daemon, outputs.arbiter);
         spawn_link_watchers(daemon);
         let kernel = kernel::spawn(context, config, follow_own_mac(daemon), outputs.kernel);
-        let checks = checks::spawn(context, config, outputs.run_checks);
+        let (bridge_updates, bridge_view) = watch::channel(seamless::BridgeStatus::default());
+        let checks = checks::spawn(context, config, outputs.run_checks, bridge_view.clone());
         let peers = peer_queries::LinkPeers(fetcher.clone());
         let unfinished_sync = super::sync::unfinished(&daemon.options.config);
         let consistency = consistency::spawn(
@@ -123,7 +124,6 @@ impl Subsystems {
             },
         ));
 
-        let (bridge_updates, bridge_view) = watch::channel(seamless::BridgeStatus::default());
         let (probe_updates, probe_view) = watch::channel(ProbeResults::new());
         let (reloads, reload_requests) = mpsc::channel(RELOAD_CAPACITY);
         let handler = Arc::new(AdminHandler {

@@ -259,7 +259,7 @@ fn detection_is_slowed_only_if_every_port_is_bridged() {
         let site = "frontend web\n bind :80,:6443,127.0.0.1:81\n http-request return\nlisten stats\n bind :8404\n stats enable";
         node.start_haproxy(site);
         let (output, file) = node.init(CLOUD);
-        node.assert_has(&file, &["ports = [80, 6443]", "process = \"haproxy\"\ngrace = \"5s\""]);
+        node.assert_has(&file, &["ports = [80, 6443]", "process = \"haproxy\"\ngrace = \"auto\""]);
         assert!(
             output.contains("TCP 6443 from clients") && !output.contains("TCP 8404"),
             "{output}"

@@ -62,7 +62,7 @@ pub use lvs::{
 pub use node_lookup::UnknownNodeError;
 use problem::Diagnostics;
 pub use problem::{ConfigErrors, ConfigProblem};
-pub use scalars::{Destination, ScalarError, parse_percentage};
+pub use scalars::{Destination, Grace, ScalarError, parse_percentage};
 pub use schema::schema;
 pub use typed::*;
 pub use validate::is_region;

@@ -318,7 +318,7 @@ impl Reader<'_> {
         let inside = if kind == Kind::Size {
             within::<Size>(text, least, most)
         } else {
-            within::<HumanDuration>(text, least, most)
+            kind == Kind::Grace && text == "auto" || within::<HumanDuration>(text, least, most)
         };
         if !inside {
             let message = format!("must be {least} to {most}, not {}", shown(text));
@@ -398,7 +398,9 @@ fn quoted(words: &[String]) -> String {
 fn sort(schema: &Value) -> String {
     let kind = kind(schema, "x-kind");
     match (kind, schema.get("type").and_then(Value::as_str).unwrap_or_default()) {
-        (Some(Kind::Duration), _) => "a duration in quotes, like \"200ms\"".to_owned(),
+        (Some(Kind::Duration | Kind::Grace), _) => {
+            "a duration in quotes, like \"200ms\"".to_owned()
+        }
         (Some(Kind::Window), _) => {
             "a weekly time window in quotes, like \"Mon..Thu 09:00-16:00\"".to_owned()
         }

@@ -26,6 +26,7 @@ pub(super) enum Kind {
     Socket,
     Ip,
     Duration,
+    Grace,
     Size,
     InstanceId,
     InterfaceId,
@@ -58,6 +59,7 @@ impl Kind {
                     .to_owned()
             }),
             Self::Duration => text.parse::<HumanDuration>().map(drop),
+            Self::Grace => text.parse::<Grace>().map(drop),
             Self::Size => text.parse::<Size>().map(drop),
             Self::InstanceId => id_fault(text, "i-"),
             Self::InterfaceId => id_fault(text, "eni-"),
@@ -293,6 +295,49 @@ impl fmt::Display for HumanDuration {
     }
 }
 
+/// How long a check's process or unit may be down, written as a duration or as "auto".
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Grace {
+    /// Always this long.
+    Fixed(Duration),
+    /// Long enough for a slow restart while the bridge serves the clients, and short otherwise.
+    Auto,
+}
+
+impl Grace {
+    /// The period that applies with or without a usable bridge.
+    #[must_use]
+    pub fn period(self, is_bridged: bool) -> Duration {
+        match self {
+            Self::Fixed(period) => period,
+            Self::Auto if is_bridged => Duration::from_secs(5),
+            Self::Auto => Duration::from_millis(500),
+        }
+    }
+}
+
+impl FromStr for Grace {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "auto" {
+            return Ok(Self::Auto);
+        }
+
+        let period = text.parse::<HumanDuration>();
+        period.map(|it| Self::Fixed(it.0)).map_err(|error| format!("{error}, or write \"auto\""))
+    }
+}
+
+impl fmt::Display for Grace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fixed(period) => HumanDuration(*period).fmt(f),
+            Self::Auto => f.write_str("auto"),
+        }
+    }
+}
+
 /// A share in thousandths, written like "95%".
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Percentage(pub u16);
@@ -418,6 +463,7 @@ macro_rules! string_scalar {
     };
 }
 string_scalar!(HumanDuration, Kind::Duration, "^[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*$");
+string_scalar!(Grace, Kind::Grace, "^(auto|[0-9.]+ *[a-zµ]+( *[0-9.]+ *[a-zµ]+)*)$");
 string_scalar!(Percentage, Kind::Share, "^[0-9]+(\\.[0-9])? *%$");
 string_scalar!(Window, Kind::Window, "^([A-Za-z.,]+ +)?[0-9:]+ *- *[0-9:]+$");
 string_scalar!(Size, Kind::Size, "^[0-9]+ *([KMG]iB|[kMG]?B)$");

@@ -320,7 +320,7 @@ pub struct Check {
     pub fall: u32,
     /// If set, exits are detected by events, and the check is unhealthy once its process or unit has been gone for
     /// this long.
-    pub grace: Option<Duration>,
+    pub grace: Option<crate::Grace>,
     /// The effect of the check being unhealthy.
     pub effect: CheckEffect,
     /// The groups that the check applies to; empty means all.

@@ -36,7 +36,7 @@ pub(in crate::cli) struct CheckTable {
 impl CheckTable {
     /// The check of the process `name`. If the bridge serves all clients during a restart, it can tolerate a longer one.
     pub(in crate::cli) fn process(proxy: Proxy, name: &str, is_bridged: bool) -> Self {
-        let grace = if is_bridged { "5s" } else { "500ms" };
+        let grace = if is_bridged { "auto" } else { "500ms" };
         let keys = format!("process = {}\ngrace = \"{grace}\"\n{FATAL}", toml_string(name));
         Self { name: format!("{}-process", proxy.name()), target: name.to_owned(), keys }
     }

@@ -30,7 +30,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub(super) use webhooks::*;
 
-use super::scalars::{Command, HumanDuration, Kind};
+use super::scalars::{Command, Grace, HumanDuration, Kind};
 
 /// The configuration of a vipward cluster. Every node uses the same file.
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -260,9 +260,10 @@ pub(super) struct RawCheck {
     #[schemars(length(min = 1))]
     pub unit: Option<String>,
     /// How long the monitored `process` or `unit` may be down before the check fails. `interval` and `fall` do not
-    /// delay this failure. Recommended: 500ms, or 5s with `seamless`.
+    /// delay this failure. Recommended: 500ms, or "auto" with `seamless`, which is 5s while the bridge is usable and
+    /// otherwise 500ms.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1h"))]
-    pub grace: Option<HumanDuration>,
+    pub grace: Option<Grace>,
     /// Passes while this network interface is up and has a carrier.
     #[schemars(length(min = 1))]
     pub interface: Option<String>,

@@ -155,10 +155,18 @@ fn a_node_can_be_chosen_over_the_file() {
 #[test]
 fn only_process_and_unit_checks_have_a_grace_period() {
     let http = "http = \"http://127.0.0.1:80/healthz\"\n";
-    let grace = |keys: &str| good(&config_with(http, keys)).checks[0].grace;
+    let grace =
+        |keys: &str| good(&config_with(http, keys)).checks[0].grace.map(|it| it.period(true));
     assert_eq!(grace("process = \"nginx\"\n"), None);
     assert_eq!(grace("process = \"nginx\"\ngrace = \"0s\"\n"), Some(Duration::ZERO));
     assert_eq!(grace("unit = \"nginx\"\ngrace = \"1s\"\n"), Some(Duration::from_secs(1)));
+
+    let auto = "process = \"nginx\"\ngrace = \"auto\"\n";
+    assert_eq!(grace(auto), Some(Duration::from_millis(500)), "the group has no bridge");
+    let seamless = config_with(http, auto).replace("[[groups]]", "[[groups]]\nseamless = true");
+    assert_eq!(good(&seamless).checks[0].grace, Some(crate::Grace::Auto));
+    assert!(bad(&seamless.replace("grace = \"auto", "grace = \"2h"))[0].contains("0s to 1h"));
+
     let errors = bad(&config_with(http, &format!("{http}grace = \"1s\"\n")));
     assert!(matches!(&errors[..], [error] if error.contains("checks[0].grace")), "{errors:?}");
 }

@@ -4,7 +4,7 @@ use vipward_core::{CheckEffect, GroupId};
 
 use super::super::problem::{Diagnostics, did_you_mean, either};
 use super::super::raw::{RawCheck, RawConfig, RawGroup};
-use super::super::scalars::HumanDuration;
+use super::super::scalars::{Grace, HumanDuration};
 use super::super::shell;
 use super::super::typed::{Check, CheckKind};
 use super::unique;
@@ -54,10 +54,21 @@ fn read(
         timeout: timeout.0,
         rise: raw.rise,
         fall: raw.fall,
-        grace: raw.grace.map(|grace| grace.0),
+        grace: grace(raw, config),
         effect: effect?,
         groups: groups?,
     })
+}
+
+/// The grace period follows the bridge only if every group that the check affects has one.
+fn grace(raw: &RawCheck, config: &RawConfig) -> Option<Grace> {
+    let is_affected = |group: &&RawGroup| match (&raw.groups, &group.name) {
+        (Some(names), Some(name)) => names.contains(name),
+        (None, _) | (_, None) => true,
+    };
+    let is_bridged = config.groups.iter().flatten().filter(is_affected).all(|group| group.seamless);
+
+    raw.grace.map(|grace| if is_bridged { grace } else { Grace::Fixed(grace.period(false)) })
 }
 
 /// The unit types of systemd. Any other suffix, as in `php8.2-fpm`, is part of the name.

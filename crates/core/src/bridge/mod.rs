@@ -5,12 +5,15 @@
 //! `docs/protocol.md` describes the rules.
 
 mod activity;
+mod path;
 mod peer;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use activity::Activity;
+use path::Paths;
+pub use path::{Blockage, Path, PathState, Stage, TestOutcome};
 use peer::{Peer, Tunnel};
 pub use peer::{PeerProblem, Report};
 use vipward_faults::fault;
@@ -114,13 +117,19 @@ pub struct Bridge {
     started_at: Timestamp,
     peers: BTreeMap<NodeId, Peer>,
     groups: BTreeMap<GroupId, Group>,
+    paths: Paths,
 }
 
 impl Bridge {
     /// Creates the initial state. The kernel may still have nftables set elements from an earlier daemon process.
     #[must_use]
     pub fn new(now: Timestamp) -> Self {
-        Self { started_at: now, peers: BTreeMap::new(), groups: BTreeMap::new() }
+        Self {
+            started_at: now,
+            peers: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            paths: Paths::default(),
+        }
     }
 
     /// Records that a probe packet was sent through the tunnel to `peer`, whose kernel is expected to return it.
@@ -175,7 +184,9 @@ impl Bridge {
         let is_moving = view.may_receive && !is_settled && unchanged_for < MOVE_PERIOD;
         // Connections that this node cannot accept go to the best peer with a working tunnel (rule: bridge).
         let is_usable = |node: &&NodeId| known(node).tunnel(status.group) == Tunnel::Working;
-        let next = view.successors.iter().find(is_usable).filter(|_| view.may_receive);
+        let blocked_paths = |node: &&NodeId| self.paths.blocked(status.group, **node).count();
+        let best = view.successors.iter().filter(is_usable).min_by_key(blocked_paths);
+        let next = best.filter(|_| view.may_receive);
         let is_starting = now.since(self.started_at) < STARTUP_PERIOD;
         let has_bridged = std::mem::take(&mut group.has_bridged);
 

@@ -74,6 +74,11 @@ impl Peer {
         self.unanswered_probes >= MAX_UNANSWERED_PROBES
     }
 
+    /// Whether the peer's daemon responds, and at most the latest probe is still on its way.
+    pub(super) fn is_up(&self) -> bool {
+        self.is_responding && self.unanswered_probes <= 1
+    }
+
     fn lacks(&self, group: GroupId) -> bool {
         self.report.as_ref().is_some_and(|it| !it.groups.contains_key(&group))
     }

@@ -20,7 +20,7 @@ impl Group {
         BridgeView {
             is_owner: is_master && !is_leaving && self.ownership.holds_all(),
             may_receive: is_master || !self.ownership.have_all_left(shared),
-            is_willing: shared.standing.is_eligible() && !is_failing,
+            is_willing: shared.standing.is_eligible(),
             is_failing,
             successors,
         }

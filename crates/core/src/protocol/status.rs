@@ -156,7 +156,8 @@ pub struct BridgeView {
     pub is_owner: bool,
     /// Whether the cloud may deliver the group's traffic to this node.
     pub may_receive: bool,
-    /// Whether this node is eligible, and no fatal check fails.
+    /// Whether this node is eligible, and therefore accepts forwarded connections. A failing check does not change that:
+    /// the master stops forwarding when it learns of the failure, and could have served the connections until then.
     pub is_willing: bool,
     /// Whether a configured fatal check fails.
     pub is_failing: bool,

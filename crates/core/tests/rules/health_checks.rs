@@ -243,3 +243,17 @@ fn unknown_check_is_ignored() {
     let out = rig.input(Input::CheckResult { check: CheckId(200), passed: false });
     assert_eq!(out, []);
 }
+
+/// The master may forward connections until it learns of the failure (rule: bridge).
+#[test]
+fn standby_with_failing_check_still_accepts_bridged_connections() {
+    let mut rig = Rig::new(checked(B, CheckEffect::Fatal, 1, 1));
+    rig.pass(LEASE * 2);
+    rig.beat(A, Beat::master(1));
+    rig.input(result(true));
+    assert!(rig.group().bridge.is_willing);
+
+    rig.input(result(false));
+    let bridge = rig.group().bridge;
+    assert!(bridge.is_failing && bridge.is_willing);
+}

@@ -61,7 +61,7 @@ mod tests {
     use vipward_core::{CheckId, Input};
     use vipward_test_support::sample_config::config_with;
 
-    use super::super::{FailureReasons, repeat};
+    use super::super::{BridgeStatus, FailureReasons, repeat};
     use super::*;
 
     const PATIENCE: Duration = Duration::from_secs(30);
@@ -88,7 +88,8 @@ mod tests {
             (check.interval, check.timeout, check.fall) = (PATIENCE * 100, PATIENCE, FALL as u32);
             let (sender, inputs) = mpsc::channel(16);
             let (reasons, run_now) = (FailureReasons::default(), watch::channel(()).1);
-            let task = repeat(CheckId(0), check, Duration::ZERO, sender, reasons, run_now);
+            let bridge = watch::channel(BridgeStatus::default()).1;
+            let task = repeat(CheckId(0), check, Duration::ZERO, sender, reasons, run_now, bridge);
             let _check = AbortOnDropHandle::new(tokio::spawn(task));
             let mut watched = Self { program, inputs, _check, _directory: directory };
             assert_eq!(watched.next(PATIENCE).await, Some(true));

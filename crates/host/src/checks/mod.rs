@@ -35,6 +35,7 @@ use vipward_sys::http::{HttpClient, HttpError};
 use vipward_sys::systemd::{UnitCheck, UnitError, system_bus};
 
 use crate::Context;
+use crate::seamless::BridgeStatus;
 
 /// Why a check did not pass.
 #[derive(Debug, thiserror::Error)]
@@ -116,15 +117,22 @@ pub struct Handle {
     context: Context,
     reasons: FailureReasons,
     run_now: watch::Receiver<()>,
+    bridge: watch::Receiver<BridgeStatus>,
     /// Stops the checks of the current configuration.
     running: CancellationToken,
 }
 
-/// Starts this node's health checks. A change of `run_now` runs each check ahead of its interval.
+/// Starts this node's health checks. A change of `run_now` runs each check ahead of its interval. The state of
+/// `bridge` determines automatic grace periods.
 #[must_use]
-pub fn spawn(context: &Context, config: &Config, run_now: watch::Receiver<()>) -> Handle {
+pub fn spawn(
+    context: &Context,
+    config: &Config,
+    run_now: watch::Receiver<()>,
+    bridge: watch::Receiver<BridgeStatus>,
+) -> Handle {
     let (reasons, running) = Default::default();
-    let mut handle = Handle { context: context.clone(), reasons, run_now, running };
+    let mut handle = Handle { context: context.clone(), reasons, run_now, bridge, running };
     handle.reload(config);
     handle
 }
@@ -141,6 +149,7 @@ impl Handle {
             inputs.clone(),
             self.reasons(),
             self.run_now.clone(),
+            self.bridge.clone(),
             self.running.clone(),
         ));
     }
@@ -159,6 +168,7 @@ async fn run(
     inputs: mpsc::Sender<Input>,
     reasons: FailureReasons,
     run_now: watch::Receiver<()>,
+    bridge: watch::Receiver<BridgeStatus>,
     stop: CancellationToken,
 ) {
     reasons.forget();
@@ -177,6 +187,7 @@ async fn run(
             inputs.clone(),
             reasons.clone(),
             run_now.clone(),
+            bridge.clone(),
         ));
     }
     drop(inputs);
@@ -192,6 +203,7 @@ async fn repeat(
     inputs: mpsc::Sender<Input>,
     reasons: FailureReasons,
     mut run_now: watch::Receiver<()>,
+    bridge: watch::Receiver<BridgeStatus>,
 ) {
     let mut runner = Runner::new(check.kind.clone());
     let mut review = Review::default();
@@ -214,7 +226,8 @@ async fn repeat(
             () = runner.exit_event(), if grace.is_some() => scheduled = false,
         }
         let began = clock::now();
-        let verdict = runner.attempt_with_grace(check.timeout, grace.unwrap_or_default()).await;
+        let period = grace.map(|grace| grace.period(bridge.borrow().is_usable()));
+        let verdict = runner.attempt_with_grace(check.timeout, period.unwrap_or_default()).await;
         let verdict = review.apply(&check, reasons.balancer().filter(|_| scheduled), verdict).await;
         let passed = verdict.is_ok();
         let exited = grace.is_some() && exit::is_exit(&verdict);

@@ -6,6 +6,10 @@ use super::*;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+fn no_bridge() -> watch::Receiver<BridgeStatus> {
+    watch::channel(BridgeStatus::default()).1
+}
+
 fn new_check(kind: CheckKind, interval: Duration, timeout: Duration) -> Check {
     let effect = vipward_core::CheckEffect::Fatal;
     Check {
@@ -166,7 +170,8 @@ async fn a_check_that_hangs_delays_no_other() {
     let (inputs, mut verdicts) = mpsc::channel(8);
     let stop = CancellationToken::new();
     let reasons = FailureReasons::default();
-    let running = tokio::spawn(run(checks, inputs, reasons, watch::channel(()).1, stop.clone()));
+    let running =
+        tokio::spawn(run(checks, inputs, reasons, watch::channel(()).1, no_bridge(), stop.clone()));
     for _ in 0..3 {
         let verdict = timeout(TEST_TIMEOUT, verdicts.recv()).await.unwrap();
         assert_eq!(verdict, Some(Input::CheckResult { check: CheckId(1), passed: true }));
@@ -193,8 +198,14 @@ async fn why_a_check_fails_is_known_when_its_verdict_comes() {
     let checks = vec![check(argv(&["test", "-e", flag.to_str().unwrap()]))];
     let (inputs, mut verdicts) = mpsc::channel(1);
     let (reasons, stop) = (FailureReasons::default(), CancellationToken::new());
-    let running =
-        tokio::spawn(run(checks, inputs, reasons.clone(), watch::channel(()).1, stop.clone()));
+    let running = tokio::spawn(run(
+        checks,
+        inputs,
+        reasons.clone(),
+        watch::channel(()).1,
+        no_bridge(),
+        stop.clone(),
+    ));
     for passes in [false, true] {
         loop {
             let verdict = timeout(TEST_TIMEOUT, verdicts.recv()).await.unwrap();
@@ -233,6 +244,7 @@ async fn a_check_runs_ahead_of_its_interval_on_request() {
         inputs,
         FailureReasons::default(),
         run_now,
+        no_bridge(),
         CancellationToken::new(),
     ));
     for _ in 0..3 {

@@ -34,6 +34,7 @@ pub(crate) enum MessageType {
     NewChain = 3,
     DeleteChain = 5,
     NewRule = 6,
+    GetRule = 7,
     /// Without a rule's number: all of a chain.
     DeleteRule = 8,
     NewSet = 9,
@@ -41,6 +42,8 @@ pub(crate) enum MessageType {
     GetElement = 13,
     /// Without any: all of a set.
     DeleteElement = 14,
+    #[cfg(test)]
+    GetGeneration = 16,
     GetObject = 19,
 }
 
@@ -51,6 +54,8 @@ const REQUEST: u16 = 1;
 const ACKNOWLEDGE: u16 = 4;
 /// Of messages that make something: make it unless it is there; add it at the end.
 const CREATE: u16 = 0x400 | 0x800;
+/// Requests all matching objects.
+const DUMP: u16 = 0x300;
 const NESTED: u16 = 0x8000;
 /// Of a message's header, and of the part that all of this subsystem begin with.
 const HEADER: usize = 16;
@@ -69,15 +74,23 @@ impl Batch {
             | MessageType::NewRule
             | MessageType::NewSet
             | MessageType::NewElement => CREATE,
+            #[cfg(test)]
+            MessageType::GetGeneration => 0,
             MessageType::DeleteTable
             | MessageType::DeleteChain
             | MessageType::DeleteRule
+            | MessageType::GetRule
             | MessageType::GetElement
             | MessageType::GetObject
             | MessageType::DeleteElement => 0,
         };
         let kind = SUBSYSTEM << 8 | verb as u16;
         self.message(kind, flags | ACKNOWLEDGE, (family as u8, 0), &attributes.0);
+    }
+
+    /// Adds a query for all objects that match the attributes.
+    pub(crate) fn add_dump(&mut self, family: Family, verb: MessageType, attributes: &Attributes) {
+        self.message(SUBSYSTEM << 8 | verb as u16, DUMP, (family as u8, 0), &attributes.0);
     }
 
     /// As it is sent.
@@ -168,11 +181,16 @@ pub(super) fn messages(datagram: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 
 /// The value of the first attribute of that kind.
 pub(crate) fn find_attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let found = NlasIterator::new(attributes)
-        .map_while(Result::ok)
-        .find(|attribute| attribute.kind() == kind)?;
-    let length = usize::from(found.length());
-    found.into_inner().get(4..length)
+    attribute_values(attributes, kind).next()
+}
+
+/// The values of all attributes of that kind.
+pub(crate) fn attribute_values(attributes: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
+    let all = NlasIterator::new(attributes).map_while(Result::ok);
+    all.filter(move |attribute| attribute.kind() == kind).filter_map(|attribute| {
+        let length = usize::from(attribute.length());
+        attribute.into_inner().get(4..length)
+    })
 }
 
 #[cfg(test)]

@@ -3,5 +3,5 @@
 mod batch;
 mod socket;
 
-pub(crate) use batch::{Attributes, Batch, Family, MessageType, find_attribute};
+pub(crate) use batch::{Attributes, Batch, Family, MessageType, attribute_values, find_attribute};
 pub(crate) use socket::{Monitor, Socket};

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use vipward_core::bridge::{
-    self, Action, Bridge, ELEMENT_TIMEOUT, Plan, RENEW_INTERVAL, SETTLED_TIMEOUT,
+    self, Action, Bridge, ELEMENT_TIMEOUT, PathState, Plan, RENEW_INTERVAL, SETTLED_TIMEOUT,
 };
 use vipward_core::{GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
 use vipward_sys::clock;
@@ -18,6 +18,7 @@ use vipward_sys::clock;
 use super::elements::{self, Changes};
 use super::kernel::{Endpoint, Installed, Kernel, KernelError};
 use super::layout::{Group, Layout, Settings};
+use super::path_test::PathTests;
 use super::publisher::Publisher;
 use super::wire::Report;
 use super::{BridgeContext, BridgeStatus, routing, rules};
@@ -60,6 +61,7 @@ pub(super) struct Adapter<A> {
     groups: Vec<GroupStatus>,
     reports: BTreeMap<NodeId, Report>,
     requests: JoinSet<Response>,
+    path_tests: PathTests,
     /// The last value of each counter.
     counters: BTreeMap<String, u64>,
     /// The changes that were written since the last renewal was due.
@@ -86,6 +88,7 @@ impl<A: BridgeContext> Adapter<A> {
             groups: Vec::new(),
             reports: BTreeMap::new(),
             requests: JoinSet::new(),
+            path_tests: PathTests::new(),
             counters: BTreeMap::new(),
             written: None,
         }
@@ -115,6 +118,9 @@ impl<A: BridgeContext> Adapter<A> {
                 }
                 _ = renewals.tick(), if is_enabled => (is_renewal, self.written) = (true, None),
                 Some(Ok(response)) = self.requests.join_next() => self.on_response(response),
+                Some((path, outcome)) = self.path_tests.next() => {
+                    self.bridge.on_test_ended(clock::now(), path, outcome);
+                }
                 () = self.daemon.changed(), if is_enabled => {}
                 () = damaged(self.kernel.installed.as_ref()) => {
                     tracing::warn!("the rules of the bridge were deleted, and are being restored");
@@ -253,19 +259,33 @@ impl<A: BridgeContext> Adapter<A> {
     }
 
     async fn apply_plans(&mut self) {
-        let Some(installed) = &self.kernel.installed else { return };
+        let Some(installed) = &mut self.kernel.installed else { return };
+        self.path_tests.start(&mut self.bridge, &installed.layout, &self.groups, &self.reports);
+
         let mut changes = Changes::default();
         for group in &installed.layout.settings.groups {
             let Some(status) = self.groups.iter().find(|it| it.group == group.id) else { continue };
             let plan = self.bridge.plan(clock::now(), status, &group.peers, group.drain);
-            let next = add_plan(&mut changes, &plan, group, &installed.layout, &self.reports);
+            let next = add_plan(
+                &mut changes,
+                &plan,
+                group,
+                &installed.layout,
+                &self.reports,
+                &self.bridge,
+            );
             self.publisher.set_next(group.id, next);
         }
         if self.written.as_ref() == Some(&changes) {
             return;
         }
         self.written = Some(changes.clone());
-        if let Err(error) = installed.run(move |socket, _| changes.write(socket)).await {
+
+        let is_repeated = installed.committed.replace(changes.clone()).as_ref() == Some(&changes);
+        let applied = installed.run(move |socket, layout| {
+            if is_repeated { changes.repeat(socket, layout) } else { changes.write(socket) }
+        });
+        if let Err(error) = applied.await {
             // The table may have been deleted just after it was installed.
             (self.kernel.installed, self.kernel_error) = (None, Some(error.into()));
             self.repair_at = self.repair_at.min(clock::now() + MIN_REPAIR_INTERVAL);
@@ -305,6 +325,7 @@ fn add_plan(
     group: &Group,
     layout: &Layout,
     reports: &BTreeMap<NodeId, Report>,
+    bridge: &Bridge,
 ) -> Option<NodeId> {
     let addresses: BTreeSet<_> = group.vips.iter().map(|vip| vip.local(layout.address)).collect();
     let mut add = |set: &str, action: Action, timeout: Duration| {
@@ -331,6 +352,12 @@ fn add_plan(
                 None if plan.next == Action::Renew => Action::Leave,
                 Some(true) | None => plan.next,
             };
+            let action = match bridge.path_state(group.path(peer.id, vip, service.port())) {
+                PathState::Blocked(_) => Action::Remove,
+                PathState::Pending if action == Action::Renew => Action::Leave,
+                PathState::Pending | PathState::Usable => action,
+            };
+
             changes.add(&format!("next_{}", peer.key), service, action, ELEMENT_TIMEOUT);
             if action == Action::Renew && layout.services.contains(&service) {
                 next = Some(peer.id);

@@ -9,8 +9,12 @@ use rustix::io::Errno;
 use vipward_core::bridge::Action;
 use vipward_sys::netlink::is_errno;
 
+use super::layout::Layout;
+use super::renewal;
 use super::rules::TABLE;
-use crate::nftables::{Attributes, Batch, Family, MessageType, Socket, find_attribute};
+use crate::nftables::{
+    Attributes, Batch, Family, MessageType, Socket, attribute_values, find_attribute,
+};
 
 /// How often a transaction is tried. It fails if an element expires, or a packet deletes it, at the same moment.
 const MAX_ATTEMPTS: usize = 3;
@@ -38,14 +42,19 @@ impl Key {
         if self.0.is_ipv4() { Family::Ip } else { Family::Ip6 }
     }
 
-    fn element(self, timeout: Option<Duration>) -> Attributes {
+    fn bytes(self) -> Vec<u8> {
         let mut value = match self.0 {
             IpAddr::V4(ip) => ip.octets().to_vec(),
             IpAddr::V6(ip) => ip.octets().to_vec(),
         };
         // Each part of a concatenation is padded to four bytes.
         value.extend(self.1.iter().flat_map(|port| (u32::from(*port) << 16).to_be_bytes()));
-        let element = Attributes::default().nested(1, &Attributes::default().bytes(1, &value));
+        value
+    }
+
+    fn element(self, timeout: Option<Duration>) -> Attributes {
+        let element =
+            Attributes::default().nested(1, &Attributes::default().bytes(1, &self.bytes()));
         match timeout.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)) {
             Some(millis) => element.bytes(4, &millis.to_be_bytes()),
             None => element,
@@ -69,6 +78,27 @@ impl Changes {
             let timeout = (action == Action::Renew).then_some(timeout);
             self.0.entry(set.to_owned()).or_default().insert(key.into(), timeout);
         }
+    }
+
+    /// Applies changes that were written before. This needs a transaction only if a removed element has returned, or if
+    /// the renewal packets have no effect.
+    pub(super) fn repeat(&self, socket: &Socket, layout: &Layout) -> io::Result<()> {
+        let mut expected = counter(socket, "renewals");
+
+        for (set, changes) in &self.0 {
+            for (key, timeout) in changes {
+                let is_applied = match timeout {
+                    Some(_) => renewal::send(layout, set, key.0, key.1).is_ok(),
+                    None => !contains(socket, set, *key),
+                };
+                if !is_applied {
+                    return self.write(socket);
+                }
+                expected = expected.saturating_add(timeout.is_some().into());
+            }
+        }
+
+        if counter(socket, "renewals") == expected { Ok(()) } else { self.write(socket) }
     }
 
     /// Applies the changes in one transaction per address family.
@@ -134,6 +164,28 @@ pub(super) fn contains(socket: &Socket, set: &str, key: Key) -> bool {
     let elements = [key.element(None)].into_iter();
     add_message(&mut batch, (key.family(), set), MessageType::GetElement, elements);
     socket.send(batch.unframed()).is_ok()
+}
+
+/// A sample of the clients whose connections to a service this node has recently answered.
+pub(super) fn recent_clients(socket: &Socket, service: SocketAddr) -> Vec<IpAddr> {
+    let service = Key::from(service);
+    let mut batch = Batch::default();
+    batch.add_dump(service.family(), MessageType::GetElement, &set_attributes("recent_clients"));
+
+    let prefix = service.bytes();
+    let client = |element: &[u8]| {
+        // NFTA_SET_ELEM_KEY, NFTA_DATA_VALUE
+        let address = find_attribute(find_attribute(element, 1)?, 1)?.strip_prefix(&*prefix)?;
+        let ipv4 = <[u8; 4]>::try_from(address).map(IpAddr::from);
+        ipv4.or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from)).ok()
+    };
+
+    let mut clients = Vec::new();
+    let _ = socket.query(batch.unframed(), |reply| {
+        let list = find_attribute(reply, 3).unwrap_or_default(); // NFTA_SET_ELEM_LIST_ELEMENTS
+        clients.extend(attribute_values(list, 1).filter_map(client));
+    });
+    clients
 }
 
 /// The packets that a named counter has counted in both address families. A missing counter has none.

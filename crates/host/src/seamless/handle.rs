@@ -86,7 +86,7 @@ impl Handle {
             groups.insert(group.name.clone(), GroupReport { services, connections });
         }
         let endpoint = Some((endpoint.address, endpoint.mtu));
-        Some(Report { endpoint, groups, problem }.encode())
+        Some(Report { endpoint, groups, problem, answers_tests: true }.encode())
     }
 
     /// Called after the core has stopped. Gives the connections that a peer forwards to this node time to close. The

@@ -13,7 +13,7 @@ use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, Proce
 
 use super::coverage::{self, Exclusion};
 use super::layout::{Layout, Settings};
-use super::{elements, routing, rules};
+use super::{elements, routing, rules, ufw};
 use crate::nftables::{Attributes, Batch, Family, MessageType, Monitor, Socket};
 
 /// The timeout for `nft`, which takes milliseconds unless the machine is overloaded.
@@ -58,6 +58,8 @@ pub(super) struct Installed {
     pub(super) endpoint: Endpoint,
     pub(super) exclusions: BTreeMap<SocketAddr, Exclusion>,
     pub(super) monitor: Monitor,
+    /// The changes of the last transaction. Packets can repeat them.
+    pub(super) committed: Option<elements::Changes>,
     socket: Arc<Socket>,
     /// The peers that the rules admit to the tunnel.
     admitted: BTreeMap<NodeId, Ipv4Addr>,
@@ -87,6 +89,7 @@ impl Installed {
             endpoint,
             exclusions: BTreeMap::new(),
             monitor: Monitor::open(rules::TABLE)?,
+            committed: None,
             socket,
             admitted: BTreeMap::new(),
         })
@@ -136,8 +139,23 @@ impl Kernel {
         }
         let link = routing::ensure_tunnel(&netlink, settings.me, route.source, route.mtu).await?;
         let mtu = peers.values().map(|peer| peer.mtu).fold(endpoint.mtu, u32::min);
-        let mut layout =
-            Layout { settings: settings.clone(), address: endpoint.address, link, mtu, services };
+        let needs_ufw_rules = || Socket::open().map(|it| ufw::needs_local_destination(&it));
+        let adapts_to_ufw = settings.vips().any(|vip| !vip.is_elastic && vip.alias.is_ipv4())
+            && tokio::task::spawn_blocking(needs_ufw_rules).await.map_err(io::Error::from)??;
+        let mut layout = Layout {
+            settings: settings.clone(),
+            address: endpoint.address,
+            link,
+            mtu,
+            services,
+            adapts_to_ufw,
+        };
+
+        if self.last_layout.is_none() {
+            // The tunnel of 0.2.0 lacks these routes, and may be in use. A new tunnel is down, and gets them below.
+            let _ = routing::add_control_routes(&netlink, &layout).await;
+        }
+
         // The rules guard the tunnel, so they are installed before it is opened.
         let installed = self.install(&layout, endpoint).await?;
         let exclusions = installed.run(coverage::exclusions).await?;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use vipward_config::{self as config, Config};
+use vipward_core::bridge::Path;
 use vipward_core::{GroupId, NodeId, VipSet};
 
 /// The reserved network 240.0.0.0/5, from which IPv4 VIPs get their addresses in the tunnel.
@@ -12,11 +13,16 @@ const ALIAS_NETWORK: u32 = 0xf000_0000;
 const ALIAS_HOST_BITS: u32 = 0x07ff_ffff;
 /// The discard-only network `100::/64`, which does the same for IPv6.
 const ALIAS_NETWORK_IPV6: u128 = 0x0100 << 112;
+/// The bit that turns an alias into a control address.
+const CONTROL_BIT: u32 = ALIAS_HOST_BITS + 1;
+const CONTROL_BIT_IPV6: u128 = 1 << 32;
 
 /// The configuration of the bridge on this node.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Settings {
     pub(super) me: NameKey,
+    /// This node's name.
+    pub(super) name: String,
     pub(super) groups: Vec<Group>,
     /// The other load balancers of all groups.
     pub(super) peers: Vec<Peer>,
@@ -66,12 +72,14 @@ pub(super) struct Layout {
     pub(super) settings: Settings,
     /// This node's primary address, which is also its end of the tunnel.
     pub(super) address: Ipv4Addr,
-    /// The index of the tunnel interface, which `nft` stores in the rules.
+    /// The index of the tunnel interface.
     pub(super) link: u32,
     /// The smallest MTU of this node and its peers.
     pub(super) mtu: u32,
     /// The bridged ports, at their local addresses.
     pub(super) services: BTreeSet<SocketAddr>,
+    /// Whether the rules of `ufw.nft` are needed.
+    pub(super) adapts_to_ufw: bool,
 }
 
 impl NameKey {
@@ -124,6 +132,27 @@ impl Vip {
     pub(super) fn local(&self, primary: Ipv4Addr) -> IpAddr {
         self.local.unwrap_or(primary.into())
     }
+
+    /// The address that stands for the VIP in the daemon's own packets: renewals and path tests.
+    pub(super) fn control(&self) -> IpAddr {
+        match self.alias {
+            IpAddr::V4(alias) => Ipv4Addr::from(alias.to_bits() | CONTROL_BIT).into(),
+            IpAddr::V6(alias) => Ipv6Addr::from(alias.to_bits() | CONTROL_BIT_IPV6).into(),
+        }
+    }
+
+    /// A number that identifies the VIP across reloads.
+    pub(super) fn number(&self) -> u32 {
+        NameKey::of(&self.name).0
+    }
+}
+
+/// The network of a family's control addresses, in CIDR notation.
+pub(super) fn control_network(family: IpAddr) -> String {
+    match family {
+        IpAddr::V4(_) => format!("{}/5", Ipv4Addr::from(ALIAS_NETWORK | CONTROL_BIT)),
+        IpAddr::V6(_) => format!("{}/96", Ipv6Addr::from(ALIAS_NETWORK_IPV6 | CONTROL_BIT_IPV6)),
+    }
 }
 
 /// A route's VIP is listed once, but covers the route in every table.
@@ -149,6 +178,10 @@ impl Group {
         })
     }
 
+    pub(super) fn path(&self, peer: NodeId, vip: &Vip, port: u16) -> Path {
+        Path { group: self.id, peer, vip: vip.number(), port }
+    }
+
     /// Every combination of a VIP and a port, with its local address.
     pub(super) fn services(&self, primary: Ipv4Addr) -> impl Iterator<Item = (&Vip, SocketAddr)> {
         self.vips.iter().flat_map(move |vip| {
@@ -172,7 +205,7 @@ impl Settings {
             key: NameKey::of(&node.name),
             slot,
         });
-        Self { me: NameKey::of(name), peers: peers.collect(), groups }
+        Self { me: NameKey::of(name), name: name.into(), peers: peers.collect(), groups }
     }
 
     pub(super) fn vips(&self) -> impl Iterator<Item = &Vip> {

@@ -6,7 +6,7 @@
 //! client <── receiving node <── replies <── serving node <─────────────────────┘
 //! ```
 //!
-//! The rules (`rules.nft`, `peer.nft`) are always installed, and need no daemon to act. They are controlled by expiring
+//! The rules (the `.nft` files) are always installed, and need no daemon to act. They are controlled by expiring
 //! set elements, which [`vipward_core::bridge`] derives and `adapter.rs` renews.
 
 mod adapter;
@@ -15,12 +15,15 @@ mod elements;
 mod handle;
 mod kernel;
 mod layout;
+mod path_test;
 mod publisher;
+mod renewal;
 mod routing;
 mod rules;
 mod status;
 #[cfg(test)]
 mod tests;
+mod ufw;
 mod wire;
 
 use std::net::Ipv4Addr;

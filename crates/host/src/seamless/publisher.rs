@@ -12,7 +12,9 @@ use vipward_sys::clock;
 
 use super::kernel::Installed;
 use super::layout::Settings;
-use super::status::{BridgeStatus, DrainProgress, GroupBridge, describe_problem};
+use super::status::{
+    BridgeStatus, DrainProgress, GroupBridge, describe_blocked_paths, describe_problem,
+};
 
 /// How long a fault lasts before it raises the alarm. A rollout reaches the nodes at different times.
 const ALARM_DELAY: Duration = Duration::from_secs(10);
@@ -71,12 +73,19 @@ impl Publisher {
                 problems: problem.iter().map(ToString::to_string).collect(),
                 ..GroupBridge::default()
             };
-            faults.extend(problem.map(str::to_owned));
+            faults.extend(problem.map(describe_fault));
             for peer in group.peers.iter().filter_map(|id| settings.peer(*id)) {
+                let blocked = describe_blocked_paths(bridge, group, &settings.name, peer);
+                faults.extend(
+                    blocked.iter().map(|it| format!("new connections are not bridged: {it}")),
+                );
+                status.problems.extend(blocked);
+
                 let found = bridge.problem(group.id, peer.id).filter(|_| problem.is_none());
                 let Some(found) = found else { continue };
                 let message = describe_problem(&found, &peer.name, &group.name);
-                faults.extend((found != PeerProblem::Unreachable).then(|| message.clone()));
+                faults
+                    .extend((found != PeerProblem::Unreachable).then(|| describe_fault(&message)));
                 status.problems.push(message);
             }
             if let Some(installed) = installed {
@@ -90,8 +99,7 @@ impl Publisher {
         self.faulty_since = self.faulty_since.or(Some(now)).filter(|_| !faults.is_empty());
         let is_lasting = self.faulty_since.is_some_and(|since| now.since(since) >= ALARM_DELAY);
         let faults = faults.iter().filter(|_| is_lasting);
-        let faults =
-            faults.map(|it| format!("connections cannot be bridged or drained: {it}").into());
+        let faults = faults.map(|it| it.as_str().into());
         self.raise([faults.collect(), crash_loops]).await;
         let draining = drains(now, settings, bridge, statuses);
         self.view.send_replace(BridgeStatus { groups, draining });
@@ -107,6 +115,10 @@ impl Publisher {
             }
         }
     }
+}
+
+fn describe_fault(problem: &str) -> String {
+    format!("connections cannot be bridged or drained: {problem}")
 }
 
 fn describe_crash_loop(group: &str) -> Arc<str> {

@@ -91,6 +91,7 @@ pub(super) async fn ensure(
 ) -> io::Result<()> {
     let (settings, link) = (&layout.settings, layout.link);
     netlink.start_mesh_tunnel(link).await?;
+    add_control_routes(netlink, layout).await?;
     for family in FAMILIES.into_iter().filter(|family| settings.uses_family(*family)) {
         netlink.add_local_table(family, LOCAL_TABLE, link).await?;
         netlink.add_rule(local_rule(family)).await?;
@@ -110,6 +111,14 @@ pub(super) async fn ensure(
     let vips = settings.vips().filter(|vip| !vip.is_elastic && vip.alias.is_ipv4());
     let sources: Vec<IpAddr> = vips.map(|vip| vip.local(layout.address)).collect();
     netlink.set_source_addresses(link, &sources).await
+}
+
+/// Routes the control addresses into the tunnel, which must be up. The rules forward nothing without these routes.
+pub(super) async fn add_control_routes(netlink: &Netlink, layout: &Layout) -> io::Result<()> {
+    for vip in layout.settings.vips() {
+        netlink.add_host_route(vip.control(), layout.link).await?;
+    }
+    Ok(())
 }
 
 /// Sends a peer the largest packet that the rules allow in the tunnel.

@@ -1,13 +1,15 @@
-//! Fills in the rule templates, `rules.nft` and `peer.nft`, as input for `nft`.
+//! Fills in the rule templates, the `.nft` files of this directory, as input for `nft`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use vipward_core::bridge::ELEMENT_TIMEOUT;
+use vipward_core::bridge::{ELEMENT_TIMEOUT, Stage};
 use vipward_sys::netlink::BRIDGE_TUNNEL;
 
-use super::layout::{Group, Layout, Peer};
+use super::layout::{Group, Layout, Peer, Vip, control_network};
+use super::path_test::{SHIFTED_PORTS, STAGES};
+use super::renewal::{self, RenewedSet};
 use super::routing::{
     self, RETURNED_PROBE_PORT, SOURCE_PORTS, TUNNEL_ID, TUNNEL_OVERHEAD, TUNNEL_PORT,
 };
@@ -22,6 +24,8 @@ pub(crate) const TABLES: [(Family, &str); 3] =
 const RELAY_MARK: u32 = 0x7602;
 /// The mark of the packets that test whether DNAT redirects a port.
 pub(super) const TEST_MARK: u32 = 0x7603;
+/// The mark of the packets that renew set elements.
+pub(super) const RENEWAL_MARK: u32 = 0x7604;
 /// Private and link-local networks, from which no client arrives through an Elastic IP.
 pub(super) const PRIVATE_NETWORKS: [(Ipv4Addr, u8); 5] = [
     (Ipv4Addr::new(10, 0, 0, 0), 8),
@@ -32,7 +36,7 @@ pub(super) const PRIVATE_NETWORKS: [(Ipv4Addr, u8); 5] = [
 ];
 
 /// Fragments of the templates. Each may use those after it, and the values of the family.
-const FRAGMENTS: [(&str, &str); 10] = [
+const FRAGMENTS: [(&str, &str); 13] = [
     ("expiring", "flags dynamic, timeout; size 65536;"),
     (
         "connections",
@@ -41,6 +45,10 @@ const FRAGMENTS: [(&str, &str); 10] = [
     // The key of a connection, in a client's packet and in a reply.
     ("request", "$ip saddr . tcp sport . $ip daddr . tcp dport"),
     ("reply", "$ip daddr . tcp dport . $ip saddr . tcp sport"),
+    ("sender", "$ip saddr . tcp sport"),
+    ("recipient", "$ip daddr . tcp dport"),
+    // The source address of the IPv4 packet in an ICMP error.
+    ("quoted_source", "@th,160,32"),
     // The response of a host that does not know the connection. An abort has the ACK flag too.
     ("stray_reset", "tcp flags & (rst | ack) == rst"),
     ("invert_source", "$ip saddr set $ip saddr ^ $all_ones"),
@@ -77,21 +85,35 @@ impl Rules<'_> {
     fn text(&self) -> String {
         let settings = &self.layout.settings;
         let peers: Vec<Values> = settings.peers.iter().map(|it| self.peer_values(it)).collect();
-        let groups: Vec<Values> =
-            settings.groups.iter().filter_map(|it| self.group_values(it)).collect();
+        let groups = settings.groups.iter().filter_map(|it| self.group_values(it)).collect();
+        let repeated: [(&str, Vec<Values>); 6] = [
+            ("$peer", peers.clone()),
+            ("$group", groups),
+            ("$vip", settings.vips().filter_map(|it| self.vip_values(it)).collect()),
+            ("$elastic", settings.vips().filter_map(|it| self.elastic_values(it)).collect()),
+            ("$stage", STAGES.map(stage_values).into()),
+            ("$renewed", renewal::sets(self.layout).map(renewal_values).collect()),
+        ];
+
+        let mut templates = vec![include_str!("rules.nft"), include_str!("path_test.nft")];
+        if self.layout.adapts_to_ufw && self.family.is_ipv4() {
+            templates.push(include_str!("ufw.nft"));
+        }
+
         let mut text = "table $ip $table\nflush table $ip $table\ntable $ip $table {\n".to_owned();
-        for line in self.lines(include_str!("rules.nft")) {
-            match (line.contains("$peer"), line.contains("$group")) {
-                (true, _) => text.extend(peers.iter().map(|values| fill(&line, values))),
-                (_, true) => text.extend(groups.iter().map(|values| fill(&line, values))),
-                (false, false) => text += &line,
+        for line in templates.into_iter().flat_map(|template| self.lines(template)) {
+            match repeated.iter().find(|(marker, _)| line.contains(marker)) {
+                Some((_, each)) => text.extend(each.iter().map(|values| fill(&line, values))),
+                None => text += &line,
             }
         }
+
         let chains: String = self.lines(include_str!("peer.nft")).collect();
         text.extend(peers.iter().map(|values| fill(&chains, values)));
         text += "}\n";
         text += &self.fixed_elements();
         let text = FRAGMENTS.iter().fold(text, |text, fragment| fill(&text, &[*fragment]));
+        let text = fill(&text, &STAGES.map(|(stage, name)| (name, (stage as u8).to_string())));
         fill(&text, &self.values())
     }
 
@@ -133,6 +155,11 @@ impl Rules<'_> {
             ("vni", TUNNEL_ID.to_string()),
             ("relay_mark", RELAY_MARK.to_string()),
             ("test_mark", TEST_MARK.to_string()),
+            ("renewal_mark", RENEWAL_MARK.to_string()),
+            ("control_network", control_network(self.family)),
+            ("shifted_ports", SHIFTED_PORTS.to_string()),
+            ("loopback", if self.family.is_ipv4() { "127.0.0.1" } else { "::1" }.into()),
+            ("primary", primary.to_string()),
             ("renewal", format!("{}s", ELEMENT_TIMEOUT.as_secs())),
             ("drain", format!("{}s", mirror_timeout(self.layout).as_secs())),
             ("private", set(PRIVATE_NETWORKS.map(|(network, bits)| format!("{network}/{bits}")))),
@@ -162,6 +189,30 @@ impl Rules<'_> {
             .then(|| vec![("group", group.key.to_string()), ("group_vips", set(vips))])
     }
 
+    /// `None` for an Elastic IP, and for a VIP of the other family.
+    fn vip_values(&self, vip: &Vip) -> Option<Values> {
+        let local = vip.local(self.layout.address);
+        (self.has(local) && !vip.is_elastic)
+            .then(|| vec![("vip", local.to_string()), ("vip_mark", vip.number().to_string())])
+    }
+
+    /// `None` unless the VIP is an Elastic IP.
+    fn elastic_values(&self, vip: &Vip) -> Option<Values> {
+        let (IpAddr::V4(local), IpAddr::V4(alias)) = (vip.local(self.layout.address), vip.alias)
+        else {
+            return None;
+        };
+
+        vip.is_elastic.then(|| {
+            vec![
+                ("elastic_local", local.to_bits().to_string()),
+                ("elastic_alias", alias.to_bits().to_string()),
+                ("elastic_to_alias", compensating_icmp_type(local, alias).to_string()),
+                ("elastic_to_local", compensating_icmp_type(alias, local).to_string()),
+            ]
+        })
+    }
+
     /// Replaces the contents of the sets that follow from the layout.
     fn fixed_elements(&self) -> String {
         let Layout { settings, address, services, .. } = self.layout;
@@ -171,20 +222,23 @@ impl Rules<'_> {
             selected.map(|vip| vip.local(*address).to_string()).collect()
         };
         let services = services.iter().filter(|service| self.has(service.ip()));
-        let aliases = || vips().map(|vip| (vip.local(*address), vip.alias));
-        let contents: [(&str, Vec<String>); 5] = [
+        let to = |other: fn(&Vip) -> IpAddr| {
+            vips().map(|vip| format!("{} : {}", vip.local(*address), other(vip))).collect()
+        };
+        let from = |other: fn(&Vip) -> IpAddr| {
+            vips().map(|vip| format!("{} : {}", other(vip), vip.local(*address))).collect()
+        };
+
+        let contents: [(&str, Vec<String>); 7] = [
             ("set services", services.map(|it| format!("{} . {}", it.ip(), it.port())).collect()),
             ("set vips", locals(false)),
             ("set elastic", locals(true)),
-            (
-                "map to_alias",
-                aliases().map(|(local, alias)| format!("{local} : {alias}")).collect(),
-            ),
-            (
-                "map from_alias",
-                aliases().map(|(local, alias)| format!("{alias} : {local}")).collect(),
-            ),
+            ("map to_alias", to(|vip| vip.alias)),
+            ("map from_alias", from(|vip| vip.alias)),
+            ("map to_control", to(Vip::control)),
+            ("map from_control", from(Vip::control)),
         ];
+
         let mut text = String::new();
         for (object, elements) in contents {
             let (kind, name) = object.split_once(' ').unwrap_or_default();
@@ -195,6 +249,29 @@ impl Rules<'_> {
         }
         text
     }
+}
+
+fn stage_values((stage, name): (Stage, &str)) -> Values {
+    vec![("stage", name.into()), ("stage_number", (stage as u8).to_string())]
+}
+
+fn renewal_values((number, set): (u8, RenewedSet)) -> Values {
+    let key = if set.has_ports { "$ip daddr . udp dport" } else { "$ip daddr" };
+    vec![
+        ("renewed", set.name),
+        ("renewed_number", number.to_string()),
+        ("renewed_key", key.into()),
+        ("renewed_timeout", format!("{}s", set.timeout.as_secs())),
+    ]
+}
+
+/// The type and code with which "fragmentation needed" keeps its checksum when an address in it is replaced.
+fn compensating_icmp_type(old: Ipv4Addr, new: Ipv4Addr) -> u32 {
+    const FRAGMENTATION_NEEDED: u32 = 0x0304;
+    // The checksum is a ones' complement sum of 16-bit words.
+    const MODULUS: u32 = 0xffff;
+
+    (FRAGMENTATION_NEEDED + old.to_bits() % MODULUS + MODULUS - new.to_bits() % MODULUS) % MODULUS
 }
 
 /// An anonymous set.

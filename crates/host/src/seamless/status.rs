@@ -1,14 +1,15 @@
 //! Describes the state of the bridge for operators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use vipward_core::Timestamp;
-use vipward_core::bridge::PeerProblem;
+use vipward_core::bridge::{Blockage, Bridge, PeerProblem};
+use vipward_sys::netlink::BRIDGE_TUNNEL;
 
 use super::coverage::Exclusion;
 use super::kernel::Installed;
-use super::layout::Group;
+use super::layout::{Group, Peer};
 
 /// The state of the bridge.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -53,8 +54,62 @@ pub(super) fn describe_problem(problem: &PeerProblem, peer: &str, group: &str) -
         PeerProblem::Reported(problem) => format!("on {peer}: {problem}"),
         PeerProblem::NotEnabled => format!("{peer} has not enabled `seamless` for {group}"),
         PeerProblem::Tunnel => format!(
-            "packets do not pass through the tunnel to {peer}: open UDP port 7601 between the load balancers"
+            "packets do not pass through the tunnel to {peer}: open UDP port 7601 between the load balancers, \
+             and allow all output on {BRIDGE_TUNNEL}"
         ),
+    }
+}
+
+/// One message for each place at which a firewall blocks the group's paths from the node `me` to `peer`.
+pub(super) fn describe_blocked_paths(
+    bridge: &Bridge,
+    group: &Group,
+    me: &str,
+    peer: &Peer,
+) -> Vec<String> {
+    let mut blocked: BTreeMap<Blockage, (BTreeSet<u16>, BTreeSet<&str>)> = BTreeMap::new();
+    for (path, blockage) in bridge.blocked_paths(group.id, peer.id) {
+        let (ports, vips) = blocked.entry(blockage).or_default();
+        ports.insert(path.port);
+        vips.extend(group.vips.iter().filter(|it| it.number() == path.vip).map(|it| &*it.name));
+    }
+
+    let mut messages = Vec::new();
+    for (blockage, (ports, vips)) in blocked {
+        let ports = Vec::from_iter(ports.iter().map(u16::to_string)).join(", ");
+        let vips = Vec::from_iter(vips).join(", ");
+        messages.push(describe_blockage(blockage, me, &peer.name, &ports, &vips));
+    }
+    messages
+}
+
+fn describe_blockage(blockage: Blockage, me: &str, peer: &str, ports: &str, vips: &str) -> String {
+    let tunnel_output = format!("the output rule `oifname \"{BRIDGE_TUNNEL}\" accept`");
+    let reply_output = format!("the output rule `tcp sport {{ {ports} }} accept`");
+
+    let (node, packets, rule) = match blockage {
+        Blockage::OutputToTunnel => (me, "outgoing bridged connections to", tunnel_output),
+        Blockage::PeerOutput => {
+            (peer, "outgoing bridged replies from", format!("{tunnel_output} and {reply_output}"))
+        }
+        Blockage::OutputToClient => (me, "outgoing bridged replies from", reply_output),
+        Blockage::PeerInput => (
+            peer,
+            "incoming bridged connections to",
+            format!("the input rule `iifname \"{BRIDGE_TUNNEL}\" tcp dport {{ {ports} }} accept`"),
+        ),
+    };
+
+    format!(
+        "the firewall of {node} blocks {packets} port {ports} of {vips}; add {rule} \
+         (for ufw, firewalld and ports that only some clients may use, see docs/seamless.md#host-firewalls)"
+    )
+}
+
+impl BridgeStatus {
+    /// Whether this node has a bridge, and knows of no problem with it.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.groups.is_empty() && self.groups.iter().all(|group| group.problems.is_empty())
     }
 }
 

@@ -1,16 +1,20 @@
 //! Tests of the layout and the rules with a real kernel. `tests/lab` sends traffic through them.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::process::Command;
 
 use vipward_core::NodeId;
+use vipward_core::bridge::Action;
 use vipward_test_support::namespace::{ip, isolated, veth_pair};
 use vipward_test_support::sample_config::config_with;
 
 use super::coverage::Exclusion;
+use super::elements::{self, Changes, Key};
 use super::kernel::{Endpoint, Kernel};
 use super::layout::{Layout, Settings};
+use super::{renewal, ufw};
+use crate::nftables::{Attributes, Batch, Family, MessageType, Socket, find_attribute};
 
 fn settings() -> Settings {
     let addresses = r#""eipalloc-0abc" }, { kind = "secondary-ip", ip = "10.0.1.50" },
@@ -28,6 +32,7 @@ pub(super) fn layout() -> Layout {
         link: 3,
         mtu: 1500,
         services: [].into(),
+        adapts_to_ufw: false,
     }
 }
 
@@ -116,5 +121,97 @@ fn a_flush_is_noticed_and_a_removal_leaves_nothing_of_this_or_the_previous_relea
         Kernel::default().remove().await.unwrap();
         assert_eq!((nft("list tables"), state()), (String::new(), before));
         assert!(!ip("link").contains("vipward"));
+    });
+}
+
+/// The number of nftables transactions so far.
+fn generation(socket: &Socket) -> Vec<u8> {
+    let mut request = Batch::default();
+    request.add(Family::Ip, MessageType::GetGeneration, &Attributes::default());
+
+    let mut generation = None;
+    socket
+        .query(request.unframed(), |reply| generation = find_attribute(reply, 1).map(Vec::from))
+        .unwrap();
+    generation.unwrap()
+}
+
+#[test]
+fn packets_renew_every_element_and_a_transaction_replaces_them_if_they_are_dropped() {
+    isolated(None, async {
+        set_up_uplink();
+        ip("addr add 2001:db8::10/64 dev eth0 nodad");
+        let mut kernel = Kernel::default();
+        ensure(&mut kernel).await;
+        let (socket, layout) = (Socket::open().unwrap(), kernel.installed.unwrap().layout);
+
+        let (mut changes, mut expected) = (Changes::default(), Vec::new());
+        for (_, set) in renewal::sets(&layout) {
+            for ip in layout.settings.vips().map(|vip| vip.local(layout.address)) {
+                let key =
+                    if set.has_ports { SocketAddr::new(ip, 80).into() } else { Key::from(ip) };
+                changes.add(&set.name, key, Action::Renew, set.timeout);
+                expected.push((set.name.clone(), key));
+            }
+        }
+        // `settled` could expire on a busy machine.
+        expected.retain(|(set, _)| set != "settled");
+        let has_all = || expected.iter().all(|(set, key)| elements::contains(&socket, set, *key));
+
+        nft(
+            "table inet host { chain output { type filter hook output priority 0; policy drop; }; }",
+        );
+        let before = generation(&socket);
+        changes.repeat(&socket, &layout).unwrap();
+        assert!(has_all());
+        assert_eq!(generation(&socket), before);
+
+        nft(
+            "table inet host { chain early { type filter hook output priority raw; policy drop; }; }",
+        );
+        nft("flush set ip vipward_bridge willing");
+        changes.repeat(&socket, &layout).unwrap();
+        assert!(has_all());
+    });
+}
+
+#[test]
+fn recent_clients_are_read_for_each_service() {
+    isolated(None, async {
+        set_up_uplink();
+        ensure(&mut Kernel::default()).await;
+        nft("add element ip vipward_bridge recent_clients \
+             { 10.0.1.50 . 80 . 192.0.2.7, 10.0.1.50 . 443 . 192.0.2.8 }");
+        nft("add element ip6 vipward_bridge recent_clients { 2001:db8::50 . 80 . 2001:db8::7 }");
+
+        let socket = Socket::open().unwrap();
+        for (service, client) in
+            [("10.0.1.50:80", "192.0.2.7"), ("[2001:db8::50]:80", "2001:db8::7")]
+        {
+            let clients = elements::recent_clients(&socket, service.parse().unwrap());
+            assert_eq!(clients, [client.parse::<IpAddr>().unwrap()]);
+        }
+    });
+}
+
+#[test]
+fn ufw_sees_the_primary_address_only_if_its_rules_name_no_destination() {
+    isolated(None, async {
+        let adapts = || ufw::needs_local_destination(&Socket::open().unwrap());
+        assert!(!adapts());
+
+        nft("table ip filter { chain ufw-not-local { fib daddr type != local drop; }; \
+             chain ufw-before-input { ip daddr 224.0.0.251 accept; }; \
+             chain ufw-user-input { ip saddr 10.0.0.0/8 tcp dport 80 accept; }; }");
+        assert!(adapts());
+
+        for destination in ["10.0.1.50", "10.0.0.0/8", "10.0.0.0/9"] {
+            nft(&format!("add rule ip filter ufw-user-input ip daddr {destination} drop"));
+            assert!(!adapts(), "{destination}");
+            nft("flush chain ip filter ufw-user-input");
+        }
+
+        nft("insert rule ip filter ufw-not-local iifname vipward-bridge return");
+        assert!(!adapts());
     });
 }

@@ -18,6 +18,9 @@ pub(super) struct Report {
     pub(super) groups: BTreeMap<String, GroupReport>,
     /// Why the node cannot set up or update its bridge.
     pub(super) problem: Option<String>,
+    /// Whether the node's rules answer path tests. Those of 0.2.0 drop them.
+    #[serde(default)]
+    pub(super) answers_tests: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]

@@ -103,6 +103,20 @@ impl Netlink {
         Ok(())
     }
 
+    /// Routes one address to `link`, in the main table. The route disappears with `link`.
+    pub async fn add_host_route(&self, ip: IpAddr, link: u32) -> io::Result<()> {
+        let route = match ip {
+            IpAddr::V4(ip) => {
+                let route = RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(ip, 32);
+                route.scope(RouteScope::Link).build()
+            }
+            IpAddr::V6(ip) => {
+                RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(ip, 128).build()
+            }
+        };
+        self.add_route(route, link).await
+    }
+
     /// Makes `table` deliver every packet of the family locally. The route disappears with `link`.
     pub async fn add_local_table(&self, family: IpAddr, table: u32, link: u32) -> io::Result<()> {
         let mut route = match family {
