@@ -72,7 +72,17 @@ def strict_firewall(lab: Lab) -> str:
         callers = seamless.Callers(lab, 5, address=VIP)
         seamless.switch_over(lab, master, standby)
         lab.expect(moves={"web": [1, 1]}, master={"web": standby.name})
-        return str(callers.end_unharmed())
+        account = str(callers.end_unharmed())
+
+        # When a node can no longer reply to clients, then the new master stops forwarding to it.
+        route = master.shell("ip route show default")
+        master.shell("ip route del default")
+        stack.callback(master.shell, f"ip route replace {route}")
+        wait_until("the new master gives up the peer", lambda: "no IPv4 default route" in " ".join(problems(standby)))
+
+    lab.harmless_from_now()
+    lab.healthy()
+    return account
 
 
 @scenario(

@@ -29,6 +29,8 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_REPAIR_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the successor's health is checked while clients are diverted from a listener that may still work.
 const DIVERT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the default route may be missing, as while the network is reconfigured, before the peers stop forwarding.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a peer may take to report. Requests to one peer then never overlap.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 
@@ -55,6 +57,8 @@ pub(super) struct Adapter<A> {
     bridge: Bridge,
     kernel: Kernel,
     kernel_error: Option<KernelError>,
+    /// Since when this node has had no default route.
+    unrouted_since: Option<Timestamp>,
     /// When the kernel is checked next.
     repair_at: Timestamp,
     /// The status of the groups, as the core last reported it.
@@ -84,6 +88,7 @@ impl<A: BridgeContext> Adapter<A> {
             bridge: Bridge::new(clock::now()),
             kernel: Kernel::default(),
             kernel_error: None,
+            unrouted_since: None,
             repair_at: Timestamp::default(),
             groups: Vec::new(),
             reports: BTreeMap::new(),
@@ -188,6 +193,9 @@ impl<A: BridgeContext> Adapter<A> {
         });
         self.kernel_error = self.kernel.ensure(&self.settings, &endpoints.collect()).await.err();
         self.written = None;
+
+        let is_unrouted = matches!(self.kernel_error, Some(KernelError::NoDefaultRoute));
+        self.unrouted_since = self.unrouted_since.or(Some(clock::now())).filter(|_| is_unrouted);
     }
 
     /// Sends each peer a probe and a request for its report.
@@ -303,6 +311,10 @@ impl<A: BridgeContext> Adapter<A> {
         self.published.send_modify(|published| {
             if problem.is_none() {
                 published.installed = installed.map(|it| (Arc::clone(&it.layout), it.endpoint));
+            } else if self.unrouted_since.is_some_and(|it| clock::now().since(it) >= ROUTE_TIMEOUT)
+            {
+                // The probes still return, but a socket cannot reply to a client to which it has no route.
+                published.installed = None;
             }
             published.problem = problem;
             published.stop_timeouts =
