@@ -32,14 +32,18 @@ enum Expression {
 /// Whether ufw drops connections to a VIP that is not local, and treats all local destinations alike.
 pub(super) fn needs_local_destination(socket: &Socket) -> bool {
     let not_local = expressions(socket, NOT_LOCAL_CHAIN).unwrap_or_default();
-    let tunnel = Expression::Compare([BRIDGE_TUNNEL.as_bytes(), &[0]].concat());
-    if not_local.is_empty() || not_local.contains(&tunnel) {
+    if not_local.is_empty() || not_local.iter().any(names_tunnel) {
         return false;
     }
 
     let ignores_destination =
         |chain| expressions(socket, chain).is_some_and(|it| !tests_unicast_destination(&it));
     USER_CHAINS.into_iter().all(ignores_destination)
+}
+
+/// `iptables` and `nft` pad an interface's name differently.
+fn names_tunnel(expression: &Expression) -> bool {
+    matches!(expression, Expression::Compare(name) if name.starts_with(BRIDGE_TUNNEL.as_bytes()))
 }
 
 fn tests_unicast_destination(expressions: &[Expression]) -> bool {
