@@ -22,6 +22,7 @@ use crate::daemon::{self, Certificates, NodeIdentity, RunError};
 const CLOUD_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 mod consistency;
+mod kernel;
 mod lvs;
 mod machine;
 mod service;
@@ -88,7 +89,9 @@ pub(super) async fn check(
             NodeChoice::Named(name) => node.or(Some(name.as_str())),
             NodeChoice::Auto => node,
         };
-        warn_about_hooks(&config, name.and_then(|name| config.node(name).ok()).map(|(id, _)| id));
+        let me = name.and_then(|name| config.node(name).ok()).map(|(id, _)| id);
+        warn_about_hooks(&config, me);
+        kernel::check(&config, me);
     }
     if !cloud || valid != Exit::Done {
         return valid;
@@ -128,6 +131,7 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
         err(format_args!("warning: {warning}"));
     }
     warn_about_hooks(config, Some(*me));
+    kernel::check(config, Some(*me));
     for warning in lvs::warnings(config, *me) {
         err(format_args!("warning: lvs: {warning}"));
     }

@@ -8,6 +8,7 @@ use vipward_admin::api::{BridgeDocument, CheckFinding, DrainingDocument, Finding
 use vipward_admin::journal::{Journal, Record};
 use vipward_admin::telemetry::Metrics;
 use vipward_core::{GroupId, NodeId, Status, Timestamp};
+use vipward_host::Reset;
 use vipward_host::seamless::{self, BridgeContext, BridgeStatus, DrainProgress, GroupBridge};
 use vipward_transport::{Fetcher, IncomingQuery, QueryRefusal};
 
@@ -40,6 +41,10 @@ impl BridgeContext for DaemonBridgeContext {
         self.metrics.bridged_connections(self.handler.names.borrow().group(group), connections);
     }
 
+    fn record_reset(&self, reset: Reset) {
+        super::resets::record(&self.handler, reset);
+    }
+
     fn record_episode(&self, group: GroupId, connections: u64) {
         let record = Record::new("connections-bridged").with("connections", connections);
         self.journal.write(record.of_group(self.handler.names.borrow().group(group)));
@@ -61,6 +66,7 @@ pub(super) fn documents(status: &BridgeStatus, now: Timestamp) -> Vec<BridgeDocu
         group: bridge.group.clone(),
         to: bridge.next.clone(),
         connections: bridge.connections,
+        serving: bridge.serving,
         last_used_ms_ago: bridge.last_used_at.map(millis_since),
         problems: bridge.problems.clone(),
         not_bridged: bridge.not_bridged.clone(),
@@ -74,8 +80,28 @@ pub(super) fn drains(status: &BridgeStatus) -> Vec<DrainingDocument> {
         node: drain.node.clone(),
         connections: drain.connections,
         left_s: drain.remaining.as_secs(),
+        unlimited: drain.is_unlimited,
     };
     status.draining.iter().map(document).collect()
+}
+
+/// The sentence of `vipward maintenance on` about the connections that `node` still serves, if this node knows of any.
+pub(super) fn remaining_connections(
+    status: &BridgeStatus,
+    node: &str,
+    is_local: bool,
+) -> Option<String> {
+    let count = if is_local {
+        status.groups.iter().map(|it| it.serving).fold(0, u32::saturating_add)
+    } else {
+        status.draining.iter().find(|it| it.node == node)?.connections
+    };
+
+    (count > 0).then(|| {
+        format!(
+            "{node} still serves {count} connections, which are reset when the `drain` time is over"
+        )
+    })
 }
 
 /// The findings of `vipward check --cloud`.

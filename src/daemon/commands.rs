@@ -14,7 +14,7 @@ use vipward_core::{AlarmName, Done, GroupId, NodeId, Refusal, Standing, Status, 
 use super::admin_handler::AdminHandler;
 use super::departure::Departure;
 use super::event_loop::{Command, CoreRequest};
-use super::failback;
+use super::{bridge, failback};
 
 /// How often the status is read while it does not show the result of a move.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -83,6 +83,15 @@ impl AdminHandler {
                 Some(undone) => sentences = vec![undone],
                 None => sentences.extend(failback::warning(group, names)),
             }
+        }
+
+        if let Done::Maintenance(node, true) = done {
+            let is_local = before.peers.iter().all(|peer| peer.node != node);
+            sentences.extend(bridge::remaining_connections(
+                &self.bridge.borrow(),
+                names.node(node),
+                is_local,
+            ));
         }
 
         sentences.extend(departure.as_ref().and_then(|_| unverified_warning(before)));

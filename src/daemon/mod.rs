@@ -71,6 +71,7 @@ mod reload;
 mod reload_addresses;
 mod reload_limits;
 mod repeat_filter;
+mod resets;
 mod site_watch;
 mod socket_link;
 mod start;

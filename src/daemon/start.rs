@@ -16,9 +16,9 @@ use vipward_aws::arbiter::Arbiter;
 use vipward_aws::ec2::CloudStartError;
 use vipward_config::ConfigErrors;
 use vipward_core::{BootId, Input, Node, OperatorId, PersistentState};
-use vipward_host::Context;
 use vipward_host::kernel::{self, ConflictMonitor, PermitError, Permits};
 use vipward_host::state::{self, StateError};
+use vipward_host::{Context, Owner};
 use vipward_manifest::InotifyHandle;
 use vipward_sys::clock;
 use vipward_transport::{self as transport, BindError, KeyError, Keys, Stats};
@@ -239,7 +239,7 @@ impl Daemon {
         if tokio::time::timeout(left, stopped).await.is_err() {
             tracing::warn!("the shutdown timed out; hooks that are still running are abandoned");
         }
-        kernel::remove_unused_fence().await;
+        kernel::remove_unused_fence(&Owner::of(&daemon.identified.config)).await;
         daemon.flush().await;
         Ok(())
     }
@@ -263,7 +263,7 @@ impl Daemon {
             links: transport::Settings { version, tls: self.certificates.subscribe(), ..links },
             inputs: self.context.inputs.clone(),
             stats: Arc::clone(&self.stats),
-            permits: Permits::new(kernel::announced_addresses(config, *me))?
+            permits: Permits::new(Owner::of(config), kernel::announced_addresses(config, *me))?
                 .as_real_server(kernel::real_server_vips(config, *me))
                 .recorded_in(self.context.permits.clone()),
             queues,

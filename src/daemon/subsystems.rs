@@ -179,6 +179,7 @@ impl Subsystems {
         let node = daemon.identified.name.clone();
         context.spawn(former_arbiter::run(config.clone(), node, Arc::clone(&handler)));
         let check_watch = check_watch::spawn(context, config, &handler, metrics);
+        super::resets::spawn(context, check_watch.subscribe(), Arc::clone(&handler));
         let probes = spawn_probes(daemon, &handler, &lvs, probe_updates);
         Ok(Self {
             handler,

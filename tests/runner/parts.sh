@@ -321,6 +321,10 @@ part_lvs() { suite tests/lvs/run; }
 
 part_lvs-nftables() { suite tests/lvs/run nftables; }
 
+part_connections() { suite tests/connections/run; }
+
+part_kernels() { suite tests/connections/run --guest; }
+
 part_keepalived() { suite tests/keepalived/run; }
 
 part_alibaba() { suite tests/alibaba/run; }

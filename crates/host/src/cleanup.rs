@@ -143,12 +143,14 @@ mod tests {
     use vipward_test_support::namespace::{ip, isolated, veth_pair};
 
     use super::*;
+    use crate::Owner;
     use crate::kernel::{Permits, remove_unused_fence};
 
     /// A master's state: the fence, and the VIPs on `eth0`.
     async fn serve(vips: &[IpAddr]) -> Permits {
         veth_pair("eth0", "peer0");
-        let mut permits = Permits::new(BTreeMap::from([(GroupId(0), vips.to_vec())])).unwrap();
+        let mut permits =
+            Permits::new(Owner::default(), BTreeMap::from([(GroupId(0), vips.to_vec())])).unwrap();
         let lifetime = Duration::from_secs(600);
         assert!(permits.apply(GroupId(0), Permit::Open { until: clock::now() + lifetime }));
         let netlink = Netlink::open().unwrap();
@@ -241,11 +243,11 @@ groups = [{ name = "web", priority = { a = 2, b = 1 } }]
             let is_fenced = || LeftoverTables::open().unwrap().fences(vip).unwrap();
             drop(serve(&[vip]).await);
             ip("addr add 10.0.1.60/24 dev eth0");
-            remove_unused_fence().await;
+            remove_unused_fence(&Owner::default()).await;
             assert!(is_fenced());
             ip("addr del 10.0.1.60/24 dev eth0");
             ip("addr replace 10.0.1.60/32 dev eth0 scope host valid_lft 600 preferred_lft 600");
-            remove_unused_fence().await;
+            remove_unused_fence(&Owner::default()).await;
             assert!(!is_fenced());
             assert!(!ip("addr").contains("10.0.1.60/"));
         });

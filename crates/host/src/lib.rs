@@ -12,10 +12,14 @@ mod json_file;
 pub mod kernel;
 pub mod lvs;
 mod nftables;
+mod owner;
 pub mod prevention;
 pub mod probe;
+mod resets;
 pub mod seamless;
 pub mod state;
 pub mod webhooks;
 
 pub use context::{Context, update_if_changed};
+pub use owner::Owner;
+pub use resets::{Reset, ResetReason};

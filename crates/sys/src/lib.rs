@@ -10,6 +10,7 @@ pub mod machine_boot;
 pub mod netlink;
 pub mod process;
 pub mod repeats;
+pub mod sock_diag;
 pub mod socket;
 pub mod systemd;
 pub mod tcp_table;

@@ -16,8 +16,6 @@ pub struct TcpSocket {
     pub remote: SocketAddr,
     /// The connection state.
     pub state: TcpState,
-    /// The bytes sent or queued but not yet acknowledged. A FIN counts as one.
-    pub unacknowledged: u32,
     /// The bytes that have not been read, or the connections that a listener has not accepted.
     pub waiting: u32,
 }
@@ -65,14 +63,8 @@ fn parse_line(line: &str) -> Option<TcpSocket> {
     let mut fields = line.split_ascii_whitespace().skip(1);
     let (local, remote) = (parse_address(fields.next()?)?, parse_address(fields.next()?)?);
     let state = TcpState::from_u8(u8::from_str_radix(fields.next()?, 16).ok()?)?;
-    let mut queues = fields.next()?.split(':').map(|it| u32::from_str_radix(it, 16).ok());
-    Some(TcpSocket {
-        local,
-        remote,
-        state,
-        unacknowledged: queues.next()??,
-        waiting: queues.next()??,
-    })
+    let waiting = u32::from_str_radix(fields.next()?.split_once(':')?.1, 16).ok()?;
+    Some(TcpSocket { local, remote, state, waiting })
 }
 
 /// The kernel prints an address as 32-bit words in native byte order.

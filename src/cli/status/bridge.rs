@@ -15,8 +15,9 @@ pub(super) fn write(page: &mut String, status: &StatusDocument) -> fmt::Result {
     }
     // An earlier daemon reports only `draining`, which is also the first of `drains`.
     let drains = status.draining.iter().chain(status.drains.iter().skip(1));
-    for DrainingDocument { node, connections, left_s } in drains {
-        lines.push(format!("{node}: {connections} connections left, {left_s} s"));
+    for DrainingDocument { node, connections, left_s, unlimited } in drains {
+        let limit = if *unlimited { "no time limit".to_owned() } else { format!("{left_s} s") };
+        lines.push(format!("{node}: {connections} connections left, {limit}"));
     }
     if lines.is_empty() { Ok(()) } else { writeln!(page, "\n{}", lines.join("\n")) }
 }
@@ -25,6 +26,10 @@ fn describe(bridge: &BridgeDocument, node: &str) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(to) = &bridge.to {
         lines.push(format!("{to} accepts the connections that {node} would refuse"));
+    }
+    if bridge.serving > 0 {
+        lines
+            .push(format!("{node} serves {} connections that the master forwards", bridge.serving));
     }
     if let Some(millis) = bridge.last_used_ms_ago {
         lines.push(format!(

@@ -1,6 +1,7 @@
 //! `vipward wait`: blocks until a rolling change or upgrade can safely continue with the next node.
 
 mod conditions;
+mod connections;
 mod loaded;
 
 use std::time::Duration;
@@ -76,6 +77,10 @@ pub(super) async fn wait(
         }
         sleep(pause).await;
     };
+
+    if unmet.is_empty() {
+        connections::report(&Client::new(&daemon.socket()), MIN_RESPONSE_TIMEOUT).await;
+    }
     report(&unmet, limit, json)
 }
 

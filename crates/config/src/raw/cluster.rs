@@ -182,9 +182,8 @@ pub(crate) struct RawGroup {
     /// switchover.
     #[schemars(extend("x-change" = "reload"))]
     pub seamless: bool,
-    /// With `seamless`, how long the master keeps forwarding client connections that are open on a different node, such
-    /// as the former master. The timer starts when the VIP moves, and restarts whenever the master passes a new
-    /// connection to that node.
+    /// With `seamless`, how long a node keeps its client connections after the VIP has moved, or after the node has
+    /// entered maintenance or quarantine. Connections that were bridged to a standby have no other time limit.
     #[schemars(extend("x-minimum" = "1s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub drain: HumanDuration,

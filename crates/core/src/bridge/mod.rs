@@ -5,6 +5,8 @@
 //! `docs/protocol.md` describes the rules.
 
 mod activity;
+mod drain;
+mod hang;
 mod path;
 mod peer;
 
@@ -12,6 +14,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use activity::Activity;
+use drain::{Conditions, Drains};
+pub use drain::{Cut, Drain};
+pub use hang::{ConnectionSample, HangDetector};
 use path::Paths;
 pub use path::{Blockage, Path, PathState, Stage, TestOutcome};
 use peer::{Peer, Tunnel};
@@ -19,7 +24,7 @@ pub use peer::{PeerProblem, Report};
 use vipward_faults::fault;
 
 use crate::protocol::status::GroupStatus;
-use crate::protocol::types::{GroupId, NodeId, Term, Timestamp};
+use crate::protocol::types::{GroupId, NodeId, Standing, Term, Timestamp};
 
 /// The interval at which nftables set elements are renewed, tunnels are probed, and peers are asked for their state.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,8 +39,6 @@ const STARTUP_PERIOD: Duration = Duration::from_secs(3);
 /// How long after a VIP changes owner the replies to clients are sent both directly and through the tunnel, unless the
 /// move completes earlier.
 const MOVE_PERIOD: Duration = Duration::from_secs(30);
-/// How long a new TCP connection may take to be established and appear in a peer's connection count.
-const HANDSHAKE_PERIOD: Duration = Duration::from_secs(2);
 /// How long a stopping daemon waits for client connections to close. Less than the default `restart_grace`.
 const DAEMON_STOP_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long the daemon waits for client connections to close when the machine shuts down. This leaves time for the rest
@@ -87,23 +90,14 @@ pub struct PeerPlan {
     pub mirror: Action,
 }
 
-/// The client connections that are still open on a peer, although the VIPs' traffic now arrives at this node.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Drain {
-    /// When the remaining connections are reset.
-    pub until: Timestamp,
-    /// The number of open connections that the peer last reported.
-    pub connections: u32,
-    /// The earliest time at which the peer's report of zero open connections ends the connection draining.
-    countable_at: Timestamp,
-}
-
 /// The bridge's state for one group of VIPs.
 #[derive(Clone, Debug, Default)]
 struct Group {
     /// The last term, whether this node owned the VIPs in it, and since when both are unchanged.
     ownership: Option<(Term, bool, Timestamp)>,
-    drains: BTreeMap<NodeId, Drain>,
+    drains: Drains,
+    /// Whether this node serves connections that the master forwards.
+    is_serving: bool,
     /// Whether new connections were forwarded to a peer since the last call of `Bridge::plan`.
     has_bridged: bool,
     /// Whether a fatal health check was failing at the last call of `Bridge::plan`.
@@ -116,6 +110,8 @@ struct Group {
 pub struct Bridge {
     started_at: Timestamp,
     peers: BTreeMap<NodeId, Peer>,
+    /// When each peer entered maintenance or quarantine.
+    withdrawn_at: BTreeMap<NodeId, Timestamp>,
     groups: BTreeMap<GroupId, Group>,
     paths: Paths,
 }
@@ -129,6 +125,7 @@ impl Bridge {
             peers: BTreeMap::new(),
             groups: BTreeMap::new(),
             paths: Paths::default(),
+            withdrawn_at: BTreeMap::new(),
         }
     }
 
@@ -144,15 +141,26 @@ impl Bridge {
 
     /// Records the bridge state that was requested from `peer` at `asked_at`; `None` if its daemon did not respond.
     pub fn on_report(&mut self, peer: NodeId, asked_at: Timestamp, report: Option<Report>) {
-        for (id, count) in report.iter().flat_map(|it| &it.groups) {
-            let Some((group, count)) = self.groups.get_mut(id).zip(*count) else { continue };
-            let Some(drain) = group.drains.get_mut(&peer) else { continue };
-            drain.connections = count;
-            if count == 0 && asked_at >= drain.countable_at {
-                drain.until = asked_at;
+        if let Some(report) = &report {
+            for (id, group) in &mut self.groups {
+                group.drains.on_report(peer, asked_at, report.groups.get(id).copied().flatten());
             }
         }
         self.peers.entry(peer).or_default().on_report(report);
+    }
+
+    /// Records the eligibility state of a reachable peer.
+    pub fn on_standing(&mut self, now: Timestamp, peer: NodeId, standing: Standing) {
+        if matches!(standing, Standing::Maintenance | Standing::Quarantined) {
+            self.withdrawn_at.entry(peer).or_insert(now);
+        } else if standing.is_eligible() {
+            self.withdrawn_at.remove(&peer);
+        }
+    }
+
+    /// Records how many connections this node serves for the group's master.
+    pub fn on_serving(&mut self, group: GroupId, connections: u32) {
+        self.groups.entry(group).or_default().is_serving = connections > 0;
     }
 
     /// Records that `count` more of the group's new connections were forwarded to a peer and accepted there.
@@ -190,23 +198,32 @@ impl Bridge {
         let is_starting = now.since(self.started_at) < STARTUP_PERIOD;
         let has_bridged = std::mem::take(&mut group.has_bridged);
 
-        group.drains.retain(|node, _| peers.contains(node));
+        group.drains.retain(peers);
         let mut plans = BTreeMap::new();
         for node in peers {
             let tunnel = known(node).tunnel(status.group);
-            if !is_settled || has_bridged && next.is_none_or(|next| next == node) {
-                group.restart_drain(now, *node, drain_time);
-            }
+            let conditions = Conditions {
+                tunnel,
+                is_settled,
+                is_standby: status.master.is_some_and(|master| peers.contains(&master)),
+                has_bridged: has_bridged && next.is_none_or(|next| next == node),
+                withdrawn_at: self.withdrawn_at.get(node).copied(),
+                drain_time,
+            };
+            let holds = group.drains.holds(now, *node, &conditions);
+
             let next = match next {
                 None if is_starting => Action::Leave,
                 next => Action::renew_if(next == Some(node)),
             };
             let mirror = match tunnel {
                 Tunnel::Broken => Action::Remove,
-                Tunnel::Working | Tunnel::Untested if view.may_receive => Action::Renew,
+                Tunnel::Working | Tunnel::Untested if view.may_receive || group.is_serving => {
+                    Action::Renew
+                }
                 Tunnel::Working | Tunnel::Untested => Action::Leave,
             };
-            plans.insert(*node, PeerPlan { next, holds: group.holds(now, *node, tunnel), mirror });
+            plans.insert(*node, PeerPlan { next, holds, mirror });
         }
         Plan {
             settled: Action::renew_if(is_settled),
@@ -219,8 +236,17 @@ impl Bridge {
 
     /// The peers that may still have open client connections to a group's VIPs, each with its draining state.
     pub fn drains(&self, group: GroupId) -> impl Iterator<Item = (NodeId, Drain)> {
-        let drains = self.groups.get(&group).into_iter().flat_map(|it| &it.drains);
-        drains.map(|(node, drain)| (*node, *drain))
+        self.groups.get(&group).into_iter().flat_map(|it| it.drains.forwarded())
+    }
+
+    /// The peers that must close their connections, each with the time at which this node stopped forwarding them.
+    pub fn ended(&self, group: GroupId) -> impl Iterator<Item = (NodeId, Timestamp)> {
+        self.groups.get(&group).into_iter().flat_map(|it| it.drains.ended())
+    }
+
+    /// Returns the connections that this node has stopped forwarding since the last call.
+    pub fn take_cuts(&mut self, group: GroupId) -> Vec<Cut> {
+        self.groups.get_mut(&group).map(|it| it.drains.take_cuts()).unwrap_or_default()
     }
 
     /// Why a group's connections cannot pass between this node and a peer, if that is known.
@@ -261,23 +287,5 @@ impl Group {
         let current = (status.term, status.bridge.is_owner);
         let unchanged = self.ownership.filter(|(term, is_owner, _)| (*term, *is_owner) == current);
         self.ownership.insert(unchanged.unwrap_or((current.0, current.1, now))).2
-    }
-
-    fn restart_drain(&mut self, now: Timestamp, peer: NodeId, drain_time: Duration) {
-        let connections = self.drains.get(&peer).map_or(0, |it| it.connections);
-        let (until, countable_at) = (now + drain_time, now + HANDSHAKE_PERIOD);
-        self.drains.insert(peer, Drain { until, connections, countable_at });
-    }
-
-    /// Decides whether packets are still forwarded to the connections that remain on `peer` (rule: drain).
-    fn holds(&mut self, now: Timestamp, peer: NodeId, tunnel: Tunnel) -> Action {
-        let is_over = self.drains.get(&peer).map(|drain| drain.until <= now);
-        if tunnel == Tunnel::Broken || is_over == Some(true) {
-            self.drains.remove(&peer);
-            return Action::Remove;
-        }
-        // Even if the peer has no known connections, do not remove its nftables set element. The kernel may just have
-        // added the element for a newly forwarded connection.
-        if is_over.is_some() { Action::Renew } else { Action::Leave }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vipward_core::bridge::{Action, Bridge, PeerProblem, Plan, RENEW_INTERVAL, Report};
+use vipward_core::bridge::{Action, Bridge, Cut, PeerProblem, Plan, RENEW_INTERVAL, Report};
 use vipward_core::*;
 
 use crate::fixture::*;
@@ -49,6 +49,21 @@ impl Bench {
         let mut bench = Self::new();
         bench.pass(10);
         bench
+    }
+
+    /// A master that has just taken over from `lb-b`, which has seven connections.
+    fn after_move() -> Self {
+        let mut bench = Self { connections: 7, ..Self::new() };
+        bench.status.master = Some(B);
+        bench.plan();
+        bench.status.master = Some(A);
+        bench
+    }
+
+    fn bridge_connections(&mut self, count: u32) {
+        self.connections += count;
+        self.bridge.on_bridged(self.now, GROUP, count.into());
+        self.pass(2);
     }
 
     fn plan(&mut self) -> Plan {
@@ -153,14 +168,18 @@ fn replies_to_clients_are_also_sent_via_peers_for_limited_time_while_vip_moves()
 
 #[test]
 fn drain_ends_on_timeout_or_when_peer_has_no_connections() {
-    for (remaining, seconds) in [(0, 1), (7, 35)] {
-        let mut bench = Bench { connections: 7, ..Bench::new() };
+    for (remaining, seconds) in [(0, 1), (7, 34)] {
+        let mut bench = Bench::after_move();
         assert_eq!(holds(&bench.pass(30)), [Renew, Leave]);
         bench.connections = remaining;
         assert_eq!(holds(&bench.pass(seconds))[0], Remove);
         // After the drain, the daemon leaves the peer's nftables element alone, because the kernel may add it again for
         // a newly forwarded connection.
         assert_eq!(holds(&bench.pass(1))[0], Leave);
+
+        let cut = Cut { peer: B, connections: 7, is_tunnel_broken: false };
+        assert_eq!(bench.bridge.take_cuts(GROUP), Vec::from_iter((remaining > 0).then_some(cut)));
+        assert_eq!(bench.bridge.ended(GROUP).count(), usize::from(remaining > 0));
     }
 }
 
@@ -173,6 +192,62 @@ fn drain_continues_if_peer_daemon_dies_but_ends_if_peer_host_dies() {
     bench.tunnels = vec![C];
     assert_eq!(holds(&bench.pass(4))[0], Remove);
     assert_eq!(bench.bridge.drains(GROUP).count(), 0);
+}
+
+#[test]
+fn bridged_connections_have_no_time_limit_even_after_an_earlier_move_or_a_reelection() {
+    for mut bench in [Bench::settled(), Bench::after_move()] {
+        bench.bridge_connections(3);
+        assert_eq!(holds(&bench.pass(200))[0], Renew);
+
+        bench.status.term = Term(bench.status.term.0 + 1);
+        assert_eq!(holds(&bench.pass(200))[0], Renew);
+
+        bench.bridge = Bridge::new(bench.now); // The master's daemon restarts.
+        assert_eq!(holds(&bench.pass(200))[0], Renew);
+    }
+}
+
+#[test]
+fn drain_time_applies_to_bridged_connections_while_the_standby_is_withdrawn() {
+    for standing in [Standing::Maintenance, Standing::Quarantined] {
+        let mut bench = Bench::settled();
+        bench.bridge_connections(3);
+        bench.bridge.on_standing(bench.now, B, standing);
+        bench.pass(30);
+        bench.bridge.on_standing(bench.now, B, Standing::Probation);
+        assert_eq!(holds(&bench.pass(200))[0], Renew);
+
+        bench.bridge.on_standing(bench.now, B, standing);
+        assert_eq!(holds(&bench.pass(59))[0], Renew);
+        assert_eq!(holds(&bench.pass(1))[0], Remove);
+    }
+}
+
+#[test]
+fn peer_learns_after_a_partition_that_its_connections_were_cut() {
+    let mut bench = Bench::settled();
+    bench.bridge_connections(3);
+    (bench.daemons, bench.tunnels) = (vec![C], vec![C]);
+    bench.pass(100);
+    assert_eq!(
+        bench.bridge.take_cuts(GROUP),
+        [Cut { peer: B, connections: 3, is_tunnel_broken: true }]
+    );
+
+    (bench.daemons, bench.tunnels) = (vec![B, C], vec![B, C]);
+    bench.pass(3);
+    assert_eq!(bench.bridge.ended(GROUP).count(), 1);
+    bench.pass(3);
+    assert_eq!(bench.bridge.ended(GROUP).count(), 0);
+}
+
+#[test]
+fn standby_keeps_the_reply_path_of_idle_connections() {
+    let mut bench = Bench::new();
+    (bench.status.bridge.is_owner, bench.status.bridge.may_receive) = (false, false);
+    bench.bridge.on_serving(GROUP, 1);
+    assert_eq!(bench.pass(100).peers[&B].mirror, Renew);
 }
 
 #[test]

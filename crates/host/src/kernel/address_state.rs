@@ -11,8 +11,8 @@ use vipward_sys::netlink::{InterfaceAddress, Link, NetworkSnapshot, is_permissio
 
 use super::announce::Announcements;
 use super::interface::{InterfaceError, ObservedAddress};
-use super::ipv6_flags::FlagRepair;
 use super::repair_limit::{RepairLimit, THROTTLED_REPAIR_INTERVAL};
+use super::source_repair::SourceRepair;
 use super::{AddressPolicy, InterfaceSelector, LocalAddress};
 
 /// The delay before a failed change is retried.
@@ -87,7 +87,7 @@ impl AddressError {
 pub(super) struct AddressState {
     pub(super) address: LocalAddress,
     pub(super) announcements: Announcements,
-    pub(super) flag_repair: FlagRepair,
+    pub(super) source_repair: SourceRepair,
     /// Whether the address has left this node's configuration.
     removed: bool,
     /// Until this time an unknown MAC address is not reported.
@@ -121,7 +121,7 @@ impl AddressState {
         Self {
             address,
             announcements: Announcements::default(),
-            flag_repair: FlagRepair::default(),
+            source_repair: SourceRepair::default(),
             removed: false,
             mac_deadline: Instant::now() + MAC_LOOKUP_TIMEOUT,
             selected: None,
@@ -174,7 +174,7 @@ impl AddressState {
             self.is_failure_reported = false;
             // With a new order the old fight is over.
             self.repair_limit = RepairLimit::default();
-            self.flag_repair = FlagRepair::default();
+            self.source_repair = SourceRepair::default();
             self.announcements.end();
         }
     }
@@ -205,6 +205,11 @@ impl AddressState {
 
     pub(super) fn is_wanted(&self) -> bool {
         self.wanted == Some(Presence::Present)
+    }
+
+    /// Whether the address is to be removed. Before the core's first request, it is neither wanted nor unwanted.
+    pub(super) fn is_unwanted(&self) -> bool {
+        self.wanted == Some(Presence::Absent)
     }
 
     /// Whether the kernel was as wanted when it was last seen.
@@ -383,7 +388,10 @@ pub(super) fn presence(seen: &ObservedAddress) -> Presence {
 }
 
 /// The kernel removes the others of a subnet with its first address, unless it promotes them.
-fn goes_alone(held: InterfaceAddress, view: &NetworkSnapshot) -> Result<(), AddressError> {
+pub(super) fn goes_alone(
+    held: InterfaceAddress,
+    view: &NetworkSnapshot,
+) -> Result<(), AddressError> {
     let others: Vec<String> = view
         .addresses
         .iter()

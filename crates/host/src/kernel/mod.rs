@@ -7,17 +7,18 @@
 mod address_state;
 mod announce;
 mod conflicts;
+mod dead_sockets;
 mod default_route;
 mod egress;
 mod interface;
 mod inventory;
-mod ipv6_flags;
 mod ipv6_support;
 mod owners;
 mod permit;
 mod reconciler;
 mod repair_limit;
 mod settings;
+mod source_repair;
 mod support;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 pub use conflicts::ConflictMonitor;
+pub use dead_sockets::close_dead_sockets;
 pub use default_route::watch_default_routes;
 pub use egress::{EgressMismatch, egress_mismatches};
 pub(crate) use inventory::{forget_addresses, recorded_addresses};

@@ -141,9 +141,10 @@ impl Reconciler {
             let states =
                 reconcile_address(kernel, item, &seen, &view, self.permitted, allowed()).await;
             // Renewals restore the flags of an announced VIP.
-            if item.is_wanted()
+            if self.permitted
+                && !item.is_unwanted()
                 && item.address.policy == AddressPolicy::OnDemand
-                && let Some(due) = item.flag_repair.run(kernel, &seen.held).await
+                && let Some(due) = item.source_repair.run(kernel, &seen.held, &view).await
             {
                 next = next.min(due);
             }

@@ -38,6 +38,7 @@ pub(crate) enum MessageType {
     /// Without a rule's number: all of a chain.
     DeleteRule = 8,
     NewSet = 9,
+    GetSet = 10,
     NewElement = 12,
     GetElement = 13,
     /// Without any: all of a set.
@@ -80,6 +81,7 @@ impl Batch {
             | MessageType::DeleteChain
             | MessageType::DeleteRule
             | MessageType::GetRule
+            | MessageType::GetSet
             | MessageType::GetElement
             | MessageType::GetObject
             | MessageType::DeleteElement => 0,

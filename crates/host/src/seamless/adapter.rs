@@ -12,16 +12,19 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use vipward_core::bridge::{
     self, Action, Bridge, ELEMENT_TIMEOUT, PathState, Plan, RENEW_INTERVAL, SETTLED_TIMEOUT,
 };
-use vipward_core::{GroupId, GroupStatus, Input, NodeId, RoleName, Timestamp};
+use vipward_core::{GroupId, GroupStatus, Input, NodeId, PeerStatus, RoleName, Timestamp};
 use vipward_sys::clock;
 
 use super::elements::{self, Changes};
+use super::forwarding::Forwarding;
 use super::kernel::{Endpoint, Installed, Kernel, KernelError};
 use super::layout::{Group, Layout, Settings};
 use super::path_test::PathTests;
 use super::publisher::Publisher;
+use super::served::Served;
 use super::wire::Report;
 use super::{BridgeContext, BridgeStatus, routing, rules};
+use crate::{Reset, ResetReason};
 
 /// How often the rules, routes and listeners are checked without a reason.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,6 +46,7 @@ pub(super) struct Published {
     pub(super) problem: Option<String>,
     /// For each group, [`Bridge::stop_timeout`] of a daemon stop and of a system shutdown.
     pub(super) stop_timeouts: BTreeMap<GroupId, [Duration; 2]>,
+    pub(super) forwarding: BTreeMap<GroupId, Forwarding>,
 }
 
 /// The result of a request: the peer, when it was asked, and its report.
@@ -52,6 +56,7 @@ pub(super) struct Adapter<A> {
     daemon: Arc<A>,
     core: mpsc::Sender<Input>,
     publisher: Publisher,
+    served: Served<A>,
     published: watch::Sender<Published>,
     settings: Settings,
     bridge: Bridge,
@@ -80,6 +85,7 @@ impl<A: BridgeContext> Adapter<A> {
         published: watch::Sender<Published>,
     ) -> Self {
         Self {
+            served: Served::spawn(Arc::clone(&daemon)),
             daemon,
             publisher: Publisher::new(core.clone(), view),
             core,
@@ -158,12 +164,17 @@ impl<A: BridgeContext> Adapter<A> {
     }
 
     async fn configure(&mut self, settings: Settings) {
+        let installed = self.published.borrow().installed.clone();
+        if let Some((layout, _)) = installed {
+            self.served.reload(&layout, &settings, &self.groups).await;
+        }
+
         (self.settings, self.repair_at) = (settings, Timestamp::default());
         self.reports.retain(|peer, _| self.settings.peer(*peer).is_some());
         if self.settings.groups.is_empty() {
             (self.bridge, self.kernel_error) = (Bridge::new(clock::now()), None);
             self.counters.clear();
-            if let Err(error) = self.kernel.remove().await {
+            if let Err(error) = self.kernel.remove(&self.settings.owner).await {
                 tracing::warn!(%error, "the bridge cannot be removed; run `sudo vipward cleanup`");
             }
         }
@@ -180,10 +191,47 @@ impl<A: BridgeContext> Adapter<A> {
             // After the core has stopped, the elements are left to expire.
             if let Some(status) = self.daemon.status().await {
                 self.groups = status.groups;
+                self.note_standings(&status.peers);
                 self.apply_plans().await;
+                self.follow_connections();
             }
         }
         self.publish().await;
+    }
+
+    fn note_standings(&mut self, peers: &[PeerStatus]) {
+        for peer in peers {
+            if let Some(standing) = peer.standing {
+                self.bridge.on_standing(clock::now(), peer.node, standing);
+            }
+        }
+    }
+
+    /// Updates the connections that this node serves, and records those that it has stopped forwarding.
+    fn follow_connections(&mut self) {
+        let Some((layout, _)) = self.published.borrow().installed.clone() else { return };
+        self.served.update(&layout, &self.groups, &self.reports, |it| self.publisher.has_next(it));
+
+        for group in self.settings.groups.iter().map(|it| it.id) {
+            let serving = self.served.count(group);
+            self.bridge.on_serving(group, serving);
+            self.publisher.set_serving(group, serving);
+
+            for bridge::Cut { peer, connections, is_tunnel_broken } in self.bridge.take_cuts(group)
+            {
+                let reason = if is_tunnel_broken {
+                    ResetReason::TunnelFailed
+                } else {
+                    ResetReason::DrainOver
+                };
+                self.daemon.record_reset(Reset {
+                    group,
+                    connections,
+                    reason,
+                    served_by: Some(peer),
+                });
+            }
+        }
     }
 
     async fn repair(&mut self) {
@@ -228,6 +276,7 @@ impl<A: BridgeContext> Adapter<A> {
         };
         self.bridge.on_report(peer, asked_at, report.as_ref().map(summarize));
         let Some(report) = report else { return };
+        self.served.on_report(&self.settings, &self.groups, peer, &report);
         if self.reports.get(&peer).and_then(|it| it.endpoint) != report.endpoint {
             self.repair_at = Timestamp::default();
         }
@@ -317,6 +366,7 @@ impl<A: BridgeContext> Adapter<A> {
                 published.installed = None;
             }
             published.problem = problem;
+            published.forwarding = Forwarding::of_groups(&self.bridge, &self.settings);
             published.stop_timeouts =
                 self.groups.iter().map(|it| (it.group, timeouts(it))).collect();
         });

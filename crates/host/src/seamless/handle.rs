@@ -14,7 +14,7 @@ use vipward_sys::clock;
 use super::adapter::{Adapter, Published};
 use super::layout::{Layout, Settings};
 use super::wire::{GroupReport, Report};
-use super::{BridgeContext, BridgeStatus, coverage};
+use super::{BridgeContext, BridgeStatus, clients};
 use crate::{Context, update_if_changed};
 
 /// How often a stopping daemon counts its remaining connections.
@@ -83,7 +83,9 @@ impl Handle {
                 group.services(layout.address).filter(|(_, it)| layout.services.contains(it));
             let services = bridged.map(|(vip, it)| SocketAddr::new(vip.alias, it.port())).collect();
             let connections = connections.get(&group.id).copied();
-            groups.insert(group.name.clone(), GroupReport { services, connections });
+            let forwarding =
+                self.published.borrow().forwarding.get(&group.id).map(|it| it.report(clock::now()));
+            groups.insert(group.name.clone(), GroupReport { services, connections, forwarding });
         }
         let endpoint = Some((endpoint.address, endpoint.mtu));
         Some(Report { endpoint, groups, problem, answers_tests: true }.encode())
@@ -119,7 +121,7 @@ async fn count_connections(
     let layout = Arc::clone(layout);
     let counted = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        coverage::count_connections(&layout)
+        clients::count(&layout)
     });
     counted.await.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -14,6 +14,7 @@ use vipward_sys::process::{self, CaptureMode, OrphanPolicy, ProcessLimits, Proce
 use super::coverage::{self, Exclusion};
 use super::layout::{Layout, Settings};
 use super::{elements, routing, rules, ufw};
+use crate::Owner;
 use crate::nftables::{Attributes, Batch, Family, MessageType, Monitor, Socket};
 
 /// The timeout for `nft`, which takes milliseconds unless the machine is overloaded.
@@ -32,6 +33,11 @@ pub(super) enum KernelError {
     NotPermitted,
     #[error("this machine has no IPv4 default route, whose source address the tunnel uses")]
     NoDefaultRoute,
+    #[error(
+        "this host's bridge belongs to the cluster {0:?}: if that cluster no longer runs here, run `sudo ip link del \
+         vipward-bridge`"
+    )]
+    OtherCluster(String),
     #[error("{0}")]
     Nft(String),
     #[error("the tunnel or its rules cannot be set up: {0}")]
@@ -125,6 +131,11 @@ impl Kernel {
         peers: &BTreeMap<NodeId, Endpoint>,
     ) -> Result<(), KernelError> {
         let netlink = Netlink::open()?;
+        let label = routing::tunnel_label(&netlink).await?.unwrap_or_default();
+        if !label.is_empty() && label != settings.owner.label() {
+            return Err(KernelError::OtherCluster(label));
+        }
+
         let route =
             netlink.gateway_route(REMOTE_ADDRESS).await?.ok_or(KernelError::NoDefaultRoute)?;
         let endpoint = Endpoint { address: route.source, mtu: route.mtu };
@@ -138,6 +149,10 @@ impl Kernel {
             routing::remove_former(&netlink).await?;
         }
         let link = routing::ensure_tunnel(&netlink, settings.me, route.source, route.mtu).await?;
+        if label.is_empty() || self.last_layout.as_ref().is_none_or(|last| last.link != link) {
+            netlink.set_label(link, settings.owner.label()).await?;
+        }
+
         let mtu = peers.values().map(|peer| peer.mtu).fold(endpoint.mtu, u32::min);
         let needs_ufw_rules = || Socket::open().map(|it| ufw::needs_local_destination(&it));
         let adapts_to_ufw = settings.vips().any(|vip| !vip.is_elastic && vip.alias.is_ipv4())
@@ -181,10 +196,17 @@ impl Kernel {
         Ok(self.installed.insert(installed))
     }
 
-    /// Removes everything that this or an earlier daemon has installed.
-    pub(super) async fn remove(&mut self) -> io::Result<()> {
+    /// Removes everything that this or an earlier daemon of the cluster has installed.
+    pub(super) async fn remove(&mut self, owner: &Owner) -> io::Result<()> {
         let netlink = Netlink::open()?;
-        if std::mem::take(self).last_layout.is_some() || routing::has_tunnel(&netlink).await? {
+        let has_installed = std::mem::take(self).last_layout.is_some();
+        let is_own = match routing::tunnel_label(&netlink).await?.as_deref() {
+            None => has_installed,
+            Some("") => owner.adopts_unlabelled(),
+            Some(label) => label == owner.label(),
+        };
+
+        if is_own {
             routing::remove(&netlink).await?;
             delete_tables(rules::TABLES.into()).await?;
         }

@@ -8,6 +8,8 @@ use vipward_config::{self as config, Config};
 use vipward_core::bridge::Path;
 use vipward_core::{GroupId, NodeId, VipSet};
 
+use crate::Owner;
+
 /// The reserved network 240.0.0.0/5, from which IPv4 VIPs get their addresses in the tunnel.
 const ALIAS_NETWORK: u32 = 0xf000_0000;
 const ALIAS_HOST_BITS: u32 = 0x07ff_ffff;
@@ -20,6 +22,7 @@ const CONTROL_BIT_IPV6: u128 = 1 << 32;
 /// The configuration of the bridge on this node.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Settings {
+    pub(super) owner: Owner,
     pub(super) me: NameKey,
     /// This node's name.
     pub(super) name: String,
@@ -205,7 +208,13 @@ impl Settings {
             key: NameKey::of(&node.name),
             slot,
         });
-        Self { me: NameKey::of(name), name: name.into(), peers: peers.collect(), groups }
+        Self {
+            owner: Owner::of(config),
+            me: NameKey::of(name),
+            name: name.into(),
+            peers: peers.collect(),
+            groups,
+        }
     }
 
     pub(super) fn vips(&self) -> impl Iterator<Item = &Vip> {

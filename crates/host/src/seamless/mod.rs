@@ -10,8 +10,10 @@
 //! set elements, which [`vipward_core::bridge`] derives and `adapter.rs` renews.
 
 mod adapter;
+mod clients;
 mod coverage;
 mod elements;
+mod forwarding;
 mod handle;
 mod kernel;
 mod layout;
@@ -20,6 +22,8 @@ mod publisher;
 mod renewal;
 mod routing;
 mod rules;
+mod sampler;
+mod served;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -33,6 +37,8 @@ pub(crate) use routing::remove as remove_routing;
 pub(crate) use rules::TABLES;
 pub use status::{BridgeStatus, DrainProgress, GroupBridge};
 use vipward_core::{GroupId, NodeId, Status};
+
+use crate::Reset;
 
 /// The services that the daemon provides to the bridge.
 pub trait BridgeContext: Send + Sync + 'static {
@@ -51,4 +57,6 @@ pub trait BridgeContext: Send + Sync + 'static {
     fn count_bridged(&self, group: GroupId, connections: u64);
     /// Records a completed period of bridging in the event log.
     fn record_episode(&self, group: GroupId, connections: u64);
+    /// Records reset connections in the event log, unless there were none.
+    fn record_reset(&self, reset: Reset);
 }

@@ -24,6 +24,7 @@ const ALARM_DELAY: Duration = Duration::from_secs(10);
 struct Usage {
     next: Option<NodeId>,
     connections: u64,
+    serving: u32,
     last_used_at: Option<Timestamp>,
 }
 
@@ -51,6 +52,14 @@ impl Publisher {
         self.usage.entry(group).or_default().next = next;
     }
 
+    pub(super) fn has_next(&self, group: GroupId) -> bool {
+        self.usage.get(&group).is_some_and(|usage| usage.next.is_some())
+    }
+
+    pub(super) fn set_serving(&mut self, group: GroupId, connections: u32) {
+        self.usage.entry(group).or_default().serving = connections;
+    }
+
     /// `problem` is why the bridge cannot be set up on this node.
     pub(super) async fn publish(
         &mut self,
@@ -69,6 +78,7 @@ impl Publisher {
                 group: group.name.clone(),
                 next: next.map(|peer| peer.name.clone()),
                 connections: usage.connections,
+                serving: usage.serving,
                 last_used_at: usage.last_used_at,
                 problems: problem.iter().map(ToString::to_string).collect(),
                 ..GroupBridge::default()
@@ -135,16 +145,23 @@ fn drains(
     bridge: &Bridge,
     statuses: &[GroupStatus],
 ) -> Vec<DrainProgress> {
-    let mut totals: BTreeMap<NodeId, (u32, Duration)> = BTreeMap::new();
+    let mut totals: BTreeMap<NodeId, (u32, Duration, bool)> = BTreeMap::new();
     for status in statuses.iter().filter(|it| it.role == RoleName::Master) {
+        let Some(group) = settings.groups.iter().find(|it| it.id == status.group) else { continue };
         for (node, drain) in bridge.drains(status.group).filter(|(_, it)| it.connections > 0) {
-            let (connections, remaining) = totals.entry(node).or_default();
+            let (connections, remaining, is_unlimited) = totals.entry(node).or_default();
             *connections = connections.saturating_add(drain.connections);
-            *remaining = drain.until.left(now).max(*remaining);
+            *remaining = drain.until.map_or(group.drain, |until| until.left(now)).max(*remaining);
+            *is_unlimited |= drain.until.is_none();
         }
     }
-    let describe = |(node, (connections, remaining))| {
-        Some(DrainProgress { node: settings.peer(node)?.name.clone(), connections, remaining })
+    let describe = |(node, (connections, remaining, is_unlimited))| {
+        Some(DrainProgress {
+            node: settings.peer(node)?.name.clone(),
+            connections,
+            remaining,
+            is_unlimited,
+        })
     };
     let mut drains: Vec<DrainProgress> = totals.into_iter().filter_map(describe).collect();
     drains.sort_by_key(|drain| Reverse(drain.connections));

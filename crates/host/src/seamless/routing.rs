@@ -130,10 +130,12 @@ pub(super) fn send_probe(layout: &Layout, slot: u8) -> io::Result<()> {
     socket.send_to(&payload, (next_hop(slot, layout.address.into()), TUNNEL_PORT)).map(drop)
 }
 
-/// Whether this or an earlier release has left a tunnel.
-pub(super) async fn has_tunnel(netlink: &Netlink) -> io::Result<bool> {
-    Ok(netlink.link(BRIDGE_TUNNEL).await?.is_some()
-        || netlink.link(FORMER_TUNNEL.0).await?.is_some())
+/// The name of the cluster that the tunnel belongs to; `None` without a tunnel. Earlier releases left it empty.
+pub(super) async fn tunnel_label(netlink: &Netlink) -> io::Result<Option<String>> {
+    match netlink.tunnel(BRIDGE_TUNNEL, TUNNEL_ID).await? {
+        Some(tunnel) => Ok(Some(tunnel.label)),
+        None => Ok(netlink.link(FORMER_TUNNEL.0).await?.map(|_| String::new())),
+    }
 }
 
 /// Removes the tunnel and the routing of earlier releases, and returns whether anything existed.

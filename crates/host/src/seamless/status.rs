@@ -29,6 +29,8 @@ pub struct GroupBridge {
     pub next: Option<String>,
     /// The new connections that peers have accepted in this node's place since the daemon started.
     pub connections: u64,
+    /// The open connections that this node serves for the master.
+    pub serving: u32,
     /// When a connection was last bridged.
     pub last_used_at: Option<Timestamp>,
     /// Why the bridge is unusable, in general or with some peer.
@@ -44,8 +46,10 @@ pub struct DrainProgress {
     pub node: String,
     /// The number of open connections.
     pub connections: u32,
-    /// The time left until the drain ends.
+    /// The time left until the drain ends. Without a time limit, this is the whole `drain` time.
     pub remaining: Duration,
+    /// Whether some of the connections have no time limit.
+    pub is_unlimited: bool,
 }
 
 pub(super) fn describe_problem(problem: &PeerProblem, peer: &str, group: &str) -> String {

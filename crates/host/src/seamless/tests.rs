@@ -14,6 +14,7 @@ use super::elements::{self, Changes, Key};
 use super::kernel::{Endpoint, Kernel};
 use super::layout::{Layout, Settings};
 use super::{renewal, ufw};
+use crate::Owner;
 use crate::nftables::{Attributes, Batch, Family, MessageType, Socket, find_attribute};
 
 fn settings() -> Settings {
@@ -97,6 +98,31 @@ fn a_standby_can_send_from_a_vip_but_does_not_deliver_its_own_packets_to_it() {
 }
 
 #[test]
+fn a_daemon_changes_only_its_own_clusters_bridge_and_adopts_an_unlabelled_one() {
+    isolated(None, async {
+        set_up_uplink();
+        ensure(&mut Kernel::default()).await;
+        let netlink = vipward_sys::netlink::Netlink::open().unwrap();
+        let index = async || netlink.link("vipward-bridge").await.unwrap().map(|it| it.index);
+        let link = index().await.unwrap();
+
+        netlink.set_label(link, "").await.unwrap();
+        Kernel::default().remove(&Owner::named("demo")).await.unwrap();
+        ensure(&mut Kernel::default()).await;
+
+        let other = Settings { owner: Owner::named("other"), ..settings() };
+        let refusal = Kernel::default().ensure(&other, &BTreeMap::new()).await.unwrap_err();
+        assert!(refusal.to_string().contains("belongs to the cluster"), "{refusal}");
+        Kernel::default().remove(&other.owner).await.unwrap();
+        assert_eq!(index().await, Some(link));
+
+        netlink.set_label(link, "").await.unwrap();
+        Kernel::default().remove(&settings().owner).await.unwrap();
+        assert_eq!(index().await, None);
+    });
+}
+
+#[test]
 fn a_flush_is_noticed_and_a_removal_leaves_nothing_of_this_or_the_previous_release() {
     isolated(None, async {
         set_up_uplink();
@@ -118,7 +144,7 @@ fn a_flush_is_noticed_and_a_removal_leaves_nothing_of_this_or_the_previous_relea
             ensure(&mut kernel).await;
         }
 
-        Kernel::default().remove().await.unwrap();
+        Kernel::default().remove(&settings().owner).await.unwrap();
         assert_eq!((nft("list tables"), state()), (String::new(), before));
         assert!(!ip("link").contains("vipward"));
     });

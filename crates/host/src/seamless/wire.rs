@@ -6,6 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::forwarding::ForwardingReport;
+
 /// The smallest MTU that a peer may report.
 const MIN_MTU: u32 = 1280;
 
@@ -29,6 +31,8 @@ pub(super) struct GroupReport {
     pub(super) services: BTreeSet<SocketAddr>,
     /// The number of client connections that end on the node, if that was requested.
     pub(super) connections: Option<u32>,
+    /// The peers whose connections the node forwards. Earlier releases omit it.
+    pub(super) forwarding: Option<ForwardingReport>,
 }
 
 #[derive(Deserialize)]

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope,
+};
 use netlink_packet_route::link::{
     AfSpecInet6, AfSpecUnspec, LinkAttribute, LinkFlags, LinkLayerType, LinkMessage,
 };
@@ -46,7 +48,8 @@ pub struct InterfaceAddress {
     pub prefix: u8,
     /// Whether this is a secondary IPv4 address, which is removed together with its subnet's primary address.
     pub secondary: bool,
-    /// Whether this is an IPv6 address that is not deprecated, so that the kernel may choose it as a source.
+    /// Whether the kernel may choose the address as a source: its IPv4 scope is wider than the host, or it is an IPv6
+    /// address that is not deprecated.
     pub preferred: bool,
     /// Whether this is an IPv6 address that is unusable, because duplicate address detection is running or has failed.
     pub tentative: bool,
@@ -130,7 +133,10 @@ impl InterfaceAddress {
             prefix: header.prefix_len,
             // The same bit means something else there.
             secondary: ip.is_ipv4() && has(AddressHeaderFlags::Secondary),
-            preferred: ip.is_ipv6() && !has(AddressHeaderFlags::Deprecated),
+            preferred: match ip {
+                IpAddr::V4(_) => header.scope != AddressScope::Host,
+                IpAddr::V6(_) => !has(AddressHeaderFlags::Deprecated),
+            },
             tentative: ip.is_ipv6() && tentative,
         })
     }

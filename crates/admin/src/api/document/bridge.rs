@@ -12,6 +12,9 @@ pub struct BridgeDocument {
     pub to: Option<String>,
     /// The number of new connections that this node has passed to other nodes since its daemon started.
     pub connections: u64,
+    /// The number of open client connections that this standby serves, and that the master forwards to it.
+    #[serde(default)]
+    pub serving: u32,
     /// The time since this node last passed a new connection to a different node.
     pub last_used_ms_ago: Option<u64>,
     /// The problems that prevent this node from forwarding new client connections to other nodes. A problem may affect
@@ -29,6 +32,10 @@ pub struct DrainingDocument {
     pub node: String,
     /// The number of connections that are still draining on the node.
     pub connections: u32,
-    /// The time until the master stops forwarding the draining connections.
+    /// The time until the master stops forwarding the draining connections. While `unlimited` is true, this is the
+    /// configured `drain` time.
     pub left_s: u64,
+    /// Whether the master forwards the connections for as long as they stay open.
+    #[serde(default)]
+    pub unlimited: bool,
 }

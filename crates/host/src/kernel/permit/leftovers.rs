@@ -8,6 +8,7 @@ use vipward_sys::netlink::{Netlink, is_errno};
 
 use super::Socket;
 use super::tables::{self, DROP_TABLE, PERMIT_TABLE};
+use crate::Owner;
 use crate::nftables::Family;
 
 /// Access to nftables while no daemon fences VIPs in this network namespace.
@@ -38,6 +39,23 @@ impl LeftoverTables {
         }
     }
 
+    /// Like [`Self::open`], but `None` after an error, or if the drop table belongs to a different cluster.
+    pub(super) fn of(owner: &Owner) -> Option<Self> {
+        let leftovers = Self::open().ok()?;
+        let has_label = |cluster| leftovers.finds(tables::find_label(cluster).unframed()).ok();
+
+        let is_own = if has_label(None)? {
+            has_label(Some(owner.number()))?
+        } else {
+            owner.adopts_unlabelled()
+        };
+        is_own.then_some(leftovers)
+    }
+
+    pub(super) fn delete_fence(&self) -> io::Result<()> {
+        Self::FENCE.into_iter().try_for_each(|(family, name)| self.delete(family, name).map(drop))
+    }
+
     /// Deletes a table, and returns whether it existed.
     pub(crate) fn delete(&self, family: Family, name: &str) -> io::Result<bool> {
         self.finds(&tables::delete_table(family, name).whole())
@@ -62,8 +80,8 @@ impl LeftoverTables {
 /// Deletes the drop table at shutdown, so that the VIPs can be used without vipward. A master without a successor still
 /// has its VIPs, which are removed first. The table stays if a different program has put one of them on an interface.
 /// [`super::Permits`] must have been dropped.
-pub async fn remove_unused_fence() {
-    let Ok(tables) = LeftoverTables::open() else { return };
+pub async fn remove_unused_fence(owner: &Owner) {
+    let Some(tables) = LeftoverTables::of(owner) else { return };
     let removal = async {
         let netlink = Netlink::open()?;
         for added in netlink.added_addresses(true).await? {
@@ -76,10 +94,7 @@ pub async fn remove_unused_fence() {
                 return Err(io::Error::other(format!("{} is still on an interface", held.ip)));
             }
         }
-        for (family, name) in LeftoverTables::FENCE {
-            tables.delete(family, name)?;
-        }
-        Ok(())
+        tables.delete_fence()
     };
     let result: io::Result<()> = removal.await;
     if let Err(error) = result {

@@ -27,6 +27,7 @@ use vipward_core::{AddressId, GroupId, Permit, Timestamp};
 use vipward_sys::clock;
 use vipward_sys::netlink::{is_errno, is_permission_denied};
 
+use crate::Owner;
 use crate::nftables::{self, Batch, Family};
 
 /// How long before the lease a permit expires, and the minimum length of a permit. The kernel counts in ticks of up to
@@ -65,6 +66,7 @@ impl PermitError {
 /// The expiring nftables allow rules for this process's layer 2 VIPs.
 #[derive(Debug, Default)]
 pub struct Permits {
+    owner: Owner,
     addresses: BTreeMap<GroupId, Vec<IpAddr>>,
     /// The VIPs that a reload has removed, but that may still be on an interface.
     leaving: BTreeSet<IpAddr>,
@@ -91,18 +93,19 @@ struct Socket {
 impl Permits {
     /// Prepares permits for `addresses`. Traffic without a permit is dropped only from the first [`Self::apply`] on, so
     /// another program may serve the addresses until then. Drop rules from a previous process stay in place, unless
-    /// `addresses` is empty.
+    /// `addresses` is empty and they belong to `owner`.
     ///
     /// # Errors
     ///
     /// [`PermitError`], only if `addresses` is not empty.
-    pub fn new(addresses: BTreeMap<GroupId, Vec<IpAddr>>) -> Result<Self, PermitError> {
-        let mut permits = Self { addresses, ..Self::default() };
+    pub fn new(
+        owner: Owner,
+        addresses: BTreeMap<GroupId, Vec<IpAddr>>,
+    ) -> Result<Self, PermitError> {
+        let mut permits = Self { owner, addresses, ..Self::default() };
         if permits.addresses.is_empty() {
-            if let Ok(socket) = Socket::open() {
-                // Mostly there is none, or this process has no say.
-                let fall = |family| socket.change(&tables::delete_drop_table(family));
-                let _ = fall(Family::Inet).and(fall(Family::Arp));
+            if let Some(leftovers) = LeftoverTables::of(&permits.owner) {
+                let _ = leftovers.delete_fence(); // The shutdown tries again, and reports an error.
             }
             return Ok(permits);
         }
@@ -207,7 +210,14 @@ impl Permits {
 
     fn make(&self) -> io::Result<Socket> {
         let mut socket = Socket::open()?;
-        socket.change(&tables::permit_table())?;
+        if socket.change(&tables::permit_table()).is_err() {
+            // A saved ruleset may have restored the table without an owner. A running daemon's table cannot be deleted.
+            for family in [Family::Inet, Family::Arp] {
+                let _ = socket.change(&tables::delete_table(family, tables::PERMIT_TABLE));
+            }
+            socket.change(&tables::permit_table())?;
+        }
+
         match socket.change(&tables::nat_probe()) {
             Ok(()) => socket.covers_nat = true,
             Err(error) => tracing::warn!(
@@ -223,7 +233,9 @@ impl Permits {
         let all = self.all();
         let Some(socket) = &mut self.socket else { return Ok(()) };
         let covers_nat = socket.covers_nat;
-        let table = |mode| tables::drop_table(&all, &self.real_server, mode, covers_nat);
+        let table = |mode| {
+            tables::drop_table(self.owner.number(), &all, &self.real_server, mode, covers_nat)
+        };
         match socket.wall {
             Some(DropTableMode::Owned) => return Ok(()),
             Some(DropTableMode::Open) => {}

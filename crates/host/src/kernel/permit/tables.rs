@@ -40,6 +40,8 @@ const PERMIT_SETS: SetNames = ["live", "live6"];
 /// No rule uses these sets. Their only element limits how late an update of the permits can be applied.
 const TICKET_SETS: SetNames = ["ticket", "ticket6"];
 const TICKET: [IpAddr; 1] = [IpAddr::V4(SENTINEL)];
+/// No rule uses this set of the drop table. Its only element identifies the cluster that the table belongs to.
+const LABEL_SET: &str = "cluster";
 
 /// What a packet with a permit is marked by.
 const MARK: u32 = 0x4000_0000;
@@ -130,6 +132,7 @@ const CHAINS: [ChainSpec; 10] = [
 /// Installs the drop table for these addresses, replacing any previous content. `covers_nat` requires that the
 /// kernel accepts [`nat_probe`]. `served` are the addresses for which this node is a real server.
 pub(super) fn drop_table(
+    cluster: u32,
     addresses: &[IpAddr],
     served: &[IpAddr],
     wall: DropTableMode,
@@ -142,6 +145,7 @@ pub(super) fn drop_table(
         DropTableMode::Open => 0,
     };
     table(&mut batch, DROP_TABLE, flags, &[VIP_SETS, SERVED_SETS], 0);
+    label(&mut batch, cluster);
     for family in [Family::Inet, Family::Arp] {
         for set in VIP_SETS.into_iter().chain(SERVED_SETS) {
             let all = Attributes::default().text(1, DROP_TABLE).text(2, set);
@@ -175,6 +179,37 @@ pub(super) fn drop_table(
             rule(&mut batch, &side, DROP_TABLE, fenced.and(drop_it()));
         }
         rule(&mut batch, &side, DROP_TABLE, of_ours().and(mark_and(!MARK)).and(set_mark()));
+    }
+    batch
+}
+
+/// Labels the drop table. Unlike a comment, a set can be added to the table of an earlier release.
+fn label(batch: &mut Batch, cluster: u32) {
+    const UNUSED_ID: u32 = 100;
+
+    // The number is stored as an IPv4 address, whose byte order survives saving and loading the ruleset.
+    let [(kind, length), _] = KEY_TYPES;
+    let set = label_set().number(4, kind).number(5, length).number(10, UNUSED_ID);
+    batch.add(Family::Inet, MessageType::NewSet, &set);
+    batch.add(Family::Inet, MessageType::DeleteElement, &label_set());
+    batch.add(Family::Inet, MessageType::NewElement, &label_element(cluster));
+}
+
+fn label_set() -> Attributes {
+    Attributes::default().text(1, DROP_TABLE).text(2, LABEL_SET)
+}
+
+fn label_element(cluster: u32) -> Attributes {
+    let element = Attributes::default().nested(1, &data(&cluster.to_be_bytes()));
+    label_set().nested(3, &Attributes::default().nested(1, &element))
+}
+
+/// A query that fails unless the drop table has the label of `cluster`, or any label if that is `None`.
+pub(super) fn find_label(cluster: Option<u32>) -> Batch {
+    let mut batch = Batch::default();
+    match cluster {
+        Some(cluster) => batch.add(Family::Inet, MessageType::GetElement, &label_element(cluster)),
+        None => batch.add(Family::Inet, MessageType::GetSet, &label_set()),
     }
     batch
 }
@@ -298,11 +333,6 @@ pub(super) fn find_vip(ip: IpAddr) -> Batch {
     batch
 }
 
-/// Deletes the drop table of one family.
-pub(super) fn delete_drop_table(family: Family) -> Batch {
-    delete_table(family, DROP_TABLE)
-}
-
 pub(super) fn delete_table(family: Family, name: &str) -> Batch {
     let mut batch = Batch::default();
     batch.add(family, MessageType::DeleteTable, &Attributes::default().text(1, name));
@@ -422,15 +452,18 @@ impl ChainSpec {
 
     /// Inverts the highest bit of the protocol number. Doing so twice restores the packet and its checksum.
     fn invert_protocol(&self) -> Rule {
-        let at = match self.version {
-            IpVersion::Four => 9,
-            IpVersion::Six => 6,
+        // The TTL is included, because nft 1.0 cannot load a saved rule that changes a single byte of an IPv4 header.
+        let (at, length, bits): (u32, u32, &[u8]) = match self.version {
+            IpVersion::Four => (8, 2, &[0, 0x80]),
+            IpVersion::Six => (6, 1, &[0x80]),
         };
-        let registers = Attributes::default().number(1, REGISTER).number(2, REGISTER).number(3, 1);
-        let invert = registers.nested(4, &data(&[0xff])).nested(5, &data(&[0x80]));
+
+        let registers =
+            Attributes::default().number(1, REGISTER).number(2, REGISTER).number(3, length);
+        let invert = registers.nested(4, &data(&vec![0xff; bits.len()])).nested(5, &data(bits));
         let store =
-            Attributes::default().number(5, REGISTER).number(2, 1).number(3, at).number(4, 1);
-        load(at, 1).and(Rule::of("bitwise", &invert)).and(Rule::of("payload", &store))
+            Attributes::default().number(5, REGISTER).number(2, 1).number(3, at).number(4, length);
+        load(at, length).and(Rule::of("bitwise", &invert)).and(Rule::of("payload", &store))
     }
 
     /// Looks up the sentinel. It overwrites the packet's address in the register, so that `nft` can list the rule.

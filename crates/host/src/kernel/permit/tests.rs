@@ -12,7 +12,7 @@ use crate::nftables::{Attributes, MessageType};
 const WEB: GroupId = GroupId(0);
 
 fn permits(ip: IpAddr) -> Permits {
-    Permits::new(BTreeMap::from([(WEB, vec![ip])])).unwrap()
+    Permits::new(Owner::default(), BTreeMap::from([(WEB, vec![ip])])).unwrap()
 }
 
 fn after(millis: u64) -> Timestamp {
@@ -91,7 +91,7 @@ fn ends_by_itself(address: IpAddr) {
     assert!(!answers(&at), "{flushed:?}");
     drop(next);
     // When nothing is announced any more, the wall has no purpose.
-    Permits::new(BTreeMap::new()).unwrap();
+    Permits::new(Owner::default(), BTreeMap::new()).unwrap();
     assert!(answers(&at));
 }
 
@@ -168,7 +168,7 @@ fn a_downgrade_disables_the_rules_for_nat() {
 
 #[test]
 fn without_such_addresses_nothing_is_asked_of_the_kernel() {
-    let mut none = Permits::new(BTreeMap::new()).unwrap();
+    let mut none = Permits::new(Owner::default(), BTreeMap::new()).unwrap();
     assert!(none.apply(WEB, Permit::Close));
 }
 
@@ -190,7 +190,7 @@ fn a_reload_changes_an_open_permit_and_keeps_a_removed_address_fenced_until_it_i
                 ((WEB, AddressId(1)), second.ip()),
             ]),
         };
-        let mut permits = Permits::new(BTreeMap::new()).unwrap();
+        let mut permits = Permits::new(Owner::default(), BTreeMap::new()).unwrap();
         Permits::check_support().unwrap();
         permits.reload(configured(&[first]));
         assert!(permits.apply(WEB, Permit::Open { until: after(60_000) }));
@@ -214,5 +214,70 @@ fn a_reload_changes_an_open_permit_and_keeps_a_removed_address_fenced_until_it_i
         permits.left_kernel(WEB, AddressId(1));
         assert!(permits.apply(WEB, Permit::Close));
         assert!(answers(&first) && !answers(&second));
+    });
+}
+
+fn nft(commands: &str) -> String {
+    let output = Command::new("nft").arg(commands).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn is_fenced(vip: IpAddr) -> bool {
+    LeftoverTables::open().unwrap().fences(vip).unwrap()
+}
+
+/// Starts and stops a daemon without announced VIPs.
+async fn run_without_vips(owner: Owner) {
+    Permits::new(owner.clone(), BTreeMap::new()).unwrap();
+    remove_unused_fence(&owner).await;
+}
+
+#[test]
+fn a_daemon_removes_only_its_own_clusters_fence_or_an_unlabelled_one() {
+    isolated(None, async {
+        let vip = IpAddr::from([10, 0, 9, 9]);
+        assert!(permits(vip).apply(WEB, Permit::Close));
+        run_without_vips(Owner::named("other")).await;
+        assert!(is_fenced(vip));
+        run_without_vips(Owner::default()).await;
+        assert!(!is_fenced(vip));
+
+        nft("table inet vipward_wall { set ours { type ipv4_addr; elements = { 10.0.9.9 }; }; }");
+        run_without_vips(Owner::named("demo")).await;
+        assert!(is_fenced(vip));
+        run_without_vips(Owner::default()).await;
+        assert!(!is_fenced(vip));
+    });
+}
+
+#[test]
+fn a_saved_ruleset_loads_at_boot_and_the_next_daemon_takes_its_tables_over() {
+    isolated(None, async {
+        ip("link set lo up");
+        let vip = IpAddr::from([127, 0, 9, 9]);
+        let listener = TcpListener::bind((vip, 0)).unwrap();
+        let at = listener.local_addr().unwrap();
+
+        let mut master = permits(vip).as_real_server(vec![vip]);
+        assert!(master.apply(WEB, Permit::Open { until: after(60_000) }));
+        let saved = nft("list ruleset");
+        drop(master);
+
+        // Whether the tables' flags are saved depends on the kernel, and on the version and output format of `nft`.
+        let lines = saved.split_inclusive('\n');
+        let without_flags: String = lines.filter(|line| !line.contains("flags owner")).collect();
+        for ruleset in [saved, without_flags] {
+            run_without_vips(Owner::default()).await;
+            nft(&ruleset);
+
+            let mut next = permits(vip);
+            assert!(next.apply(WEB, Permit::Close));
+            assert!(!answers(&at));
+            assert!(next.apply(WEB, Permit::Open { until: after(60_000) }));
+            assert!(TcpStream::connect_timeout(&at, Duration::from_secs(5)).is_ok());
+            drop(next);
+            assert!(!answers(&at), "the allow rule outlives its daemon");
+        }
     });
 }

@@ -4,6 +4,7 @@ mod bench;
 mod errors;
 mod ipv6;
 mod reloads;
+mod sources;
 
 use std::net::UdpSocket;
 

@@ -1,0 +1,128 @@
+//! Finds the connections whose clients are waiting for a hung load balancer (rule: hung load balancer).
+//!
+//! A failed check does not prove a hang: a load balancer that is stopping gracefully, or has reached its connection limit,
+//! still serves its established connections. The evidence therefore comes from the sockets.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::protocol::types::Timestamp;
+
+/// How long an accept queue must stay occupied without shrinking, and how long a request must stay unread.
+const STUCK_PERIOD: Duration = Duration::from_secs(1);
+/// How long a connection may wait in a stuck accept queue.
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A load balancer that has ignored a request is hung entirely if it uses no connection for this long.
+const CONFIRMED_HANG_PERIOD: Duration = Duration::from_secs(2);
+/// The same period without an ignored request. It is longer, because all connections may be waiting for a slow backend.
+const SUSPECTED_HANG_PERIOD: Duration = Duration::from_secs(10);
+/// This much unread data indicates an upload, which a working load balancer may throttle.
+const UPLOAD_BYTES: u32 = 16 << 10;
+
+/// The state of one client connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConnectionSample {
+    /// Identifies the socket.
+    pub id: u64,
+    /// Whether the load balancer has accepted the connection.
+    pub is_accepted: bool,
+    /// The received bytes that the load balancer has not read.
+    pub unread: u32,
+    /// The written bytes that the client has not acknowledged.
+    pub undelivered: u32,
+    /// The total number of bytes that the load balancer has read and written.
+    pub transferred: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct History {
+    transferred: u64,
+    /// Since when the client has been waiting for the load balancer to accept the connection or read its data.
+    waiting_since: Option<Timestamp>,
+    is_upload: bool,
+}
+
+/// Compares successive samples of a load balancer's sockets.
+#[derive(Clone, Debug, Default)]
+pub struct HangDetector {
+    /// The length of each occupied accept queue, and since when it has not shrunk.
+    queues: BTreeMap<u64, (u32, Timestamp)>,
+    connections: BTreeMap<u64, History>,
+    /// When the load balancer last used any connection.
+    active_at: Option<Timestamp>,
+    /// Whether a request has been ignored since `active_at`.
+    has_ignored_request: bool,
+}
+
+impl HangDetector {
+    /// Records a sample, and returns the IDs of the connections to reset. `queues` has the ID and the accept queue length of
+    /// each listener.
+    pub fn observe(
+        &mut self,
+        now: Timestamp,
+        queues: &[(u64, u32)],
+        connections: &[ConnectionSample],
+    ) -> Vec<u64> {
+        self.track_queues(now, queues);
+        if self.queues.is_empty() {
+            *self = Self::default();
+            return Vec::new();
+        }
+
+        self.track_connections(now, connections);
+        if self.queues.values().all(|(_, since)| now.since(*since) < STUCK_PERIOD) {
+            return Vec::new();
+        }
+
+        self.has_ignored_request |=
+            connections.iter().any(|it| it.is_accepted && self.is_ignored(now, it));
+        let period =
+            if self.has_ignored_request { CONFIRMED_HANG_PERIOD } else { SUSPECTED_HANG_PERIOD };
+        let is_hung = self.active_at.is_some_and(|at| now.since(at) >= period);
+
+        // A client that still has data to receive is not waiting yet.
+        let is_waiting =
+            |it: &&ConnectionSample| it.undelivered == 0 && (is_hung || self.is_ignored(now, it));
+        connections.iter().filter(is_waiting).map(|it| it.id).collect()
+    }
+
+    fn track_queues(&mut self, now: Timestamp, queues: &[(u64, u32)]) {
+        let previous = std::mem::take(&mut self.queues);
+        for (id, length) in queues.iter().filter(|(_, length)| *length > 0) {
+            let stuck = previous.get(id).filter(|(before, _)| length >= before);
+            self.queues.insert(*id, (*length, stuck.map_or(now, |(_, since)| *since)));
+        }
+    }
+
+    fn track_connections(&mut self, now: Timestamp, connections: &[ConnectionSample]) {
+        let previous = std::mem::take(&mut self.connections);
+        for sample in connections {
+            let before = previous.get(&sample.id);
+            let unchanged = before.filter(|it| it.transferred == sample.transferred);
+            if sample.is_accepted && unchanged.is_none() {
+                self.active_at = Some(now);
+                self.has_ignored_request = false;
+            }
+
+            let is_waiting = !sample.is_accepted || (sample.unread > 0 && sample.undelivered == 0);
+            let since = unchanged.and_then(|it| it.waiting_since).unwrap_or(now);
+            let history = History {
+                transferred: sample.transferred,
+                waiting_since: is_waiting.then_some(since),
+                is_upload: sample.unread >= UPLOAD_BYTES || before.is_some_and(|it| it.is_upload),
+            };
+            self.connections.insert(sample.id, history);
+        }
+    }
+
+    fn is_ignored(&self, now: Timestamp, sample: &ConnectionSample) -> bool {
+        let Some(history) = self.connections.get(&sample.id) else { return false };
+        let waited = history.waiting_since.map_or(Duration::ZERO, |since| now.since(since));
+
+        if sample.is_accepted {
+            !history.is_upload && waited >= STUCK_PERIOD
+        } else {
+            waited >= ACCEPT_TIMEOUT
+        }
+    }
+}

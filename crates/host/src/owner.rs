@@ -1,0 +1,44 @@
+//! Identifies the cluster that a kernel object belongs to.
+//!
+//! The objects have fixed names, and a host may also run the witness of a different cluster, or the demo.
+
+use vipward_config::Config;
+use vipward_core::VipSet;
+
+/// The cluster on whose behalf this daemon changes the kernel.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Owner {
+    cluster: String,
+    /// Whether all nodes run on this host, as in the demo.
+    is_on_loopback: bool,
+}
+
+impl Owner {
+    /// The cluster of `config`.
+    #[must_use]
+    pub fn of(config: &Config) -> Self {
+        let mut links = config.nodes.iter().flat_map(|node| &node.links);
+        let is_on_loopback = links.all(|link| link.ip().is_loopback());
+        Self { cluster: config.cluster.clone(), is_on_loopback }
+    }
+
+    /// The label of the cluster's interfaces.
+    pub(crate) fn label(&self) -> &str {
+        &self.cluster
+    }
+
+    /// The label of the cluster's nftables tables.
+    pub(crate) fn number(&self) -> u32 {
+        VipSet::of(&self.cluster).0
+    }
+
+    /// Whether the unlabelled objects of earlier releases count as this cluster's.
+    pub(crate) fn adopts_unlabelled(&self) -> bool {
+        !self.is_on_loopback
+    }
+
+    #[cfg(test)]
+    pub(crate) fn named(cluster: &str) -> Self {
+        Self { cluster: cluster.to_owned(), is_on_loopback: cluster == "demo" }
+    }
+}

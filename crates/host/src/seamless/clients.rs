@@ -1,0 +1,85 @@
+//! Finds the sockets of a group's clients on this host.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use vipward_core::GroupId;
+use vipward_sys::sock_diag::{Connection, SockDiag, TcpState};
+
+use super::layout::{Group, Layout};
+use super::rules::PRIVATE_NETWORKS;
+
+/// The local addresses and ports of a group, each with whether it belongs to an Elastic IP.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Services(BTreeMap<SocketAddr, bool>);
+
+impl Services {
+    pub(super) fn of(group: &Group, primary: Ipv4Addr) -> Self {
+        Self(group.services(primary).map(|(vip, service)| (service, vip.is_elastic)).collect())
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&SocketAddr) -> bool) {
+        self.0.retain(|service, _| is_kept(service));
+    }
+
+    pub(super) fn has_port(&self, port: u16) -> bool {
+        self.0.keys().any(|service| service.port() == port)
+    }
+
+    /// Whether a client has connected through a VIP, and the connection can still carry data.
+    pub(super) fn serves(&self, connection: &Connection) -> bool {
+        self.is_client(connection.local, connection.remote.ip())
+            && (is_open(connection) || connection.unacknowledged > 1)
+    }
+
+    fn is_client(&self, local: SocketAddr, remote: IpAddr) -> bool {
+        self.0.get(&local).is_some_and(|is_elastic| !(*is_elastic && is_private(remote)))
+    }
+}
+
+/// Whether the load balancer has not closed its side of the connection.
+pub(super) fn is_open(connection: &Connection) -> bool {
+    [TcpState::Established, TcpState::CloseWait].contains(&connection.state)
+}
+
+/// The number of each group's client connections that end on this host. Blocks.
+pub(super) fn count(layout: &Layout) -> io::Result<BTreeMap<GroupId, u32>> {
+    let groups = layout.settings.groups.iter();
+    let groups: Vec<_> = groups.map(|it| (it.id, Services::of(it, layout.address))).collect();
+    let is_client = |it: &Connection| groups.iter().any(|(_, services)| services.serves(it));
+    let clients = SockDiag::open()?.connections(is_client)?;
+
+    let count = |services: &Services| clients.iter().map(|it| u32::from(services.serves(it))).sum();
+    Ok(groups.iter().map(|(id, services)| (*id, count(services))).collect())
+}
+
+fn is_private(ip: IpAddr) -> bool {
+    let IpAddr::V4(ip) = ip else { return false };
+    let contains =
+        |(network, bits): &(Ipv4Addr, u8)| (ip.to_bits() ^ network.to_bits()) >> (32 - bits) == 0;
+    PRIVATE_NETWORKS.iter().any(contains)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::layout;
+    use super::*;
+
+    #[test]
+    fn private_clients_of_an_elastic_ip_and_other_services_are_not_the_groups_clients() {
+        let layout = layout();
+        let services = Services::of(&layout.settings.groups[0], layout.address);
+
+        for (local, remote, expected) in [
+            ("10.0.1.10:80", "192.0.2.2", true),
+            ("10.0.1.10:80", "10.0.1.12", false),
+            ("10.0.1.10:22", "192.0.2.2", false),
+            ("10.0.1.11:80", "192.0.2.2", false),
+            ("10.0.1.50:443", "10.0.1.12", true),
+        ] {
+            let is_client = services.is_client(local.parse().unwrap(), remote.parse().unwrap());
+            assert_eq!(is_client, expected, "{remote} to {local}");
+        }
+    }
+}

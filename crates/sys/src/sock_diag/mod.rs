@@ -1,0 +1,160 @@
+//! Lists and destroys the TCP sockets of this network namespace, through the kernel's `sock_diag` interface.
+//!
+//! All calls block. Listing the listeners takes microseconds, whereas listing connections visits every socket of the host.
+
+mod message;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use message::{Reply, SocketId};
+pub use procfs_core::net::TcpState;
+use rustix::io::{Errno, retry_on_intr};
+use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
+use rustix::net::{
+    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
+};
+
+use crate::netlink::is_errno;
+
+/// The largest datagram of a netlink dump.
+const MAX_DATAGRAM_BYTES: usize = 32 << 10;
+/// The states in which an established connection may have data to receive or deliver.
+const CONNECTED: [TcpState; 6] = [
+    TcpState::Established,
+    TcpState::CloseWait,
+    TcpState::FinWait1,
+    TcpState::FinWait2,
+    TcpState::LastAck,
+    TcpState::Closing,
+];
+
+/// A listening socket.
+#[derive(Clone, Copy, Debug)]
+pub struct Listener {
+    /// Identifies the socket until the host reboots.
+    pub cookie: u64,
+    /// The bound address.
+    pub local: SocketAddr,
+    /// The user who created the socket.
+    pub uid: u32,
+    /// The number of connections that are waiting to be accepted.
+    pub queued: u32,
+}
+
+/// One end of a connection. IPv4-mapped IPv6 addresses are converted to IPv4.
+#[derive(Clone, Debug)]
+pub struct Connection {
+    /// Identifies the socket until the host reboots.
+    pub cookie: u64,
+    /// The local address.
+    pub local: SocketAddr,
+    /// The remote address.
+    pub remote: SocketAddr,
+    /// The connection state.
+    pub state: TcpState,
+    /// Whether a process has the socket open. That is false in an accept queue, and after `close`.
+    pub has_owner: bool,
+    /// The received bytes that the process has not read. A FIN counts as one.
+    pub unread: u32,
+    /// The written bytes that the remote end has not acknowledged. A FIN counts as one.
+    pub unacknowledged: u32,
+    /// The total number of bytes that the process has read and written.
+    pub transferred: u64,
+    /// The time since the last data or acknowledgement arrived.
+    pub silent_for: Duration,
+    id: SocketId,
+}
+
+/// A `sock_diag` socket. Open a new one after an error, because replies may remain unread.
+#[derive(Debug)]
+pub struct SockDiag {
+    socket: OwnedFd,
+    buffer: Vec<u8>,
+}
+
+impl SockDiag {
+    /// Opens a socket in the calling thread's network namespace.
+    pub fn open() -> io::Result<Self> {
+        let (family, flags) = (AddressFamily::NETLINK, SocketFlags::CLOEXEC);
+        let socket = socket_with(family, SocketType::RAW, flags, Some(SOCK_DIAG))?;
+        Ok(Self { socket, buffer: vec![0; MAX_DATAGRAM_BYTES] })
+    }
+
+    /// All listening sockets.
+    pub fn listeners(&mut self) -> io::Result<Vec<Listener>> {
+        let mut found = Vec::new();
+        for request in message::list_requests(&[TcpState::Listen]) {
+            self.exchange(&request, |socket| found.extend(message::listener(socket)))?;
+        }
+        Ok(found)
+    }
+
+    /// The connections that `is_wanted` selects.
+    pub fn connections(
+        &mut self,
+        is_wanted: impl Fn(&Connection) -> bool,
+    ) -> io::Result<Vec<Connection>> {
+        let mut found = Vec::new();
+        for request in message::list_requests(&CONNECTED) {
+            self.exchange(&request, |socket| {
+                found.extend(message::connection(socket).filter(&is_wanted));
+            })?;
+        }
+        Ok(found)
+    }
+
+    /// Aborts connections: the remote end is sent a reset, and the process gets an error. Returns how many still existed.
+    /// Requires `CAP_NET_ADMIN`.
+    pub fn destroy<'a>(
+        &mut self,
+        connections: impl IntoIterator<Item = &'a Connection>,
+    ) -> io::Result<u32> {
+        let mut destroyed = 0;
+        for connection in connections {
+            destroyed += u32::from(self.destroy_one(&connection.id)?);
+        }
+        Ok(destroyed)
+    }
+
+    /// Tests whether the kernel can list and destroy sockets. This needs no privileges, and destroys nothing.
+    pub fn check_support(&mut self) -> io::Result<()> {
+        self.listeners()?;
+        self.destroy_one(&SocketId::NONE).map(drop)
+    }
+
+    /// The ID includes the cookie, so a newer socket with the same addresses is safe.
+    fn destroy_one(&mut self, id: &SocketId) -> io::Result<bool> {
+        match self.exchange(&message::destroy_request(id), |_| {}) {
+            Ok(()) => Ok(true),
+            Err(error) if is_errno(&error, Errno::NOENT) || is_errno(&error, Errno::STALE) => {
+                Ok(false)
+            }
+            Err(error) if is_errno(&error, Errno::OPNOTSUPP) => Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "the kernel was built without CONFIG_INET_DIAG_DESTROY",
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The kernel prepares each reply during the previous system call, so receiving never has to wait.
+    fn exchange(&mut self, request: &[u8], mut on_socket: impl FnMut(&[u8])) -> io::Result<()> {
+        sendto(&self.socket, request, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
+
+        loop {
+            let (length, _) =
+                retry_on_intr(|| recv(&self.socket, &mut self.buffer[..], RecvFlags::DONTWAIT))?;
+            for reply in message::replies(self.buffer.get(..length).unwrap_or_default()) {
+                match reply {
+                    Reply::Socket(socket) => on_socket(socket),
+                    Reply::End(result) => return result,
+                }
+            }
+        }
+    }
+}

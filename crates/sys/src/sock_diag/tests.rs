@@ -1,0 +1,74 @@
+//! Tests against the real kernel, in a network namespace.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+
+use vipward_test_support::fuzz::fuzz_parser;
+use vipward_test_support::namespace::{ip, isolated};
+
+use super::*;
+
+/// Waits until the only connection to port 80 has this many unread bytes.
+fn server_end(sockets: &mut SockDiag, unread: u32) -> Connection {
+    for _ in 0..1000 {
+        let found = sockets.connections(|it| it.local.port() == 80 && it.unread == unread);
+        if let Some(connection) = found.unwrap().pop() {
+            return connection;
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    panic!("no connection has {unread} unread bytes");
+}
+
+#[test]
+fn a_connection_is_listed_from_the_accept_queue_until_it_is_destroyed() {
+    isolated(None, async {
+        ip("link set lo up");
+        let mut sockets = SockDiag::open().unwrap();
+
+        for (bound, target) in [("0.0.0.0", "127.0.0.1"), ("::", "127.0.0.1"), ("::", "::1")] {
+            let listener = TcpListener::bind((bound, 80)).unwrap();
+            let mut client = TcpStream::connect((target, 80)).unwrap();
+            client.write_all(b"request").unwrap();
+            let queued = server_end(&mut sockets, 7);
+            assert_eq!((queued.has_owner, queued.remote), (false, client.local_addr().unwrap()));
+            assert_eq!(sockets.listeners().unwrap()[0].queued, 1);
+
+            let (mut server, _) = listener.accept().unwrap();
+            server.read_exact(&mut [0; 3]).unwrap();
+            let accepted = server_end(&mut sockets, 4);
+            assert_eq!((accepted.has_owner, accepted.cookie), (true, queued.cookie));
+            assert_eq!(accepted.transferred, queued.transferred + 3);
+            assert_eq!(sockets.listeners().unwrap()[0].queued, 0);
+
+            // The second request finds only the listener, which must survive.
+            assert_eq!(sockets.destroy([&accepted, &accepted]).unwrap(), 1);
+            assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
+            assert_eq!(server.write(b"x").unwrap_err().kind(), ErrorKind::ConnectionAborted);
+            assert_eq!(sockets.listeners().unwrap().len(), 1);
+        }
+    });
+}
+
+#[test]
+fn support_can_be_tested_without_privileges() {
+    isolated(Some("-net_admin"), async { SockDiag::open().unwrap().check_support().unwrap() });
+}
+
+#[test]
+fn fuzz_sock_diag_replies() {
+    let mut sample = vec![1; 228];
+    sample[..4].copy_from_slice(&228_u32.to_ne_bytes());
+    sample[88..92].copy_from_slice([140, 2].map(u16::to_ne_bytes).as_flattened());
+    assert!(message::connection(&sample[16..]).is_some());
+
+    fuzz_parser(&[sample], |datagram| {
+        for reply in message::replies(datagram) {
+            if let Reply::Socket(socket) = reply {
+                assert!(
+                    message::connection(socket).is_none() || message::listener(socket).is_some()
+                );
+            }
+        }
+    });
+}

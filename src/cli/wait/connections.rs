@@ -1,0 +1,20 @@
+//! Reports the connections that a standby serves. They may last for days, so `vipward wait` does not wait for them.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vipward_admin::api::Client;
+
+use crate::cli::print;
+
+pub(super) async fn report(client: &Client, time_limit: Duration) {
+    let Ok(Ok(status)) = timeout(time_limit, client.status()).await else { return };
+    let own = status.bridges.iter().map(|it| it.serving).fold(0, u32::saturating_add);
+    let of_peers = status.drains.iter().map(|it| (&it.node, it.connections));
+
+    for (node, count) in of_peers.chain([(&status.node, own)]).filter(|(_, count)| *count > 0) {
+        print::err(format_args!(
+            "note: {node} serves {count} connections as a standby; stopping its load balancer would break them"
+        ));
+    }
+}

@@ -1,0 +1,1 @@
+"""Tests how long bridged and drained connections last, and how they end."""

@@ -1,0 +1,47 @@
+"""Runs the cases on one cluster. `run` provides the namespaces, and the current directory receives the logs."""
+
+import argparse
+import platform
+import sys
+import traceback
+from pathlib import Path
+
+from harness.commands import run
+from harness.runner import judged, summarize
+from harness.waiting import require
+
+from .cases import CASES
+from .cluster import Cluster
+
+# All intervals are this much longer on an emulated CPU.
+GUEST_SLOWDOWN = 2
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--guest", action="store_true")
+    parser.add_argument("program", type=Path)
+    parser.add_argument("words", nargs="*")
+    options = parser.parse_args()
+
+    cases = [case for case in CASES if any(word in case.__name__ for word in options.words or [""])]
+    require(cases, f"no case matches {options.words}")
+
+    versions = f"Linux {platform.release()}, {run('nft', '--version').strip()}"
+    print(versions, flush=True)
+    require(not options.guest or ("Linux 6.1." in versions and "v0.9.8" in versions), "the guest has different versions; run this on Debian 12")
+
+    cluster = Cluster(options.program, GUEST_SLOWDOWN if options.guest else 1)
+    for case in cases:
+        name = case.__name__.replace("_", " ")
+        try:
+            case(cluster, *cluster.settled())
+        except (RuntimeError, OSError):
+            judged(name, traceback.format_exc() + "".join(node.command("status", check=False) for node in cluster.balancers))
+            break  # The remaining cases would start from an unknown state.
+        judged(name)
+
+    return summarize()
+
+
+sys.exit(main())

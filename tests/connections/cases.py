@@ -1,0 +1,190 @@
+"""Each case gets a settled cluster, its master and its standby, and uses one connection for each kind of VIP."""
+
+import contextlib
+import http.client
+import os
+import re
+import select
+import signal
+import socket
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from harness.commands import run
+from harness.network import inside
+from harness.site import CLIENT
+from harness.waiting import require
+
+from .cluster import BACKEND, DRAIN_SECONDS, Cluster, Node
+from .network import ANNOUNCED_IP, CLOUD_VIPS
+
+REQUEST = b"GET / HTTP/1.1\r\nHost: service\r\n\r\n"
+# More than the socket buffers hold.
+TRANSFER_BYTES = 16 << 20
+# Longer than the time after which a load balancer without any activity counts as hung.
+STALL_SECONDS = 12
+# The host's own nft. Version 0.9.8 cannot print the fence's tables.
+SYSTEM_NFT = "/usr/sbin/nft"
+
+
+def connect(server: Node, vips: tuple[str, ...] = CLOUD_VIPS) -> list[socket.socket]:
+    with inside(CLIENT):
+        clients = [socket.create_connection((vip, 80), timeout=120) for vip in vips]
+    require_served(clients, server)
+    return clients
+
+
+def connect_through_bridge(cluster: Cluster, master: Node, standby: Node) -> list[socket.socket]:
+    master.set_listening(is_listening=False)
+    cluster.wait_until_served_by(standby)
+    clients = connect(standby)
+
+    master.set_listening(is_listening=True)
+    cluster.wait_until_served_by(master)
+    cluster.wait("the standby counts its connections", lambda: standby.status()["bridges"][0]["serving"] == len(clients))
+    cluster.wait("the master counts them", lambda: [it["connections"] for it in master.status()["drains"]] == [len(clients)])
+    return clients
+
+
+def response_body(client: socket.socket) -> bytes:
+    with http.client.HTTPResponse(client) as response:
+        response.begin()
+        return response.read()
+
+
+def require_served(clients: list[socket.socket], server: Node) -> None:
+    for client in clients:
+        client.sendall(REQUEST)
+        require(response_body(client) == server.name.encode(), f"{client} is not served by {server.name}")
+
+
+def wait_for_resets(cluster: Cluster, clients: list[socket.socket], server: Node) -> None:
+    """The clients send nothing, so they only notice a reset that vipward causes."""
+    cluster.wait("the clients are reset", lambda: select.select(clients, [], [], 0)[0] == clients)
+    for client in clients:
+        with client, contextlib.suppress(ConnectionResetError):
+            raise RuntimeError(f"{client} received {client.recv(100)!r} instead of a reset")
+
+    cluster.wait(f"{server.name} has closed its sockets", lambda: server.sockets() == 0)
+
+
+@contextlib.contextmanager
+def logging_resets(cluster: Cluster, node: Node, reason: str, count: int = len(CLOUD_VIPS)) -> Iterator[None]:
+    before = node.resets(reason)
+    yield
+    cluster.wait(f"{node.name} logs {count} resets as {reason}", lambda: node.resets(reason) == before + count)
+
+
+def require_output(node: Node, command: str, expected: str) -> None:
+    output = node.command(*command.split())
+    require(expected in output, f"`{command}` on {node.name} printed: {output}")
+
+
+def bridged_connections_last_until_the_standby_is_in_maintenance(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect_through_bridge(cluster, master, standby)
+    time.sleep(1.5 * DRAIN_SECONDS * cluster.slowdown)
+    require_served(clients, standby)
+
+    require_output(master, "status", f"{standby.name}: 3 connections left, no time limit")
+    require_output(standby, "status", f"{standby.name} serves 3 connections")
+    require_output(standby, "wait", f"{standby.name} serves 3 connections")
+
+    with logging_resets(cluster, master, "drain-over"), logging_resets(cluster, standby, "not-forwarded"):
+        require_output(standby, "maintenance on", f"{standby.name} still serves 3 connections")
+        require_served(clients, standby)
+        wait_for_resets(cluster, clients, standby)
+    standby.command("maintenance", "off")
+
+
+def connections_survive_a_switchover_for_the_drain_time(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect(master)
+    with logging_resets(cluster, standby, "drain-over"):
+        master.command("switchover", "web")
+        cluster.wait_until_served_by(standby)
+        require_served(clients, master)
+        wait_for_resets(cluster, clients, master)
+
+
+def a_former_master_closes_its_sockets_on_an_announced_vip(cluster: Cluster, *_: Node) -> None:
+    master, standby = cluster.roles("lan")
+    with connect(master, (ANNOUNCED_IP,))[0], logging_resets(cluster, master, "vip-moved", 1):
+        master.command("switchover", "lan")
+        cluster.wait("the socket is closed", lambda: master.sockets() == 0)
+    connect(standby, (ANNOUNCED_IP,))
+
+
+def clients_are_released_from_a_hung_load_balancer(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect_through_bridge(cluster, master, standby)
+    with logging_resets(cluster, standby, "hung"):
+        os.killpg(standby.nginx.pid, signal.SIGSTOP)
+        cluster.wait("the check fails", lambda: not master.status()["bridges"][0]["to"])
+        clients[0].sendall(REQUEST)
+        wait_for_resets(cluster, clients, standby)
+    os.killpg(standby.nginx.pid, signal.SIGCONT)
+
+
+def a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload(cluster: Cluster, master: Node, standby: Node) -> None:
+    download, upload, _ = connect_through_bridge(cluster, master, standby)
+    body = b"x" * TRANSFER_BYTES
+    header = f"Content-Length: {len(body)}\r\n\r\n".encode()
+
+    with socket.create_server(BACKEND) as backend, ThreadPoolExecutor() as threads:
+        backend.settimeout(60)
+        download.sendall(b"GET /backend HTTP/1.1\r\nHost: service\r\n\r\n")
+        source = backend.accept()[0]
+        threads.submit(source.sendall, b"HTTP/1.0 200 OK\r\n" + header + body)
+        threads.submit(upload.sendall, b"PUT /backend HTTP/1.1\r\nHost: service\r\n" + header + body)
+        sink = backend.accept()[0]
+
+        standby.nginx.send_signal(signal.SIGQUIT)
+        cluster.wait("the check fails", lambda: not master.status()["bridges"][0]["to"])
+        time.sleep(STALL_SECONDS)
+
+        with source, sink, sink.makefile("rb") as received, download, upload:
+            require(response_body(download) == body, "the download is incomplete")
+            while received.readline().strip():
+                pass
+            require(received.read(len(body)) == body, "the upload is incomplete")
+
+    cluster.wait("nginx exits", lambda: standby.nginx.poll() is not None)
+    standby.start_nginx()
+
+
+def a_failed_tunnel_ends_its_connections_on_both_nodes(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect_through_bridge(cluster, master, standby)
+    with logging_resets(cluster, master, "tunnel-failed"), logging_resets(cluster, standby, "not-forwarded"):
+        standby.run("nft", "table ip fault { chain input { type filter hook input priority 0; udp dport 7601 drop; }; }")
+
+    for client in clients:
+        with contextlib.suppress(ConnectionResetError):
+            client.sendall(REQUEST)
+    cluster.wait("the clients are reset", lambda: select.select(clients, [], [], 0)[0] == clients and standby.sockets() == 0)
+    standby.run("nft", "delete table ip fault")
+
+
+def a_saved_ruleset_loads_at_boot(_: Cluster, *nodes: Node) -> None:
+    for node in nodes:
+        saved = node.run(SYSTEM_NFT, "list", "ruleset")
+        require("vipward_permit" in saved and "vipward_bridge" in saved, f"{node.name} lacks its tables")
+        run("unshare", "--net", SYSTEM_NFT, "-f", "-", text=saved)
+
+
+def turning_the_bridge_off_resets_its_connections(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect_through_bridge(cluster, master, standby)
+    with logging_resets(cluster, standby, "not-forwarded"):
+        standby.file.write_text(re.sub(r"(?m)^(seamless|drain) = .*", "", standby.file.read_text()))
+        standby.command("reload")
+        wait_for_resets(cluster, clients, standby)
+
+
+CASES = (
+    bridged_connections_last_until_the_standby_is_in_maintenance,
+    connections_survive_a_switchover_for_the_drain_time,
+    a_former_master_closes_its_sockets_on_an_announced_vip,
+    clients_are_released_from_a_hung_load_balancer,
+    a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload,
+    a_failed_tunnel_ends_its_connections_on_both_nodes,
+    a_saved_ruleset_loads_at_boot,
+    turning_the_bridge_off_resets_its_connections,
+)
