@@ -10,33 +10,30 @@ permissions:
   contents: read
 
 jobs:
+  # Reports the common mistakes long before the job `test` ends. The parts after `lints` are those of `cargo test`.
+  fast:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      - uses: ./.github/actions/prepare
+      - run: .ci/run lints unit core simulation binary
+
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    # The tests need root and Debian's packages, and create namespaces and containers of their own.
+    # The tests need root and Debian's packages, and create namespaces and containers of their own. The containers'
+    # overlays cannot be stored on Docker's overlay, so /tmp is a volume.
     container:
       image: python:3.11-bookworm
-      options: --privileged
+      options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
-      # The tests install MinIO and Terraform's AWS provider from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
-      # The toolchain is cached too, because compiled dependencies are valid only for the compiler that built them.
-      - uses: actions/cache@v4
-        with:
-          key: dependencies-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
-          path: |
-            ~/.cargo
-            ~/.rustup
-            ~/.cache/pip
-            target/debug/.fingerprint
-            target/debug/build
-            target/debug/deps
-            target/lints/debug
-      - name: Run all tests
-        run: |
-          git config --global --add safe.directory "$PWD"
-          .ci/run
+      - uses: ./.github/actions/prepare
+      - run: .ci/run
 
   advisories:
     runs-on: ubuntu-24.04

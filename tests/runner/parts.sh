@@ -36,6 +36,34 @@ need_rust() {
     need cc gcc libc6-dev # Links, and builds the C of the TLS library.
 }
 
+# The tools that many parts use, and that a minimal Debian lacks. Each entry is COMMAND:PACKAGE.
+need_basics() {
+    local tool code=0
+    for tool in update-ca-certificates:ca-certificates curl:curl git:git ip:iproute2 pkill:procps mkfs.ext4:e2fsprogs; do
+        need "${tool%:*}" "${tool#*:}" || code=1
+    done
+
+    python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv || { apt-get update -q && apt_install python3-venv; } || code=1
+    return "$code"
+}
+
+# The only prerequisite of a full run that Debian does not package.
+need_micromamba() {
+    command -v micromamba >/dev/null || [[ -n ${VIPWARD_PROVIDER_MIRROR:-} ]] || {
+        echo "micromamba is missing. The tests use it to install Terraform, its AWS provider, Python 3.13 and MinIO."
+        echo "Put it in PATH: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"
+        return 1
+    }
+}
+
+need_actionlint() {
+    local tools
+    tools=$(realpath "$target")/actionlint
+    PATH=$PATH:$tools/bin
+    command -v actionlint >/dev/null ||
+        { command -v micromamba >/dev/null && micromamba create -qy -p "$tools" -c conda-forge actionlint=1.7.12; }
+}
+
 # conda-forge's build where micromamba is available, because compiling it takes minutes.
 need_cargo_deny() {
     local tools version=0.19.0
@@ -58,9 +86,11 @@ need_package_tools() { need dh debhelper && need debootstrap debootstrap && need
 
 need_acceptance_tools() { need_package_tools && need ssh openssh-client && need nft nftables; }
 
-# Errors are ignored here, because each part repeats its own preparation and reports them.
+need_lint_tools() { need_cargo_deny && need_actionlint && need shellcheck shellcheck && python_tools; }
+
+# Continues after an error, and fails at the end.
 install_prerequisites() {
-    local part
+    local part code=0
     for part in "${parts[@]}"; do
         case $part in
         lab | terraform | lvs | keepalived | alibaba) "tests/$part/run" --prepare ;;
@@ -70,8 +100,9 @@ install_prerequisites() {
         acceptance) need_acceptance_tools && tests/acceptance/run --prepare ;;
         arbiter) tests/stores --prepare ;;
         sessions) tests/recipes/run --prepare ;;
-        esac || true
+        esac || { echo "   FAILED: the preparation of $part"; code=1; }
     done
+    return "$code"
 }
 
 # --- helpers --------------------------------------------------------------------------------
@@ -127,7 +158,7 @@ part_build() {
     rm -f "$target/tested/vipward"
     check "cargo test --no-run" cargo_test --no-run
     install -Ds "$target/debug/vipward" "$target/tested/vipward"
-    wait "$installation"
+    wait "$installation" || true # Each part repeats its own preparation, and reports its errors.
 }
 
 part_lints() {
@@ -154,6 +185,11 @@ part_lints() {
         check "shellcheck" shellcheck_all
     else
         skip "shellcheck" "not installed"
+    fi
+    if need_actionlint; then
+        check "actionlint" actionlint .github/workflows/*.yml
+    else
+        skip "actionlint" "not installed (put actionlint or micromamba in PATH)"
     fi
     if python_tools; then
         check "ruff" "$target/python/bin/ruff" check .

@@ -1,10 +1,11 @@
-"""The AWS provider for the tests: conda-forge's build, as one process that serves all Terraform commands.
+"""Terraform and its AWS provider for the tests. The provider is conda-forge's build, and runs as one process that serves all Terraform commands.
 
 By default, every Terraform command computes the checksum of the provider (more than 1 GB) and starts it several times. A provider that is
 started with `-debug` keeps running, and Terraform attaches to it through TF_REATTACH_PROVIDERS.
 """
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -18,16 +19,40 @@ HOME = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / f"vipw
 MIRROR = Path(os.environ.get("VIPWARD_PROVIDER_MIRROR") or HOME / "plugins")
 QUIET = {"TF_LOG_SDK": "off", "TF_LOG_PROVIDER_AWS": "off"}
 
+# The oldest series that the module supports. It is installed unless PATH has this series or a later one.
+MINIMUM_TERRAFORM, TERRAFORM_VERSION = (1, 11), "1.11.2"
+TERRAFORM_HOME = HOME.with_name(f"terraform-{TERRAFORM_VERSION}")
+
 
 def program() -> Path | None:
     return next(MIRROR.glob("registry.terraform.io/hashicorp/aws/*/*/terraform-provider-aws*"), None)
 
 
+def has_terraform() -> bool:
+    if not shutil.which("terraform"):
+        return False
+
+    done = subprocess.run(["terraform", "version", "-json"], env=os.environ | {"CHECKPOINT_DISABLE": "1"}, capture_output=True, text=True, check=False)
+    version = "" if done.returncode else json.loads(done.stdout)["terraform_version"]
+    return tuple(map(int, re.findall(r"\d+", version))) >= MINIMUM_TERRAFORM
+
+
+def install_package(directory: Path, package: str) -> None:
+    if shutil.which("micromamba"):
+        subprocess.run(["micromamba", "create", "-qy", "-p", directory, "-c", "conda-forge", package], stdout=subprocess.DEVNULL, check=False)
+
+
 def install() -> str | None:
-    """Installs the provider if it is missing. Returns the reason if that is impossible."""
-    if not program() and shutil.which("micromamba"):
-        command = ["micromamba", "create", "-qy", "-p", str(HOME), "-c", "conda-forge", f"terraform-provider-aws={VERSION}"]
-        subprocess.run(command, stdout=subprocess.DEVNULL, check=False)
+    """Installs Terraform and the provider if they are missing, and puts Terraform in PATH. Returns the reason if that is impossible."""
+    if not has_terraform():
+        if not (TERRAFORM_HOME / "bin/terraform").exists():
+            install_package(TERRAFORM_HOME, f"terraform={TERRAFORM_VERSION}")
+        os.environ["PATH"] = f"{TERRAFORM_HOME / 'bin'}:{os.environ['PATH']}"
+        if not has_terraform():
+            return f"Terraform could not be installed: put micromamba, or Terraform {TERRAFORM_VERSION} or later, in PATH"
+
+    if not program():
+        install_package(HOME, f"terraform-provider-aws={VERSION}")
     return None if program() else "the AWS provider could not be installed: put micromamba in PATH, or set VIPWARD_PROVIDER_MIRROR"
 
 
