@@ -30,6 +30,7 @@ pub(super) async fn run(path: &Path, name: Option<&str>) -> Exit {
             NodeChoice::Auto => config::hostname(),
         },
         alarm: None,
+        peak_severity: None,
         drill: None,
         text: "TEST message from `vipward test-webhook`; no action is required".to_owned(),
         fields: serde_json::Map::new(),

@@ -11,24 +11,48 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 use vipward_admin::journal;
 use vipward_admin::names::Names;
-use vipward_core::{AlarmName, Cause, Drill, Event, EventKind, Failover, GroupId, NodeId, Term};
+use vipward_core::{
+    AlarmName, Cause, Drill, Event, EventKind, Failover, GroupId, NodeId, Severity, Term,
+};
 use vipward_host::webhooks::{Notification, Webhooks};
 
 const FEED_CAPACITY: usize = 4096;
 /// How long a notification waits for the journal to name the previous master.
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The alarms that are currently raised, with their messages.
+/// The alarms that are currently raised.
 #[derive(Clone, Default)]
-pub(crate) struct ActiveAlarms(Arc<Mutex<BTreeMap<AlarmName, Arc<str>>>>);
+pub(crate) struct ActiveAlarms(Arc<Mutex<BTreeMap<AlarmName, ActiveAlarm>>>);
+
+struct ActiveAlarm {
+    message: Arc<str>,
+    /// The highest severity since the alarm was raised.
+    peak: Severity,
+}
 
 impl ActiveAlarms {
     /// Whether the alarm is raised, with this message.
     pub(crate) fn contains(&self, name: AlarmName, message: &str) -> bool {
-        self.lock().get(&name).is_some_and(|active| **active == *message)
+        self.lock().get(&name).is_some_and(|active| *active.message == *message)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<AlarmName, Arc<str>>> {
+    /// Records a new alarm, or a new severity of an active one. Returns the alarm's highest severity so far.
+    fn raise(&self, name: AlarmName, message: Arc<str>) -> Severity {
+        let mut alarms = self.lock();
+        let earlier = name.other_severities().filter_map(|other| alarms.remove(&other));
+        // The most urgent severity sorts first.
+        let peak = earlier.map(|it| it.peak).fold(name.severity(), Severity::min);
+
+        alarms.insert(name, ActiveAlarm { message, peak });
+        peak
+    }
+
+    fn clear(&self, name: AlarmName) -> ActiveAlarm {
+        let unknown = || ActiveAlarm { message: "".into(), peak: name.severity() };
+        self.lock().remove(&name).unwrap_or_else(unknown)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<AlarmName, ActiveAlarm>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -103,37 +127,44 @@ struct Translator {
 impl Translator {
     fn translate(&mut self, at: SystemTime, event: &Event) -> Option<Notification> {
         let names = Arc::clone(&self.names.borrow());
-        let (kind, alarm, (text, fields)) =
-            if let EventKind::AlarmRaised { name, message } = &event.kind {
-                self.alarms.lock().insert(*name, Arc::clone(message));
-                let label = name.severity().as_str().to_uppercase();
-                ("alarm-raised", Some(*name), describe_alarm(&label, *name, message, &names))
-            } else if let EventKind::AlarmCleared { name } = &event.kind {
-                let message = self.alarms.lock().remove(name).unwrap_or_else(|| "".into());
-                ("alarm-cleared", Some(*name), describe_alarm("CLEARED", *name, &message, &names))
-            } else if let EventKind::FailoverFinished(failover)
-            | EventKind::FailoverIncomplete(failover) = &event.kind
-            {
-                if self.reported.insert(failover.group, failover.term) == Some(failover.term) {
-                    return None;
-                }
-                ("failover", None, describe_failover(failover, &names)?)
-            } else {
-                if let EventKind::DrillStarted { drill } = &event.kind {
-                    self.drill = Some(*drill);
-                } else if matches!(event.kind, EventKind::DrillFinished { .. }) {
-                    self.drill = None;
-                }
+        let (kind, alarm, (text, fields)) = if let EventKind::AlarmRaised { name, message } =
+            &event.kind
+        {
+            let peak = self.alarms.raise(*name, Arc::clone(message));
+            let label = name.severity().as_str().to_uppercase();
+            ("alarm-raised", Some((*name, peak)), describe_alarm(&label, *name, message, &names))
+        } else if let EventKind::AlarmCleared { name } = &event.kind {
+            let ActiveAlarm { message, peak } = self.alarms.clear(*name);
+            (
+                "alarm-cleared",
+                Some((*name, peak)),
+                describe_alarm("CLEARED", *name, &message, &names),
+            )
+        } else if let EventKind::FailoverFinished(failover)
+        | EventKind::FailoverIncomplete(failover) = &event.kind
+        {
+            if self.reported.insert(failover.group, failover.term) == Some(failover.term) {
                 return None;
-            };
+            }
+            ("failover", None, describe_failover(failover, &names)?)
+        } else {
+            if let EventKind::DrillStarted { drill } = &event.kind {
+                self.drill = Some(*drill);
+            } else if matches!(event.kind, EventKind::DrillFinished { .. }) {
+                self.drill = None;
+            }
+            return None;
+        };
         let mut fields = fields.as_object().cloned().unwrap_or_default();
         fields.retain(|_, value| !value.is_null());
+        let (alarm, peak_severity) = alarm.unzip();
         Some(Notification {
             event: kind,
             at: jiff::Timestamp::try_from(at).unwrap_or_default(),
             cluster: names.cluster.clone(),
             node: names.my_name().to_owned(),
             alarm,
+            peak_severity,
             drill: self.drill,
             text,
             fields,
@@ -213,6 +244,20 @@ mod tests {
             let found = recorded_predecessor(&failover(term, None), directory.path(), &names).await;
             assert_eq!(found, expected, "term {term}");
         }
+    }
+
+    #[test]
+    fn the_end_of_a_former_page_reaches_the_receivers_of_pages() {
+        let [page, ticket] =
+            [Severity::Page, Severity::Ticket].map(|it| AlarmName::NoStandby(GroupId(0), it));
+        let alarms = ActiveAlarms::default();
+
+        alarms.raise(page, "down".into());
+        assert_eq!(alarms.raise(ticket, "maintenance".into()), Severity::Page);
+        assert!(!alarms.contains(page, "down"));
+        assert_eq!(alarms.clear(ticket).peak, Severity::Page);
+
+        assert_eq!(alarms.raise(ticket, "maintenance".into()), Severity::Ticket);
     }
 
     #[test]

@@ -256,6 +256,7 @@ mod tests {
                 cluster: String::new(),
                 node: String::new(),
                 alarm: Some(alarm),
+                peak_severity: None,
                 drill: None,
                 text: String::new(),
                 fields: serde_json::Map::new(),

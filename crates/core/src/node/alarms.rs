@@ -106,12 +106,10 @@ impl Node {
             let (message, delay) = not_serving.unzip();
             let delay = delay.unwrap_or_default().max(least);
             cx.alarm_after(AlarmName::NotServing(group), delay, message);
-            let alarm_delay = least.max(cx.shared.lease() * 2);
-            for severity in [Severity::Page, Severity::Ticket] {
-                let message = no_standby.as_ref().filter(|(_, of)| *of == severity);
-                let message = message.map(|(message, _)| message.clone());
-                cx.alarm_after(AlarmName::NoStandby(group, severity), alarm_delay, message);
-            }
+
+            let (message, severity) = no_standby.unzip();
+            let name = AlarmName::NoStandby(group, severity.unwrap_or(Severity::Page));
+            cx.alarm_with_severity(name, least.max(cx.shared.lease() * 2), message);
         }
     }
 
@@ -277,7 +275,7 @@ impl Node {
         // The cloud may give days of notice, so the alarm escalates to a page only when the interruption is near.
         let soon = cx.shared.leaves_in().is_some_and(|within| within <= NOTICE_PAGE_THRESHOLD);
         let severity = if is_stranded && soon { Severity::Page } else { Severity::Ticket };
-        cx.alarm_with_severity(AlarmName::InstanceEvent, severity, sentence);
+        cx.alarm_with_severity(AlarmName::InstanceEvent(severity), Duration::ZERO, sentence);
     }
 
     /// Updates the alarm about LVS connections that would not survive a failover.

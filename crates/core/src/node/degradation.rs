@@ -35,7 +35,7 @@ impl Node {
             true => Severity::Page,
             false => Severity::Ticket,
         };
-        cx.alarm_with_severity(AlarmName::Declining, severity, sentence);
+        cx.alarm_with_severity(AlarmName::Declining(severity), Duration::ZERO, sentence);
         let load = cx.shared.host_health.current(now).map_or(&[][..], |it| &it.overload);
         let followed = cx
             .shared

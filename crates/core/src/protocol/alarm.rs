@@ -1,5 +1,7 @@
 //! Alarms and their severities. Their names are a stable interface that other programs read.
 
+use std::mem::discriminant;
+
 use crate::protocol::input::ProblemSource;
 use crate::protocol::types::{AddressId, GroupId, NodeId};
 
@@ -272,6 +274,16 @@ impl AlarmName {
             | Self::AdminCrowded
             | Self::LvsServers => Severity::Note,
         }
+    }
+
+    /// The same alarm with each other severity. Empty if its severity is fixed.
+    pub fn other_severities(self) -> impl Iterator<Item = Self> {
+        let variants = move |severity| {
+            let no_standby = self.group().map(|group| Self::NoStandby(group, severity));
+            [Self::InstanceEvent(severity), Self::Declining(severity)].into_iter().chain(no_standby)
+        };
+        let all = Severity::ALL.into_iter().flat_map(variants);
+        all.filter(move |it| *it != self && discriminant(it) == discriminant(&self))
     }
 
     /// The affected group, if any.

@@ -305,6 +305,35 @@ fn standby_in_maintenance_does_not_page_even_while_it_is_stopped() {
 }
 
 #[test]
+fn an_alarm_stays_raised_while_its_severity_changes() {
+    let mut net = settled();
+    net.clear_history();
+    let steps: [fn(&mut Net); 6] = [
+        |net| net.input(B, Input::Maintenance { id: OperatorId(1), node: B, on: true }),
+        |net| check(net, B, false),
+        |net| net.input(B, Input::Maintenance { id: OperatorId(2), node: B, on: false }),
+        |net| net.input(B, Input::Maintenance { id: OperatorId(3), node: B, on: true }),
+        |net| check(net, B, true),
+        |net| net.input(B, Input::Maintenance { id: OperatorId(4), node: B, on: false }),
+    ];
+
+    for step in steps {
+        step(&mut net);
+        net.run(LEASE * 10);
+        assert!(net.alarms(A).iter().filter(|it| it.as_str() == "no-standby").count() <= 1);
+    }
+
+    let changes = net.journal.iter().filter_map(|(_, _, event)| {
+        if let EventKind::AlarmRaised { name: AlarmName::NoStandby(_, severity), .. } = event.kind {
+            return Some(severity.as_str());
+        }
+        matches!(event.kind, EventKind::AlarmCleared { name: AlarmName::NoStandby(..) })
+            .then_some("cleared")
+    });
+    assert_eq!(changes.collect::<Vec<_>>(), ["ticket", "page", "ticket", "cleared"]);
+}
+
+#[test]
 fn rebooting_one_of_three_load_balancers_in_maintenance_does_not_page() {
     let mut net = Net::new([A, B, W].map(three_balancers));
     net.run(H * 100);

@@ -61,7 +61,7 @@ pub(super) fn body(format: WebhookFormat, batch: &[Arc<Notification>]) -> Value 
 }
 
 fn json_object(notification: &Notification) -> Value {
-    let Notification { event, at, cluster, node, alarm, drill, text, fields } = notification;
+    let Notification { event, at, cluster, node, alarm, drill, text, fields, .. } = notification;
     let mut object = fields.clone();
     let mut set = |key: &str, value: &str| {
         object.insert(key.to_owned(), value.into());

@@ -19,7 +19,7 @@ use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use vipward_config::Webhook;
-use vipward_core::{AlarmName, Drill};
+use vipward_core::{AlarmName, Drill, Severity};
 
 /// How many notifications may wait for one webhook. On overflow the oldest is dropped.
 const QUEUE_CAPACITY: usize = 128;
@@ -39,6 +39,9 @@ pub struct Notification {
     pub node: String,
     /// The alarm, if the event is about one.
     pub alarm: Option<AlarmName>,
+    /// The highest severity that the alarm has had since it was raised. It selects the webhooks, so that each one that
+    /// was notified of the alarm also learns of its end.
+    pub peak_severity: Option<Severity>,
     /// The drill in progress, if any.
     pub drill: Option<Drill>,
     /// A description for people.
@@ -120,7 +123,7 @@ impl Webhooks {
         for queue in self.queues().values() {
             // The most urgent severity sorts first.
             let lowest = queue.settings.borrow().min_severity;
-            if notification.alarm.is_none_or(|alarm| alarm.severity() <= lowest) {
+            if notification.peak_severity.is_none_or(|peak| peak <= lowest) {
                 // The receiver lives as long as the queue.
                 let _ = queue.notifications.send(Arc::clone(&notification));
             }

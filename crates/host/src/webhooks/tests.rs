@@ -18,6 +18,7 @@ fn notification(text: &str) -> Notification {
         cluster: "prod".to_owned(),
         node: "lb-a".to_owned(),
         alarm: Some(AlarmName::Preflight),
+        peak_severity: None,
         drill: None,
         text: text.to_owned(),
         fields: Map::new(),
@@ -92,8 +93,17 @@ impl Fixture {
 #[tokio::test]
 async fn a_temporary_failure_is_retried_in_order_and_a_rejection_is_not() {
     let mut fixture = Fixture::start().await;
-    let note = Notification { alarm: Some(AlarmName::AdminCrowded), ..notification("filtered") };
-    for it in [note, notification("first"), notification("second"), notification("third")] {
+    let note = |peak, text| Notification {
+        alarm: Some(AlarmName::Declining(Severity::Note)),
+        peak_severity: Some(peak),
+        ..notification(text)
+    };
+    for it in [
+        note(Severity::Note, "filtered"),
+        note(Severity::Ticket, "first"),
+        notification("second"),
+        notification("third"),
+    ] {
         fixture.webhooks.notify(it);
     }
     for (status, summary) in [(503, "first"), (200, "first"), (400, "second"), (204, "third")] {
