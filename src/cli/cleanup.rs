@@ -1,6 +1,8 @@
 //! `vipward cleanup`: removes what vipward has put into the kernel.
 
 use std::fs;
+use std::io::{self, IsTerminal as _};
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -10,17 +12,31 @@ use vipward_host::cleanup::{self, CleanupError};
 
 use super::{DEFAULT_SOCKET, Exit, print};
 
-pub(super) async fn cleanup(path: &Path, socket: Option<&Path>, json: bool) -> Exit {
+pub(super) async fn cleanup(path: &Path, socket: Option<&Path>, json: bool, yes: bool) -> Exit {
     let config = config::load(path).ok();
     let configured = config.as_ref().map(|config| config.admin.socket.as_path());
     let socket = socket.or(configured).unwrap_or(Path::new(DEFAULT_SOCKET));
     // The socket finds a daemon in a container, and the process list finds one whose socket is unknown.
-    let result = if UnixStream::connect(socket).await.is_ok() || daemon_is_listed() {
-        Err(CleanupError::Running)
-    } else {
-        cleanup::run(config.as_ref()).await
+    if UnixStream::connect(socket).await.is_ok() || daemon_is_listed() {
+        return print::failure(json, CleanupError::Running, Exit::Failed);
+    }
+
+    let in_use = match &config {
+        Some(config) => cleanup::cloud_addresses(config).await,
+        None => Ok(Vec::new()),
     };
-    let report = match result {
+    match in_use {
+        Err(error) => return print::failure(json, error, Exit::Failed),
+        Ok(addresses) if addresses.is_empty() => {}
+        Ok(addresses) => {
+            print::err(outage_warning(&addresses));
+            if !(yes || json || may_continue()) {
+                return print::failure(json, "cancelled; nothing was removed", Exit::Failed);
+            }
+        }
+    }
+
+    let report = match cleanup::run(config.as_ref()).await {
         Ok(report) => report,
         Err(error) => return print::failure(json, error, Exit::Failed),
     };
@@ -48,6 +64,34 @@ pub(super) async fn cleanup(path: &Path, socket: Option<&Path>, json: bool) -> E
         print::out(lines.join("\n"))
     };
     if report.failed.is_empty() { printed } else { Exit::Failed }
+}
+
+fn outage_warning(addresses: &[(IpAddr, String)]) -> String {
+    let restore = |(ip, interface): &(IpAddr, String)| {
+        let interface = print::shell_word(interface);
+        match ip {
+            IpAddr::V4(_) => format!("\n  sudo ip address add {ip}/32 dev {interface}"),
+            IpAddr::V6(_) => format!("\n  sudo ip address add {ip}/128 dev {interface} nodad"),
+        }
+    };
+
+    format!(
+        "warning: if the cloud still sends a VIP to this node, the cleanup ends its service. To restore the service \
+         afterwards, run:{}",
+        addresses.iter().map(restore).collect::<String>()
+    )
+}
+
+/// Asks on a terminal. A script gets only the warning.
+fn may_continue() -> bool {
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return true;
+    }
+
+    print::err("Continue? [y/N]");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok()
+        && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
 /// Whether a `vipward run` process exists in this network namespace.

@@ -336,6 +336,9 @@ enum Command {
         /// Print JSON.
         #[arg(long)]
         json: bool,
+        /// On a terminal, do not ask before removing an address that may be serving clients.
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Print a new cluster key.
     Keygen,
@@ -442,8 +445,8 @@ pub fn main() -> ExitCode {
         Command::TestWebhook { name, config } => {
             exit_or_report(block_on(test_webhook::run(&config, name.as_deref())))
         }
-        Command::Cleanup { config, socket, json } => {
-            exit_or_report(block_on(cleanup::cleanup(&config, socket.as_deref(), json)))
+        Command::Cleanup { config, socket, json, yes } => {
+            exit_or_report(block_on(cleanup::cleanup(&config, socket.as_deref(), json, yes)))
         }
         Command::Keygen => keygen(),
         Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),

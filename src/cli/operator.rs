@@ -1,9 +1,11 @@
 //! Operator commands (`switchover`, `maintenance`, `admit`, `bootstrap`), each of which waits for the daemon's result,
 //! and the reporting of admin client errors.
 
+use std::path::Path;
+
 use vipward_admin::api::{Client, ClientError, OperatorCommand, SwitchoverCommand};
 
-use super::{Exit, SocketArgs, print};
+use super::{DEFAULT_CONFIG, DEFAULT_SOCKET, Exit, SocketArgs, print};
 
 /// The options that all operator commands share.
 #[derive(Debug, clap::Args)]
@@ -50,7 +52,17 @@ pub(super) async fn switchover(
 
 /// Prints why the daemon was unreachable or refused a request, and returns the matching exit code.
 pub(super) fn report_client_error(error: &ClientError) -> Exit {
-    print::failure(false, error, exit_code(error))
+    let is_default =
+        matches!(error, ClientError::NoDaemon { path, .. } if path == Path::new(DEFAULT_SOCKET));
+    let hint = if is_default && matches!(Path::new(DEFAULT_CONFIG).try_exists(), Ok(false)) {
+        format!(
+            ". {DEFAULT_CONFIG} does not exist: to configure this node, run `sudo vipward init`"
+        )
+    } else {
+        String::new()
+    };
+
+    print::failure(false, format_args!("{error}{hint}"), exit_code(error))
 }
 
 fn exit_code(error: &ClientError) -> Exit {

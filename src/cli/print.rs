@@ -55,3 +55,8 @@ pub(super) fn file_list(mut paths: impl Iterator<Item = impl Display>) -> Option
         more => Some(format!("{} and {more} more", named.join(", "))),
     }
 }
+
+/// Quotes text for a command that the user will paste into a shell.
+pub(super) fn shell_word(text: &str) -> String {
+    shlex::try_quote(text).map_or_else(|_| text.to_owned(), |word| word.into_owned())
+}

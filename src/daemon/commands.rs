@@ -49,6 +49,15 @@ impl AdminHandler {
                 let Some(before) = status else { return Ok(message) };
                 Ok(self.with_advice(message, command, done, &before, &names).await)
             }
+            Err(Refusal::NotABalancer(node))
+                if names.is_witness(node) && matches!(order, OperatorCommand::Maintenance(_)) =>
+            {
+                Err(format!(
+                    "{} is a witness, which needs no maintenance mode; to avoid a page while it is down, put the \
+                     standby in maintenance mode (docs/changes.md, Patching and rebooting)",
+                    names.node(node)
+                ))
+            }
             Err(refusal) => {
                 let group =
                     if let Command::Switchover(it) = command { Some(it.group) } else { None };

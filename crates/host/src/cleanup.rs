@@ -87,6 +87,27 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
     Ok(report)
 }
 
+/// The addresses of cloud VIPs that [`run`] would remove, each with the name of its interface. Unlike announced VIPs,
+/// they keep serving clients after the daemon has stopped.
+///
+/// # Errors
+///
+/// [`CleanupError`] if the removal could not start.
+pub async fn cloud_addresses(config: &Config) -> Result<Vec<(IpAddr, String)>, CleanupError> {
+    let netlink = Netlink::open()?;
+    if !netlink.can_change_addresses().await? {
+        return Err(CleanupError::NotPermitted);
+    }
+
+    let (_, permanent) = configured(config);
+    let mut added = netlink.added_addresses(false).await?;
+    added.retain(|it| permanent.contains(&it.ip));
+
+    let links = netlink.snapshot().await?.links;
+    let name = |index| links.iter().find(|it| it.index == index).map(|it| it.name.clone());
+    Ok(added.iter().filter_map(|it| Some((it.ip, name(it.link)?))).collect())
+}
+
 /// Removes each known address that has the form in which vipward adds it.
 async fn remove_addresses(
     netlink: &Netlink,

@@ -143,7 +143,7 @@ pub(super) fn write_pending(page: &mut String, status: &StatusDocument) -> fmt::
 
 /// The result of this node's probe of each VIP.
 pub(super) fn write_probes(page: &mut String, groups: &[GroupDocument]) -> fmt::Result {
-    let probes = groups.iter().filter_map(|group| Some((&group.name, group.probe.as_ref()?)));
+    let probes = groups.iter().filter_map(|group| Some((group, group.probe.as_ref()?)));
     for (index, (group, probe)) in probes.enumerate() {
         let style = match probe.state.as_str() {
             "passing" => GOOD,
@@ -151,6 +151,12 @@ pub(super) fn write_probes(page: &mut String, groups: &[GroupDocument]) -> fmt::
             _ => FAINT,
         };
         let gap = if index == 0 { "\n" } else { "" };
+        let (group, serves) = (&group.name, matches!(group.role.as_str(), "master" | "holding"));
+        if serves && probe.state == "unknown" {
+            writeln!(page, "{gap}VIP probe of {group}: runs on the other nodes")?;
+            continue;
+        }
+
         let reason = probe.reason.as_ref().map_or_else(String::new, |it| format!(" ({it})"));
         writeln!(page, "{gap}VIP probe of {group}: {style}{}{style:#}{reason}", probe.state)?;
     }

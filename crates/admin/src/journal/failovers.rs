@@ -75,7 +75,7 @@ const MAX_COMMAND_DELAY: Duration = Duration::from_secs(150);
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(100);
 
 /// Ends a story that reports the duration of a claim, but no measured outage.
-const NOT_AN_OUTAGE: &str = "Traffic may have followed later. To measure the client outage, set `groups.probe` or run `vipward drill`.";
+const NOT_AN_OUTAGE: &str = "Traffic may have followed later. No VIP probe recorded a client outage; `vipward drill` measures even a short one.";
 
 /// Whether the event records an election, the end of a failover, or a measured outage.
 pub(super) fn is_failover_event(event: &str) -> bool {

@@ -450,3 +450,17 @@ fn node_names_that_differ_only_in_case_cause_a_warning() {
     assert_eq!(warned(&config_with("name = \"witness\"", "name = \"LB-a\"")), ["nodes[2].name"]);
     assert_eq!(warned(VALID_CONFIG), [""; 0]);
 }
+
+#[test]
+fn a_private_ip_for_only_some_load_balancers_causes_a_warning() {
+    let example = include_str!("../../../../config/three-balancers.toml");
+
+    let found =
+        warnings(&example.replace(", lb-c = \"10.0.3.20\"", "").replace(
+            "\"eipalloc-0abc\"",
+            "\"eipalloc-0abc\", private_ip = { lb-c = \"10.0.3.20\" }",
+        ));
+
+    assert!(found[0].contains("private_ip: omits lb-a and lb-b,"), "{found:?}");
+    assert!(found[1].contains("private_ip: omits lb-c,"), "{found:?}");
+}

@@ -86,6 +86,7 @@ pub(super) fn groups(raw: &RawConfig, nodes: &[Node], diagnostics: &mut Diagnost
     seamless(raw_groups, diagnostics);
     if diagnostics.errors.is_empty() {
         one_each(&groups, &entries, nodes, diagnostics);
+        warn_about_missing_private_ips(&groups, &entries, nodes, diagnostics);
         apart(&groups, &entries, nodes, diagnostics);
         known_to_programs(&groups, &entries, nodes, diagnostics);
     }
@@ -331,6 +332,32 @@ fn one_each(groups: &[Group], entries: &Entries, nodes: &[Node], diagnostics: &m
                         node.name, node.name
                     ),
                 );
+            }
+        }
+    }
+}
+
+/// A `private_ip` table that omits a load balancer was probably forgotten when that node was added.
+fn warn_about_missing_private_ips(
+    groups: &[Group],
+    entries: &Entries,
+    nodes: &[Node],
+    diagnostics: &mut Diagnostics,
+) {
+    for (i, group) in groups.iter().enumerate() {
+        for (j, address) in group.addresses.iter().enumerate() {
+            let Address::ElasticIp { private_ip, .. } = address else { continue };
+            let owners = nodes.iter().zip(&group.priorities).filter(|(_, it)| it.is_some());
+            let names = owners.map(|(node, _)| node.name.as_str());
+            let missing: Vec<&str> = names.filter(|it| !private_ip.contains_key(*it)).collect();
+
+            if !private_ip.is_empty() && !missing.is_empty() {
+                let message = format!(
+                    "omits {}, where the Elastic IP would use the primary address and displace the node's own \
+                     public IP; add a secondary private address for each load balancer",
+                    missing.join(" and ")
+                );
+                diagnostics.warn(&format!("{}.private_ip", entry(entries, i, j)), message);
             }
         }
     }

@@ -99,8 +99,8 @@ impl Shared {
                     .into()
             }
             (None, Some(_)) => {
-                "the arbiter's record lists different nodes, which may still be serving: if they are \
-                 permanently gone, delete the record (docs/arbiter.md)"
+                "the arbiter's record lists different nodes, which may still be serving: reload the \
+                 surviving node with this [[nodes]] list; if none survives, see docs/arbiter.md"
                     .into()
             }
         }
