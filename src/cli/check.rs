@@ -173,15 +173,21 @@ async fn with_cloud(identified: &NodeIdentity, path: &Path) -> Exit {
     } else {
         findings.good("cloud: a witness makes no calls");
     }
-    findings.exit(
-        "READY TO START: no errors found, but this node cannot take over until vipward is running",
-    )
+
+    findings.exit(if findings.has_silent_link {
+        "READY TO START: however, a peer did not respond; unless its machine is off, open the ports that `vipward check \
+         --prerequisites` lists"
+    } else {
+        "READY TO START: no errors found, but this node cannot take over until vipward is running"
+    })
 }
 
 /// What was found; problems fail the check, warnings do not.
 #[derive(Default)]
 struct Findings {
     problems: usize,
+    /// Whether a peer's machine did not respond at all, so that a firewall may be blocking the link.
+    has_silent_link: bool,
 }
 
 impl Findings {
@@ -270,6 +276,7 @@ fn check_link(config: &Config, report: &LinkReport, findings: &mut Findings) {
             check_round_trip(config, peer, link, *round_trip, findings);
         }
         Err(error) if error.is_unreachable() => {
+            findings.has_silent_link |= !error.is_refused();
             err(format_args!("warning: link {link} to {peer}: {error}"));
         }
         Err(error) => findings.problem(&format!("link {link} to {peer}: {error}")),

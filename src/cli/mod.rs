@@ -14,6 +14,7 @@ mod init;
 mod manual;
 mod network_refresh;
 mod operator;
+mod prerequisites;
 mod print;
 mod reload;
 mod selectors;
@@ -98,6 +99,12 @@ enum Command {
         /// Print the effective configuration, including all defaults.
         #[arg(long, conflicts_with_all = ["cloud", "node"])]
         show: bool,
+        /// Print the ports to open and the `aws` commands to run for this configuration.
+        #[arg(long, conflicts_with_all = ["cloud", "node", "show", "json", "try_move"])]
+        prerequisites: bool,
+        /// Print the IAM policy that the load balancers need for this configuration.
+        #[arg(long, conflicts_with_all = ["cloud", "node", "show", "json", "try_move", "prerequisites"])]
+        iam_policy: bool,
         /// With `--show`, print JSON.
         #[arg(long, requires = "show")]
         json: bool,
@@ -458,6 +465,8 @@ pub fn main() -> ExitCode {
             block_on(simulated_cloud::run(args)).and_then(|result| result).map(|()| true),
         ),
         Command::Check { config, show: true, json, .. } => check::show(&config, json),
+        Command::Check { config, prerequisites: true, .. } => prerequisites::print_steps(&config),
+        Command::Check { config, iam_policy: true, .. } => prerequisites::print_policy(&config),
         Command::Check { config, cloud, node, try_move, .. } => {
             let (node, try_move) = (node.as_deref(), try_move.as_deref());
             exit_or_report(block_on(check::check(&config, cloud, node, try_move)))

@@ -52,6 +52,12 @@ enum LinkErrorKind {
 }
 
 impl LinkError {
+    /// Whether the response was a TCP reset, as from a reachable peer whose daemon is stopped.
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        matches!(self.0, LinkErrorKind::Dial(DialError::Refused))
+    }
+
     /// Whether there was no response at all, as expected from a peer that is not running.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {

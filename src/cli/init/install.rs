@@ -9,13 +9,13 @@ use vipward_transport::Keys;
 use super::files::{self, NewFile};
 use super::token::Token;
 use super::{Failure, site, system};
+use crate::cli::prerequisites::POLICY_FILE;
 use crate::cli::service_unit::SERVICE_USER;
 use crate::cli::{block_on, print};
 use crate::daemon::{self, NodeIdentity};
 
 pub(super) const CONFIG_FILE: &str = "vipward.toml";
 pub(super) const KEY_FILE: &str = "cluster.key";
-pub(super) const POLICY_FILE: &str = "iam-policy.json";
 pub(super) const SYSTEM_DIRECTORY: &str = "/etc/vipward";
 
 /// Where the files are written.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  options, questions ──> plan ──> configuration, key ──> install
-//!                          └─> policy       └─> token ──> install, on each other node
+//!                                           └─> token ──> install, on each other node
 //! ```
 
 mod configuration;
@@ -12,7 +12,6 @@ mod install;
 mod next_steps;
 mod options;
 mod plan;
-mod policy;
 mod preflight;
 mod pull_drop_in;
 mod questions;
@@ -31,11 +30,12 @@ use vipward_aws::ec2::{self, PrimaryInterface};
 use vipward_transport::Keys;
 
 use self::host::HostFacts;
-use self::install::{CONFIG_FILE, Installation, KEY_FILE, POLICY_FILE, SYSTEM_DIRECTORY, Target};
+use self::install::{CONFIG_FILE, Installation, KEY_FILE, SYSTEM_DIRECTORY, Target};
 use self::options::ClusterArgs;
 use self::plan::Plan;
 use self::service::Service;
 use self::token::Token;
+use super::prerequisites::{POLICY_FILE, Prerequisites, policy};
 use super::{Exit, block_on, fit, print};
 
 #[derive(Debug, clap::Args)]
@@ -121,14 +121,15 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     plan.service = Service::fitted(&plan, &assumed, me).map_err(Failure::Failed)?;
     token.configuration = configuration::render(&plan);
 
-    let policy = policy::document(&plan).as_ref().map(policy::render);
-    let policy_path = policy.is_some().then(|| target.path(POLICY_FILE));
+    let config = install::validate(&token).map_err(Failure::Usage)?;
+    let prerequisites = Prerequisites { config: &config, interfaces: &interfaces };
+    let policy = prerequisites.policy().as_ref().map(policy::render);
     let mut installation = target.install(&token, policy)?;
     installation.warnings.retain(|it| !plan.service.warnings.contains(it));
     installation.warnings.append(&mut plan.service.warnings);
 
     let mut steps = Vec::from_iter(plan.service.summary.clone().filter(|_| !json));
-    steps.extend(next_steps::preparations(&plan, policy_path.as_deref()));
+    steps.extend(next_steps::preparations(&plan, &prerequisites, &target.path(POLICY_FILE)));
     // Redirected output often ends in a log, which must not contain the key.
     let shown = (io::stdout().is_terminal() && !json).then(|| token.encode());
     let name = installation.node.as_ref().map(|it| it.name.as_str());

@@ -99,15 +99,6 @@ impl Plan {
         Ok(Self { service: Service::assumed(&plan), ..plan })
     }
 
-    /// All route tables in which the cluster replaces a route.
-    pub(super) fn route_tables(&self) -> impl Iterator<Item = &String> {
-        let of_vips = self.vips.iter().flat_map(|vip| match vip {
-            Vip::Route { tables, .. } => tables.as_slice(),
-            Vip::ElasticIp { .. } | Vip::SecondaryIp(_) | Vip::Announced(_) => &[],
-        });
-        of_vips.chain(&self.server_tables)
-    }
-
     /// Whether the EC2 API moves the VIPs.
     pub(super) fn is_ec2(&self) -> bool {
         self.vips.iter().any(Vip::is_ec2)
@@ -132,11 +123,6 @@ impl Plan {
             Ipv4Addr::LOCALHOST.into()
         };
         SocketAddr::new(ip, self.port)
-    }
-
-    /// The interfaces of the load balancers, if all are known.
-    pub(super) fn interfaces(&self) -> Option<Vec<&PrimaryInterface>> {
-        self.balancers.iter().map(|node| node.interface.as_ref()).collect()
     }
 }
 

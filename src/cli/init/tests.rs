@@ -46,6 +46,10 @@ fn validated(plan: &Plan) -> Config {
     install::validate(&token).unwrap_or_else(|why| panic!("{why}\n{}", token.configuration))
 }
 
+fn policy_of(plan: &Plan) -> Option<Value> {
+    Prerequisites { config: &validated(plan), interfaces: &[] }.policy()
+}
+
 fn actions(policy: &Value) -> BTreeSet<String> {
     let statements = policy["Statement"].as_array().unwrap();
     let actions = statements.iter().flat_map(|it| it["Action"].as_array().unwrap());
@@ -87,7 +91,7 @@ fn lvs_moves_the_return_route_and_prepares_only_the_directors() {
     let line = format!("{NODES} --witness 10.0.3.10 {lvs}");
     assert_eq!(arguments(&line).missing(), ["--route-tables"]);
     let plan = planned(&format!("{line} --route-tables rtb-0ccc"));
-    assert!(actions(&policy::document(&plan).unwrap()).contains("ec2:ReplaceRoute"));
+    assert!(actions(&policy_of(&plan).unwrap()).contains("ec2:ReplaceRoute"));
     let config = validated(&plan);
     assert_eq!(config.groups[0].addresses.len(), 2);
 
@@ -141,12 +145,12 @@ fn the_policies_allow_the_same_actions_as_the_examples_and_the_terraform_module(
     let mut generated = BTreeSet::new();
     for (vip, _) in VIPS {
         for tiebreaker in TIEBREAKERS {
-            let policy = policy::document(&planned(&format!("{NODES} {tiebreaker} --vip {vip}")));
+            let policy = policy_of(&planned(&format!("{NODES} {tiebreaker} --vip {vip}")));
             generated.extend(policy.iter().flat_map(actions));
         }
     }
     let vips = "--vip secondary-ip=2001:db8::50 --vip secondary-ip=2001:db8::51";
-    let policy = policy::document(&planned(&format!("{NODES} {vips}"))).unwrap();
+    let policy = policy_of(&planned(&format!("{NODES} --witness 10.0.3.10 {vips}"))).unwrap();
     generated.extend(actions(&serde_json::from_str(&policy::render(&policy)).unwrap()));
     let examples = [
         include_str!("../../../config/iam-policy.json"),
@@ -175,13 +179,15 @@ fn a_policy_names_the_load_balancers_by_id_or_by_tag() {
         account: "111122223333".to_owned(),
     });
     let line = "--nodes i-0a,i-0b --witness i-0c --vip secondary-ip=10.0.1.50 --region cn-north-1";
-    let by_id = policy::document(&Plan::new(arguments(line), &interfaces).unwrap()).unwrap();
+    let config = validated(&Plan::new(arguments(line), &interfaces).unwrap());
+    let by_id = Prerequisites { config: &config, interfaces: &interfaces }.policy().unwrap();
     let prefix = "arn:aws-cn:ec2:cn-north-1:111122223333:network-interface";
     let expected = [format!("{prefix}/eni-0a"), format!("{prefix}/eni-0b")];
     assert_eq!(by_id["Statement"][1]["Resource"], json!(expected));
+    assert_eq!(by_id["Statement"][2]["Resource"], json!([format!("{prefix}/*")]));
 
     let line = format!("{NODES} --witness 10.0.3.10 --vip eipalloc-0abc --cluster shop");
-    let by_tag = policy::document(&planned(&line)).unwrap();
+    let by_tag = policy_of(&planned(&line)).unwrap();
     let (address, nodes) = (&by_tag["Statement"][1], &by_tag["Statement"][2]);
     assert_eq!(address["Resource"], json!(["arn:aws:ec2:eu-west-1:*:elastic-ip/eipalloc-0abc"]));
     assert_eq!(nodes["Condition"]["StringEquals"]["aws:ResourceTag/vipward:cluster"], "shop");
@@ -264,9 +270,10 @@ fn several_vips_share_one_group_and_one_policy() {
     assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     assert_eq!(config.groups[0].addresses.len(), 3);
     assert_eq!(config.groups[0].seamless.as_ref().unwrap().ports, [80, 443, 8443]);
-    let policy = policy::document(&plan).unwrap().to_string();
+    let policy = policy_of(&plan).unwrap().to_string();
     assert!(policy.contains("eipalloc-0def") && policy.contains("AssignPrivateIpAddresses"));
-    let steps = next_steps::preparations(&plan, None).concat();
+    let prerequisites = Prerequisites { config: &config, interfaces: &[] };
+    let steps = next_steps::preparations(&plan, &prerequisites, Path::new(POLICY_FILE)).concat();
     for expected in ["TCP 7400", "UDP 7601", "TCP 8443", "10.0.1.21  # lb-b"] {
         assert!(steps.contains(expected), "{steps}");
     }

@@ -1,0 +1,90 @@
+//! The traffic that firewalls must allow.
+
+use std::collections::BTreeSet;
+
+use vipward_config::{LvsProtocol, LvsServiceName};
+use vipward_sys::http::HttpTarget;
+
+use super::Prerequisites;
+use crate::site::Ports;
+
+impl Prerequisites<'_> {
+    pub(super) fn firewall_step(&self, service: &Ports) -> String {
+        let is_cloud = self.ec2_addresses().next().is_some() || self.config.cloud.is_alibaba();
+        let firewalls =
+            if is_cloud { "security groups and host firewalls" } else { "your firewalls" };
+
+        let mut rules =
+            [self.peer_rules(), self.client_rules(service), self.api_rules(is_cloud)].concat();
+        let mut seen = BTreeSet::new();
+        rules.retain(|rule| seen.insert(rule.clone()));
+        format!("Allow this traffic in {firewalls}:\n  {}", rules.join("\n  "))
+    }
+
+    fn peer_rules(&self) -> Vec<String> {
+        let links = self.config.nodes.iter().flat_map(|it| &it.links);
+        let mut rules: Vec<String> = links
+            .map(|it| {
+                format!("TCP {} between all nodes, in both directions (heartbeats)", it.port())
+            })
+            .collect();
+
+        if self.config.groups.iter().any(|it| it.seamless.is_some()) {
+            rules.push("UDP 7601 between the load balancers (seamless)".to_owned());
+        }
+        if let Some(lvs) = self.config.lvs.as_ref().filter(|it| it.sync) {
+            rules.push(format!(
+                "UDP {} between the load balancers (LVS connection synchronization)",
+                lvs.port
+            ));
+        }
+        rules
+    }
+
+    fn client_rules(&self, service: &Ports) -> Vec<String> {
+        let mut rules = service.firewall_rules();
+        for service in self.config.lvs.iter().flat_map(|it| &it.services) {
+            let traffic = match service.name {
+                LvsServiceName::At(LvsProtocol::Tcp, at) if at.port() != 0 => {
+                    format!("TCP {}", at.port())
+                }
+                LvsServiceName::At(LvsProtocol::Udp, at) if at.port() != 0 => {
+                    format!("UDP {}", at.port())
+                }
+                LvsServiceName::At(..) | LvsServiceName::Mark(_) | LvsServiceName::Mark6(_) => {
+                    format!("The LVS service `{}`", service.name)
+                }
+            };
+            rules.push(format!("{traffic} from clients to the load balancers"));
+        }
+        if rules.is_empty() {
+            rules.push("Your service's ports from clients to the load balancers".to_owned());
+        }
+
+        let probes = self.config.groups.iter().flat_map(|it| &it.probe);
+        rules.extend(
+            probes.map(|it| format!("TCP {} from all nodes to the VIP (probe)", it.target.port())),
+        );
+        rules
+    }
+
+    fn api_rules(&self, is_cloud: bool) -> Vec<String> {
+        let config = self.config;
+        let cloud = is_cloud.then(|| config.cloud.endpoint_url());
+        let arbiter = config.arbiter.as_ref().map(|it| it.endpoint_url.as_deref());
+        let api = if config.cloud.is_alibaba() { "the Alibaba Cloud API" } else { "the AWS API" };
+
+        let rule = |endpoint: Option<&str>| {
+            let target = endpoint.and_then(|url| url.parse::<HttpTarget>().ok());
+            let port = target.as_ref().map_or(443, HttpTarget::port);
+            let host = target.as_ref().and_then(HttpTarget::host).unwrap_or(api);
+            format!("TCP {port} from the load balancers to {host}, which must work without the VIP")
+        };
+        let mut rules: Vec<String> = cloud.into_iter().chain(arbiter).map(rule).collect();
+
+        if !config.webhooks.is_empty() {
+            rules.push("TCP from all nodes to the port of each webhook's URL".to_owned());
+        }
+        rules
+    }
+}
