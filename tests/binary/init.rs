@@ -193,6 +193,31 @@ fn bad_input_is_explained_and_nothing_is_written() {
 }
 
 #[test]
+fn instance_ids_are_stored_only_for_an_api_without_metadata() {
+    let plan = Plan::new();
+    let _cloud = start_cloud(&plan, &[]);
+    let url = format!("http://{}", plan.endpoint());
+    let cluster =
+        format!("init --nodes i-00,i-01 --witness i-02 --vip {ALLOCATION} --region eu-west-1");
+
+    for (name, option) in [("ec2", String::new()), ("compatible", format!("--endpoint-url {url}"))]
+    {
+        let mut init =
+            command(format!("{cluster} {option} --dir").split_whitespace(), &Plan::environment(0));
+        let ran = init.arg(plan.path(name)).env("AWS_ENDPOINT_URL", &url).output().unwrap();
+        assert!(
+            String::from_utf8_lossy(&ran.stdout).contains("--resources i-01 eni-01"),
+            "{ran:?}"
+        );
+
+        let text = fs::read_to_string(plan.path(name).join("vipward.toml")).unwrap();
+        for key in ["instance_id", "network_interface_id"] {
+            assert_eq!(text.contains(key), !option.is_empty(), "{text}");
+        }
+    }
+}
+
+#[test]
 fn a_failed_lookup_is_explained() {
     let plan = Plan::new();
     let cloud = start_cloud(&plan, &[]);

@@ -69,11 +69,12 @@ pub fn resolve_auto(config: &Config, machine: &HostIdentity) -> Result<String, C
         }
     }
     match fitting.as_slice() {
-        [node] if id.is_some() && node.instance_id.is_some() => Err(problem(format!(
-            "{machine} matches the address or name of {}, but not its instance_id; correct the \
-             instance_id, or {remedy}",
-            node.name
-        ))),
+        [Node { name, instance_id: Some(configured), .. }] if id.is_some() => {
+            Err(problem(format!(
+                "{machine} matches the address or name of {name}, but not its instance_id {configured}; correct the \
+             instance_id on all nodes (docs/replace.md), or {remedy}"
+            )))
+        }
         [node] => Ok(node.name.clone()),
         [] => Err(problem(format!(
             "\"auto\" matches no node for {machine}; the nodes are {}; {remedy}",

@@ -8,7 +8,7 @@ use vipward_transport::Keys;
 
 use super::files::{self, NewFile};
 use super::token::Token;
-use super::{Failure, site, system};
+use super::{Failure, instance_ids, site, system};
 use crate::cli::prerequisites::POLICY_FILE;
 use crate::cli::service_unit::SERVICE_USER;
 use crate::cli::{block_on, print};
@@ -108,18 +108,30 @@ impl Target {
 
     /// Determines which node this machine is, as the daemon will.
     pub(super) fn identify(&self, config: &Config) -> Result<NodeIdentity, Failure> {
+        let stale = block_on(instance_ids::stale(config)).unwrap_or_default();
+        if !stale.is_empty() {
+            return Err(Failure::Usage(stale.join("\n")));
+        }
+
         let path = self.path(CONFIG_FILE);
         let identity = block_on(daemon::identify_in(config.clone(), &path, None))
             .map_err(|error| Failure::Failed(error.to_string()))?;
-        identity.map_err(|_| {
+        identity.map_err(|error| {
+            let local = block_on(crate::site::local_addresses()).unwrap_or_default();
+            if config.nodes.iter().flat_map(|it| &it.links).any(|it| local.contains(&it.ip())) {
+                return Failure::Usage(error.to_string().trim_start_matches("error: ").to_owned());
+            }
+
             let summary = |node: &config::Node| {
                 let links: Vec<String> = node.links.iter().map(|link| link.ip().to_string()).collect();
                 format!("{}={}", node.name, links.join("+"))
             };
             let nodes: Vec<String> = config.nodes.iter().map(summary).collect();
+            let local: Vec<String> = local.iter().map(ToString::to_string).collect();
             Failure::Usage(format!(
-                "this machine's instance ID, IPv4 addresses and hostname do not identify one of the nodes \
-                 ({}); run the command on a node, or only write the files with --dir",
+                "this machine's addresses ({}) are not in the links of any node ({}); if it replaces a node, follow \
+                 docs/replace.md; to only write the files, use --dir",
+                local.join(", "),
                 nodes.join(", ")
             ))
         })

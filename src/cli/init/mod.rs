@@ -9,6 +9,7 @@ mod configuration;
 mod files;
 mod host;
 mod install;
+mod instance_ids;
 mod next_steps;
 mod options;
 mod plan;
@@ -107,6 +108,8 @@ fn create(InitArgs { mut cluster, start, dir, json, .. }: InitArgs) -> Result<Ex
     }
     let interfaces = look_up(&cluster)?;
     let mut plan = Plan::new(cluster, &interfaces).map_err(Failure::Usage)?;
+    instance_ids::omit_unless_needed(&mut plan, &target);
+
     let key = Keys::generate()
         .map_err(|error| Failure::Failed(format!("cannot generate random numbers: {error}")))?;
     let mut token = Token { configuration: configuration::render(&plan), key: format!("{key}\n") };

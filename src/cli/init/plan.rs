@@ -42,7 +42,7 @@ pub(super) struct Plan {
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) link: SocketAddr,
-    /// Known if the node was specified by its instance ID.
+    /// The IDs to store in the configuration, if any.
     pub(super) interface: Option<PrimaryInterface>,
 }
 

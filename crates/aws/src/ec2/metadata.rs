@@ -92,6 +92,14 @@ impl Metadata {
         Ok(None)
     }
 
+    /// This machine's primary interface, if metadata shows that the interface `configured` is not attached.
+    pub(super) async fn interface_instead_of(&self, configured: &str) -> Option<String> {
+        match self.mac_of(configured).await {
+            Ok(None) => self.primary_interface().await.ok()?,
+            Ok(Some(_)) | Err(_) => None,
+        }
+    }
+
     /// The range of the subnet that an interface of this machine is in.
     pub(super) async fn subnet_range(&self, interface: &str) -> Result<Option<Ipv4Net>, String> {
         let Some(mac) = self.mac_of(interface).await? else { return Ok(None) };
@@ -224,4 +232,9 @@ pub async fn instance_id(within: Duration) -> Option<String> {
 pub async fn primary_public_ip() -> Option<String> {
     let metadata = has_metadata().then(Metadata::unless_disabled)??;
     metadata.get("public-ipv4").await.ok()?
+}
+
+/// This instance's primary interface, if the interface `configured` is not attached to it. `None` if that is unknown.
+pub async fn interface_instead_of(configured: &str) -> Option<String> {
+    has_metadata().then(Metadata::unless_disabled)??.interface_instead_of(configured).await
 }

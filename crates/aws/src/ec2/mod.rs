@@ -50,7 +50,7 @@ use elastic::ElasticIp;
 pub use identity::Mac;
 pub use lookup::{PrimaryInterface, primary_interfaces};
 use metadata::Metadata;
-pub use metadata::{has_metadata, instance_id, primary_public_ip};
+pub use metadata::{has_metadata, instance_id, interface_instead_of, primary_public_ip};
 use outcome::failed;
 pub use settings::{CloudStartError, KEEP_WARM_INTERVAL, Provider, Settings, check};
 use tokio::sync::{mpsc, watch};

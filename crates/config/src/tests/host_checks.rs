@@ -80,7 +80,8 @@ fn auto_knows_a_node_by_its_address() {
     // A copied machine has the hostname of before, and an address of its own.
     assert_eq!(resolve(&config, "lb-a", &[[10, 0, 0, 2]], None).as_deref(), Ok("lb-b.example"));
     let error = resolve(&config, "x", &own, Some("i-0b")).expect_err("another instance");
-    assert!(error.contains("of lb-a, but not its instance_id"), "{error}");
+    assert!(error.contains("of lb-a, but not its instance_id i-0a"), "{error}");
+    assert!(error.contains("instance i-0b"), "{error}");
 }
 
 fn in_directory(path: &Path) -> Config {

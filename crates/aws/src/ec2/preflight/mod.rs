@@ -80,9 +80,26 @@ enum Purpose {
 
 async fn run(context: &Context, purpose: Purpose) -> Vec<String> {
     let mut obstacles = Obstacles::new();
-    let problems = find_problems(context, purpose, &mut obstacles).await;
+    let mut problems = find_problems(context, purpose, &mut obstacles).await;
     context.ipv6.lock().obstacles = obstacles;
+
+    if !problems.is_empty() {
+        let cause = stale_interface(context).await;
+        problems.splice(0..0, cause);
+    }
     problems
+}
+
+/// Reports a configured interface that this machine does not have, as after the replacement of an instance.
+async fn stale_interface(context: &Context) -> Option<String> {
+    let cluster = context.cluster();
+    let configured = cluster.nodes.get(cluster.me?.index())?.network_interface_id.as_deref()?;
+    let actual = context.metadata.as_ref()?.interface_instead_of(configured).await?;
+
+    Some(sentence(&format!(
+        "this node's network_interface_id is {configured}, but this machine has {actual}: delete or correct the key \
+         on all nodes, and restart this daemon"
+    )))
 }
 
 async fn find_problems(

@@ -99,3 +99,20 @@ async fn secondary_addresses_that_move_are_hinted_at() {
     assert_eq!(hint, Some(Input::OwnershipHint { group: GroupId(1) }));
     watching.abort();
 }
+
+#[tokio::test]
+async fn a_failing_preflight_names_a_stale_interface_and_the_actual_one() {
+    let metadata = metadata(Arc::new(Mutex::new(Some(String::new())))).await;
+    let ec2 = Stub::new(|_| Reply::ProviderResponse(400, String::new())).await;
+
+    for (configured, is_stale) in [("eni-old", true), ("eni-a", false)] {
+        let mut settings = settings(&ec2.url);
+        settings.cluster.nodes[0].network_interface_id = Some(configured.to_owned());
+        let cloud = start(settings, Metadata::at(&metadata.url));
+        assert!(cloud.provider().wait_ready(10 * SECOND).await);
+
+        let problems = cloud.provider().preflight().await;
+        let expected = format!("network_interface_id is {configured}, but this machine has eni-a");
+        assert_eq!(problems[0].contains(&expected), is_stale, "{problems:?}");
+    }
+}

@@ -97,7 +97,7 @@ impl Node {
                 let at = self.shared.config.at(node);
                 format!(
                     "on {name}: `sudo systemctl start vipward`; if it is already running, check the network \
-                     path to {at}"
+                     path to {at}; if the machine is lost, see docs/replace.md"
                 )
             }
             Obstacle::Refuses(differs) => self.mismatch_remedy(&[node], *differs),
