@@ -141,7 +141,7 @@ locals {
   reserved_ips = { for name, wanted in local.wanted_ips : name => length(lookup(local.bound, name, [])) + max(0, min(2, local.ip_limits[name] - wanted - 1)) }
 
   # For which processor the package is, where its name says it.
-  package_architecture = try(regex("_(amd64|arm64)\\.deb$", local.package.url)[0], null)
+  package_architecture = try(regex("_(amd64|arm64)\\.deb$", local.enforced_package.url)[0], null)
 
   problems = concat(
     length(data.aws_instances.running["all"].ids) == 0 || local.turning < 2 ? [] : [
@@ -257,5 +257,12 @@ check "subnets" {
   assert {
     condition     = length(local.elsewhere) == 0
     error_message = "Changing subnet_id does not move ${join(" and ", local.elsewhere)}, because a move requires a new instance with a different IP address. Replace one node at a time, and run vipward-configure on the other nodes after each replacement: terraform apply -replace='module.vipward.aws_network_interface.node[\"${try(local.elsewhere[0], "")}\"]'"
+  }
+}
+
+check "package" {
+  assert {
+    condition     = local.package != null || var.preinstalled
+    error_message = "This plan installs no vipward package, so a node whose image lacks vipward will never join the cluster. Set package, or use a released module. If the image and all existing nodes have vipward, set preinstalled = true."
   }
 }

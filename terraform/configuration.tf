@@ -55,7 +55,8 @@ resource "aws_ssm_parameter" "configuration" {
   value = base64gzip(jsonencode({
     configuration      = local.configuration
     kernel_addresses   = local.kernel_addresses
-    package            = local.package == null ? null : { url = local.package.url, sha256 = local.package.sha256 }
+    package            = local.enforced_package == null ? null : { url = local.enforced_package.url, sha256 = local.enforced_package.sha256 }
+    default_packages   = local.released
     secondary_ip_nodes = local.secondary_ip_nodes
   }))
   tier = "Intelligent-Tiering"

@@ -120,9 +120,12 @@ resource "aws_instance" "node" {
 }
 
 locals {
-  # The module of a release brings packages.json, which names that release's packages by processor. An image of yours has vipward already.
-  released = try(jsondecode(file("${path.module}/packages.json")), {})
-  package  = var.package != null || var.ami_id != null || length(var.nodes) == 0 ? var.package : try(merge(local.released[values(local.architectures)[0]], { kms_key_arn = null }), null)
+  # A released module has packages.json, which names that release's package for each architecture.
+  released = { for architecture, package in try(jsondecode(file("${path.module}/packages.json")), {}) : architecture => package if !(var.preinstalled && local.may_have_vipward) }
+  package  = var.package != null ? var.package : try(merge(local.released[try(values(local.architectures)[0], "amd64")], { kms_key_arn = null }), null)
+  # Only a node can tell whether its image has vipward. If it does, the release's package must not replace it.
+  may_have_vipward = var.ami_id != null || length(var.nodes) == 0
+  enforced_package = local.may_have_vipward ? var.package : local.package
 
   # The witness has the processor of the balancers, so that one package serves all. Accounts on the Free plan cannot launch nano types.
   arm            = [for name, type in data.aws_ec2_instance_type.node : name if contains(type.supported_architectures, "arm64")]
@@ -136,13 +139,20 @@ locals {
     configuration = local.configuration_parameter
     key           = local.key_parameter
   }))
-  # Without docstrings and comments, to leave room for `setup`.
-  compact_bootstrap = replace(replace(local.bootstrap, "/(?ms)^( *)\"{3}[A-Z].*?\"{3}$/", "$${1}pass"), "/(?m)^ *# .*\\n/", "")
+  bootstraps = {
+    full           = local.bootstrap
+    without_repair = replace(local.bootstrap, "/(?m)^# --- automatic repair(?s:.*?)^# ---.*$|^.*_pull_access\\(.*$/", "")
+  }
+  # Without docstrings, comments and blank lines, and indented with tabs, to leave room for `setup`.
+  compact_bootstraps = {
+    for kind, text in local.bootstraps :
+    kind => replace(replace(replace(text, "/(?ms)^( *)\"{3}[A-Z].*?\"{3}$/", "$${1}pass"), "/(?m)^ *(# .*)?\\n|  # .*$/", ""), "    ", "\t")
+  }
 
   bare_user_data = templatefile("${path.module}/templates/user-data.sh.tftpl", { bootstrap = local.bootstrap, setup = [], first_boot = false, login = false, tools = true })
   user_data = {
     for name, node in var.nodes : name => templatefile("${path.module}/templates/user-data.sh.tftpl", {
-      bootstrap  = local.compact_bootstrap
+      bootstrap  = local.compact_bootstraps.full
       first_boot = true
       login      = var.session_manager
       tools      = node.role == "balancer"
@@ -151,6 +161,14 @@ locals {
   }
 
   # EC2 takes 16384 bytes, which are so many characters in base64 without padding. cloud-init unpacks what is longer.
-  most_user_data   = 21846
-  packed_user_data = { for name, text in local.user_data : name => length(base64encode(text)) <= local.most_user_data ? base64encode(text) : base64gzip(text) }
+  most_user_data = 21846
+  full_user_data = { for name, text in local.user_data : name => length(base64encode(text)) <= local.most_user_data ? base64encode(text) : base64gzip(text) }
+
+  # A long `setup` that release 0.2.0 accepted may fit only without the code for automatic repair.
+  uses_repair = can(regex("[\"']pull[\"']", var.configuration))
+  packed_user_data = {
+    for name, full in local.full_user_data : name => length(trim(full, "=")) <= local.most_user_data || local.uses_repair ? full : base64gzip(
+      replace(local.user_data[name], local.compact_bootstraps.full, local.compact_bootstraps.without_repair)
+    )
+  }
 }

@@ -244,6 +244,13 @@ variable "package" {
   }
 }
 
+variable "preinstalled" {
+  description = "Confirms that the image in `ami_id` and all existing nodes have vipward. The plan then does not warn of a missing `package`, and a released module does not install its own."
+  type        = bool
+  default     = false
+  nullable    = false
+}
+
 variable "configuration" {
   description = "Additional vipward.toml text, such as `[timing]`, `[cloud]` (except `provider` and `region`), `[[checks]]`, `[hooks]` and `[[lvs.services]]`. Unknown keys fail the plan; `vipward check` validates the rest before a node loads it."
   type        = string

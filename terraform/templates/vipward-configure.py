@@ -19,6 +19,7 @@ import json
 import os
 import pwd
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -47,9 +48,6 @@ CAPABILITIES = """# Made by vipward-configure: this node's kernel gets addresses
 AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW
 CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
 """
-PULL_UNIT = "/etc/systemd/system/vipward.service.d/pull.conf"
-PULL_HEADER = "# Made by vipward-configure for automatic repair.\n"
-PULL_CAPABILITIES = "CAP_DAC_OVERRIDE CAP_DAC_READ_SEARCH CAP_CHOWN CAP_FOWNER"
 
 
 class NotYet(Exception):
@@ -175,14 +173,17 @@ def unpack(content):
         run("apt-get", "install", "-yq", "--no-install-recommends", "--allow-downgrades", "-o", "DPkg::Lock::Timeout=300", fresh)
 
 
+def architecture() -> str:
+    return subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+
+
 def login():
     """Lets people in by Session Manager."""
     units = subprocess.run(["systemctl", "list-unit-files", "--no-legend", "*amazon-ssm-agent*"], stdout=subprocess.PIPE, check=False).stdout
     if units:
         return
-    architecture = subprocess.run(["dpkg", "--print-architecture"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
     region = SETTINGS["region"]
-    url = f"https://s3.{region}.{SETTINGS['dns_suffix']}/amazon-ssm-{region}/latest/debian_{architecture}/amazon-ssm-agent.deb"
+    url = f"https://s3.{region}.{SETTINGS['dns_suffix']}/amazon-ssm-{region}/latest/debian_{architecture()}/amazon-ssm-agent.deb"
     # Whoever has no way there has to have the agent in the image, and waits for nothing.
     unpack(patiently("Session Manager's agent", lambda: ask(urllib.request.Request(url)), patience=0))
     run("systemctl", "enable", "--now", "--quiet", "amazon-ssm-agent")
@@ -214,6 +215,16 @@ def install(package):
             os.remove(f"{PACKAGES}/{other}")
     say(f"installed {url}")
     return True
+
+
+def default_package(packages: dict[str, dict[str, str]]) -> "dict[str, str] | None":
+    """The release's package, unless vipward was installed by other means."""
+    is_installed = shutil.which("vipward")
+    if packages and shutil.which("apt-get") and (os.path.exists(PACKAGES) or not is_installed):
+        return packages[architecture()]
+    if not is_installed:
+        sys.exit("vipward-configure: vipward is not installed: install it, or on Debian and Ubuntu, set the module's `package`")
+    return None
 
 
 def belong(descriptor, mode, owner):
@@ -267,6 +278,22 @@ def has_address(ips: list[str]) -> bool:
     return any(address.get("local") in ips for link in links for address in link["addr_info"])
 
 
+def disable_network_refresh(ips: list[str]) -> None:
+    """After a secondary address moves, Amazon Linux's refresh reloads systemd-networkd, which briefly drops the primary address."""
+    if not os.path.exists("/usr/lib/systemd/system/refresh-policy-routes@.timer"):
+        return
+    if has_address(ips):
+        # The same drop-in as config/ec2-net-utils.conf.
+        write("/etc/systemd/system/refresh-policy-routes@.service.d/vipward.conf", f"[Unit]\nConditionPathExists=!{CONFIGURATION}\n".encode(), 0o644)
+
+
+# --- automatic repair: instances.tf may omit this section, and the calls to it ----------------------
+
+PULL_UNIT = "/etc/systemd/system/vipward.service.d/pull.conf"
+PULL_HEADER = "# Made by vipward-configure for automatic repair.\n"
+PULL_CAPABILITIES = "CAP_DAC_OVERRIDE CAP_DAC_READ_SEARCH CAP_CHOWN CAP_FOWNER"
+
+
 def pulled_patterns(configuration: str) -> list[str]:
     """The patterns of the files that this node repairs with `repair = "pull"`. A witness has none."""
     if "pull" not in configuration:
@@ -297,13 +324,13 @@ def set_pull_access(patterns: list[str]) -> bool:
     return write(PULL_UNIT, f"{PULL_HEADER}[Service]\nUser=root\n{access}\n".encode(), 0o644)
 
 
-def disable_network_refresh(ips: list[str]) -> None:
-    """After a secondary address moves, Amazon Linux's refresh reloads systemd-networkd, which briefly drops the primary address."""
-    if not os.path.exists("/usr/lib/systemd/system/refresh-policy-routes@.timer"):
-        return
-    if has_address(ips):
-        # The same drop-in as config/ec2-net-utils.conf.
-        write("/etc/systemd/system/refresh-policy-routes@.service.d/vipward.conf", f"[Unit]\nConditionPathExists=!{CONFIGURATION}\n".encode(), 0o644)
+def renew_pull_access(step: str) -> None:
+    """The sandbox makes only those directories writable that existed when the daemon started, and a retried setup creates them later."""
+    if step.endswith("setup") and os.path.exists(PULL_UNIT):
+        subprocess.run(["systemctl", "try-restart", "vipward"], check=False)
+
+
+# --- the steps ------------------------------------------------------------------------------------
 
 
 def run_steps(skip: str = "") -> bool:
@@ -320,6 +347,7 @@ def run_steps(skip: str = "") -> bool:
             subprocess.run(["dpkg", "--configure", "-a"], stdin=subprocess.DEVNULL, check=False)
         if subprocess.run(["bash", step], stdin=subprocess.DEVNULL, cwd="/", env={**os.environ, "VIPWARD_BOOT_STEP": step}, check=False).returncode == 0:
             remove(step)
+            renew_pull_access(step)
         else:
             failure = f"the boot step {step} failed; `sudo vipward-configure` tries again"
             say(failure)
@@ -338,7 +366,8 @@ def remove(path: str) -> None:
 
 def configure():
     wanted, key = patiently("the configuration", parameters)
-    upgraded = wanted["package"] and install(wanted["package"])
+    package = wanted["package"] or default_package(wanted.get("default_packages", {}))
+    upgraded = package and install(package)
     check(wanted["configuration"])
     disable_network_refresh(wanted.get("secondary_ip_nodes", []))
     granted = set_capabilities(wanted["kernel_addresses"])

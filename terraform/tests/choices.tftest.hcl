@@ -13,6 +13,7 @@ variables {
   name          = "web"
   key_parameter = "/given"
   ami_id        = "ami-0abc"
+  preinstalled  = true
   nodes = {
     lb-a    = { subnet_id = "subnet-a" }
     lb-b    = { subnet_id = "subnet-b" }

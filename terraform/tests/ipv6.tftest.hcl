@@ -13,6 +13,7 @@ variables {
   name                = "web"
   key_parameter       = "/given"
   ami_id              = "ami-0abc"
+  preinstalled        = true
   ipv6                = true
   accept_loss_of_zone = true
   nodes = {

@@ -14,6 +14,7 @@ variables {
   name          = "web"
   key_parameter = "/given"
   ami_id        = "ami-0abc"
+  preinstalled  = true
   api_access    = "endpoint"
   nodes = {
     lb-a    = { subnet_id = "subnet-a" }

@@ -13,6 +13,7 @@ variables {
   name          = "web"
   key_parameter = "/given"
   ami_id        = "ami-0abc"
+  preinstalled  = true
   nodes = {
     lb-a    = { subnet_id = "subnet-a" }
     lb-b    = { subnet_id = "subnet-b" }
@@ -417,4 +418,12 @@ run "an_unknown_key_in_the_configuration_of_a_group" {
     groups = { web = { priority = { lb-a = 200, lb-b = 100 }, configuration = "prob.interval = \"5s\"" } }
   }
   expect_failures = [terraform_data.first]
+}
+
+run "a_plan_without_any_package_warns" {
+  command = plan
+  variables {
+    preinstalled = false
+  }
+  expect_failures = [check.package]
 }

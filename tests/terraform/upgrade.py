@@ -7,7 +7,9 @@
 Requires the git history. The last line is "N passed, N failed, 0 skipped".
 """
 
+import ast
 import base64
+import gzip
 import hashlib
 import json
 import re
@@ -22,14 +24,18 @@ from typing import Any
 apply = SimpleNamespace(**runpy.run_path(str(Path(__file__).with_name("apply")), run_name="apply"))
 judged, must = apply.judged, apply.must
 
-COMMITS = ["dbf1fc0", "970e6c9e"]
-# lb-a's user data is plain text. This script makes lb-b's compressed, and almost as large as EC2 allows.
-LONG_SETUP = "\n".join(f"echo {hashlib.sha256(str(number).encode()).hexdigest()}" for number in range(255))
-NODES = {
-    "lb-a": {"subnet_id": "${var.subnet_ids[0]}"},
-    "lb-b": {"subnet_id": "${var.subnet_ids[1]}", "setup": LONG_SETUP},
-    "witness": {"subnet_id": "${var.subnet_ids[2]}", "role": "witness"},
-}
+COMMITS = ["41a9ede", "dbf1fc0", "970e6c9e"]
+
+
+def nodes(commit: str) -> dict[str, dict[str, str]]:
+    """lb-a's user data is plain text. lb-b's is compressed, and almost as large as EC2 allows."""
+    lines = 255 if commit in COMMITS[1:] else 266
+    setup = "\n".join(f"echo {hashlib.sha256(str(number).encode()).hexdigest()}" for number in range(lines))
+    return {
+        "lb-a": {"subnet_id": "${var.subnet_ids[0]}"},
+        "lb-b": {"subnet_id": "${var.subnet_ids[1]}", "setup": setup},
+        "witness": {"subnet_id": "${var.subnet_ids[2]}", "role": "witness"},
+    }
 
 
 def instances(world: Any) -> dict[str, tuple[str, str, bytes]]:
@@ -50,7 +56,7 @@ def upgrade(commit: str, terraform: Any) -> None:
     subprocess.run(["tar", "-x", "-C", module], input=subprocess.check_output(["git", "archive", f"{commit}:terraform"], cwd=apply.REPOSITORY), check=True)
     root = terraform.module = module / "examples/minimal"
     (root / "localstack_override.tf").write_text(apply.OVERRIDE)
-    (root / "nodes_override.tf.json").write_text(json.dumps({"module": {"vipward": {"nodes": NODES}}}))
+    (root / "nodes_override.tf.json").write_text(json.dumps({"module": {"vipward": {"nodes": nodes(commit)}}}))
     (root / "terraform.tfvars.json").write_text(json.dumps(world.variables("minimal")))
     must(terraform, "init", "-input=false")
     must(terraform, "apply", "-input=false", "-auto-approve")
@@ -77,6 +83,10 @@ def upgrade(commit: str, terraform: Any) -> None:
     must(terraform, "apply", "-input=false", "-auto-approve", *(f'-replace=module.vipward.aws_instance.node["{name}"]' for name in ("lb-b", "witness")))
     replaced = instances(world)
     judged("a replaced witness has the default type", "" if replaced["witness"][1] == "t3.micro" else replaced["witness"][1])
+    print(f"   the largest user data had {len(compressed)} bytes, and now has {len(replaced['lb-b'][2])}")
+    script = apply.tests["boot"].heredoc(gzip.decompress(replaced["lb-b"][2]).decode(), "END_OF_VIPWARD_CONFIGURE")
+    names = {node.id for node in ast.walk(ast.parse(script)) if isinstance(node, ast.Name)}
+    judged("its script uses nothing that was omitted to save space", ", ".join(name for name in names if "pull" in name.lower()))
     retag(root, "saved")
     must(terraform, "plan", "-input=false", "-out=saved")
     must(terraform, "apply", "saved")

@@ -57,6 +57,7 @@ module "vipward" {
     }
   }
   ami_id             = var.ami_id
+  preinstalled       = true
   api_access         = "endpoint"
   security_group_ids = var.security_group_ids
 

@@ -82,6 +82,7 @@ module "vipward" {
   # Neither a director that stands by nor a web server has a way to the EC2 API by itself.
   api_access         = "endpoint"
   ami_id             = var.ami_id
+  preinstalled       = true
   security_group_ids = [aws_security_group.traffic.id]
   lvs_sync           = true
 

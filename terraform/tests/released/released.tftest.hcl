@@ -84,15 +84,15 @@ run "it_brings_its_package" {
     values = { maximum_ipv4_addresses_per_interface = 4, supported_architectures = ["arm64"] }
   }
   assert {
-    condition     = local.package.url == "https://example.com/vipward_1.0.0-1_arm64.deb"
+    condition     = local.enforced_package.url == "https://example.com/vipward_1.0.0-1_arm64.deb"
     error_message = "The package is ${jsonencode(local.package)}."
   }
 }
 
-run "an_image_has_its_own" {
+run "a_pinned_image_gets_the_package_unless_it_has_vipward" {
   command = plan
   assert {
-    condition     = local.package == null
-    error_message = "The package is ${jsonencode(local.package)}."
+    condition     = local.enforced_package == null && length(local.released) == 2
+    error_message = "The package is ${jsonencode(local.enforced_package)}, and the defaults are ${jsonencode(local.released)}."
   }
 }
