@@ -328,6 +328,21 @@ part_sync() {
     count python3 tests/sync
 }
 
+part_procedures() {
+    need_package_tools || { skip "the procedures" "required tools are missing (see above)"; return; }
+    prepared package/test || return 0
+    build_program
+    count python3 tests/procedures
+}
+
+part_terraform-recipes() {
+    prepared package/test && prepared tests/terraform/run || return 0
+    build_program
+    count tests/terraform/readme.py
+    among terraform "${parts[@]}" || count tests/terraform/run # Renders the user data.
+    count tests/procedures/healing.py
+}
+
 part_rollout() {
     need ansible-playbook ansible-core openssh-client || { skip "the playbook" "Ansible is missing (see above)"; return; }
     prepared package/test || return 0

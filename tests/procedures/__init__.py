@@ -1,0 +1,1 @@
+"""Executes the manual's procedures as they are written."""
