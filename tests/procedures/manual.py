@@ -78,7 +78,7 @@ def lost_requests(samples: list[Sample]) -> list[Sample]:
 
 
 @contextlib.contextmanager
-def without_loss(vip: str, server: str) -> Iterator[Client]:
+def without_loss(vip: str, server: str, *, is_seamless: bool = True) -> Iterator[Client]:
     """Waits until `server` serves, and then requires a response to every request during the block."""
     client = Client(CLIENT, vip, REQUEST_INTERVAL)
     try:
@@ -88,5 +88,6 @@ def without_loss(vip: str, server: str) -> Iterator[Client]:
     finally:
         client.stop()
 
-    lost = lost_requests(client.samples(started))
+    samples = client.samples(started)
+    lost = [it for it in samples if not it.server] if is_seamless else lost_requests(samples)
     require(not lost, f"{len(lost)} requests were lost between {started:.1f} and {time.monotonic():.1f}: {lost[:5]}")

@@ -72,7 +72,7 @@ def migrate(image: str, *, kind: str, has_witness: bool) -> None:
         for machine in nodes.values():
             boot(machine)
 
-        with without_loss(vip, "lb-a") as client:
+        with without_loss(vip, "lb-a", is_seamless=is_ec2) as client:
             started = time.monotonic()
             follow_guide(operator, cloud if is_ec2 else None)
             require(any(it.server == "lb-b" for it in client.samples(started)), "the standby never served")
@@ -82,7 +82,7 @@ def migrate(image: str, *, kind: str, has_witness: bool) -> None:
         machine.shell("pgrep keepalived", succeeds=False)
 
     samples = client.samples(started)
-    print(f"no edit and {operator.count} commands; {len(samples)} requests, {sum(not it.server for it in samples)} cut by the test of the standby")
+    print(f"{int(is_ec2)} edit and {operator.count} commands; {len(samples)} requests, {sum(not it.server for it in samples)} cut by the test of the standby")
 
 
 def install_keepalived(machine: Machine, peer: Machine, kind: str, cloud: Cloud) -> str:
@@ -112,7 +112,9 @@ def follow_guide(operator: Operator, cloud: Cloud | None) -> None:
 
         print(f"at {time.monotonic():.1f}")
         outputs = operator.follow(command, place or "lb-a")
-        if "--prerequisites" in command and cloud:
+        if "vipward import" in command and cloud:
+            operator.nodes["lb-a"].shell(r"sed -i '/^\[\[groups/a seamless = true' /srv/vipward.toml")
+        elif "--prerequisites" in command and cloud:
             operator.follow(re.findall(r"vipward check .*--iam-policy.*", outputs[0])[0], place)
             policy = json.loads(operator.nodes[place].read("srv/iam-policy.json"))
             deny(cloud, EC2_ACTIONS - {action.removeprefix("ec2:") for it in policy["Statement"] for action in it["Action"]})
