@@ -4,6 +4,7 @@
 //! `maxconn` stops accepting connections, including those of a check. A failover would only break its connections, and
 //! overload the backends that the limit protects.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +21,15 @@ use super::CheckError;
 
 /// An HAProxy that accepts no connections, and handles no event for this long, counts as frozen.
 const MAX_INACTIVITY: Duration = Duration::from_secs(5);
+/// An idle thread wakes at least once a minute. A blocked one keeps its connections, so HAProxy could stay full forever.
+const MAX_THREAD_INACTIVITY: Duration = Duration::from_secs(65);
 const OBSERVATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reviews the results of one check.
 #[derive(Default)]
 pub(super) struct Review {
-    /// While the check times out, the last activity and when it was first seen.
-    activity: Option<(Activity, Instant)>,
+    /// While the check times out, each thread's last number of waits and when that was first seen.
+    activity: BTreeMap<u32, (u64, Instant)>,
     /// A running observation holds a clone, so that a hanging one occupies only one thread.
     observing: Arc<()>,
 }
@@ -52,18 +55,18 @@ impl Review {
         };
         let may_be_excused = check.effect == CheckEffect::Fatal && balancer.proxy == Proxy::Haproxy;
         let Some(address) = unresponsive.filter(|_| may_be_excused) else {
-            self.activity = None;
+            self.activity.clear();
             return result;
         };
 
         let Some(activity) = self.observe(balancer, address).await else { return result };
-        if self.activity.is_none() {
+        if self.activity.is_empty() {
             tracing::warn!(
                 check = check.name,
                 "HAProxy is not accepting connections, probably because of maxconn; the check passes while HAProxy is active"
             );
         }
-        if self.is_recent(activity) { Ok(()) } else { result }
+        if self.is_recent(activity, Instant::now()) { Ok(()) } else { result }
     }
 
     /// The load balancer's activity, if connections are waiting at its listener for `address`.
@@ -85,10 +88,15 @@ impl Review {
         timeout(OBSERVATION_TIMEOUT, observation).await.ok()?.ok()?
     }
 
-    fn is_recent(&mut self, activity: Activity) -> bool {
-        self.activity.take_if(|(known, _)| *known != activity);
-        let (_, since) = self.activity.get_or_insert((activity, Instant::now()));
-        since.elapsed() < MAX_INACTIVITY
+    fn is_recent(&mut self, activity: Activity, now: Instant) -> bool {
+        let previous = std::mem::take(&mut self.activity);
+        for (thread, waits) in activity {
+            let unchanged = previous.get(&thread).filter(|(known, _)| *known == waits);
+            self.activity.insert(thread, unchanged.copied().unwrap_or((waits, now)));
+        }
+
+        let pauses = || self.activity.values().map(|(_, since)| now.duration_since(*since));
+        pauses().any(|it| it < MAX_INACTIVITY) && pauses().all(|it| it < MAX_THREAD_INACTIVITY)
     }
 }
 
@@ -127,4 +135,26 @@ fn loopback_target(kind: &CheckKind) -> Option<SocketAddr> {
         | CheckKind::Interface { .. } => return None,
     };
     address.ip().is_loopback().then_some(address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first second in which a full HAProxy counts as frozen, if its threads wake with these periods.
+    fn frozen_after(periods: [u64; 2]) -> Option<u64> {
+        let (mut review, start) = (Review::default(), Instant::now());
+
+        (0..300).find(|second| {
+            let activity = (0..).zip(periods.map(|period| second / period)).collect();
+            !review.is_recent(activity, start + Duration::from_secs(*second))
+        })
+    }
+
+    #[test]
+    fn a_full_haproxy_is_frozen_if_all_threads_pause_or_one_is_blocked() {
+        assert_eq!(frozen_after([1, 60]), None);
+        assert_eq!(frozen_after([u64::MAX, u64::MAX]), Some(5));
+        assert_eq!(frozen_after([1, u64::MAX]), Some(65));
+    }
 }
