@@ -12,7 +12,6 @@ from harness.runner import isolated, judged
 
 from .differential import disadvantages, experience_in, plan_of, status_errors
 from .history import History
-from .known_failures import KnownFailure, expected_in
 from .plan import Plan, draw
 from .properties import NAMES
 from .properties.finding import Finding
@@ -30,12 +29,6 @@ class Result:
     def violations(self) -> dict[str, str]:
         """The first violation of each property."""
         return {it.name: it.violation for it in reversed(self.findings) if it.violation}
-
-    def known_failures(self) -> list[KnownFailure]:
-        return [failure for failure in expected_in(self.plan) if self.violations().keys() & set(failure.violates)]
-
-    def unexplained(self) -> set[str]:
-        return self.violations().keys() - {name for failure in self.known_failures() for name in failure.violates}
 
     def history(self) -> History:
         history: History = pickle.loads((self.logs / "history.pickle").read_bytes())
@@ -63,10 +56,8 @@ class Campaign:
         self.results.append(result)
 
         name = f"seed {seed} ({time.monotonic() - started:.0f} s): {plan}"
-        if result.unexplained():
+        if result.violations():
             judged(name, (self._reduce(result) if reduce else result).report())
-        elif result.violations():
-            print(f"   known failure of {', '.join(result.violations())}: {name}", flush=True)
         else:
             judged(name)
 
@@ -113,9 +104,6 @@ class Campaign:
         for name in NAMES:
             print(f"     {name:<13} judged in {judging[name] / len(self.results):4.0%}, violated in {violating[name]}")
 
-        for failure, count in Counter(it for result in self.results for it in result.known_failures()).most_common():
-            print(f"     known failure in {count}: {failure}")
-
     def _attempt(self, plan: Plan, directory: str, *options: str) -> Result:
         logs = self.logs / directory
         shutil.rmtree(logs, ignore_errors=True)
@@ -133,5 +121,5 @@ class Campaign:
             fewer = replace(result.plan, steps=[step for step in result.plan.steps if step is not dropped])
             if fewer.steps:
                 again = self._attempt(fewer, f"{fewer.seed}-steps-{selection(fewer)}")
-                result = again if again.unexplained() >= result.unexplained() else result
+                result = again if again.violations().keys() >= result.violations().keys() else result
         return result

@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from harness.waiting import require
 
-from .known_failures import expected_in
 from .plan import MASTER, Plan, draw
 
 # The VXLAN packets of the bridge that carry a client's TCP segments to port 80. vipward's own test of the tunnel still passes.
@@ -27,7 +26,7 @@ class Sabotage:
 
     def first_seed(self, start: int) -> int:
         plans = map(draw, itertools.count(start))
-        return next(plan.seed for plan in plans if self.is_exposed_by(plan) and not expected_in(plan))
+        return next(plan.seed for plan in plans if self.is_exposed_by(plan))
 
 
 def substitute(pattern: str, replacement: str, text: str) -> str:
