@@ -89,6 +89,14 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
         ))
     }));
 
+    let trusted: Vec<_> = files.client_trust.iter().filter(|it| !is_compared(it)).collect();
+    gaps.extend(list(&trusted).map(|paths| {
+        GapKind::Accepted.with(&format!(
+            "{name} verifies clients with {paths}, which vipward does not compare, so the nodes can trust different \
+             clients; make `consistency.files` match it on every node"
+        ))
+    }));
+
     let written: Vec<PathBuf> = files.written.iter().map(PathBuf::from).collect();
     let compared: Vec<_> = written.iter().filter(|it| it.is_file() && is_compared(it)).collect();
     gaps.extend(list(&compared).map(|paths| {

@@ -467,7 +467,11 @@ fn a_certificate_is_monitored_without_http_or_a_client_certificate() {
 
         let (output, file) = node.init(LAN);
         node.assert_has(&output, &["monitored on port 443, 8883", "on port 443 expired"]);
-        assert!(!node.check(&file).stderr.contains("HTTPS check"));
+        let warnings = node.check(&file).stderr;
+        assert!(
+            !warnings.contains("HTTPS check") && warnings.contains("verifies clients"),
+            "{warnings}"
+        );
         node.wait_for_status("8883");
         assert!(backend.accept().is_err(), "a handshake has reached the backend");
     });

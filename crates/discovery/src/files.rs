@@ -24,6 +24,8 @@ pub struct Files {
     pub includes: BTreeSet<String>,
     /// The certificates and keys that a reload loads, and directories of them.
     pub certificates: BTreeSet<PathBuf>,
+    /// The CA certificates and revocation lists among them that decide which clients may connect.
+    pub client_trust: BTreeSet<PathBuf>,
     /// The files that take effect without a reload, such as nginx's password files.
     pub referenced: BTreeSet<PathBuf>,
     /// The shell patterns of logs, sockets and state files.

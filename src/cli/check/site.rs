@@ -133,7 +133,15 @@ async fn try_probe(
     }
 
     let listeners = balancer.listeners.iter().filter(|it| it.is_tcp() && it.address.port() == port);
-    let mut listeners = listeners.filter(|it| destinations.iter().any(|ip| it.accepts(*ip)));
+    let mut listeners =
+        listeners.filter(|it| destinations.iter().any(|ip| it.accepts(*ip))).peekable();
+    if listeners.peek().is_none() && balancer.unknown.is_empty() {
+        return Some(format!(
+            "probe of group {name}: {} does not listen on port {port} of the VIP; correct its listener, or `probe.http`",
+            printable(&balancer.name)
+        ));
+    }
+
     let Some(address) = listeners.find_map(|it| site::client_address(it, &local)) else {
         return Some(format!(
             "probe of group {name}: not tested, because no known listener on port {port} is reachable without the VIP"
@@ -150,7 +158,8 @@ async fn try_probe(
             Err(_) => format!("no response within {:?}", probe.timeout),
         };
     Some(format!(
-        "probe of group {name}: fails on {address}: {why}; if the site is working, set `host` or `status` in `probe.http`"
+        "probe of group {name}: fails on {address}: {why}; if the site is working, set `host` or `status` in `probe.http`, \
+         or exempt the nodes from its access and rate limits"
     ))
 }
 

@@ -31,7 +31,7 @@ pub(super) struct ClusterArgs {
     #[arg(long)]
     pub(super) seamless: bool,
     /// Request this URL from the other nodes, to detect outages of the VIP. Recommended. Default: `/` on the first
-    /// VIP. An Elastic IP, or a port other than 80, 443, 8080 and 8443, requires the URL.
+    /// VIP. An Elastic IP, or an undiscovered port other than 80, 443, 8080 and 8443, requires the URL.
     #[arg(long, value_name = "URL")]
     #[allow(clippy::option_option, reason = "this is how clap declares an optional value")]
     pub(super) probe: Option<Option<HttpTarget>>,

@@ -79,7 +79,14 @@ impl Parser {
 
     pub(crate) fn text(&mut self, file: &Path, text: &str, reader: &mut Reader) {
         for line in text.lines() {
-            let words = syntax::words(line, &self.environment);
+            let mut words = syntax::words(line, &self.environment);
+
+            // In an address, HAProxy expands variables even without quotes.
+            if let [keyword, address, ..] = &mut words[..]
+                && keyword == "bind"
+            {
+                *address = syntax::words(&format!("\"{address}\""), &self.environment).concat();
+            }
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
 
             match words[..] {

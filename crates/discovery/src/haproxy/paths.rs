@@ -94,7 +94,11 @@ impl Paths {
             match keyword {
                 "crt" => self.certificate(base, value, reader),
                 "ca-file" | "ca-verify-file" | "crl-file" => {
-                    reader.files.certificates.insert(resolve(&base.join(&self.ca_base), value));
+                    let file = resolve(&base.join(&self.ca_base), value);
+                    if words.first() == Some(&"bind") {
+                        reader.files.client_trust.insert(file.clone());
+                    }
+                    reader.files.certificates.insert(file);
                 }
                 "ssl-dh-param-file" | "tls-ticket-keys" => {
                     reader.files.certificates.insert(resolve(base, value));

@@ -180,6 +180,10 @@ impl Parser<'_> {
         }
 
         let files = &mut self.reader.files;
+        if matches!(name, "ssl_client_certificate" | "ssl_crl") {
+            files.client_trust.insert(resolve(self.directory, path));
+        }
+
         let (set, base) = match name {
             "auth_basic_user_file" => (&mut files.referenced, self.directory),
             "js_import" | "js_include" | "modsecurity_rules_file" => {

@@ -29,7 +29,7 @@ defaults web
 defaults
   maxconn 10
 frontend a from web
-  bind ":${PORT}",quic4@:443,/run/a.sock ssl # bind :2
+  bind :${PORT},quic4@:443,/run/a.sock ssl # bind :2
   acl shop hdr(Host) -i shop.example.com
   tcp-request connection track-sc0 src table b
 listen b
