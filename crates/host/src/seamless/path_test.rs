@@ -47,15 +47,25 @@ const PORT_COUNT: u16 = 3_000;
 pub(super) const SHIFTED_PORTS: u16 = 0xfc00;
 const LOW_PORT_COUNT: u16 = 511;
 
-/// A finished test, and the real client with whose address the path was last open.
-type Finished = (Path, TestOutcome, Option<IpAddr>);
+/// A test with a real client's address counts against that client's rate limit, so it is not repeated sooner.
+const REAL_CLIENT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A path's latest test with the address of a real client.
+#[derive(Clone, Copy)]
+struct RealClientTest {
+    at: Instant,
+    /// The client, if the firewalls have admitted it.
+    admitted: Option<IpAddr>,
+}
+
+type Finished = (Path, TestOutcome, Option<RealClientTest>);
 
 /// The running tests.
 pub(super) struct PathTests {
     running: JoinSet<Finished>,
     /// The groups whose paths are tested.
     groups: BTreeSet<GroupId>,
-    admitted_clients: BTreeMap<Path, IpAddr>,
+    real_client_tests: BTreeMap<Path, RealClientTest>,
     sequence: Arc<AtomicU16>,
 }
 
@@ -66,7 +76,7 @@ impl PathTests {
         Self {
             running: JoinSet::new(),
             groups: BTreeSet::new(),
-            admitted_clients: BTreeMap::new(),
+            real_client_tests: BTreeMap::new(),
             sequence: Arc::new(first.into()),
         }
     }
@@ -81,7 +91,7 @@ impl PathTests {
         reports: &BTreeMap<NodeId, Report>,
     ) {
         let mut tests = self.testable(layout, reports);
-        self.admitted_clients.retain(|path, _| tests.contains_key(path));
+        self.real_client_tests.retain(|path, _| tests.contains_key(path));
 
         let is_tested = |it: &&GroupStatus| {
             it.role == RoleName::Master || it.bridge.may_receive && self.groups.contains(&it.group)
@@ -91,21 +101,18 @@ impl PathTests {
 
         for path in bridge.start_tests(clock::now(), tests.keys().copied().collect()) {
             let Some(test) = tests.remove(&path) else { continue };
-            let admitted = self.admitted_clients.get(&path).copied();
+            let last = self.real_client_tests.get(&path).copied();
             self.running.spawn(async move {
-                let (outcome, admitted) = test.run(admitted).await;
-                (path, outcome, admitted)
+                let (outcome, last) = test.run(last).await;
+                (path, outcome, last)
             });
         }
     }
 
     /// Waits for the end of a test; `None` if none is running. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<(Path, TestOutcome)> {
-        let (path, outcome, admitted) = self.running.join_next().await?.ok()?;
-        match admitted {
-            Some(client) => self.admitted_clients.insert(path, client),
-            None => self.admitted_clients.remove(&path),
-        };
+        let (path, outcome, last) = self.running.join_next().await?.ok()?;
+        self.real_client_tests.extend(last.map(|it| (path, it)));
         Some((path, outcome))
     }
 
@@ -154,28 +161,30 @@ struct Test {
 
 impl Test {
     /// A firewall may admit only certain sources, so the path is blocked only if a real client's address fails too.
-    /// `admitted` is the real client that has passed before. Returns the outcome, and that client for the next test.
-    async fn run(self, admitted: Option<IpAddr>) -> (TestOutcome, Option<IpAddr>) {
-        if let Some(client) = admitted {
-            let outcome = self.connect(self.with_low_port(client)).await;
-            if !matches!(outcome, TestOutcome::Blocked(_)) {
-                return (outcome, admitted);
+    async fn run(self, last: Option<RealClientTest>) -> (TestOutcome, Option<RealClientTest>) {
+        let is_blocked = |outcome| matches!(outcome, TestOutcome::Blocked(_));
+        let is_recent = last.is_some_and(|it| it.at.elapsed() < REAL_CLIENT_INTERVAL);
+
+        let client = match last.and_then(|it| it.admitted) {
+            Some(_) if is_recent => return (TestOutcome::Inconclusive, last),
+            Some(client) => client,
+            None => {
+                let outcome = self.connect(self.made_up_client()).await;
+                if is_recent || !is_blocked(outcome) {
+                    return (outcome, last);
+                }
+
+                let test = self.clone();
+                match spawn_blocking(move || test.real_client()).await {
+                    Ok(Some(client)) => client,
+                    Ok(None) | Err(_) => return (outcome, last),
+                }
             }
-        }
+        };
 
-        let outcome = self.connect(self.made_up_client()).await;
-        if !matches!(outcome, TestOutcome::Blocked(_)) {
-            return (outcome, None);
-        }
-
-        let test = self.clone();
-        if let Ok(Some(client)) = spawn_blocking(move || test.real_client()).await
-            && Some(client) != admitted
-            && self.connect(self.with_low_port(client)).await == TestOutcome::Open
-        {
-            return (TestOutcome::Open, Some(client));
-        }
-        (outcome, admitted)
+        let outcome = self.connect(self.with_low_port(client)).await;
+        let admitted = Some(client).filter(|_| !is_blocked(outcome));
+        (outcome, Some(RealClientTest { at: Instant::now(), admitted }))
     }
 
     fn next_number(&self) -> u16 {
