@@ -103,10 +103,15 @@ impl<A: BridgeContext> Served<A> {
             let has_successor =
                 status.master.is_some_and(|it| status.bridge.successors.contains(&it));
 
+            // Otherwise, its only clients are those of its own address, which no other node could serve.
+            let has_vip_clients = is_forwarded || status.bridge.may_receive;
+
             let job = Job {
                 services: Services::of(group, layout.address),
                 is_forwarded,
-                may_hang: status.bridge.is_failing && (has_successor || is_bridging(group.id)),
+                may_hang: status.bridge.is_failing
+                    && has_vip_clients
+                    && (has_successor || is_bridging(group.id)),
                 ending: self.endings.get(&group.id).map(|(_, ending)| *ending),
             };
             jobs.insert(group.id, job);
