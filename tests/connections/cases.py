@@ -106,6 +106,16 @@ def connections_survive_a_switchover_for_the_drain_time(cluster: Cluster, master
         wait_for_resets(cluster, clients, master)
 
 
+def a_drain_that_a_firewall_blocks_is_ended(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect(master)
+    master.run("nft", 'table inet fault { chain input { type filter hook input priority 0; iifname "vipward-bridge" tcp dport 80 drop; }; }')
+
+    with logging_resets(cluster, standby, "tunnel-failed"):
+        master.command("switchover", "web")
+        wait_for_resets(cluster, clients, master)
+    master.run("nft", "delete table inet fault")
+
+
 def a_former_master_closes_its_sockets_on_an_announced_vip(cluster: Cluster, *_: Node) -> None:
     master, standby = cluster.roles("lan")
     with connect(master, (ANNOUNCED_IP,))[0], logging_resets(cluster, master, "vip-moved", 1):
@@ -181,6 +191,7 @@ def turning_the_bridge_off_resets_its_connections(cluster: Cluster, master: Node
 CASES = (
     bridged_connections_last_until_the_standby_is_in_maintenance,
     connections_survive_a_switchover_for_the_drain_time,
+    a_drain_that_a_firewall_blocks_is_ended,
     a_former_master_closes_its_sockets_on_an_announced_vip,
     clients_are_released_from_a_hung_load_balancer,
     a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload,

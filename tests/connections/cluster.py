@@ -20,7 +20,7 @@ from .network import ANNOUNCED_IP, CLOUD_VIPS, NUMBERS, SECONDARY_IP, SECONDARY_
 
 KEY = Path("/run/key")
 BACKEND = (ROUTER, 8000)
-DRAIN_SECONDS = 5
+DRAIN_SECONDS = 10
 ENVIRONMENT = ["AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=test", "AWS_SECRET_ACCESS_KEY=test", "VIPWARD_REALTIME=off"]
 # Loading all root certificates takes very long on an emulated CPU.
 ENVIRONMENT += [f"SSL_CERT_FILE={min(Path('/etc/ssl/certs').glob('*.pem'))}"]

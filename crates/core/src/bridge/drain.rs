@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Action;
 use super::peer::Tunnel;
+use super::{Action, Blockage};
 use crate::protocol::types::{NodeId, Timestamp};
 
 /// How long a new TCP connection may take to be established and appear in a peer's connection count.
@@ -27,6 +27,8 @@ pub struct Drain {
     is_empty: bool,
     has_tunnel_worked: bool,
     is_tunnel_broken: bool,
+    /// Whether a firewall has kept the packets of some connections from passing since the move.
+    is_blocked: bool,
 }
 
 /// Open connections that this node has stopped forwarding.
@@ -36,7 +38,7 @@ pub struct Cut {
     pub peer: NodeId,
     /// The number of connections that the peer last reported.
     pub connections: u32,
-    /// Whether the tunnel failed. Otherwise the `drain` time is over.
+    /// Whether the tunnel failed or was blocked. Otherwise the `drain` time is over.
     pub is_tunnel_broken: bool,
 }
 
@@ -83,6 +85,25 @@ impl Drains {
         }
     }
 
+    /// Judges the peer's connections on a blocked path. A stateful firewall still admits their packets, which shows in
+    /// `silent_for`, the time since any of them last received one.
+    pub(super) fn on_blocked_connections(
+        &mut self,
+        peer: NodeId,
+        blockage: Blockage,
+        asked_at: Timestamp,
+        silent_for: Duration,
+    ) {
+        let Some(drain) = self.open.get_mut(&peer).filter(|it| it.follows_move) else { return };
+        let since_move = asked_at.since(drain.restarted_at);
+
+        let would_hang = match blockage {
+            Blockage::OutputToTunnel | Blockage::PeerInput => silent_for >= since_move,
+            Blockage::PeerOutput | Blockage::OutputToClient => true,
+        };
+        drain.is_blocked |= would_hang && since_move >= HANDSHAKE_PERIOD;
+    }
+
     pub(super) fn retain(&mut self, peers: &[NodeId]) {
         self.open.retain(|node, _| peers.contains(node));
         self.notices.retain(|node, _| peers.contains(node));
@@ -109,10 +130,10 @@ impl Drains {
         };
         drain.until = drain.deadline(conditions);
         drain.has_tunnel_worked |= conditions.tunnel == Tunnel::Working;
-        drain.is_tunnel_broken = is_tunnel_broken;
+        drain.is_tunnel_broken = is_tunnel_broken || drain.is_blocked;
 
         let has_expired = drain.until.is_some_and(|until| until <= now);
-        if !is_tunnel_broken && !has_expired && !drain.is_empty {
+        if !drain.is_tunnel_broken && !has_expired && !drain.is_empty {
             return Action::Renew;
         }
 
@@ -153,6 +174,7 @@ impl Drain {
     fn restart(&mut self, now: Timestamp, conditions: &Conditions) {
         self.restarted_at = now;
         self.is_empty = false;
+        self.is_blocked = false;
 
         if conditions.is_standby {
             self.follows_move = true;

@@ -199,6 +199,15 @@ impl Bridge {
         }
     }
 
+    /// Records that the peer has connections at the end of `path`, none of which has received a packet for `silent_for`.
+    pub fn on_connections(&mut self, path: Path, asked_at: Timestamp, silent_for: Duration) {
+        if let PathState::Blocked(blockage) = self.path_state(path)
+            && let Some(group) = self.groups.get_mut(&path.group)
+        {
+            group.drains.on_blocked_connections(path.peer, blockage, asked_at, silent_for);
+        }
+    }
+
     /// The state of a path. One that cannot be tested, such as that to an earlier release, is usable.
     #[must_use]
     pub fn path_state(&self, path: Path) -> PathState {

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use vipward_core::bridge::{Action, Bridge, Cut, PeerProblem, Plan, RENEW_INTERVAL, Report};
+use vipward_core::bridge::{
+    Action, Blockage, Bridge, Cut, Path, PeerProblem, Plan, RENEW_INTERVAL, Report, TestOutcome,
+};
 use vipward_core::*;
 
 use crate::fixture::*;
@@ -322,4 +324,30 @@ fn bridge_status_shows_new_vip_owner_after_failover() {
     net.kill(A);
     net.run(H * 10);
     assert_eq!(flags(view(&net, B)), (true, true, true, vec![]));
+}
+
+#[test]
+fn drain_on_blocked_path_continues_only_if_its_packets_pass() {
+    let path = Path { group: GROUP, peer: B, vip: 1, port: 80 };
+
+    for (outcome, silent_seconds, holds) in [
+        (TestOutcome::Open, 20, Renew),
+        (TestOutcome::Blocked(Blockage::PeerInput), 1, Renew),
+        (TestOutcome::Blocked(Blockage::PeerInput), 20, Remove),
+        (TestOutcome::Blocked(Blockage::PeerOutput), 1, Remove),
+    ] {
+        let mut bench = Bench::after_move();
+        bench.pass(10);
+        for _ in 0..3 {
+            bench.bridge.start_tests(bench.now, [path].into());
+            bench.bridge.on_test_ended(bench.now, path, outcome);
+        }
+
+        bench.bridge.on_connections(path, bench.now, Duration::from_secs(silent_seconds));
+        assert_eq!(
+            bench.plan().peers[&B].holds,
+            holds,
+            "{outcome:?}, silent for {silent_seconds} s"
+        );
+    }
 }

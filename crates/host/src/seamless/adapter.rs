@@ -276,11 +276,26 @@ impl<A: BridgeContext> Adapter<A> {
         };
         self.bridge.on_report(peer, asked_at, report.as_ref().map(summarize));
         let Some(report) = report else { return };
+        self.note_connections(peer, asked_at, &report);
         self.served.on_report(&self.settings, &self.groups, peer, &report);
         if self.reports.get(&peer).and_then(|it| it.endpoint) != report.endpoint {
             self.repair_at = Timestamp::default();
         }
         self.reports.insert(peer, report);
+    }
+
+    fn note_connections(&mut self, peer: NodeId, asked_at: Timestamp, report: &Report) {
+        for group in &self.settings.groups {
+            let silences = report.groups.get(&group.name).into_iter().flat_map(|it| &it.silent_ms);
+
+            for (service, millis) in silences {
+                let Some(vip) = group.vips.iter().find(|it| it.alias == service.ip()) else {
+                    continue;
+                };
+                let path = group.path(peer, vip, service.port());
+                self.bridge.on_connections(path, asked_at, Duration::from_millis((*millis).into()));
+            }
+        }
     }
 
     /// Passes on the returned probes and the bridged connections.

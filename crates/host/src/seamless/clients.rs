@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use vipward_core::GroupId;
 use vipward_sys::sock_diag::{Connection, SockDiag, TcpState};
@@ -43,15 +44,35 @@ pub(super) fn is_open(connection: &Connection) -> bool {
     [TcpState::Established, TcpState::CloseWait].contains(&connection.state)
 }
 
-/// The number of each group's client connections that end on this host. Blocks.
-pub(super) fn count(layout: &Layout) -> io::Result<BTreeMap<GroupId, u32>> {
+/// The client connections of one group that end on this host.
+#[derive(Default)]
+pub(super) struct Census {
+    pub(super) connections: u32,
+    /// For each local service with connections, the time since any of them last received a packet.
+    pub(super) silences: BTreeMap<SocketAddr, Duration>,
+}
+
+impl Census {
+    fn of(services: &Services, clients: &[Connection]) -> Self {
+        let mut census = Self::default();
+        for client in clients.iter().filter(|it| services.serves(it)) {
+            census.connections = census.connections.saturating_add(1);
+
+            let silence = census.silences.entry(client.local).or_insert(Duration::MAX);
+            *silence = client.silent_for.min(*silence);
+        }
+        census
+    }
+}
+
+/// Counts each group's client connections. Blocks.
+pub(super) fn count(layout: &Layout) -> io::Result<BTreeMap<GroupId, Census>> {
     let groups = layout.settings.groups.iter();
     let groups: Vec<_> = groups.map(|it| (it.id, Services::of(it, layout.address))).collect();
     let is_client = |it: &Connection| groups.iter().any(|(_, services)| services.serves(it));
     let clients = SockDiag::open()?.connections(is_client)?;
 
-    let count = |services: &Services| clients.iter().map(|it| u32::from(services.serves(it))).sum();
-    Ok(groups.iter().map(|(id, services)| (*id, count(services))).collect())
+    Ok(groups.iter().map(|(id, services)| (*id, Census::of(services, &clients))).collect())
 }
 
 fn is_private(ip: IpAddr) -> bool {

@@ -82,10 +82,21 @@ impl Handle {
             let bridged =
                 group.services(layout.address).filter(|(_, it)| layout.services.contains(it));
             let services = bridged.map(|(vip, it)| SocketAddr::new(vip.alias, it.port())).collect();
-            let connections = connections.get(&group.id).copied();
+
+            let census = connections.get(&group.id);
+            let connections = census.map(|it| it.connections);
+            let silences = group.services(layout.address).filter_map(|(vip, service)| {
+                let millis = census?.silences.get(&service)?.as_millis().try_into().ok()?;
+                Some((SocketAddr::new(vip.alias, service.port()), millis))
+            });
+            let silent_ms = silences.collect();
+
             let forwarding =
                 self.published.borrow().forwarding.get(&group.id).map(|it| it.report(clock::now()));
-            groups.insert(group.name.clone(), GroupReport { services, connections, forwarding });
+            groups.insert(
+                group.name.clone(),
+                GroupReport { services, connections, silent_ms, forwarding },
+            );
         }
         let endpoint = Some((endpoint.address, endpoint.mtu));
         Some(Report { endpoint, groups, problem, answers_tests: true }.encode())
@@ -100,9 +111,9 @@ impl Handle {
             let turn = Arc::clone(&self.counting).lock_owned().await;
             let connections = count_connections(&layout, turn).await;
             let waited = clock::now().since(requested_at);
-            let is_awaited = |(group, count): (&GroupId, &u32)| {
+            let is_awaited = |(group, census): (&GroupId, &clients::Census)| {
                 let timeouts = self.published.borrow().stop_timeouts.get(group).copied();
-                *count > 0
+                census.connections > 0
                     && timeouts.is_some_and(|it| waited < it[usize::from(is_system_shutdown)])
             };
             if !connections.iter().any(is_awaited) {
@@ -117,7 +128,7 @@ impl Handle {
 async fn count_connections(
     layout: &Arc<Layout>,
     turn: OwnedMutexGuard<()>,
-) -> BTreeMap<GroupId, u32> {
+) -> BTreeMap<GroupId, clients::Census> {
     let layout = Arc::clone(layout);
     let counted = tokio::task::spawn_blocking(move || {
         let _turn = turn;

@@ -106,7 +106,7 @@ fn describe_blockage(blockage: Blockage, me: &str, peer: &str, ports: &str, vips
 
     format!(
         "the firewall of {node} blocks {packets} port {ports} of {vips}; add {rule} \
-         (for ufw, firewalld and ports that only some clients may use, see docs/seamless.md#host-firewalls)"
+         (for ufw, firewalld, prerouting rules and ports that only some clients may use, see docs/seamless.md#host-firewalls)"
     )
 }
 

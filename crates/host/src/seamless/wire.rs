@@ -31,6 +31,9 @@ pub(super) struct GroupReport {
     pub(super) services: BTreeSet<SocketAddr>,
     /// The number of client connections that end on the node, if that was requested.
     pub(super) connections: Option<u32>,
+    /// For each service with such connections, the milliseconds since any of them last received a packet.
+    #[serde(default)]
+    pub(super) silent_ms: BTreeMap<SocketAddr, u32>,
     /// The peers whose connections the node forwards. Earlier releases omit it.
     pub(super) forwarding: Option<ForwardingReport>,
 }
