@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 
 use vipward_config::{Address, Config};
-use vipward_sys::netlink::{Netlink, is_permission_denied};
+use vipward_sys::netlink::{BRIDGE_TUNNEL, Netlink, is_permission_denied};
 
 use crate::kernel::{LeftoverTables, forget_addresses, recorded_addresses};
 use crate::nftables::Family;
@@ -103,7 +103,10 @@ pub async fn cloud_addresses(config: &Config) -> Result<Vec<(IpAddr, String)>, C
     let mut added = netlink.added_addresses(false).await?;
     added.retain(|it| permanent.contains(&it.ip));
 
-    let links = netlink.snapshot().await?.links;
+    // The copy of a VIP on the tunnel receives no traffic from the cloud.
+    let mut links = netlink.snapshot().await?.links;
+    links.retain(|it| it.name != BRIDGE_TUNNEL);
+
     let name = |index| links.iter().find(|it| it.index == index).map(|it| it.name.clone());
     Ok(added.iter().filter_map(|it| Some((it.ip, name(it.link)?))).collect())
 }

@@ -30,7 +30,7 @@ impl Prerequisites<'_> {
                 self.put_policy(policy_file),
             ),
             (
-                "Disable the source/destination check, and create the routes that are missing (docs/addresses.md, Routes)",
+                "Disable the source/destination check, and create the routes that are missing (docs/addresses.md, Routes; docs/lvs.md for LVS)",
                 self.create_routes(),
             ),
             (
@@ -115,7 +115,13 @@ impl Prerequisites<'_> {
         let disable_check = |node| {
             self.on_interface("modify-network-interface-attribute", node, "--no-source-dest-check")
         };
-        let mut commands: Vec<String> = self.owners(is_route).map(disable_check).collect();
+
+        // An LVS director forwards its clients' packets, whatever the kind of its VIP.
+        let is_forwarded: fn(&Address) -> bool = match self.config.lvs {
+            Some(_) => |it| is_route(it) || is_on_interface(it),
+            None => is_route,
+        };
+        let mut commands: Vec<String> = self.owners(is_forwarded).map(disable_check).collect();
 
         for group in self.ec2_groups() {
             let ranked = self.config.nodes.iter().zip(&group.priorities);

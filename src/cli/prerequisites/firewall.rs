@@ -61,6 +61,11 @@ impl Prerequisites<'_> {
             rules.push("Your service's ports from clients to the load balancers".to_owned());
         }
 
+        if self.config.groups.iter().any(|it| it.addresses.is_empty()) {
+            let port = self.config.admin.listen.port();
+            rules.push(format!("TCP {port} from the external health checks to the load balancers"));
+        }
+
         let probes = self.config.groups.iter().flat_map(|it| &it.probe);
         rules.extend(
             probes.map(|it| format!("TCP {} from all nodes to the VIP (probe)", it.target.port())),

@@ -71,3 +71,19 @@ fn other_platforms_need_nothing_from_aws() {
         assert_eq!(policy, None);
     }
 }
+
+#[test]
+fn lvs_directors_need_forwarding_even_without_a_route() {
+    let (without_route, _) = EDITED.rsplit_once("[[groups]]").unwrap();
+    let text = without_route.replace("seamless = true\n", "");
+    let count = |text: &str| steps_and_policy(text).0.matches("--no-source-dest-check").count();
+
+    assert_eq!(count(&text), 0);
+    assert_eq!(count(&format!("{text}[lvs]\n")), 2);
+}
+
+#[test]
+fn a_group_without_vips_needs_the_port_for_external_health_checks() {
+    let (steps, _) = steps_and_policy(include_str!("../../../config/no-addresses.toml"));
+    assert!(steps.contains("TCP 7401 from the external health checks"), "{steps}");
+}
