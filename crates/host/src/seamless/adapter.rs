@@ -192,6 +192,7 @@ impl<A: BridgeContext> Adapter<A> {
             if let Some(status) = self.daemon.status().await {
                 self.groups = status.groups;
                 self.note_standings(&status.peers);
+                self.note_serving();
                 self.apply_plans().await;
                 self.follow_connections();
             }
@@ -207,16 +208,21 @@ impl<A: BridgeContext> Adapter<A> {
         }
     }
 
+    /// Precedes the plans, which keep the reply path of these connections open.
+    fn note_serving(&mut self) {
+        for group in self.settings.groups.iter().map(|it| it.id) {
+            let serving = self.served.count(group);
+            self.bridge.on_serving(group, serving);
+            self.publisher.set_serving(group, serving);
+        }
+    }
+
     /// Updates the connections that this node serves, and records those that it has stopped forwarding.
     fn follow_connections(&mut self) {
         let Some((layout, _)) = self.published.borrow().installed.clone() else { return };
         self.served.update(&layout, &self.groups, &self.reports, |it| self.publisher.has_next(it));
 
         for group in self.settings.groups.iter().map(|it| it.id) {
-            let serving = self.served.count(group);
-            self.bridge.on_serving(group, serving);
-            self.publisher.set_serving(group, serving);
-
             for bridge::Cut { peer, connections, is_tunnel_broken } in self.bridge.take_cuts(group)
             {
                 let reason = if is_tunnel_broken {
