@@ -143,6 +143,17 @@ class PropertyTests(unittest.TestCase):
         self.assert_violates(replace(healthy(LAN), reports=reports("down", {})), "status")
         self.assert_violates(replace(after_missed_release(END), reports=reports("ok", {})), "status")
 
+    def test_lagging_status_is_watched_only_while_its_daemon_runs(self) -> None:
+        def is_open(history: History) -> bool:
+            return any(it.is_open for it in evaluate(history) if it.name == "status")
+
+        history = failover(LAN, 0.5)
+        history.reports["lb-b"] = [Report(20.2, {"web": "ok"}, {"web": "ok"}, {})]
+        self.assertTrue(is_open(history))
+
+        during(history, 21, END, lambda it: it.daemons.pop("lb-b"))
+        self.assertFalse(is_open(history))
+
     def test_healthy_cluster_must_not_page(self) -> None:
         self.assert_violates(replace(healthy(LAN), reports=reports("ok", {"no-standby": "page"})), "paging")
 

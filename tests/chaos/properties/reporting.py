@@ -77,7 +77,8 @@ def compare_reports(history: History, situations: Situations, node: str, group: 
                 f"{fact} at {history.clock(report.at)}, but {node} has reported {wrong} times: {report.sentences[group]}",
             )
 
-    return Finding("status", is_open=wrong > 0)
+    # A daemon that has stopped can neither repeat nor correct its last report.
+    return Finding("status", is_open=wrong > 0 and node in situations.all[-1].running)
 
 
 def can_cause_page(period: Period) -> bool:
