@@ -1,5 +1,5 @@
-# Two balancers with Nginx, a witness, and an elastic IP that follows the living: in any VPC with
-# public subnets in three zones, such as the default one.
+# Two load balancers with Nginx, a witness, and an Elastic IP that fails over to a healthy load balancer.
+# It requires a VPC with public subnets in three zones, such as the default VPC.
 #
 #   terraform apply -var 'subnet_ids=["subnet-a","subnet-b","subnet-c"]' -var 'package={url="...",sha256="..."}'
 

@@ -86,8 +86,8 @@ module "vipward" {
   security_group_ids = [aws_security_group.traffic.id]
   lvs_sync           = true
 
-  # The gate compares the files of both tiers on all machines. What a machine runs is in its own setup.
-  # It cannot use `applied`, because the reference configuration comes from a director, which runs no nginx.
+  # The consistency check compares the files of both tiers on all machines. Each node's own `setup` starts its tier.
+  # The check cannot use `applied`, because the reference configuration comes from a director, which runs no nginx.
   setup = <<-SHELL
     # The elastic IP is bound to another private address at each director. LVS tells the other one of its
     # connections, which would be of no use there if both did not call it the same.
