@@ -14,16 +14,16 @@ use super::suite::{Spread, crash, settings};
 struct Comparison {
     /// The median of this build.
     this: f64,
-    /// The median of the other.
+    /// The median of the other build.
     other: f64,
-    /// How many times as long this one takes.
+    /// The median of this build, divided by that of the other build.
     ratio: f64,
-    /// The median of what this one takes more than the other in the same pair.
+    /// The median difference between the two runs of a pair. It is positive if this build is slower.
     difference: f64,
 }
 
 impl Comparison {
-    /// Of pairs: this build's, then the other's.
+    /// Each pair has this build's value first.
     fn of(pairs: &[(f64, f64)]) -> Self {
         let median = |of: fn(&(f64, f64)) -> f64| Spread::of(pairs.iter().map(of).collect()).median;
         let (this, other) = (median(|pair| pair.0), median(|pair| pair.1));
@@ -38,7 +38,7 @@ struct Report {
     outage_ms: Comparison,
     moved_ms: Comparison,
     own_overhead_ms: Comparison,
-    /// Trials of either in which the address did not move exactly once, or was not served again.
+    /// The trials of either build in which the address did not move exactly once, or was not served again.
     failed: usize,
 }
 

@@ -41,7 +41,7 @@ fn name(group: u8) -> String {
 struct ElectionTimes {
     /// From the crash to the election of the first group.
     first: f64,
-    /// From that to the last group's.
+    /// From the election of the first group to that of the last.
     spread: f64,
 }
 
@@ -129,7 +129,7 @@ async fn move_groups_to(lab: &Lab, master: usize, groups: u8) -> anyhow::Result<
     led(lab, master, groups).await
 }
 
-/// Waits until a host leads all groups and has their routes.
+/// Waits until a host is master of all groups and has their routes.
 async fn led(lab: &Lab, host: usize, groups: u8) -> anyhow::Result<()> {
     let wait = async {
         loop {

@@ -36,7 +36,7 @@ fn run(args: BenchArgs) -> anyhow::Result<bool> {
     runtime.block_on(bench(args, program.into(), directory))
 }
 
-/// An authority, and a certificate of each host, for `--tls`.
+/// Creates a CA and a certificate for each host, for `--tls`.
 fn certify(directory: &Path) -> anyhow::Result<()> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

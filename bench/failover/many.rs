@@ -27,13 +27,13 @@ const LAB_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) struct Many {
     /// Elastic IPs, each bound to a private address of its own.
     elastic: u8,
-    /// Routes of one table, none of them to a single address: nothing is put on this machine.
+    /// Routes in one table. Their destinations are ranges, so no address is added to this machine.
     routes: u8,
     /// Destinations of one managed prefix list, which has a route in two tables.
     listed: u16,
 }
 
-/// EC2's throttle as a rule of the simulated cloud: dry runs and reads have their own.
+/// EC2's rate limit, as a rule of the simulated cloud. Dry runs and reads have separate limits.
 pub(crate) fn throttle() -> Rule {
     let when = Selector { mutating: Some(true), ..Selector::default() };
     let fault = vipward_sim_cloud::Fault { throttle: Some(THROTTLE), ..Default::default() };
@@ -81,7 +81,7 @@ impl Many {
     }
 
     pub(crate) fn resources(self) -> Resources {
-        // Of a machine outside the cluster none would be taken.
+        // The cluster would not take an address from a machine outside it.
         let first = || interface(0);
         let mut routes: BTreeMap<_, _> =
             (0..self.routes).map(|n| (format!("10.9.{n}.0/24"), first())).collect();
@@ -100,7 +100,7 @@ impl Many {
         }
     }
 
-    /// How long the throttle makes so many calls take, whoever makes them.
+    /// The shortest time in which the rate limit admits this many calls.
     fn floor(self) -> f64 {
         let calls = f64::from(u32::try_from(self.moves()).unwrap_or(u32::MAX));
         (calls - f64::from(THROTTLE.burst)).max(0.0) / THROTTLE.per_second
@@ -168,7 +168,7 @@ async fn take_over(program: &Path, many: Many) -> anyhow::Result<FailoverTimes> 
     Ok(summarize(&lab.cloud, before))
 }
 
-/// Waits until a host has everything, as its own status says.
+/// Waits until a host's status reports that it owns every address.
 async fn owned(lab: &Lab, host: usize) -> anyhow::Result<()> {
     let wait = async {
         loop {

@@ -18,11 +18,11 @@ use vipward_sim_cloud::Profile;
 
 use super::{against, groups, many};
 
-/// What the benchmark is asked for.
+/// The benchmark's options.
 #[derive(Clone, Debug, clap::Parser)]
 #[command(name = "failover", about = "The failover benchmark")]
 pub(crate) struct BenchArgs {
-    /// Runs of each fault.
+    /// The number of runs of each fault.
     #[arg(long, default_value_t = 100)]
     runs: usize,
     /// Print one JSON document instead of a table.
@@ -32,37 +32,36 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_enum, default_value = "instant")]
     #[arg(conflicts_with_all = ["busy", "arbiter", "many", "groups", "against", "signals"])]
     cloud: Profile,
-    /// Instead: stay idle for so many minutes beside four busy loops, with and without real-time
-    /// priority, and count failovers.
+    /// Count the elections of an idle cluster that competes with four busy loops for this many minutes, with and
+    /// without real-time priority.
     #[arg(long, value_name = "MINUTES")]
     busy: Option<u64>,
-    /// Instead: crashes with and without so many files compared by the gate, in turn.
+    /// Compare crash failovers with and without a consistency check of this many files.
     #[arg(long, value_name = "FILES", conflicts_with = "busy")]
-    gate: Option<usize>,
-    /// Instead: crashes with and without TLS on the links, in turn, and what daemons cost at rest.
-    #[arg(long, conflicts_with_all = ["busy", "gate"])]
+    consistency: Option<usize>,
+    /// Compare crash failovers and idle daemons with and without TLS on the links.
+    #[arg(long, conflicts_with_all = ["busy", "consistency"])]
     tls: bool,
-    /// Instead: crashes with and without traces and metrics sent to that collector, in turn.
-    #[arg(long, value_name = "URL", conflicts_with_all = ["busy", "gate", "tls"])]
+    /// Compare crash failovers with and without sending traces and metrics to this collector.
+    #[arg(long, value_name = "URL", conflicts_with_all = ["busy", "consistency", "tls"])]
     collector: Option<String>,
-    /// Instead: crashes and silent deaths with a witness and with a storage arbiter that answers
-    /// after so many milliseconds, in turn.
-    #[arg(long, value_name = "MILLISECONDS", conflicts_with_all = ["busy", "gate"])]
+    /// Compare a witness with a storage arbiter of this latency, after a crash and after a heartbeat timeout.
+    #[arg(long, value_name = "MILLISECONDS", conflicts_with_all = ["busy", "consistency"])]
     arbiter: Option<u64>,
-    /// Instead: a master of 25 elastic IPs and 100 routes is killed, and then one of 500
-    /// destinations in a prefix list; EC2's throttle, and 30 ms for each call.
-    #[arg(long, conflicts_with_all = ["busy", "gate"])]
+    /// Measure the failover of 25 Elastic IPs and 100 routes, and of 500 destinations in a prefix list, with EC2's
+    /// rate limits and 30 ms per call.
+    #[arg(long, conflicts_with_all = ["busy", "consistency"])]
     many: bool,
-    /// Instead: the master of so many groups is killed, and how long after the first the last one is
-    /// led again; with `--tls` over encrypted links, with `--against` under both programs in turn.
+    /// Kill the master of this many groups, and measure the time between the first election and the last. Can be
+    /// combined with `--tls` and `--against`.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=64))]
-    #[arg(conflicts_with_all = ["busy", "gate", "arbiter", "many"])]
+    #[arg(conflicts_with_all = ["busy", "consistency", "arbiter", "many"])]
     groups: Option<u8>,
-    /// Instead: crashes under this build and under that `vipward`, in turn.
-    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["busy", "gate", "arbiter", "many"])]
+    /// Compare crash failovers of this build and of a different `vipward` binary.
+    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["busy", "consistency", "arbiter", "many"])]
     against: Option<PathBuf>,
-    /// Instead: what it costs to look at the machine, each ten seconds.
-    #[arg(long, conflicts_with_all = ["busy", "gate", "arbiter", "many"])]
+    /// Measure the CPU cost of sampling the host's signals every ten seconds.
+    #[arg(long, conflicts_with_all = ["busy", "consistency", "arbiter", "many"])]
     signals: bool,
 }
 
@@ -100,7 +99,8 @@ pub(super) struct Spread {
 impl Spread {
     pub(super) fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
-        // Nearest rank: of 100 values the 50th, the 99th and the last.
+
+        // Percentiles use the nearest-rank method.
         let rank = |percent: usize| {
             let rank = (values.len() * percent).div_ceil(100).max(1);
             values.get(rank - 1).copied().unwrap_or(f64::NAN)
@@ -110,8 +110,8 @@ impl Spread {
 }
 
 /// Runs the benchmark on the `vipward` binary `program` and prints its result. `certificates` is a
-/// directory with `ca.pem`, and `NAME.pem` and `NAME.key` of the demo's nodes. Whether every trial
-/// went well.
+/// directory with `ca.pem`, and `NAME.pem` and `NAME.key` of the demo's nodes. Returns whether every
+/// trial passed.
 ///
 /// # Errors
 ///
@@ -122,14 +122,15 @@ pub(crate) async fn bench(
     certificates: PathBuf,
 ) -> anyhow::Result<bool> {
     if args.signals {
-        let looks = 1_000;
-        let each = sampling_cost(looks);
+        let samples = 1_000;
+        let each = sampling_cost(samples);
         let share = each.as_secs_f64() / 10.0 * 100.0;
         println!(
-            "one look at the machine: {each:.0?} of processor time, the mean of {looks}: {share:.4} % of a core"
+            "one sample takes {each:.0?} of CPU time (mean of {samples}), which is {share:.4} % of a core"
         );
         return Ok(true);
     }
+
     if let Some(minutes) = args.busy {
         return busy(&program, Duration::from_secs(60 * minutes)).await;
     }
@@ -141,28 +142,30 @@ pub(crate) async fn bench(
     if let Some(other) = args.against {
         return against::bench(program, other, args.runs, args.json).await;
     }
+
     let plain = LabSettings { profile: args.cloud, ..settings(&program) };
-    if let Some(files) = args.gate {
-        let gate = LabSettings { compared_files: files, ..plain.clone() };
+    if let Some(files) = args.consistency {
+        let compared = LabSettings { compared_files: files, ..plain.clone() };
         let kinds =
-            [("gate over no files".into(), plain), (format!("gate over {files} files"), gate)];
-        return in_turn(args.runs, kinds).await;
+            [("no files compared".into(), plain), (format!("{files} files compared"), compared)];
+        return compare_settings(args.runs, kinds).await;
     }
     if args.collector.is_some() {
         let exporting = LabSettings { collector: args.collector, ..plain.clone() };
         let kinds = [("telemetry off".into(), plain), ("telemetry on".into(), exporting)];
-        return in_turn(args.runs, kinds).await;
+        return compare_settings(args.runs, kinds).await;
     }
     if args.tls {
         let encrypted = LabSettings { certificates: Some(certificates), ..plain.clone() };
-        let kinds = [("links in clear text".to_owned(), plain), ("links by TLS".into(), encrypted)];
+        let kinds =
+            [("links in clear text".to_owned(), plain), ("links with TLS".into(), encrypted)];
         for (name, settings) in &kinds {
             let (rss, cpu) = idle(settings).await?;
             println!(
                 "{name}: each daemon, idle: at most {rss:.1} MiB resident, {cpu:.2} % of a core"
             );
         }
-        return in_turn(args.runs, kinds).await;
+        return compare_settings(args.runs, kinds).await;
     }
     if let Some(latency) = args.arbiter {
         return arbiter(&program, args.runs, Duration::from_millis(latency)).await;
@@ -170,7 +173,9 @@ pub(crate) async fn bench(
     if args.many {
         return many::bench(&program, args.runs).await;
     }
+
     let (rss_mib, cpu_percent) = idle(&plain).await?;
+
     // On an instant cloud, a switchover has no traffic lag to wait for.
     let propagation_delay = (args.cloud == Profile::Instant).then_some(Duration::ZERO);
     let plain = LabSettings { propagation_delay, ..plain };
@@ -186,6 +191,7 @@ pub(crate) async fn bench(
         eprintln!();
         trials.push(of_fault);
     }
+
     let report = report(args.runs, &trials, rss_mib, cpu_percent);
     if args.json {
         println!("{}", serde_json::to_string(&report).context("cannot write JSON")?);
@@ -202,6 +208,7 @@ fn sampling_cost(samples: u32) -> Duration {
         Duration::try_from(time).unwrap_or_default()
     };
     let (mut sample, mut watch) = (host_sampler(), SignalEvaluator::new(SignalRules::default()));
+
     let begun = cpu_time();
     for index in 0..samples {
         watch.update(Duration::from_secs(10) * index, &sample());
@@ -213,7 +220,7 @@ pub(super) fn settings(program: &Path) -> LabSettings {
     LabSettings { heartbeat: HEARTBEAT_INTERVAL, ..LabSettings::new(program.into()) }
 }
 
-/// The master's power fails, in a lab of its own.
+/// Runs one trial in a new lab, in which the master crashes.
 pub(super) async fn crash(settings: &LabSettings) -> anyhow::Result<Trial> {
     one(settings, Fault::Crash).await
 }
@@ -253,7 +260,7 @@ fn table(report: &Report) -> String {
     );
     for (name, spread) in [
         ("crash (`kill -9`): client outage", report.crash.outage_ms),
-        ("silent death (`SIGSTOP`): client outage", report.silent.outage_ms),
+        ("heartbeat timeout (`SIGSTOP`): client outage", report.silent.outage_ms),
         ("stop (`SIGTERM`): client outage", report.stop.outage_ms),
         ("switchover: client outage", report.switchover.outage_ms),
         ("own overhead (neither detection nor cloud)", report.own_overhead_ms),
@@ -261,19 +268,21 @@ fn table(report: &Report) -> String {
         let Spread { median, p99, max } = spread;
         let _ = writeln!(text, "| {name} | {median:.1} | {p99:.1} | {max:.1} |");
     }
+
     let _ = writeln!(
         text,
         "\nEach daemon, idle: at most {:.1} MiB resident, {:.2} % of one core. \
-         Trials that did not end well: {}.",
+         Failed trials: {}.",
         report.rss_mib, report.cpu_percent, report.failed
     );
     text
 }
 
-/// The most memory (MiB) and processor time (percent of one core) of any daemon at rest.
+/// The highest memory use (MiB) and CPU use (percent of one core) of any idle daemon.
 async fn idle(settings: &LabSettings) -> anyhow::Result<(f64, f64)> {
     let mut lab = Lab::start(settings).await?;
     lab.wait_until_ready(Duration::from_secs(30)).await?;
+
     let pids: Vec<u32> = lab.hosts.iter().map(vipward::demo::host::Host::daemon_pid).collect();
     let ticks = |pid: u32| -> Option<f64> {
         let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
@@ -281,6 +290,7 @@ async fn idle(settings: &LabSettings) -> anyhow::Result<(f64, f64)> {
     };
     let before: Vec<f64> = pids.iter().filter_map(|pid| ticks(*pid)).collect();
     tokio::time::sleep(IDLE_PERIOD).await;
+
     let per_second = f64::from(u32::try_from(rustix::param::clock_ticks_per_second())?);
     let cpu = pids.iter().zip(before).filter_map(|(pid, before)| {
         Some((ticks(*pid)? - before) / per_second / IDLE_PERIOD.as_secs_f64() * 100.0)
@@ -291,9 +301,8 @@ async fn idle(settings: &LabSettings) -> anyhow::Result<(f64, f64)> {
     Ok((rss.fold(0.0, f64::max), cpu.fold(0.0, f64::max)))
 }
 
-/// What one thing adds to a failover: crashes with and without it, in turn, so that whatever else
-/// the machine does meets both alike.
-async fn in_turn(runs: usize, kinds: [(String, LabSettings); 2]) -> anyhow::Result<bool> {
+/// Compares crash failovers with two settings. The runs alternate, so that background load affects both equally.
+async fn compare_settings(runs: usize, kinds: [(String, LabSettings); 2]) -> anyhow::Result<bool> {
     let mut trials: [Vec<Trial>; 2] = [Vec::new(), Vec::new()];
     for run in 1..=runs {
         for (of_kind, (_, settings)) in trials.iter_mut().zip(&kinds) {
@@ -303,8 +312,9 @@ async fn in_turn(runs: usize, kinds: [(String, LabSettings); 2]) -> anyhow::Resu
         eprint!("\rcrash {run:>4} of {runs}");
     }
     eprintln!();
+
     println!(
-        "{runs} crashes of each, in turn\n\n\
+        "{runs} alternating crashes with each setting\n\n\
          | milliseconds | until the address moved, median | p99 | own overhead, median | p99 |\n\
          | --- | ---: | ---: | ---: | ---: |"
     );
@@ -316,33 +326,36 @@ async fn in_turn(runs: usize, kinds: [(String, LabSettings); 2]) -> anyhow::Resu
             moved.median, moved.p99, own.median, own.p99
         );
     }
+
+    // Both runs of a pair had the same background load, so their difference is less noisy than that of the medians.
     let [without, with] = &trials;
-    // The two of a pair met the same machine: their difference is the gate's, and chance.
     let added = |of: fn(&Trial) -> Option<f64>| {
         let pairs = without.iter().zip(with);
         Spread::of(pairs.filter_map(|(a, b)| Some(of(b)? - of(a)?)).collect()).median
     };
     println!(
-        "\nMedian of what a pair's second has more: {:.2} ms, own overhead {:.2} ms.",
+        "\nMedian time that the second setting adds: {:.2} ms, own overhead {:.2} ms.",
         added(|trial| trial.moved_ms),
         added(|trial| trial.own_overhead_ms)
     );
+
     let failed = trials.iter().flatten().filter(|trial| !trial.passed()).count();
-    println!("Trials that did not end well: {failed}.");
+    println!("Failed trials: {failed}.");
     Ok(failed == 0)
 }
 
-/// What a storage arbiter costs a failover: the same faults with a witness and with a record, in
-/// turn, so that whatever else the machine does meets both alike.
+/// Compares failovers with a witness and with a storage arbiter. The runs alternate, so that background load affects
+/// both equally.
 async fn arbiter(program: &Path, runs: usize, latency: Duration) -> anyhow::Result<bool> {
     println!(
-        "{runs} of each, in turn; the storage answers after {} ms\n\n\
+        "{runs} alternating runs of each; the storage responds after {} ms\n\n\
          | outage, milliseconds | witness, median | p99 | arbiter, median | p99 | slower, median |\n\
          | --- | ---: | ---: | ---: | ---: | ---: |",
         latency.as_millis()
     );
+
     let mut failed = 0;
-    for (name, fault) in [("crash", Fault::Crash), ("silent death", Fault::Freeze)] {
+    for (name, fault) in [("crash", Fault::Crash), ("timeout", Fault::Freeze)] {
         let mut trials: [Vec<Trial>; 2] = [Vec::new(), Vec::new()];
         for run in 1..=runs {
             for (of_kind, arbiter) in trials.iter_mut().zip([None, Some(latency)]) {
@@ -354,6 +367,7 @@ async fn arbiter(program: &Path, runs: usize, latency: Duration) -> anyhow::Resu
             eprint!("\r{name:<12} {run:>4} of {runs}");
         }
         eprintln!();
+
         let outage =
             |of_kind: &[Trial]| Spread::of(of_kind.iter().map(|trial| trial.outage_ms).collect());
         let [witness, arbiter] = [&trials[0], &trials[1]].map(|of_kind| outage(of_kind));
@@ -367,34 +381,37 @@ async fn arbiter(program: &Path, runs: usize, latency: Duration) -> anyhow::Resu
         );
         failed += trials.iter().flatten().filter(|trial| !trial.passed()).count();
     }
-    println!("\nTrials that did not end well: {failed}.");
+
+    println!("\nFailed trials: {failed}.");
     Ok(failed == 0)
 }
 
-/// Idle beside four busy loops: nothing may move.
+/// Runs an idle cluster beside four busy loops. Returns whether there was no election and no mutating API call.
 async fn busy(program: &Path, how_long: Duration) -> anyhow::Result<bool> {
-    let mut still = true;
+    let mut is_stable = true;
     for realtime in [true, false] {
         let settings = LabSettings { realtime, ..settings(program) };
         let mut lab = Lab::start(&settings).await?;
         let master = lab.wait_until_ready(Duration::from_secs(30)).await?;
         let calls = lab.cloud.record().len();
         let term = term(&lab, master).await;
+
         let burn = BusyLoops::start(4)?;
         tokio::time::sleep(how_long).await;
         drop(burn);
         lab.wait_until_ready(Duration::from_secs(30)).await?;
+
         let moved = lab.cloud.record().len() - calls;
         let elections = self::term(&lab, master).await.saturating_sub(term);
-        still &= moved == 0 && elections == 0;
+        is_stable &= moved == 0 && elections == 0;
         println!(
             "{} min beside four busy loops, real-time priority {}: {elections} elections, \
              {moved} mutating calls",
             how_long.as_secs() / 60,
-            if realtime { "asked for" } else { "off" },
+            if realtime { "requested" } else { "off" },
         );
     }
-    Ok(still)
+    Ok(is_stable)
 }
 
 async fn term(lab: &Lab, host: usize) -> u64 {
