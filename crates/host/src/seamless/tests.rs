@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use vipward_core::NodeId;
-use vipward_core::bridge::Action;
+use vipward_core::bridge::{Action, Bridge, ELEMENT_TIMEOUT, Plan};
+use vipward_core::{NodeId, Timestamp};
 use vipward_test_support::namespace::{ip, isolated, veth_pair};
 use vipward_test_support::sample_config::config_with;
 
@@ -13,6 +13,8 @@ use super::coverage::Exclusion;
 use super::elements::{self, Changes, Key};
 use super::kernel::{Endpoint, Kernel};
 use super::layout::{Layout, Settings};
+use super::plans::add_plan;
+use super::wire::{GroupReport, Report};
 use super::{renewal, ufw};
 use crate::Owner;
 use crate::nftables::{Attributes, Batch, Family, MessageType, Socket, find_attribute};
@@ -241,4 +243,57 @@ fn ufw_sees_the_primary_address_only_if_its_rules_name_no_destination() {
         nft("insert rule ip filter ufw-not-local iifname vipward-bridge return");
         assert!(!adapts());
     });
+}
+
+/// A peer that has rebooted without its load balancer drops forwarded packets, so its former clients would hang.
+#[test]
+fn a_port_is_not_drained_if_the_peer_reports_that_it_does_not_bridge_it() {
+    let mut layout = layout();
+    let group = layout.settings.groups[0].clone();
+    let services: Vec<_> = group.services(layout.address).collect();
+    layout.services = services.iter().map(|(_, service)| *service).collect();
+
+    let plan = Plan {
+        settled: Action::Leave,
+        moving: Action::Leave,
+        elsewhere: Action::Leave,
+        willing: Action::Leave,
+        divert: Action::Leave,
+        suspected: Action::Leave,
+        peers: BTreeMap::new(),
+    };
+    let changes_for = |reports: BTreeMap<NodeId, Report>| {
+        let mut changes = Changes::default();
+        add_plan(
+            &mut changes,
+            &plan,
+            &group,
+            &layout,
+            &reports,
+            &Bridge::new(Timestamp::from_millis(0)),
+        );
+        changes
+    };
+    let peer_bridges = |ports: &[u16]| {
+        let bridged = services.iter().filter(|(_, service)| ports.contains(&service.port()));
+        let services = bridged.map(|(vip, service)| (vip.alias, service.port()).into()).collect();
+        let groups = [(group.name.clone(), GroupReport { services, ..GroupReport::default() })];
+        BTreeMap::from([(NodeId(1), Report { groups: groups.into(), ..Report::default() })])
+    };
+    let undrainable = |ports: &[u16]| {
+        let mut changes = Changes::default();
+        for (_, service) in &services {
+            let is_listed = ports.contains(&service.port());
+            let action = if is_listed { Action::Renew } else { Action::Remove };
+            changes.add("undrainable", *service, action, ELEMENT_TIMEOUT);
+        }
+        changes
+    };
+
+    assert_eq!(changes_for(peer_bridges(&[])), undrainable(&[80, 443]));
+    assert_eq!(changes_for(peer_bridges(&[80])), undrainable(&[443]));
+    assert_eq!(changes_for(peer_bridges(&[80, 443])), undrainable(&[]));
+
+    // The kernel of a peer whose daemon is stopped still serves its connections.
+    assert_eq!(changes_for(BTreeMap::new()), undrainable(&[]));
 }
