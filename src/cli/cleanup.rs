@@ -4,25 +4,56 @@ use std::fs;
 use std::io::{self, IsTerminal as _};
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tokio::net::UnixStream;
-use vipward_config as config;
-use vipward_host::cleanup::{self, CleanupError};
+use vipward_config::{self as config, Config};
+use vipward_host::cleanup::{self, CleanupError, Report};
 
-use super::{DEFAULT_SOCKET, Exit, print};
+use super::{DEFAULT_CONFIG, DEFAULT_SOCKET, Exit, print};
 
-pub(super) async fn cleanup(path: &Path, socket: Option<&Path>, json: bool, yes: bool) -> Exit {
-    let config = config::load(path).ok();
+#[derive(Debug, clap::Args)]
+pub(super) struct CleanupArgs {
+    /// The configuration file. If it is missing or invalid, the only addresses removed are announced VIPs.
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
+    config: PathBuf,
+    /// The admin socket on which a running daemon would listen. Default: `admin.socket` in the configuration file.
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    /// On a terminal, do not ask before removing an address that may be serving clients.
+    #[arg(long, short)]
+    yes: bool,
+    /// Remove only the announced VIPs that a crashed daemon has left on interfaces. The systemd unit does this whenever
+    /// the daemon exits.
+    #[arg(long)]
+    announced: bool,
+}
+
+pub(super) async fn cleanup(args: &CleanupArgs) -> Exit {
+    let config = config::load(&args.config).ok();
     let configured = config.as_ref().map(|config| config.admin.socket.as_path());
-    let socket = socket.or(configured).unwrap_or(Path::new(DEFAULT_SOCKET));
+    let socket = args.socket.as_deref().or(configured).unwrap_or(Path::new(DEFAULT_SOCKET));
 
     // The socket finds a daemon in a container, and the process list finds one whose socket is unknown.
     if UnixStream::connect(socket).await.is_ok() || daemon_is_listed() {
-        return print::failure(json, CleanupError::Running, Exit::Failed);
+        return print::failure(args.json, CleanupError::Running, Exit::Failed);
     }
 
-    let in_use = match &config {
+    if !args.announced {
+        return remove_everything(args, config.as_ref()).await;
+    }
+    match cleanup::remove_announced(config.as_ref()).await {
+        Ok(report) => print_report(&report, args.json),
+        Err(error) => print::failure(args.json, error, Exit::Failed),
+    }
+}
+
+async fn remove_everything(args: &CleanupArgs, config: Option<&Config>) -> Exit {
+    let json = args.json;
+    let in_use = match config {
         Some(config) => cleanup::cloud_addresses(config).await,
         None => Ok(Vec::new()),
     };
@@ -31,13 +62,13 @@ pub(super) async fn cleanup(path: &Path, socket: Option<&Path>, json: bool, yes:
         Ok(addresses) if addresses.is_empty() => {}
         Ok(addresses) => {
             print::err(outage_warning(&addresses));
-            if !(yes || json || may_continue()) {
+            if !(args.yes || json || may_continue()) {
                 return print::failure(json, "cancelled; nothing was removed", Exit::Failed);
             }
         }
     }
 
-    let report = match cleanup::run(config.as_ref()).await {
+    let report = match cleanup::run(config).await {
         Ok(report) => report,
         Err(error) => return print::failure(json, error, Exit::Failed),
     };
@@ -46,9 +77,13 @@ pub(super) async fn cleanup(path: &Path, socket: Option<&Path>, json: bool, yes:
         print::err(format_args!(
             "warning: {} is missing or invalid, so no addresses other than announced VIPs were removed; check \
              `ip address`",
-            path.display()
+            args.config.display()
         ));
     }
+    print_report(&report, json)
+}
+
+fn print_report(report: &Report, json: bool) -> Exit {
     for (object, error) in &report.failed {
         print::err(format_args!("error: cannot remove {object}: {error}"));
     }

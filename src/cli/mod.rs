@@ -333,20 +333,7 @@ enum Command {
     /// Remove the addresses, nftables tables, tunnels and routes that vipward has added to this machine's kernel.
     ///
     /// The daemon must be stopped. Addresses that were added by other means are kept, and nothing changes in the cloud.
-    Cleanup {
-        /// The configuration file. If it is missing or invalid, the only addresses removed are announced VIPs.
-        #[arg(long, value_name = "FILE", default_value = DEFAULT_CONFIG)]
-        config: PathBuf,
-        /// The admin socket on which a running daemon would listen. Default: `admin.socket` in the configuration file.
-        #[arg(long, value_name = "PATH")]
-        socket: Option<PathBuf>,
-        /// Print JSON.
-        #[arg(long)]
-        json: bool,
-        /// On a terminal, do not ask before removing an address that may be serving clients.
-        #[arg(long, short)]
-        yes: bool,
-    },
+    Cleanup(cleanup::CleanupArgs),
     /// Print a new cluster key.
     Keygen,
     /// Print the JSON Schema of the configuration file.
@@ -452,9 +439,7 @@ pub fn main() -> ExitCode {
         Command::TestWebhook { name, config } => {
             exit_or_report(block_on(test_webhook::run(&config, name.as_deref())))
         }
-        Command::Cleanup { config, socket, json, yes } => {
-            exit_or_report(block_on(cleanup::cleanup(&config, socket.as_deref(), json, yes)))
-        }
+        Command::Cleanup(args) => exit_or_report(block_on(cleanup::cleanup(&args))),
         Command::Keygen => keygen(),
         Command::Manual { to } => exit_from_success(manual::write(&to).map(|()| true)),
         Command::Schema => print::out(format_args!("{:#}", config::schema())),

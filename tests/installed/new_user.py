@@ -174,6 +174,19 @@ def on_a_lan() -> None:
         "" if output.rstrip().rpartition("\n")[2].startswith("READY TO START") else output,
     )
 
+    crash_master(machines[user.pages[1]])
+
+
+def crash_master(master: Machine) -> None:
+    """An address that stayed on the interface would cause split brain as soon as a firewall reload flushed its drop rule."""
+
+    def expiring_addresses() -> str:
+        return run("ip", "-n", master.space, "-oneline", "-4", "address", "show", "dynamic", "scope", "host")
+
+    require(expiring_addresses(), "the master does not have the VIP")
+    master.shell("systemctl kill --kill-whom=main -s KILL vipward && systemctl stop vipward")
+    judged("the VIP leaves the interface when the daemon crashes", expiring_addresses())
+
 
 def on_ec2(case: str) -> None:
     kind, tiebreaker = case.split("+")

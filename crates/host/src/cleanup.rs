@@ -4,9 +4,9 @@ use std::io;
 use std::net::IpAddr;
 
 use vipward_config::{Address, Config};
-use vipward_sys::netlink::{BRIDGE_TUNNEL, Netlink, is_permission_denied};
+use vipward_sys::netlink::{BRIDGE_TUNNEL, InterfaceAddress, Netlink, is_permission_denied};
 
-use crate::kernel::{LeftoverTables, forget_addresses, recorded_addresses};
+use crate::kernel::{LeftoverTables, announced_ip, forget_addresses, recorded_addresses};
 use crate::nftables::Family;
 use crate::{lvs, seamless};
 
@@ -46,6 +46,11 @@ impl Report {
             Ok(false) => {}
             Err(error) => self.failed.push((object, error)),
         }
+    }
+
+    async fn remove_address(&mut self, netlink: &Netlink, address: InterfaceAddress) {
+        let result = netlink.remove_address(address).await.map(|()| true);
+        self.record(format!("the address {}", address.ip), result);
     }
 }
 
@@ -90,6 +95,41 @@ pub async fn run(config: Option<&Config>) -> Result<Report, CleanupError> {
     Ok(report)
 }
 
+/// Removes the announced VIPs that a crashed daemon has left on interfaces, and keeps their drop rules. The caller must
+/// ensure that no daemon is running.
+///
+/// These addresses would expire by themselves. Until then, only the drop rules prevent split brain, and any firewall
+/// reload can flush those once their daemon has exited.
+///
+/// # Errors
+///
+/// [`CleanupError`] if the addresses cannot be listed.
+pub async fn remove_announced(config: Option<&Config>) -> Result<Report, CleanupError> {
+    let netlink = Netlink::open()?;
+    let announced = config.map(announced_vips).unwrap_or_default();
+    let expiring = netlink.added_addresses(true).await?;
+    let (known, others): (Vec<_>, Vec<_>) =
+        expiring.into_iter().partition(|it| announced.contains(&it.ip));
+
+    // These go first, because access to nftables waits for a firewall reload that is in progress.
+    let mut report = Report::default();
+    for address in known {
+        report.remove_address(&netlink, address).await;
+    }
+
+    // The file may have been edited since the daemon read it.
+    if !others.is_empty()
+        && let Ok(tables) = LeftoverTables::open()
+    {
+        for address in others {
+            if tables.fences(address.ip)? {
+                report.remove_address(&netlink, address).await;
+            }
+        }
+    }
+    Ok(report)
+}
+
 /// The addresses of cloud VIPs that [`run`] would remove, each with the name of its interface. Unlike announced VIPs,
 /// they keep serving clients after the daemon has stopped.
 ///
@@ -102,7 +142,7 @@ pub async fn cloud_addresses(config: &Config) -> Result<Vec<(IpAddr, String)>, C
         return Err(CleanupError::NotPermitted);
     }
 
-    let (_, permanent) = configured(config);
+    let permanent = permanent_addresses(config);
     let mut added = netlink.added_addresses(false).await?;
     added.retain(|it| permanent.contains(&it.ip));
 
@@ -121,7 +161,8 @@ async fn remove_addresses(
     config: Option<&Config>,
     report: &mut Report,
 ) -> io::Result<()> {
-    let (announced, permanent) = config.map(configured).unwrap_or_default();
+    let announced = config.map(announced_vips).unwrap_or_default();
+    let permanent = config.map(permanent_addresses).unwrap_or_default();
     let with_lifetime = netlink.added_addresses(true).await?;
     let without_lifetime = netlink.added_addresses(false).await?;
 
@@ -134,8 +175,7 @@ async fn remove_addresses(
             continue;
         };
         if added.contains(&held) {
-            let result = netlink.remove_address(held).await.map(|()| true);
-            report.record(format!("the address {}", held.ip), result);
+            report.remove_address(netlink, held).await;
         } else {
             report.kept.push(held.ip);
         }
@@ -143,22 +183,26 @@ async fn remove_addresses(
     Ok(())
 }
 
-/// The announced VIPs, and the other addresses that any node adds. Identifying this node could require the cloud.
+fn announced_vips(config: &Config) -> Vec<IpAddr> {
+    let addresses = config.groups.iter().flat_map(|group| &group.addresses);
+    addresses.filter_map(announced_ip).collect()
+}
+
+/// The addresses without a lifetime that any node adds. Identifying this node could require the cloud.
 /// The recorded addresses include those that have left the file since the daemon stopped.
-fn configured(config: &Config) -> (Vec<IpAddr>, Vec<IpAddr>) {
-    let (mut announced, mut permanent) = (Vec::new(), recorded_addresses(&config.state.directory));
+fn permanent_addresses(config: &Config) -> Vec<IpAddr> {
+    let mut permanent = recorded_addresses(&config.state.directory);
     for address in config.groups.iter().flat_map(|group| &group.addresses) {
         match address {
-            Address::Announced { ip, .. } => announced.push(*ip),
             Address::SecondaryIp { ip, .. } => permanent.push(*ip),
             Address::Route { on_loopback, .. } => permanent.extend(*on_loopback),
             Address::ElasticIp { private_ip, .. } => {
                 permanent.extend(private_ip.values().copied().map(IpAddr::V4));
             }
-            Address::Command { .. } => {}
+            Address::Announced { .. } | Address::Command { .. } => {}
         }
     }
-    (announced, permanent)
+    permanent
 }
 
 #[cfg(test)]
@@ -260,9 +304,56 @@ groups = [{ name = "web", priority = { a = 2, b = 1 } }]
     }
 
     #[test]
+    fn after_a_crash_only_the_announced_vips_are_removed_even_if_their_fence_is_gone() {
+        isolated(None, async {
+            let text = r#"cluster = "c"
+nodes = [
+  { name = "a", links = ["10.0.1.10:1"] },
+  { name = "b", links = ["10.0.1.11:1"] },
+  { name = "w", links = ["10.0.1.12:1"], role = "witness" },
+]
+[[groups]]
+name = "web"
+priority = { a = 2, b = 1 }
+addresses = [{ kind = "announced", ip = "10.0.1.60" }, { kind = "announced", ip = "10.0.1.61" }]
+"#;
+            let config = vipward_config::parse(text, "vipward.toml").unwrap();
+            let removed = async || remove_announced(Some(&config)).await.unwrap().removed;
+            let add_expiring = |address: &str| {
+                ip(&format!("addr add {address} dev eth0 valid_lft 600 preferred_lft 600"));
+            };
+
+            // The second VIP has left the file since the daemon read it.
+            let vips: [IpAddr; 2] = ["10.0.1.60", "2001:db8::60"].map(|ip| ip.parse().unwrap());
+            drop(serve(&vips).await);
+            ip("addr add 10.0.1.61/32 dev eth0"); // By keepalived.
+            ip("addr add 10.0.1.50/32 dev eth0 scope host"); // A cloud VIP.
+            add_expiring("10.0.1.10/32"); // By DHCP.
+
+            assert_eq!(removed().await, ["the address 10.0.1.60", "the address 2001:db8::60"]);
+            assert!(LeftoverTables::open().unwrap().fences(vips[0]).unwrap());
+
+            add_expiring("10.0.1.60/32");
+            for (family, name) in LeftoverTables::FENCE {
+                assert!(LeftoverTables::open().unwrap().delete(family, name).unwrap());
+            }
+            assert_eq!(removed().await, ["the address 10.0.1.60"]);
+
+            let left = ip("addr");
+            assert!(!left.contains("10.0.1.60/") && !left.contains("2001:db8::60/"), "{left}");
+            for kept in ["10.0.1.61/", "10.0.1.50/", "10.0.1.10/"] {
+                assert!(left.contains(kept), "{left}");
+            }
+        });
+    }
+
+    #[test]
     fn cleanup_without_the_capability_is_refused() {
         isolated(Some("-net_admin"), async {
             assert!(matches!(run(None).await, Err(CleanupError::NotPermitted)));
+
+            // The unit runs this on every node, including a witness.
+            assert!(remove_announced(None).await.unwrap().failed.is_empty());
         });
     }
 

@@ -39,6 +39,7 @@ pub use permit::{
     AnnouncedAddresses, PermitError, PermitThread, PermitTimes, Permits, remove_unused_fence,
 };
 use reconciler::Reconciler;
+pub(crate) use settings::announced_ip;
 pub use settings::{announced_addresses, announced_at_reload, local_addresses, real_server_vips};
 pub use support::missing_support;
 use tokio::sync::{mpsc, watch};

@@ -119,6 +119,6 @@ pub fn real_server_vips(config: &Config, me: NodeId) -> Vec<IpAddr> {
     vips
 }
 
-fn announced_ip(address: &config::Address) -> Option<IpAddr> {
+pub(crate) fn announced_ip(address: &config::Address) -> Option<IpAddr> {
     if let config::Address::Announced { ip, .. } = address { Some(*ip) } else { None }
 }
