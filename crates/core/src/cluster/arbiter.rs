@@ -108,6 +108,13 @@ impl Shared {
         arbiter_delay(&self.config)
     }
 
+    /// The time from which this node and `peer` can elect one of them without the arbiter. Until their voting delays have
+    /// ended, an election waits for the storage.
+    pub(crate) fn arbiter_dispensable_at(&self, peer: NodeId) -> Timestamp {
+        let peer = self.peer(peer).filter(|_| self.config.arbiter.is_some());
+        peer.map_or(Timestamp::default(), |it| it.voting_delay_until.max(self.voting_delay_until))
+    }
+
     /// Whether a voter was reachable so recently that it can be expected to answer.
     pub(crate) fn may_answer(&self, voter: NodeId) -> bool {
         self.is_reachable_within(voter, self.arbiter_delay())

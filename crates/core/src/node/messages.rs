@@ -251,6 +251,9 @@ impl Node {
     fn note_answer(&mut self, from: NodeId, sent_at: Timestamp, answer: &HeartbeatAnswer) {
         let Some(peer) = self.shared.peers.get_mut(from.index()) else { return };
         peer.answered_to = peer.answered_to.max(Some(sent_at));
+        if !answer.muted.is_zero() {
+            peer.voting_delay_until = self.shared.now + answer.muted;
+        }
         peer.admissions.clone_from(&answer.admissions);
         peer.clear_refusal();
 

@@ -93,6 +93,52 @@ fn master_releases_arbiter_record_after_peer_has_replied_for_one_lease() {
 }
 
 #[test]
+fn master_releases_arbiter_record_as_soon_as_restarted_standby_votes() {
+    for phase in 0..10 {
+        let mut net = Net::settled_pair();
+        net.run(millis(phase * 100));
+        net.kill(B);
+        net.run(H * 20);
+
+        // The standby replies throughout its voting delay, so the master need not observe it for a second lease period.
+        net.start(B);
+        net.run(LEASE - millis(1));
+        assert_eq!(net.storage.holder().as_deref(), Some("lb-a"), "the standby cannot vote yet");
+        net.run(H * 3 / 2);
+        assert_eq!(net.storage.holder(), None);
+        assert_eq!(net.masters(), [A]);
+    }
+}
+
+#[test]
+fn failback_waits_until_the_nodes_can_elect_without_the_arbiter() {
+    let preempting = |me| {
+        let mut config = pair(me);
+        (config.groups[0].preempt, config.groups[0].preempt_delay) = (true, Duration::ZERO);
+        config
+    };
+    let mut net = Net::new([preempting(A), preempting(B)]);
+    net.run(Duration::from_secs(30));
+    net.kill(A);
+    net.run(H * 3);
+    assert_eq!(net.masters(), [B]);
+
+    // An election during the successor's voting delay would need the storage, which the successor cannot reach yet.
+    net.storage.unreachable.insert(A);
+    net.start(A);
+    let mut without_master = Duration::ZERO;
+    for _ in 0..2_000 {
+        net.run(millis(10));
+        if net.masters().is_empty() {
+            without_master += millis(10);
+        }
+    }
+
+    assert_eq!(net.masters(), [A]);
+    assert!(without_master < ROUND_TRIP, "no master for {without_master:?}");
+}
+
+#[test]
 fn standby_restart_moves_nothing() {
     for phase in 0..10 {
         let mut net = Net::settled_pair();
