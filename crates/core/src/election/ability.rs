@@ -300,7 +300,29 @@ impl Group {
                     .is_some_and(|it| it.up_for >= shared.lease() * SELF_TEST_LEASES)
         };
         let mut peers = self.electable_peers(shared).chain(uncertain).filter(is_credible);
-        is_disconnected || peers.any(|node| self.can_serve_more(shared, node))
+        is_disconnected
+            || peers.any(|node| self.can_serve_more(shared, node))
+            || self.would_interrupt_last_master(shared)
+    }
+
+    /// Whether this node can serve no VIP, while the last master could. The cloud keeps delivering to that master even if
+    /// its daemon is unreachable, so a takeover could only end its service.
+    #[fault(UnableNodeReplacesSilentMaster = false)]
+    fn would_interrupt_last_master(&self, shared: &Shared) -> bool {
+        let is_cut_off = |id| {
+            let problem = self.ability.problems.get(&id);
+            matches!(problem, Some(Problem::Interface(_) | Problem::DefaultRoute))
+        };
+        let may_be_serving = |node: NodeId| {
+            let beat = shared.peer(node).and_then(|peer| peer.group(self.id));
+            beat.is_some_and(|(_, it)| it.failing.is_none()) && self.can_serve_more(shared, node)
+        };
+
+        let last_master = self.elected.map(|it| it.node).filter(|node| *node != shared.config.me);
+        self.ownership.cloud_addresses() > 0
+            && !self.releases(shared)
+            && self.ownership.in_service().all(is_cut_off)
+            && last_master.is_some_and(may_be_serving)
     }
 
     /// Whether a peer can serve more VIPs than this node. An older vipward version reports only whether it is healthy.

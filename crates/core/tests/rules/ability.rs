@@ -245,6 +245,48 @@ fn standby_started_without_default_route_is_unhealthy_only_if_master_has_one() {
 }
 
 #[test]
+fn standby_that_can_serve_no_vip_leaves_them_to_an_unreachable_master() {
+    let no_interface = || kernel(KernelState::Interface { problem: Some("no carrier".into()) });
+    for fail in [Net::kill, Net::isolate] {
+        for problem in [default_route(DefaultRoute::Lost), no_interface()] {
+            let mut net = running([A, B, W].map(secondary));
+            net.input(B, problem);
+            net.run(H * 3);
+
+            // The master's load balancer may still be serving clients.
+            fail(&mut net, A);
+            net.run(H * 60);
+            assert_eq!((net.holder(), elected(&net)), (Some(A), vec![]));
+
+            net.input(B, default_route(DefaultRoute::Present));
+            net.input(B, kernel(KernelState::Interface { problem: None }));
+            net.run(H * 10);
+            assert_eq!(net.holder(), Some(B));
+        }
+    }
+}
+
+#[test]
+fn standby_without_default_route_takes_vips_that_the_unreachable_master_cannot_serve() {
+    let take_over = |mut net: Net| {
+        net.input(B, default_route(DefaultRoute::Lost));
+        net.run(H * 3);
+        net.isolate(A);
+        net.run(H * 10);
+        assert_eq!(net.masters(), [B]);
+    };
+
+    // An isolated master releases its announced VIPs.
+    take_over(running([A, B, W].map(config).map(announced)));
+
+    let mut net = running([A, B, W].map(secondary));
+    net.input(B, default_route(DefaultRoute::Lost));
+    net.run(H * 3);
+    net.input(A, default_route(DefaultRoute::Lost));
+    take_over(net);
+}
+
+#[test]
 fn a_master_without_its_default_route_yields_only_to_a_standby_that_has_one() {
     let mut net = running([A, B, W].map(config).map(announced));
     net.input(A, kernel(KernelState::Is(Presence::Present)));
