@@ -406,6 +406,19 @@ fn status_follows_each_failover_stage() {
 }
 
 #[test]
+fn restarted_node_that_loses_its_peers_does_not_report_startup() {
+    let mut net = settled([A, B, W].map(checked));
+    net.kill(B);
+    net.start(B);
+    net.run(H * 2);
+
+    net.isolate(B);
+    net.run(LEASE * 2);
+    let status = status_line(&net, B);
+    assert!(status.starts_with("CUT OFF: lb-b cannot reach any peer"), "{status}");
+}
+
+#[test]
 fn node_without_reachable_peers_first_reports_startup_then_isolation() {
     let mut rig = Rig::new(checked(B));
     let verdict = |rig: &Rig| rig.node.status(rig.now).verdict.remove(0);

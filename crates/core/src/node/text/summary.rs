@@ -61,8 +61,9 @@ impl Node {
             Finding::CutOff { holder } => {
                 let me = name(&shared.config.me);
                 let reachable = shared.reachable_peers(now);
+                let has_seen_peer = shared.peers.iter().any(|it| it.last_seen_at.is_some());
                 let reachability = match reachable.is_empty() {
-                    true if self.is_new(now) => {
+                    true if self.is_new(now) && !has_seen_peer => {
                         return format!("{me} has just started, and has not reached any peer yet");
                     }
                     true => format!("{me} cannot reach any peer"),
