@@ -307,9 +307,9 @@ impl Group {
 
     /// Whether this node can serve no VIP, while the last master could. The cloud keeps delivering to that master even if
     /// its daemon is unreachable, so a takeover could only end its service.
-    #[fault(UnableNodeReplacesSilentMaster = false)]
+    #[fault(UnableNodeTakesOver = false)]
     fn would_interrupt_last_master(&self, shared: &Shared) -> bool {
-        let is_cut_off = |id| {
+        let fails_check = |id| {
             let problem = self.ability.problems.get(&id);
             matches!(problem, Some(Problem::Interface(_) | Problem::DefaultRoute))
         };
@@ -321,7 +321,7 @@ impl Group {
         let last_master = self.elected.map(|it| it.node).filter(|node| *node != shared.config.me);
         self.ownership.cloud_addresses() > 0
             && !self.releases(shared)
-            && self.ownership.in_service().all(is_cut_off)
+            && self.ownership.in_service().all(fails_check)
             && last_master.is_some_and(may_be_serving)
     }
 
