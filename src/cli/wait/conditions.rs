@@ -145,8 +145,10 @@ fn not_served(group: &GroupDocument) -> Option<String> {
         return Some(format!("group {name} has no master"));
     }
 
+    // A daemon of an earlier release does not report `served_by`.
     let verdict = group.verdict.as_ref()?;
-    let is_served = matches!(verdict.level.as_str(), "ok" | "at-risk");
+    let is_served = matches!(verdict.level.as_str(), "ok" | "at-risk")
+        && (verdict.served_by.is_none() || verdict.served_by == group.master);
     (!is_served).then(|| format!("group {name}: {}", verdict.sentence))
 }
 
@@ -195,7 +197,7 @@ mod tests {
             "preflight": {"checked_ms_ago": 1}, "reference": {"consistent": true},
             "checks": [{"state": "passing", "fatal": true, "passed_ms_ago": 900}], "peers": [peer("lb-a"), peer("witness")],
             "groups": [{"name": "web", "master": "lb-a", "quorum": true, "held": null, "probe": null, "verdict": {
-                "group": "web", "level": "ok", "sentence": "-", "why": [], "do": [],
+                "group": "web", "level": "ok", "served_by": "lb-a", "sentence": "-", "why": [], "do": [],
                 "able": [{"node": "lb-b", "able": true}]}}],
         });
 
@@ -225,6 +227,7 @@ mod tests {
             ("/groups/0/verdict/able/0/able", json!(false), Condition::Eligible),
             ("/checks/0/passed_ms_ago", json!(1_100), Condition::Checks),
             ("/checks/0/passed_ms_ago", Value::Null, Condition::Checks),
+            ("/groups/0/verdict/served_by", json!("lb-b"), Condition::Master),
             ("/groups/0/probe", json!({"state": "failing"}), Condition::Traffic),
             ("/alarms", alarms("claim-failing"), Condition::Traffic),
             ("/peers/0/alarms", alarms("claim-failing"), Condition::Traffic),

@@ -123,6 +123,10 @@ pub struct VerdictDocument {
     /// failing, or no standby could take over promptly. `cut-off`: this node has no quorum. `refused`: the other nodes
     /// reject this node's messages.
     pub level: String,
+    /// The node that serves the VIPs; null unless the level is `ok` or `at-risk`. It can differ from the master, for
+    /// example while a new master's claims fail.
+    #[serde(default)]
+    pub served_by: Option<String>,
     /// The health status as text.
     pub sentence: String,
     /// The reasons for the health status.

@@ -107,6 +107,15 @@ pub enum Finding {
 }
 
 impl Finding {
+    /// The node that serves the clients, if this finding shows that one does.
+    #[must_use]
+    pub fn served_by(&self) -> Option<NodeId> {
+        match self {
+            Self::Ok { holder, .. } | Self::AtRisk { holder, .. } => Some(*holder),
+            Self::Down(_) | Self::CutOff { .. } | Self::Refused { .. } => None,
+        }
+    }
+
     /// The health level of this finding.
     #[must_use]
     pub fn level(&self) -> Level {

@@ -216,6 +216,7 @@ impl StatusContext<'_> {
         VerdictDocument {
             group: self.names.group(verdict.group).to_owned(),
             level: verdict.finding.level().as_str().to_owned(),
+            served_by: verdict.finding.served_by().map(|node| self.name(node)),
             sentence: verdict.sentence.to_string(),
             why: all(&verdict.why),
             remedy: all(&verdict.remedy),

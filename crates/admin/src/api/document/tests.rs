@@ -205,7 +205,7 @@ pub(in crate::api) fn document(status: &Status) -> StatusDocument {
 #[test]
 fn the_status_document_has_the_documented_format() {
     let digest = format!("sha256:{}", "ab".repeat(32));
-    let verdict = json!({"group":"web","level":"at-risk","sentence":"no standby can take over",
+    let verdict = json!({"group":"web","level":"at-risk","served_by":"lb-a","sentence":"no standby can take over",
         "why":["lb-b is in maintenance"],"do":["vipward maintenance off --node lb-b"],
         "safe":"do not stop lb-a",
         "able":[{"node":"lb-b","able":false,"obstacle":"maintenance","why":"is in maintenance","do":null}]});
