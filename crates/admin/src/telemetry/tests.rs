@@ -329,7 +329,7 @@ fn exactly_the_current_real_servers_have_a_series() {
 }
 
 #[test]
-fn the_interface_reference_lists_every_metric() {
+fn the_page_of_interfaces_lists_every_metric() {
     let text = whole();
     let mut table = "| Metric | Type | Description |\n| --- | --- | --- |\n".to_owned();
     for line in text.lines().filter_map(|line| line.strip_prefix("# HELP ")) {

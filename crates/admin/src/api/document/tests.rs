@@ -275,7 +275,7 @@ fn ready_means_that_it_could_take_over() {
 }
 
 #[test]
-fn the_interface_reference_lists_every_key() {
+fn the_page_of_interfaces_lists_every_key() {
     assert_documented_table("status", &json_key_table::<StatusDocument>());
     assert_documented_table("explanation", &json_key_table::<ExplainDocument>());
     assert_documented_table("moves", &json_key_table::<FailoverSummary>());
