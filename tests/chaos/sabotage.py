@@ -65,7 +65,9 @@ def needs_quarantine(plan: Plan) -> bool:
 
 
 def needs_http_check(plan: Plan) -> bool:
-    return is_only(plan, "freeze_balancer")
+    """For nginx, `init --seamless` also writes the accept queue check, which detects a hang first."""
+    has_queue_check = plan.layout.seamless and plan.layout.balancer == "nginx"
+    return is_only(plan, "freeze_balancer") and not has_queue_check
 
 
 def needs_lan_heartbeats(plan: Plan) -> bool:
