@@ -306,7 +306,7 @@ impl Group {
     }
 
     /// Whether this node can serve no VIP, while the last master could. The cloud keeps delivering to that master even if
-    /// its daemon is unreachable, so a takeover could only end its service.
+    /// its daemon is unreachable, so a takeover could end a working service.
     #[fault(UnableNodeTakesOver = false)]
     fn would_interrupt_last_master(&self, shared: &Shared) -> bool {
         let fails_check = |id| {

@@ -16,6 +16,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod mastership;
 pub(crate) mod move_backoff;
 mod precedence;
+mod preemption;
 pub(crate) mod prevention;
 pub(crate) mod resumption;
 pub(crate) mod role_effects;

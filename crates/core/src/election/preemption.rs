@@ -1,0 +1,64 @@
+//! Decides when a master returns a group to a higher-priority node. The move itself is an ordinary switchover.
+
+use crate::cluster::shared::{Cx, Shared};
+use crate::election::group::{Group, Role};
+use crate::protocol::types::{Cause, NodeId, Timestamp};
+
+impl Group {
+    /// With `preempt`, switches over to a higher-priority node after `preempt_delay` (rule: preemption).
+    pub(crate) fn preempt_if_due(&mut self, cx: &mut Cx<'_>) {
+        // `preempt_delay` starts once this master owns every VIP.
+        let may_start =
+            cx.shared.stopping.is_none() && cx.shared.drill.is_none() && self.ownership.holds_all();
+        let better =
+            self.failback_target(cx.shared).filter(|_| may_start && !self.is_moving(cx.shared));
+        self.better = match (better, self.better) {
+            (Some(node), Some((known, since))) if node == known => Some((node, since)),
+            (Some(node), _) => Some((node, cx.now)),
+            (None, _) => None,
+        };
+
+        if let Some((node, at)) = self.next_failback(cx.shared)
+            && at <= cx.now
+            && !self.moves_exhausted(cx.shared, cx.now)
+        {
+            self.hand_over(cx, node, Cause::Preempt, false, None);
+            self.advance_handover(cx);
+        }
+    }
+
+    /// With `preempt`: the higher-priority standby to which this master should return the group.
+    pub(crate) fn failback_target(&self, shared: &Shared) -> Option<NodeId> {
+        let preempts = shared.config.group(self.id).is_some_and(|it| it.preempt);
+        // A move because of a failing check is a failover, to which flap damping applies.
+        if !preempts
+            || !matches!(self.role, Role::Master(_))
+            || self.weighted_successor(shared).is_some()
+        {
+            return None;
+        }
+
+        let own = shared.effective_priority(self.id);
+        self.best_of(shared, false, |node| {
+            self.peer_rank(shared, node).map(|rank| rank.priority) > own
+                && shared.is_host_healthy(node)
+                && !shared.may_forward_less(node, self.id)
+                // Do not fail back to a peer that is missing heartbeats. That fault may have caused the last failover.
+                && shared.is_reachable_within(node, shared.interval() * 2)
+        })
+    }
+
+    /// The target and the earliest time of the next failback.
+    fn next_failback(&self, shared: &Shared) -> Option<(NodeId, Timestamp)> {
+        let (node, since) = self.better?;
+        let due =
+            shared.lvs_sync_deadline(node, since + shared.config.group(self.id)?.preempt_delay);
+        let retry_at = self.failed_moves.retry_at(node, shared.lease());
+        Some((node, due.max(retry_at).max(shared.arbiter_dispensable_at(node))))
+    }
+
+    pub(crate) fn preempt_deadline(&self, shared: &Shared) -> Timestamp {
+        let due = self.next_failback(shared).map(|(_, at)| at);
+        due.filter(|at| *at > shared.now && self.handover.is_none()).unwrap_or(Timestamp::NEVER)
+    }
+}
