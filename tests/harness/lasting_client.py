@@ -1,7 +1,6 @@
 """Clients that keep their connection open, and reconnect when it is cut."""
 
 import contextlib
-import itertools
 import math
 import socket
 import threading
@@ -14,9 +13,6 @@ from .network import inside
 
 INTERVAL = 0.25
 CONNECT_TIMEOUT = 0.5
-# Below the kernel's ephemeral range, and never reused. A host that has a port's earlier connection in TIME_WAIT does not
-# reset a later connection from that port, so that connection would hang after a failback, with any failover tool.
-SOURCE_PORTS = itertools.count(10_000)
 
 
 @dataclass
@@ -73,10 +69,9 @@ class LastingClient:
     def _run(self, space: str) -> None:
         with inside(space):
             while not self._stopped.wait(INTERVAL):
-                target, source = (self.address, self.service.port), ("", next(SOURCE_PORTS))
                 with (
                     contextlib.suppress(OSError),
-                    socket.create_connection(target, CONNECT_TIMEOUT, source) as connection,
+                    socket.create_connection((self.address, self.service.port), CONNECT_TIMEOUT) as connection,
                 ):
                     self._hold(connection)
 
