@@ -57,6 +57,12 @@ impl Load {
         self.balancer == other.balancer
     }
 
+    /// A hash that distinguishes this load from every other, including those of other boots of the machine.
+    pub(crate) fn fingerprint(self, machine_boot: &str) -> Hash {
+        let (balancer, started) = (self.balancer.to_le_bytes(), self.started.to_le_bytes());
+        Hash::of_parts([machine_boot.as_bytes(), &balancer, &started])
+    }
+
     /// The earliest wall-clock time that is certainly after the load.
     pub(crate) fn over_by(self) -> SystemTime {
         let tick = 1_000_000_000 / rustix::param::clock_ticks_per_second().max(1);

@@ -48,7 +48,7 @@ pub(crate) enum Attendance {
 #[fault(MasterContentsIgnored: is_same = facts.has_reference)]
 #[fault(MissedEditCountsAsSame if facts.has_reference = ConfigClass::Same)]
 pub(crate) fn classify(facts: &ConfigFacts, attendance: Attendance) -> ConfigClass {
-    let Loads { own, master, is_ahead } = facts.loads;
+    let Loads { own, master, is_ahead, .. } = facts.loads;
     let is_load_current = facts.is_loaded || is_ahead || own.is_some() && own == master;
     let is_same = match facts.master_contents {
         Some(master_contents) => facts.contents == master_contents && is_load_current,

@@ -60,6 +60,7 @@ impl Node {
     /// What this node's load balancer and the master's have loaded.
     #[fault(LaterLoadIgnored: is_ahead = false)]
     #[fault(RevertedLoadCounts: has_master_loaded = false)]
+    #[fault(UnseenReloadIgnored: is_same_reload = true)]
     fn loads(&self) -> Loads {
         let consistency = &self.shared.consistency;
         let before = consistency.loads;
@@ -69,13 +70,17 @@ impl Node {
                 && consistency.in_service.map(|it| it.reference)
                     == consistency.reference.map(|it| it.digest)
         };
-        let own = match &consistency.last_scan {
-            Some(scan) if scan.stopped => before.own,
+        let scan = consistency.last_scan.as_ref().filter(|scan| !scan.stopped);
+        let reload_id = scan.map_or(before.reload_id, |scan| scan.reload_id);
+        let is_same_reload = reload_id == before.reload_id;
+        let own = match scan {
             Some(scan) if scan.is_applied() => Some(scan.contents),
+            Some(_) if is_same_reload && before.own.is_some() => before.own,
             // If no daemon has seen the load, identify it by the digest, which covers the list of unloaded files.
-            Some(scan) => before.own.or_else(|| has_missed_no_reload().then_some(scan.digest)),
+            Some(scan) => has_missed_no_reload().then_some(scan.digest),
             None => before.own,
         };
+
         let master = match consistency.first_master {
             Some(master) if master == self.shared.config.me => own,
             Some(master) => self.shared.live_beat(master).map(|it| it.loaded).or(before.master),
@@ -88,7 +93,7 @@ impl Node {
         let is_ahead =
             !has_master_loaded && (stays_ahead || own.is_some() && own == master_contents);
 
-        Loads { own, master, is_ahead }
+        Loads { own, reload_id, master, is_ahead }
     }
 
     /// Whether this node can have missed a change since it was last in service, whatever the reason for its absence

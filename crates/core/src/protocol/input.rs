@@ -415,6 +415,8 @@ pub struct ConfigScan {
     pub unapplied: Vec<Arc<str>>,
     /// Whether the scan found no running load balancer. Detected only if the configuration key `applied` is set.
     pub stopped: bool,
+    /// Identifies the load balancer's latest start or reload, but not the files that it loaded then. `None` if unknown.
+    pub reload_id: Option<Digest>,
     /// One sentence for each file that the configuration scan could not read, or command that it could not run.
     pub problems: Vec<Arc<str>>,
 }

@@ -38,6 +38,8 @@ pub struct InService {
 pub struct Loads {
     /// This node's load.
     pub own: Option<Digest>,
+    /// The [start or reload](crate::ConfigScan::reload_id) that `own` describes.
+    pub reload_id: Option<Digest>,
     /// The last known load of the first group's master.
     pub master: Option<Digest>,
     /// Whether this node has loaded a later version of the master's files than the master itself.

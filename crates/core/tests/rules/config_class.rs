@@ -22,7 +22,8 @@ pub(crate) fn scan_of(files: Files) -> ConfigScan {
         true => (contents, Vec::new()),
         false => (Digest([0x80 | files.disk; 32]), vec!["/etc/nginx/htpasswd".into()]),
     };
-    ConfigScan { digest, contents, unapplied, stopped: false, problems: Vec::new() }
+    let reload_id = Some(Digest([files.loaded; 32]));
+    ConfigScan { digest, contents, unapplied, stopped: false, reload_id, problems: Vec::new() }
 }
 
 /// A cluster with `lb-a` as master, a fatal check and a weighted check. Equal priorities prevent failback.
@@ -106,6 +107,26 @@ fn standby_that_reloaded_between_two_shared_edits_stays_in_sync() {
 
     assert_eq!(switch_over(&mut net, B, false), Ok(Done::Leads(B)));
     assert_eq!(switch_over(&mut net, A, false), Err(Refusal::Drift(A)), "lb-a runs older files");
+}
+
+#[test]
+fn standby_is_not_in_sync_if_no_scan_saw_what_it_reloaded() {
+    // Between two scans, the standby loads a change, which is then reverted on disk only.
+    let reverted = Files { disk: 0, loaded: 1 };
+    for is_daemon_down in [false, true] {
+        let mut net = cluster(config);
+        if is_daemon_down {
+            net.kill(B);
+            net.start(B);
+        }
+        write(&mut net, &[B], reverted);
+        net.run(H * 20);
+        assert!(switch_over(&mut net, B, false).is_err(), "daemon down: {is_daemon_down}");
+
+        write(&mut net, &[B], Files::default());
+        net.run(H * 20);
+        assert_eq!(switch_over(&mut net, B, false), Ok(Done::Leads(B)));
+    }
 }
 
 #[test]

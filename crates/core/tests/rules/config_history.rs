@@ -18,6 +18,7 @@ fn scan(digest: Digest, contents: Digest, is_loaded: bool) -> Input {
         digest,
         contents,
         stopped: false,
+        reload_id: None,
         unapplied,
         problems: Vec::new(),
     })

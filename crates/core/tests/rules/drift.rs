@@ -129,6 +129,7 @@ fn unreadable_file_raises_alarm() {
             digest: OURS,
             contents: OURS,
             stopped: false,
+            reload_id: None,
             unapplied: Vec::new(),
             problems,
         })

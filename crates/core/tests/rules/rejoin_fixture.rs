@@ -77,6 +77,7 @@ pub(crate) fn scan_result(digest: Digest) -> Input {
         digest,
         contents: digest,
         stopped: false,
+        reload_id: None,
         unapplied: Vec::new(),
         problems: Vec::new(),
     })
@@ -88,6 +89,7 @@ pub(crate) fn unapplied(digest: Digest) -> Input {
         digest,
         contents: digest,
         stopped: false,
+        reload_id: None,
         unapplied,
         problems: Vec::new(),
     })

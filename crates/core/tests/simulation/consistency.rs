@@ -211,6 +211,7 @@ impl World {
                 contents,
                 unapplied,
                 stopped: false,
+                reload_id: Some(Digest([files.loaded; 32])),
                 problems: Vec::new(),
             }),
         );

@@ -116,7 +116,7 @@ pub(super) async fn run<P: ManifestPeers>(
                 outside,
                 scanned: Arc::clone(&rules),
             });
-            let inventory = inventory(&known.manifest, &known, back.is_stopped());
+            let inventory = inventory(&known, &back, machine_boot);
             consistency.known.send_replace(Some(Arc::clone(&known)));
 
             // A repair may still roll back its files, so they are not reported until it has ended.
@@ -280,13 +280,15 @@ fn problem((name, why): (&EntryName, &str)) -> String {
 }
 
 /// Summarizes a scan for the core.
-fn inventory(manifest: &Manifest, known: &ConfigSnapshot, stopped: bool) -> ConfigScan {
+fn inventory(known: &ConfigSnapshot, scanner: &Scanner, machine_boot: &str) -> ConfigScan {
+    let manifest = &known.manifest;
     let unapplied = manifest.unapplied().take(MAX_NAMED_ENTRIES).map(|name| name.describe().into());
     ConfigScan {
         digest: Digest(known.digest.0),
         contents: Digest(manifest.contents_digest().0),
         unapplied: unapplied.collect(),
-        stopped,
+        stopped: scanner.is_stopped(),
+        reload_id: scanner.reload_id(machine_boot).map(|id| Digest(id.0)),
         problems: manifest
             .problems()
             .take(MAX_NAMED_ENTRIES)

@@ -113,6 +113,8 @@ struct RejoinState {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 struct LoadsState {
     own: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reload_id: Option<String>,
     master: Option<String>,
     is_ahead: bool,
 }
@@ -121,6 +123,7 @@ impl LoadsState {
     fn encode(loads: Loads) -> Option<Self> {
         (loads != Loads::default()).then(|| Self {
             own: loads.own.map(|it| it.to_string()),
+            reload_id: loads.reload_id.map(|it| it.to_string()),
             master: loads.master.map(|it| it.to_string()),
             is_ahead: loads.is_ahead,
         })
@@ -128,7 +131,12 @@ impl LoadsState {
 
     fn decode(&self) -> Loads {
         let digest = |text: &Option<String>| text.as_ref()?.parse().ok();
-        Loads { own: digest(&self.own), master: digest(&self.master), is_ahead: self.is_ahead }
+        Loads {
+            own: digest(&self.own),
+            reload_id: digest(&self.reload_id),
+            master: digest(&self.master),
+            is_ahead: self.is_ahead,
+        }
     }
 }
 

@@ -368,6 +368,7 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
         Some(vipward_core::InService { digest: Digest([4; 32]), reference: Digest([5; 32]) });
     let loads = vipward_core::Loads {
         own: Some(Digest([6; 32])),
+        reload_id: Some(Digest([8; 32])),
         master: Some(Digest([7; 32])),
         is_ahead: true,
     };

@@ -417,6 +417,25 @@ fn a_new_scanner_knows_what_nginx_has_loaded() {
 }
 
 #[test]
+fn the_reload_id_changes_only_with_a_reload_or_a_reboot() {
+    let Some(mut nginx) = Nginx::start(2) else {
+        return vipward_test_support::skip("there is no Nginx");
+    };
+    let scanned_id = |nginx: &mut Nginx, machine_boot| {
+        nginx.unapplied();
+        nginx.scanner.reload_id(machine_boot).unwrap()
+    };
+    let first = scanned_id(&mut nginx, "first boot");
+
+    nginx.restart_scanner("first boot", |nginx| nginx.write("conf/a.site", "two"));
+    assert_eq!(scanned_id(&mut nginx, "first boot"), first);
+    assert_ne!(scanned_id(&mut nginx, "second boot"), first);
+
+    nginx.reload("two");
+    assert_ne!(scanned_id(&mut nginx, "first boot"), first);
+}
+
+#[test]
 fn new_ignore_rules_leave_a_loaded_file_applied() {
     let Some(mut nginx) = Nginx::start(2) else {
         return vipward_test_support::skip("there is no Nginx");

@@ -65,6 +65,13 @@ impl Scanner {
         Some(LoadHistory { machine_boot, load, rules_id, files: files.collect() })
     }
 
+    /// Identifies the load balancer's latest start or reload as of the last scan, or is `None` if that scan found no
+    /// running load balancer.
+    #[must_use]
+    pub fn reload_id(&self, machine_boot: &str) -> Option<Hash> {
+        Some(self.load?.fingerprint(machine_boot))
+    }
+
     /// Fills the cache from the inherited history. Returns the paths that are certainly loaded, whatever the clock and
     /// the `ignore` rules are now.
     pub(super) fn adopt_history(&mut self, load: Load, walk: &Walk) -> HashSet<String> {
