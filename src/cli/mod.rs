@@ -214,7 +214,7 @@ enum Command {
     /// voters are available, and every group has a master that serves it and a standby that can take over. This node
     /// must have finished its first preflight, and each of its fatal checks must have passed since the command started.
     /// A failing VIP probe, failing claims, a refused reload or a running drill also keeps the command waiting.
-    /// So does a changed file that the load balancer has not loaded, for example because it rejected the reload.
+    /// So does a change to a file that the load balancer reads at a reload, until a reload succeeds.
     /// Configuration drift is accepted. On timeout, the exit code is 1, or 3 if the daemon is unreachable.
     Wait {
         /// Fail after this duration, and show the unmet conditions. `0s` checks once.

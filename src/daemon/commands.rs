@@ -149,9 +149,11 @@ impl AdminHandler {
             })
             .collect();
 
-        // A drifted node can replace a failed master, but is not the target of a switchover.
+        // A drifted node can replace a failed master, but is not the target of a switchover. A quarantined node
+        // has its own remedy, because `--force` does not override a quarantine.
         let differ = status.peers.iter().filter(|peer| {
             peer.consistent == Some(false)
+                && peer.standing != Some(Standing::Quarantined)
                 && !names.is_witness(peer.node)
                 && about.is_none_or(|node| node == peer.node)
         });

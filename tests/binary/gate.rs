@@ -80,6 +80,7 @@ fn a_node_that_rejoins_with_a_different_configuration_is_quarantined_until_it_is
         let args = [&["switchover", "web", "--to", "lb-b"], force].concat();
         let ran = cluster.ask(0, &args).exits(1);
         assert!(ran.sentence().contains("quarantined"), "{ran:?}");
+        assert!(!ran.sentence().contains("--force"), "{ran:?}");
     }
 
     // Both nodes show the difference.

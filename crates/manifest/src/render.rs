@@ -61,8 +61,9 @@ impl DiffDocument {
                 }
                 if ignored_here + ignored_there > 0 {
                     let (here, there) = (&self.here, &self.there);
+                    let lines = if *ignored_here == 1 { "line" } else { "lines" };
                     let note = format!(
-                        "(not compared: {ignored_here} lines on {here}, {ignored_there} on {there})"
+                        "(not compared: {ignored_here} {lines} on {here}, {ignored_there} on {there})"
                     );
                     page.line(HUNK, &note);
                 }

@@ -152,8 +152,8 @@ pub(super) fn validate(token: &Token) -> Result<Config, String> {
     let has_default_key = config.key_file == Path::new(SYSTEM_DIRECTORY).join(KEY_FILE);
     if config.node != NodeChoice::Auto || !has_default_key || config.tls.is_some() {
         return Err(
-            "a join token cannot carry a configuration that sets node, security.key_file or \
-             security.tls; copy the files to each node instead"
+            "a join token cannot carry a configuration that names its node, sets security.tls, or \
+             changes security.key_file; copy the files to each node instead"
                 .to_owned(),
         );
     }
