@@ -17,20 +17,27 @@ impl Node {
         self.groups.first()?.current_master(&self.shared, self.shared.now)
     }
 
+    /// The latest heartbeat of the first group's master, if that is a peer and sent the heartbeat as master. The
+    /// master's files and its load must both come from this heartbeat, or they may form a pair that it never had.
+    fn master_heartbeat(&self) -> Option<&Heartbeat> {
+        let first = self.groups.first()?;
+        let beat = self.shared.live_beat(self.first_master()?)?;
+
+        let is_of_master =
+            beat.groups.iter().any(|it| it.group == first.id && it.mastered.is_some());
+        is_of_master.then_some(beat)
+    }
+
     /// The digest of the configuration files on the disk of the first group's master; `None` if it is unknown, or if
     /// the master or the reference configuration has changed since it was reported.
     #[fault(OutdatedContentsCount: is_current = true)]
     fn master_contents(&self) -> Option<Reference> {
         let shared = &self.shared;
         let first = self.groups.first()?;
-        let is_of_master = |beat: &&Heartbeat| {
-            beat.groups.iter().any(|it| it.group == first.id && it.mastered.is_some())
-        };
 
-        let master = self.first_master();
-        let contents = if master == Some(shared.config.me) {
+        let contents = if self.first_master() == Some(shared.config.me) {
             Reference { digest: shared.contents().known()?, ..shared.consistency.reference? }
-        } else if let Some(beat) = master.and_then(|it| shared.live_beat(it)).filter(is_of_master) {
+        } else if let Some(beat) = self.master_heartbeat() {
             // Ignore the master's configuration files while they add VIPs that peers have not confirmed. A node that
             // starts without saved state would use those VIPs without waiting for confirmation.
             let digest = beat.contents.known().filter(|_| beat.assignments.is_empty())?;
@@ -81,10 +88,10 @@ impl Node {
             None => before.own,
         };
 
-        let master = match consistency.first_master {
-            Some(master) if master == self.shared.config.me => own,
-            Some(master) => self.shared.live_beat(master).map(|it| it.loaded).or(before.master),
-            None => before.master,
+        let master = if consistency.first_master == Some(self.shared.config.me) {
+            own
+        } else {
+            self.master_heartbeat().map(|it| it.loaded).or(before.master)
         };
 
         let master_contents = consistency.master_contents.map(|it| it.digest);

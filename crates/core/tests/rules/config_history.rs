@@ -131,6 +131,18 @@ fn restarted_node_is_eligible_if_its_config_matches_last_config_of_dead_master()
 }
 
 #[test]
+fn load_of_former_master_is_not_combined_with_its_earlier_files() {
+    let master = Some(master_beat(OURS));
+    let mut rig =
+        restarted(PersistentState::default(), scan_result(OTHER), master, current_reference());
+    rig.input(scan(UNLOADED, OURS, false));
+    assert_eq!(standing(&rig), Standing::Quarantined);
+
+    rig.beat(A, Beat { digest: OTHER, ..Beat::idle() });
+    assert_eq!(standing(&rig), Standing::Quarantined);
+}
+
+#[test]
 fn master_that_restarts_with_unloaded_edit_keeps_its_role() {
     let holding = |node| with(scanned(node), |config| config.on_stop = OnStop::Hold);
     let mut net = Net::new([A, B, W].map(holding));
