@@ -31,6 +31,9 @@ pub(crate) struct Assignments {
     pub(crate) active: Arc<[Assignment]>,
     /// The Elastic IPs that this node has never seen on a member with passing checks. They are stored on disk.
     pub(crate) never_served: Vec<String>,
+    /// The cloud VIPs that were added to the running cluster, and that this node has never seen on a member. They are
+    /// stored on disk.
+    pub(crate) additions: Vec<String>,
     /// The VIP-to-group assignments that this node's heartbeats ask the other load balancers to confirm.
     questions: Vec<Question>,
     /// The VIP-to-group assignments that are being removed. Each may still have a cloud API call in flight, a kernel
@@ -67,9 +70,16 @@ fn address_name(config: &Config, (group, address): Slot) -> Option<&String> {
     config.group(group)?.address_names.get(address.index())
 }
 
-fn is_elastic_ip(config: &Config, (group, address): Slot) -> bool {
-    let kind = config.group(group).and_then(|it| it.addresses.get(address.index()));
-    kind == Some(&AddressKind::ElasticIp)
+fn kind(config: &Config, (group, address): Slot) -> Option<&AddressKind> {
+    config.group(group)?.addresses.get(address.index())
+}
+
+fn is_elastic_ip(config: &Config, slot: Slot) -> bool {
+    kind(config, slot) == Some(&AddressKind::ElasticIp)
+}
+
+fn is_cloud_vip(config: &Config, slot: Slot) -> bool {
+    kind(config, slot).is_some_and(|it| *it != AddressKind::Announced)
 }
 
 impl Assignments {
@@ -77,7 +87,8 @@ impl Assignments {
     #[fault(StoredAddressesIgnored: known = None)]
     pub(crate) fn new(config: &Config, disk: &PersistentState) -> Self {
         let stored = disk.addresses.as_deref();
-        let (mut active, mut questions, mut never_served) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut active, mut questions) = (Vec::new(), Vec::new());
+        let (mut never_served, mut additions) = (Vec::new(), Vec::new());
 
         for (slot, assignment) in listed(config) {
             let known = stored.map(|stored| stored.contains(&assignment));
@@ -87,6 +98,11 @@ impl Assignments {
             if is_new && is_elastic_ip(config, slot) {
                 never_served.push(assignment.address.clone());
             }
+            let is_addition = known == Some(false) || disk.additions.contains(&assignment.address);
+            if is_addition && is_cloud_vip(config, slot) {
+                additions.push(assignment.address.clone());
+            }
+
             if known != Some(false) {
                 active.push(assignment.clone());
             }
@@ -97,7 +113,7 @@ impl Assignments {
 
         let former = stored.unwrap_or_default().iter().filter(|it| !active.contains(it));
         let retiring = former.map(|it| (it.clone(), None)).collect();
-        Self { active: active.into(), never_served, questions, retiring }
+        Self { active: active.into(), never_served, additions, questions, retiring }
     }
 
     /// Applies a reload. `since` is the last message sent before the reload.
@@ -107,10 +123,14 @@ impl Assignments {
             self.questions.retain(|question| question.slot != *slot);
             self.retire(*slot, assignment);
             self.never_served.retain(|name| *name != assignment.address);
+            self.additions.retain(|name| *name != assignment.address);
         }
         for (slot, assignment) in after.into_iter().filter(|it| !before.contains(it)) {
             if is_elastic_ip(new, slot) {
                 self.never_served.push(assignment.address.clone());
+            }
+            if is_cloud_vip(new, slot) {
+                self.additions.push(assignment.address.clone());
             }
             self.questions.push(Question::new(slot, assignment, false, since));
         }
@@ -204,19 +224,25 @@ impl Shared {
             .is_some_and(|it| self.assignments.never_served.contains(it))
     }
 
+    /// Whether this cloud VIP was added to the running cluster, and no member has owned it since (rule: first claim).
+    #[fault(UnservedAdditionMovesGroup = false)]
+    pub(crate) fn is_unserved_addition(&self, slot: Slot) -> bool {
+        address_name(&self.config, slot).is_some_and(|it| self.assignments.additions.contains(it))
+    }
+
     /// Records that a cluster member owns an address. The address may now have clients, so claiming it must not wait.
     ///
-    /// The address stays new while a weighted check of the owner has not passed. Fatal checks need no such test, because
+    /// An Elastic IP stays new while a weighted check of the owner has not passed. Fatal checks need no such test, because
     /// a node claims nothing until they pass.
     #[fault(FailoverWaitsLikeFirstClaim = ())]
     pub(crate) fn note_served(&mut self, slot: Slot, owner: NodeId) {
         let (group, _) = slot;
-        if self.is_weakened(group, owner) {
-            return;
-        }
-
         let name = address_name(&self.config, slot);
-        self.assignments.never_served.retain(|it| Some(it) != name);
+
+        self.assignments.additions.retain(|it| Some(it) != name);
+        if !self.is_weakened(group, owner) {
+            self.assignments.never_served.retain(|it| Some(it) != name);
+        }
     }
 
     /// The configured addresses that may not be used yet, each with the nodes whose confirmation is missing.

@@ -138,10 +138,19 @@ impl Group {
         is_missing.then_some(Problem::DefaultRoute)
     }
 
+    /// Whether a failover for this VIP would disturb the clients of other VIPs, although this one has never had any
+    /// (rule: first claim).
+    fn is_unused_beside_others(&self, shared: &Shared, id: AddressId) -> bool {
+        let is_unused = |id| shared.is_unserved_addition((self.id, id));
+        let has_clients = |other| !is_unused(other) && !self.ownership.claim_fails(other);
+        is_unused(id) && self.ownership.in_service().any(has_clients)
+    }
+
     fn problem(&self, shared: &Shared, id: AddressId) -> Option<Problem> {
         let claim_fails = || {
-            self.ownership.claim_fails(id)
-                || self.ownership.reads_fail(id) && self.is_disputed(shared)
+            let fails = self.ownership.claim_fails(id)
+                || self.ownership.reads_fail(id) && self.is_disputed(shared);
+            fails && !self.is_unused_beside_others(shared, id)
         };
         let remembered = || self.ability.failed_attempt.as_ref()?.problems.get(&id).cloned();
         (self.kernel.interface_problem(id).map(Problem::Interface))

@@ -507,6 +507,8 @@ pub struct PersistentState {
     pub addresses: Option<Arc<[Assignment]>>,
     /// The names of the Elastic IPs that this node has never seen on a member with passing checks. Stored with `addresses`.
     pub never_served: Vec<String>,
+    /// The names of the added cloud VIPs that this node has never seen on a member. Stored with `addresses`.
+    pub additions: Vec<String>,
     /// The arbiter that this node may use without asking its peer.
     pub arbiter: ArbiterBinding,
     /// The sequence number of this write since the daemon started; not stored. It distinguishes two writes of identical

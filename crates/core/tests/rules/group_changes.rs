@@ -7,6 +7,7 @@ use vipward_core::*;
 
 use crate::arbiter_membership::replaced;
 use crate::fixture::*;
+use crate::handover::switchover;
 use crate::network::Net;
 use crate::outputs::*;
 use crate::starting_states::*;
@@ -133,6 +134,36 @@ fn master_without_api_access_keeps_role_if_it_cannot_claim_added_address() {
     [A, B, W].into_iter().for_each(|node| reload(&mut net, node, two(config(node))));
     net.run(SETTLE * 10);
     assert_eq!(net.role_changes(), []);
+}
+
+/// Adds an address that only the nodes outside `refused` can claim, and switches over to lb-b after a restart of its
+/// daemon.
+fn moves_after_addition_and_switchover(refused: &[NodeId]) -> Vec<NodeId> {
+    let file = |node| with(config(node), |it| it.groups[0].preempt = false);
+    let mut net = settled([A, B, W].map(|node| one(file(node))));
+    net.refused.extend(refused.iter().map(|node| (*node, SECOND)));
+    net.unassigned = Some(SECOND);
+    [A, B, W].into_iter().for_each(|node| reload(&mut net, node, two(file(node))));
+
+    net.kill(B);
+    net.start(B);
+    net.run(SETTLE * 10);
+    net.clear_history();
+
+    net.input(W, switchover(Some(B), true));
+    net.run(SETTLE * 10);
+    let elections = net.role_changes().into_iter().filter(|(.., to)| *to == RoleName::Master);
+    elections.map(|(node, ..)| node).collect()
+}
+
+#[test]
+fn later_master_keeps_role_if_it_cannot_claim_added_address_that_no_node_has_owned() {
+    assert_eq!(moves_after_addition_and_switchover(&[A, B]), [B]);
+}
+
+#[test]
+fn later_master_resigns_if_it_cannot_claim_added_address_that_was_in_use() {
+    assert_eq!(moves_after_addition_and_switchover(&[B]), [B, A]);
 }
 
 #[test]

@@ -208,6 +208,9 @@ struct AddressesState {
     /// The Elastic IPs that no node has served yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     never_served: Vec<String>,
+    /// The added cloud VIPs that no node has owned yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    additions: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -371,6 +374,7 @@ impl StateFile {
             elsewhere: self.elsewhere.clone().into_iter().collect(),
             addresses: addresses.map(|it| it.active.iter().cloned().map(assignment).collect()),
             never_served: addresses.map(|it| it.never_served.clone()).unwrap_or_default(),
+            additions: addresses.map(|it| it.additions.clone()).unwrap_or_default(),
             arbiter: arbiter.map(ArbiterState::decode).unwrap_or_default(),
             order: 0,
         }
@@ -435,6 +439,7 @@ impl StateFile {
                 ceiling: durable.ceiling.0,
                 active: active.iter().map(|it| (it.group.clone(), it.address.clone())).collect(),
                 never_served: durable.never_served.clone(),
+                additions: durable.additions.clone(),
             }),
             arbiter: ArbiterState::encode(durable),
             others: self.others.clone(),

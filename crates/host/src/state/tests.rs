@@ -46,6 +46,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         elsewhere: Voters::default(),
         addresses: None,
         never_served: Vec::new(),
+        additions: Vec::new(),
         arbiter: vipward_core::ArbiterBinding::Unknown,
         order: 0,
     }
@@ -404,10 +405,12 @@ async fn active_addresses_are_kept_unless_an_earlier_version_has_run_since() {
     let state = PersistentState {
         addresses: Some(vec![active].into()),
         never_served: vec!["eipalloc-0abc".into()],
+        additions: vec!["10.0.0.60".into()],
         ..whole()
     };
     let _ = write(reopen().0, state.clone()).await;
     assert_eq!(reopen().1.durable.unwrap().addresses, state.addresses);
+    assert_eq!(reopen().1.durable.unwrap().additions, state.additions);
 
     // An earlier version reserves more terms, and copies the entry that it does not know.
     let path = dir.path().join("state.json");
