@@ -290,7 +290,7 @@ impl EventLoop {
                 self.to_consistency(consistency::ConsistencyCommand::Pull { from, digest });
             }
             Output::Persist(durable) => {
-                self.outputs.queues.persist.send_replace(Some(durable));
+                self.outputs.queues.persist.send_replace(Some(*durable));
             }
             Output::OperatorDone { id, result } => {
                 if let Some(reply) = self.operators.remove(&id) {

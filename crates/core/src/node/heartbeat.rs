@@ -79,7 +79,7 @@ impl Node {
 
         let won = self.groups.iter().filter_map(|group| Some((group.id, group.won?))).collect();
         if let Some(durable) = self.shared.next_write(seen, &elected, won) {
-            out.push(Output::Persist(durable));
+            out.push(Output::Persist(Box::new(durable)));
         }
     }
 

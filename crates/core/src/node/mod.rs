@@ -207,7 +207,7 @@ impl Node {
             }
             Input::Implausible { peer, what } => self.on_implausible(now, peer, &what, out),
             Input::Persisted(durable) => {
-                self.shared.disk = durable;
+                self.shared.disk = *durable;
                 self.activate_membership(now, out);
                 self.shared.write_ended = true;
                 if self.shared.is_written() {

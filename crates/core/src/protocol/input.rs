@@ -211,7 +211,7 @@ pub enum Input {
         what: Arc<str>,
     },
     /// The state from a [`crate::Output::Persist`] action is on disk.
-    Persisted(PersistentState),
+    Persisted(Box<PersistentState>),
     /// The state from a [`crate::Output::Persist`] action could not be written.
     PersistFailed,
     /// A local operator requests a switchover.

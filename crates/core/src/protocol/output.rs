@@ -102,7 +102,7 @@ pub enum Output {
     /// Run the operator's hooks, after any hooks that were requested earlier.
     Hook(Hook),
     /// Write this state to disk in the background. Only the newest state matters.
-    Persist(PersistentState),
+    Persist(Box<PersistentState>),
     /// The outcome of a local operator's command.
     OperatorDone {
         /// The command's ID.

@@ -126,7 +126,7 @@ impl Checker {
                 if let Some(durable) = self.pending.pop() {
                     self.pending.clear();
                     let failed = Input::PersistFailed;
-                    self.step(if *works { Input::Persisted(durable) } else { failed });
+                    self.step(if *works { Input::Persisted(Box::new(durable)) } else { failed });
                 }
             }
             Op::Hint => self.step(Input::OwnershipHint { group: WEB }),
@@ -411,8 +411,8 @@ impl Checker {
                 assert!(durable.longest_promise >= promised.unwrap_or_default());
                 assert!(durable.reference >= self.written.reference);
 
-                self.written = durable.clone();
-                self.pending.push(durable.clone());
+                self.written = *durable.clone();
+                self.pending.push(*durable.clone());
             }
             Output::OperatorDone { id, .. } => {
                 assert!(self.commands.remove(&id.0), "duplicate or unrequested command result");

@@ -206,7 +206,7 @@ impl Rig {
     fn scripted_response(&mut self, output: &Output) -> Option<Input> {
         match output {
             Output::Persist(durable) if self.writes => {
-                self.disk = Some(durable.clone());
+                self.disk = Some(*durable.clone());
                 Some(Input::Persisted(durable.clone()))
             }
             Output::Call(call) if self.reads && call.operation.mutates().is_none() => {

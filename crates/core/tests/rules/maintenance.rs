@@ -66,7 +66,7 @@ fn maintenance_command_completes_when_new_mode_is_on_disk() {
         assert_eq!(outcomes(&rig.pass(H)), []);
         // The maintenance command succeeds when the disk write completes.
         let done = [Ok(Done::Maintenance(B, on))];
-        assert_eq!(outcomes(&rig.input(Input::Persisted(wanted))), done);
+        assert_eq!(outcomes(&rig.input(Input::Persisted(Box::new(wanted)))), done);
     }
     // If the disk hangs, the maintenance command succeeds after a timeout.
     let mut rig = standby_node();

@@ -431,7 +431,7 @@ fn next_voter_change_is_refused_until_end_of_previous_one_is_on_disk() {
     assert_eq!(rig.node.reload_refusals(&next).len(), 1);
     // The reload is accepted once the end of the first membership change is on disk.
     let durable = persists(&ordered).last().unwrap().clone();
-    rig.input(Input::Persisted(durable));
+    rig.input(Input::Persisted(Box::new(durable)));
     assert_eq!(rig.node.reload_refusals(&next), Vec::<String>::new());
 }
 
@@ -547,7 +547,7 @@ fn node_probes_peer_less_often_when_peer_keeps_closing_connections() {
 fn persists(out: &[Output]) -> impl Iterator<Item = &PersistentState> {
     out.iter().filter_map(|output| {
         let Output::Persist(durable) = output else { return None };
-        Some(durable)
+        Some(durable.as_ref())
     })
 }
 
@@ -578,6 +578,6 @@ fn voter_list_is_not_written_while_previous_write_is_pending() {
     // The node waits for the pending write before it writes the old voter list. Otherwise, it would alternate between
     // the two lists forever.
     assert!(written(&out).iter().all(|list| list.as_ref() == Some(first)), "{:?}", written(&out));
-    let out = rig.input(Input::Persisted(ordered));
+    let out = rig.input(Input::Persisted(Box::new(ordered)));
     assert_eq!(written(&out).last().unwrap().as_ref().unwrap().voters, config(A).voters());
 }

@@ -327,7 +327,7 @@ impl Net {
                 self.later(id, Input::PersistFailed)
             }
             Output::Persist(durable) => {
-                self.hosts[id.index()].disk = Some(durable.clone());
+                self.hosts[id.index()].disk = Some(*durable.clone());
                 let input = Input::Persisted(durable);
                 self.schedule(DELAY, Event::Input { to: id, incarnation, input });
             }

@@ -204,7 +204,7 @@ pub(crate) fn probes(out: &[Output]) -> Vec<NodeId> {
 pub(crate) fn persists(out: &[Output]) -> Vec<PersistentState> {
     let persists = out.iter().filter_map(|output| {
         if let Output::Persist(durable) = output {
-            return Some(durable.clone());
+            return Some(*durable.clone());
         }
         None
     });

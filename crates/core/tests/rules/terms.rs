@@ -65,7 +65,7 @@ fn unwritable_disk_raises_alarm_and_voting_continues() {
     rig.run_to(at(3_000));
     assert_eq!(votes(&rig.ask(B, 2_000)), [Vote::Granted]);
     // The alarm ends when a write succeeds.
-    rig.input(Input::Persisted(durable(3_000)));
+    rig.input(Input::Persisted(Box::new(durable(3_000))));
     assert!(!rig.alarms().contains(&AlarmName::StateNotWritable));
 }
 
@@ -86,7 +86,7 @@ fn heartbeats_report_raised_limit_on_election_terms_only_once_it_is_on_disk() {
     let out = rig.input(Input::DeadlineReached);
     assert_eq!(beats(&out, W)[0].ceiling, Term(1_000));
     let ordered = persists(&out).remove(0);
-    rig.input(Input::Persisted(ordered.clone()));
+    rig.input(Input::Persisted(Box::new(ordered.clone())));
     assert_eq!(next_beat(&mut rig, W).ceiling, ordered.ceiling);
     let out = rig.beat(W, Beat::idle());
     assert_eq!(beat_answers(&out)[0].ceiling, ordered.ceiling);
@@ -156,7 +156,7 @@ fn voter_renews_longer_lease_only_after_saving_its_length() {
     let ordered = persists(&out).pop().expect("a write");
     assert_eq!(ordered.longest_promise, millis(4_000));
     assert!(!renewed(&rig.beat(A, longer())));
-    rig.input(Input::Persisted(ordered));
+    rig.input(Input::Persisted(Box::new(ordered)));
     assert!(renewed(&rig.beat(A, longer())));
 }
 
@@ -179,9 +179,9 @@ fn voter_does_not_renew_long_lease_while_saving_shorter_lease_duration() {
     // The voter renews the lease only after the longer length has been written to disk again.
     assert!(!renewed(&asked));
     assert!(!renewed(&rig.beat(A, longer())));
-    rig.input(Input::Persisted(forgotten));
+    rig.input(Input::Persisted(Box::new(forgotten)));
     assert!(!renewed(&rig.beat(A, longer())));
-    rig.input(Input::Persisted(persists(&asked).pop().expect("a write")));
+    rig.input(Input::Persisted(Box::new(persists(&asked).pop().expect("a write"))));
     assert!(renewed(&rig.beat(A, longer())));
 }
 
@@ -195,7 +195,7 @@ fn voter_grants_vote_with_longer_lease_only_after_saving_its_length() {
     let out = rig.request(B, Request::Vote(request.clone()));
     assert_eq!(votes(&out), [], "the vote must wait for the disk write");
     let ordered = persists(&out).pop().expect("a write");
-    let out = rig.input(Input::Persisted(ordered));
+    let out = rig.input(Input::Persisted(Box::new(ordered)));
     assert_eq!(votes(&out), [Vote::Granted]);
     // If the disk write does not complete, the vote is denied after one heartbeat interval.
     let mut rig = witness();
@@ -217,7 +217,7 @@ fn voter_saves_new_lease_duration_from_reload_before_granting_it() {
     assert!(!renewed(&rig.beat(A, Beat::master(TERM).lease(millis(5_000)))));
     let ordered = persists(&out).pop().expect("a write");
     assert_eq!(ordered.longest_promise, millis(5_000));
-    rig.input(Input::Persisted(ordered));
+    rig.input(Input::Persisted(Box::new(ordered)));
     assert!(renewed(&rig.beat(A, Beat::master(TERM).lease(millis(5_000)))));
 }
 

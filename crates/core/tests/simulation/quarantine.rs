@@ -107,7 +107,7 @@ impl World {
     /// Records elections and writes, and checks each quarantine.
     pub(crate) fn check_quarantine(&mut self, node: usize, output: &Output) {
         if let Output::Persist(state) = output {
-            self.file_history.nodes[node].stored = Some(state.clone());
+            self.file_history.nodes[node].stored = Some(*state.clone());
         }
         let Output::Event(event) = output else { return };
 

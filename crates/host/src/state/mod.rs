@@ -257,7 +257,7 @@ impl StateStore {
                 }
 
                 written = Some(durable.clone());
-                let _ = inputs.send(Input::Persisted(durable)).await;
+                let _ = inputs.send(Input::Persisted(Box::new(durable))).await;
                 continue;
             }
 

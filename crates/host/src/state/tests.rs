@@ -72,7 +72,7 @@ async fn terms_are_stored_by_group_name() {
     let (store, loaded) = open(settings(dir.path(), &["web", "mail"])).unwrap();
     assert_eq!(loaded, LoadedState::default());
     let order = durable(100, &[42, 7]);
-    assert_eq!(write(store, order.clone()).await, [Input::Persisted(order)]);
+    assert_eq!(write(store, order.clone()).await, [Input::Persisted(Box::new(order))]);
 
     // The order of groups changes, and one is new.
     let (store, loaded) = open(settings(dir.path(), &["new", "mail"])).unwrap();
@@ -277,7 +277,7 @@ async fn a_disk_that_fails_is_reported_and_tried_again() {
     orders.send_replace(Some(durable(200, &[2])));
     std::fs::rename(&away, &state).unwrap();
     let second = tokio::time::timeout(TEST_TIMEOUT, told.recv()).await.unwrap();
-    assert_eq!(second, Some(Input::Persisted(durable(200, &[2]))));
+    assert_eq!(second, Some(Input::Persisted(Box::new(durable(200, &[2])))));
     stop.cancel();
     tokio::time::timeout(TEST_TIMEOUT, running).await.unwrap().unwrap();
 }
