@@ -23,6 +23,7 @@ pub use balancer::health_listener;
 use command::CommandCheck;
 pub use expiry::{expiry_time, expiry_warning};
 use process::ProcessCheck;
+use reasons::CurrentExcuse;
 pub use reasons::{Excuse, FailureReasons, LastRun};
 pub(crate) use server::ServerProbe;
 pub use targets::targeted_vip;
@@ -221,6 +222,7 @@ async fn repeat(
 
     let mut last = None;
     let mut reported = None;
+    let mut current_excuse = CurrentExcuse::default();
     // Whether an exit has been reported, and the service has not been seen since.
     let mut gone = false;
     let mut ticks =
@@ -253,6 +255,7 @@ async fn repeat(
             continue;
         }
 
+        let excuse = current_excuse.after_run(passed, excuse, check.fall);
         reasons.set(id, verdict.as_ref().err());
         reasons.set_last_run(id, LastRun { is_fatal, excuse, passed_at: passed.then_some(began) });
         if let Runner::Http(client) = &runner {

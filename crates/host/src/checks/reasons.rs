@@ -27,7 +27,7 @@ pub struct FailureReasons {
 pub struct LastRun {
     /// Whether the check is fatal.
     pub is_fatal: bool,
-    /// Why the run counts as passed, if it did not show that the service works.
+    /// Why the check counts as passing, if its runs have not shown that the service works.
     pub excuse: Option<Excuse>,
     /// When the run began, if it passed.
     pub passed_at: Option<Timestamp>,
@@ -44,6 +44,30 @@ pub enum Excuse {
     BusyWorker(u16),
     /// Some workers on this port hang, but the others are all that the clients have left.
     LastResort(u16),
+}
+
+/// A check's excuse, which stays until a run passes or the check has failed `fall` times. Until then, the check still
+/// counts as passing, so dropping the excuse would make the status `OK` just as the service gets worse.
+#[derive(Debug, Default)]
+pub(super) struct CurrentExcuse {
+    excuse: Option<Excuse>,
+    failed_runs: u32,
+}
+
+impl CurrentExcuse {
+    /// Records a run with its own excuse, and returns the excuse that applies now.
+    pub(super) fn after_run(
+        &mut self,
+        passed: bool,
+        excuse: Option<Excuse>,
+        fall: u32,
+    ) -> Option<Excuse> {
+        self.failed_runs = if passed { 0 } else { self.failed_runs.saturating_add(1) };
+        if passed || self.failed_runs >= fall {
+            self.excuse = excuse;
+        }
+        self.excuse
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -124,4 +148,29 @@ impl FailureReasons {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excuse_stays_until_the_check_passes_or_has_fallen() {
+        let busy = Some(Excuse::BusyWorker(80));
+        let runs = [
+            (true, busy, busy),
+            (false, None, busy),
+            (true, None, None),
+            (false, None, None),
+            (true, busy, busy),
+            (false, None, busy),
+            (false, None, busy),
+            (false, None, None),
+        ];
+
+        let mut current = CurrentExcuse::default();
+        for (run, (passed, excuse, expected)) in runs.into_iter().enumerate() {
+            assert_eq!(current.after_run(passed, excuse, 3), expected, "run {run}");
+        }
+    }
 }
