@@ -12,7 +12,7 @@ use crate::protocol::alarm::AlarmName;
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::input::ConfigScan;
 use crate::protocol::output::Output;
-use crate::protocol::reference::{Admission, Reference, ReferenceVersion};
+use crate::protocol::reference::{Admission, InService, Reference, ReferenceVersion};
 use crate::protocol::types::{Digest, GroupId, NodeId, Timestamp};
 
 impl Node {
@@ -58,6 +58,10 @@ impl Node {
 
         let by = Some(self.shared.config.me);
         self.shared.consistency.reference = Some(Reference { version, digest });
+        if own.is_some() {
+            // The source of the reference has missed no change, even if it is rejoining because of a different group.
+            self.shared.consistency.in_service = Some(InService { digest, reference: digest });
+        }
         self.shared.beat_now = true;
         let kind = EventKind::ReferenceSet { version, digest, by };
         Cx { now, shared: &mut self.shared, out }.event(Event::node(kind));

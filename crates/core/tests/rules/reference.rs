@@ -157,3 +157,44 @@ fn new_master_supersedes_reference_config_of_partitioned_master() {
     assert_eq!(known(&rig), Some(reference(term + 1, 0, OURS)));
     assert_eq!(standing(&rig), Standing::Quarantined);
 }
+
+#[test]
+fn master_that_sets_first_reference_while_rejoining_has_missed_no_change() {
+    let mut rig = Rig::new(with(scanned(A), |it| {
+        it.groups[0].addresses.clear();
+        it.groups.push(GroupConfig { name: "api".into(), ..it.groups[0].clone() });
+    }));
+    rig.input(unapplied(OURS));
+    rig.answering = vec![B, W];
+    while rig.node.status(rig.now).groups.iter().any(|group| group.role != RoleName::Master) {
+        assert!(rig.now < at(60_000), "the node was not elected in both groups");
+        let mut out = rig.pass(H / 10);
+        out.extend([B, W].into_iter().flat_map(|peer| rig.beat(peer, Beat::idle())));
+        for (_, request) in requests(&out) {
+            rig.vote(W, &request, Vote::Granted);
+        }
+    }
+    assert_eq!(known(&rig), None);
+
+    // The node is replaced in the second group, and its load balancer reloads before any peer has replied.
+    rig.answering.clear();
+    rig.pass(H / 10);
+    let mut beat = Heartbeat::clone(&rig.heartbeat(B, Beat::idle()));
+    let term = Term(rig.node.status(rig.now).groups[1].term.0 + 10);
+    beat.groups[1].elected = Some(Elected { term, node: B });
+    beat.groups[1].elected_term = term;
+    rig.request(B, Request::Heartbeat(beat.into()));
+    rig.input(scan_result(OURS));
+    assert_eq!(standing(&rig), Standing::Joining);
+    rig.reference = known(&rig);
+    assert!(rig.reference.is_some());
+
+    rig.restart();
+    rig.input(scan_result(OTHER));
+    for _ in 0..5 {
+        rig.pass(H);
+        rig.beat(B, Beat::idle());
+        rig.beat(W, Beat::idle());
+    }
+    assert!(standing(&rig).is_eligible(), "{}", reason(&rig));
+}
