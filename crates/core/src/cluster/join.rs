@@ -8,8 +8,8 @@ use vipward_faults::fault;
 
 use crate::cluster::electorate::Electorate;
 use crate::cluster::shared::Shared;
-use crate::protocol::types::{BootId, NodeId, Timestamp};
-use crate::protocol::voters::Membership;
+use crate::protocol::types::{BootId, GroupId, NodeId, Timestamp};
+use crate::protocol::voters::{Membership, Voters};
 
 impl Shared {
     /// The membership that this node may adopt now. `unserved` is whether the cloud shows that no machine outside the
@@ -74,15 +74,19 @@ impl Shared {
         confirmed && !self.may_arbiter_object() && self.records_fenced.values().all(|it| *it)
     }
 
-    /// Whether an arbiter record has not been read yet, or lists different voters than this node's configuration. If a
-    /// peer reports that no membership change is in progress, only the first group's record is compared.
+    /// Whether an arbiter record has not been read yet, or lists different voters than this node's configuration.
+    ///
+    /// An obsolete record does not count, because the members can rewrite it only after this node has joined. A record
+    /// is obsolete if it is not the first group's, and its list is not part of the membership that a peer reports.
     pub(crate) fn may_arbiter_object(&self) -> bool {
-        let wanted = &self.members.wanted;
-        let differs = if self.reported_membership().is_some_and(Membership::is_settled) {
-            self.first_record_voters().is_some_and(|listed| listed != wanted)
-        } else {
-            self.record_voters.values().flatten().any(|listed| listed != wanted)
+        let (wanted, reported) = (&self.members.wanted, self.reported_membership());
+        let is_obsolete = |group: GroupId, listed: &Voters| {
+            group != GroupId(0) && reported.is_some_and(|it| !it.former.contains(listed))
         };
+        let differs = self.record_voters.iter().any(|(group, listed)| {
+            listed.as_ref().is_some_and(|listed| listed != wanted && !is_obsolete(*group, listed))
+        });
+
         wanted.have_arbiter() && (self.records_read_at().is_none() || differs)
     }
 

@@ -32,21 +32,20 @@ fn with_obsolete_record() -> Net {
     assert_eq!(net.try_reload(A, with_api(replaced(A, true))), Vec::<String>::new());
     net.run(H * 200);
     [A, W].into_iter().for_each(|node| net.kill(node));
-    let (vote, voters) = (ArbiterVote::Free, Some(old_voters));
-    let lease = Duration::from_secs(5);
-    net.storage.put(
-        API,
-        ArbiterRecord {
-            vote,
-            term: Term(1),
-            lease,
-            reference: None,
-            voters,
-            yields: false,
-            nonce: 1,
-        },
-    );
+    net.storage.put(API, free_record(old_voters));
     net
+}
+
+fn free_record(voters: Voters) -> ArbiterRecord {
+    ArbiterRecord {
+        vote: ArbiterVote::Free,
+        term: Term(1),
+        lease: Duration::from_secs(5),
+        reference: None,
+        voters: Some(voters),
+        yields: false,
+        nonce: 1,
+    }
 }
 
 fn is_master_of_api(net: &Net, node: NodeId) -> bool {
@@ -81,6 +80,24 @@ fn node_joins_cluster_despite_outdated_voter_list_in_arbiter_record() {
     net.run(H * 60);
     assert!(is_master_of_api(&net, A));
     assert_eq!(net.standing(W), Standing::Ready);
+}
+
+#[test]
+fn replacement_joins_while_a_record_has_missed_an_earlier_membership_change() {
+    let mut net =
+        Net::new([replaced(A, false), replaced(B, false), replaced(W, true)].map(with_api));
+    net.kill(W);
+    net.run(H * 200);
+    [A, B].into_iter().for_each(|node| net.kill(node));
+
+    let earlier = with(replaced(A, false), |it| it.nodes[B.index()].at = "earlier:7400".into());
+    net.storage.put(API, free_record(earlier.voters()));
+    [A, W].into_iter().for_each(|node| net.start(node));
+    assert_eq!(net.try_reload(A, with_api(replaced(A, true))), Vec::<String>::new());
+    net.run(H * 200);
+
+    assert_eq!(net.standing(W), Standing::Ready);
+    assert_eq!(net.membership(A), Some(Membership::settled(replaced(A, true).voters())));
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Group {
         let before = self.record.vote();
         // Unanswered writes were conditional on an older version, so they can no longer be applied.
         self.record.unanswered_writes.clear();
-        self.record.update(cx.now, Some(record));
+        self.record.update_after_write(cx.now, record);
 
         let reason = match acquired {
             Some(acquired) => {
