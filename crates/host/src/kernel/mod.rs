@@ -19,6 +19,7 @@ mod reconciler;
 mod repair_limit;
 mod settings;
 mod source_repair;
+mod sourceless;
 mod support;
 #[cfg(test)]
 mod tests;

@@ -19,6 +19,7 @@ use super::announce::Announcer;
 use super::interface::{InterfaceError, ObservedAddress};
 use super::inventory::{Entry, Inventory};
 use super::permit::Periods;
+use super::sourceless::SourcelessAttempts;
 use super::{AddressPolicy, DesiredAddresses, LocalAddress, MacReceiver, PermitTimes, Settings};
 use crate::update_if_changed;
 
@@ -43,6 +44,7 @@ pub(super) struct Reconciler {
     inputs: mpsc::Sender<Input>,
     permits: PermitTimes,
     announcer: Announcer,
+    sourceless: SourcelessAttempts,
     permit_opened: watch::Receiver<Periods>,
     /// Whether this process may change addresses.
     permitted: bool,
@@ -69,6 +71,7 @@ impl Reconciler {
             inputs,
             permits,
             announcer: Announcer::default(),
+            sourceless: SourcelessAttempts::default(),
             permit_opened,
             permitted: true,
             warned: false,
@@ -167,6 +170,10 @@ impl Reconciler {
             next = item.due(now).map_or(next, |due| due.min(next));
             let interface = item.check_interface(&seen, self.permitted);
             report(&self.inputs, item, interface.into_iter().chain(states)).await;
+        }
+
+        if self.permitted && self.items.iter().any(|item| item.address.ip.is_ipv4()) {
+            self.sourceless.abort_after_change(&view);
         }
 
         self.update_inventory(kernel, &view, mac).await?;

@@ -115,8 +115,24 @@ impl SockDiag {
         &mut self,
         is_wanted: impl Fn(&Connection) -> bool,
     ) -> io::Result<Vec<Connection>> {
+        self.list(&CONNECTED, is_wanted)
+    }
+
+    /// The outgoing connections that `is_wanted` selects among those that have had no answer yet.
+    pub fn attempts(
+        &mut self,
+        is_wanted: impl Fn(&Connection) -> bool,
+    ) -> io::Result<Vec<Connection>> {
+        self.list(&[TcpState::SynSent], is_wanted)
+    }
+
+    fn list(
+        &mut self,
+        states: &[TcpState],
+        is_wanted: impl Fn(&Connection) -> bool,
+    ) -> io::Result<Vec<Connection>> {
         let mut found = Vec::new();
-        for request in message::list_requests(&CONNECTED, Detail::TcpInfo) {
+        for request in message::list_requests(states, Detail::TcpInfo) {
             self.exchange(&request, |socket| {
                 found.extend(message::connection(socket).filter(&is_wanted));
             })?;

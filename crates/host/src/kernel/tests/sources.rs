@@ -1,6 +1,8 @@
-//! Tests IPv4 VIPs that another program has added in a form that makes them a source address.
+//! Tests how IPv4 VIPs affect the source address of the host's own connections.
 
 use std::time::Duration;
+
+use tokio::net::TcpStream;
 
 use super::*;
 
@@ -34,5 +36,30 @@ isolated_test! {
             bench.stop().await;
             ip("-4 addr flush dev eth0");
         }
+    }
+}
+
+isolated_test! {
+    async fn an_attempt_without_a_source_is_aborted_when_the_own_address_returns() {
+        machine();
+        ip("route add default via 10.0.1.1");
+        ip("neigh add 10.0.1.1 lladdr 02:00:00:00:00:0b dev eth0 nud permanent");
+        let mut bench = Bench::start(vec![ordered(Some("eth0"))]);
+        bench.told_is(Absent).await;
+        bench.want(Present);
+        bench.told_is(Present).await;
+
+        let connect = || tokio::spawn(TcpStream::connect("192.0.2.1:80"));
+        let pause = || tokio::time::sleep(Duration::from_millis(300));
+        let with_source = connect();
+        pause().await;
+        ip("addr del 10.0.1.10/24 dev eth0");
+        let without_source = connect();
+        pause().await;
+
+        ip("addr add 10.0.1.10/24 dev eth0");
+        let error = timeout(TEST_TIMEOUT, without_source).await.unwrap().unwrap().unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionAborted);
+        assert!(!with_source.is_finished());
     }
 }
