@@ -33,7 +33,8 @@ const MIN_REPAIR_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the successor's health is checked while clients are diverted from a listener that may still work.
 const DIVERT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the default route may be missing, as while the network is reconfigured, before the peers stop forwarding.
-const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A client notices the end only at its next retransmission, and those are more than 3 s apart after the first 3 s.
+const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a peer may take to report. Requests to one peer then never overlap.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
 
@@ -151,7 +152,11 @@ impl<A: BridgeContext> Adapter<A> {
                 () = sleep(pause), if is_enabled => {}
             }
 
-            if is_renewal && self.repair_at.left(clock::now()) < RENEW_INTERVAL {
+            // A node that serves forwarded connections must notice the loss of its default route quickly.
+            let serves_forwarded = self.groups.iter().any(|it| self.served.is_forwarded(it.group));
+            if is_renewal
+                && (serves_forwarded || self.repair_at.left(clock::now()) < RENEW_INTERVAL)
+            {
                 self.repair_at = Timestamp::default();
             }
 
@@ -280,6 +285,11 @@ impl<A: BridgeContext> Adapter<A> {
 
         let is_unrouted = matches!(self.kernel_error, Some(KernelError::NoDefaultRoute));
         self.unrouted_since = self.unrouted_since.or(Some(clock::now())).filter(|_| is_unrouted);
+        if let Some(deadline) = self.unrouted_since.map(|it| it + ROUTE_TIMEOUT)
+            && deadline > clock::now()
+        {
+            self.repair_at = deadline;
+        }
     }
 
     /// Sends each peer a probe and a request for its report.

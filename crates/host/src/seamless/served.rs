@@ -48,7 +48,8 @@ impl<A: BridgeContext> Served<A> {
         count.filter(|_| self.is_forwarded(group)).unwrap_or(0)
     }
 
-    fn is_forwarded(&self, group: GroupId) -> bool {
+    /// Whether a group's master forwards packets to this node.
+    pub(super) fn is_forwarded(&self, group: GroupId) -> bool {
         self.jobs.borrow().get(&group).is_some_and(|job| job.is_forwarded)
     }
 
