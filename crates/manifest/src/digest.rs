@@ -93,7 +93,18 @@ impl Manifest {
     /// not, and represents an unreadable file by its metadata. Without such entries it equals [`Self::digest`].
     #[must_use]
     pub fn contents_digest(&self) -> Hash {
-        let on_disk = self.entries.iter().filter(|(_, entry)| !is_removed(entry));
+        self.digest_on_disk(|_| true)
+    }
+
+    /// [`Self::contents_digest`] without vipward's own settings, which the load balancer does not load.
+    #[must_use]
+    pub fn loadable_digest(&self) -> Hash {
+        self.digest_on_disk(|name| *name != EntryName::Shared)
+    }
+
+    fn digest_on_disk(&self, is_covered: fn(&EntryName) -> bool) -> Hash {
+        let on_disk =
+            self.entries.iter().filter(|(name, entry)| is_covered(name) && !is_removed(entry));
         tree_digest(
             on_disk.map(|(name, entry)| (name, entry.metadata.unwrap_or(entry.digest), false)),
         )

@@ -208,6 +208,14 @@ impl Shared {
         }
     }
 
+    /// The digest of what this node's load balancer [would load](ConfigScan::loadable) now.
+    pub(crate) fn loadable(&self) -> Digest {
+        match &self.consistency.last_scan {
+            Some(scan) if self.config.scanned && !self.is_witness() => scan.loadable,
+            Some(_) | None => self.digest(),
+        }
+    }
+
     /// The digest of a load balancer's configuration files on disk, if it is known now.
     pub(crate) fn contents_of(&self, node: NodeId) -> Option<Digest> {
         if node == self.config.me {

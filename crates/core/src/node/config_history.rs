@@ -81,26 +81,28 @@ impl Node {
         let reload_id = scan.map_or(before.reload_id, |scan| scan.reload_id);
         let is_same_reload = reload_id == before.reload_id;
         let own = match scan {
-            Some(scan) if scan.is_applied() => Some(scan.contents),
+            Some(scan) if scan.is_applied() => Some(scan.loadable),
             Some(_) if is_same_reload && before.own.is_some() => before.own,
             // If no daemon has seen the load, identify it by the digest, which covers the list of unloaded files.
             Some(scan) => has_missed_no_reload().then_some(scan.digest),
             None => before.own,
         };
 
-        let master = if consistency.first_master == Some(self.shared.config.me) {
-            own
-        } else {
-            self.master_heartbeat().map(|it| it.loaded).or(before.master)
+        let (master, master_loadable) = match self.master_heartbeat() {
+            _ if consistency.first_master == Some(self.shared.config.me) => {
+                (own, Some(self.shared.loadable()))
+            }
+            Some(beat) => (Some(beat.loaded), Some(beat.loadable)),
+            None => (before.master, before.master_loadable),
         };
+        let master_loadable = master_loadable.filter(|_| consistency.master_contents.is_some());
 
-        let master_contents = consistency.master_contents.map(|it| it.digest);
-        let has_master_loaded = master == master_contents;
+        let has_master_loaded = master == master_loadable;
         let stays_ahead = before.is_ahead && (own, master) == (before.own, before.master);
         let is_ahead =
-            !has_master_loaded && (stays_ahead || own.is_some() && own == master_contents);
+            !has_master_loaded && (stays_ahead || own.is_some() && own == master_loadable);
 
-        Loads { own, reload_id, master, is_ahead }
+        Loads { own, reload_id, master, master_loadable, is_ahead }
     }
 
     /// Whether this node can have missed a change since it was last in service, whatever the reason for its absence

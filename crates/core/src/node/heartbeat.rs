@@ -147,6 +147,7 @@ impl Node {
             digest: self.shared.digest(),
             contents: self.shared.contents(),
             loaded: self.shared.consistency.loads.own.unwrap_or(self.shared.digest()),
+            loadable: self.shared.loadable(),
             in_sync: Some(self.shared.is_in_sync()),
             shared: self.shared.config.shared,
             reference: self.shared.consistency.reference,

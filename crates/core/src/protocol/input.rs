@@ -411,6 +411,8 @@ pub struct ConfigScan {
     /// The digest of what is on disk, loaded or not, in which an unreadable file is represented by its metadata. Equal
     /// to `digest` if every entry is loaded and readable.
     pub contents: Digest,
+    /// `contents` without `Config::shared`, which takes effect independently of the load balancer's reloads.
+    pub loadable: Digest,
     /// The names of a few entries on disk that the load balancer has not loaded; empty if all are loaded.
     pub unapplied: Vec<Arc<str>>,
     /// Whether the scan found no running load balancer. Detected only if the configuration key `applied` is set.

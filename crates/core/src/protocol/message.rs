@@ -77,6 +77,8 @@ pub struct Heartbeat {
     pub contents: Digest,
     /// What the sender's load balancer [has loaded](crate::Loads). Equal to `digest` if the sender does not know.
     pub loaded: Digest,
+    /// What the sender's load balancer [would load](crate::ConfigScan::loadable) now.
+    pub loadable: Digest,
     /// Whether the sender would serve what the master serves (rule: configuration class). `None` from release 0.2.0 or
     /// earlier.
     pub in_sync: Option<bool>,

@@ -33,7 +33,7 @@ pub struct InService {
 }
 
 /// What a node's load balancer and the master's have loaded. A load is identified by the
-/// [digest of the files on disk](crate::ConfigScan::contents) when all of them were last loaded.
+/// [digest of the files on disk](crate::ConfigScan::loadable) when all of them were last loaded.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Loads {
     /// This node's load.
@@ -42,6 +42,8 @@ pub struct Loads {
     pub reload_id: Option<Digest>,
     /// The last known load of the first group's master.
     pub master: Option<Digest>,
+    /// The load that the master's files on disk would produce.
+    pub master_loadable: Option<Digest>,
     /// Whether this node has loaded a later version of the master's files than the master itself.
     pub is_ahead: bool,
 }

@@ -23,7 +23,8 @@ pub(crate) fn scan_of(files: Files) -> ConfigScan {
         false => (Digest([0x80 | files.disk; 32]), vec!["/etc/nginx/htpasswd".into()]),
     };
     let reload_id = Some(Digest([files.loaded; 32]));
-    ConfigScan { digest, contents, unapplied, stopped: false, reload_id, problems: Vec::new() }
+    let (loadable, problems) = (Digest([0x20 | files.disk; 32]), Vec::new());
+    ConfigScan { digest, contents, loadable, unapplied, stopped: false, reload_id, problems }
 }
 
 /// A cluster with `lb-a` as master, a fatal check and a weighted check. Equal priorities prevent failback.
@@ -107,6 +108,18 @@ fn standby_that_reloaded_between_two_shared_edits_stays_in_sync() {
 
     assert_eq!(switch_over(&mut net, B, false), Ok(Done::Leads(B)));
     assert_eq!(switch_over(&mut net, A, false), Err(Refusal::Drift(A)), "lb-a runs older files");
+}
+
+#[test]
+fn standby_is_in_sync_although_it_had_different_vipward_settings_before_a_shared_edit() {
+    let mut net = cluster(config);
+    let digest = Digest([0x7f; 32]);
+    let with_other_settings = ConfigScan { digest, contents: digest, ..scan_of(Files::default()) };
+    net.input(B, Input::Manifest(with_other_settings));
+    net.run(H);
+
+    write(&mut net, &[A, B], EDITED);
+    assert_eq!(switch_over(&mut net, B, false), Ok(Done::Leads(B)));
 }
 
 #[test]

@@ -17,6 +17,7 @@ fn scan(digest: Digest, contents: Digest, is_loaded: bool) -> Input {
     Input::Manifest(ConfigScan {
         digest,
         contents,
+        loadable: contents,
         stopped: false,
         reload_id: None,
         unapplied,

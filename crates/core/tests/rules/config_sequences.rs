@@ -364,6 +364,7 @@ impl State {
                 disk.in_service.map(|it| it.reference),
                 disk.loads.own,
                 disk.loads.master,
+                disk.loads.master_loadable,
             ];
             let standing = self.net.status(node).map(|_| self.net.standing(node));
             (digests.map(|it| Some(it?.0[0])), disk.loads.is_ahead, disk.won.is_empty(), standing)

@@ -128,6 +128,7 @@ fn unreadable_file_raises_alarm() {
         Input::Manifest(ConfigScan {
             digest: OURS,
             contents: OURS,
+            loadable: OURS,
             stopped: false,
             reload_id: None,
             unapplied: Vec::new(),

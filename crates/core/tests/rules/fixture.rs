@@ -412,6 +412,7 @@ impl Rig {
             digest: beat.digest,
             contents: beat.contents.unwrap_or(beat.digest),
             loaded: beat.digest,
+            loadable: beat.contents.unwrap_or(beat.digest),
             in_sync: None,
             shared: beat.shared,
             reference: self.reference,

@@ -151,6 +151,7 @@ fn input(rng: &mut Rng, rig: &Rig, sends: &[(SendNumber, Timestamp)], ids: &mut 
                 digest: rng.digest(),
                 contents: rng.digest(),
                 loaded: rng.digest(),
+                loadable: rng.digest(),
                 in_sync: rng.reference().map(|it| it.digest == rng.digest()),
                 shared: rng.digest(),
                 reference: rng.reference(),

@@ -76,6 +76,7 @@ pub(crate) fn scan_result(digest: Digest) -> Input {
     Input::Manifest(ConfigScan {
         digest,
         contents: digest,
+        loadable: digest,
         stopped: false,
         reload_id: None,
         unapplied: Vec::new(),
@@ -88,6 +89,7 @@ pub(crate) fn unapplied(digest: Digest) -> Input {
     Input::Manifest(ConfigScan {
         digest,
         contents: digest,
+        loadable: digest,
         stopped: false,
         reload_id: None,
         unapplied,

@@ -276,6 +276,7 @@ fn master_config_becomes_cluster_reference_only_if_its_load_balancer_is_healthy(
         Input::Manifest(ConfigScan {
             digest,
             contents: digest,
+            loadable: digest,
             stopped,
             reload_id: None,
             unapplied: vec![],

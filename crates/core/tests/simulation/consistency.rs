@@ -209,6 +209,7 @@ impl World {
             Input::Manifest(ConfigScan {
                 digest,
                 contents,
+                loadable: Digest(contents.0.map(|byte| !byte)),
                 unapplied,
                 stopped: false,
                 reload_id: Some(Digest([files.loaded; 32])),

@@ -116,6 +116,8 @@ struct LoadsState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reload_id: Option<String>,
     master: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    master_loadable: Option<String>,
     is_ahead: bool,
 }
 
@@ -125,6 +127,7 @@ impl LoadsState {
             own: loads.own.map(|it| it.to_string()),
             reload_id: loads.reload_id.map(|it| it.to_string()),
             master: loads.master.map(|it| it.to_string()),
+            master_loadable: loads.master_loadable.map(|it| it.to_string()),
             is_ahead: loads.is_ahead,
         })
     }
@@ -135,6 +138,7 @@ impl LoadsState {
             own: digest(&self.own),
             reload_id: digest(&self.reload_id),
             master: digest(&self.master),
+            master_loadable: digest(&self.master_loadable),
             is_ahead: self.is_ahead,
         }
     }

@@ -371,6 +371,7 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
         own: Some(Digest([6; 32])),
         reload_id: Some(Digest([8; 32])),
         master: Some(Digest([7; 32])),
+        master_loadable: Some(Digest([9; 32])),
         is_ahead: true,
     };
     let _ =

@@ -513,3 +513,17 @@ fn files_beyond_a_bound_are_a_difference() {
     let manifest = scanner.scan(&ExternalInputs::default());
     assert_eq!((manifest.problems().count(), manifest.contents_digest()), (1, manifest.digest()));
 }
+
+#[test]
+fn the_loadable_digest_covers_the_files_but_not_the_shared_settings() {
+    let tree = Tree::new(&[("nginx.conf", "a\n")]);
+    let original = scan_unprivileged(&tree, "lb-a");
+
+    let mut reconfigured = original.clone();
+    reconfigured.entries.get_mut(&EntryName::Shared).unwrap().digest = Hash::of(b"other");
+    assert_ne!(reconfigured.contents_digest(), original.contents_digest());
+    assert_eq!(reconfigured.loadable_digest(), original.loadable_digest());
+
+    tree.write("nginx.conf", "b\n");
+    assert_ne!(scan_unprivileged(&tree, "lb-a").loadable_digest(), original.loadable_digest());
+}

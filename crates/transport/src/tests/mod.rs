@@ -153,6 +153,7 @@ fn heartbeat(send: u64) -> Request {
         digest: Digest([7; 32]),
         contents: Digest([7; 32]),
         loaded: Digest([7; 32]),
+        loadable: Digest([7; 32]),
         in_sync: None,
         shared: Digest([7; 32]),
         reference: None,

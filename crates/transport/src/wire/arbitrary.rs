@@ -211,6 +211,7 @@ pub(crate) fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     digest,
                     contents: if preflight_ok { digest } else { shared },
                     loaded: if preflight_ok { shared } else { digest },
+                    loadable: shared,
                     in_sync: reference.map(|_| preflight_ok),
                     shared,
                     reference,

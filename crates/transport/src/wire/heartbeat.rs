@@ -45,6 +45,9 @@ pub(super) struct WireHeartbeat<'a> {
     /// The digest of the files that the sender's load balancer has loaded; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded: Option<String>,
+    /// The digest of the files that the sender's load balancer would load now; absent if it equals `loaded`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    loadable: Option<String>,
     /// Whether the sender would serve what the master serves; absent in release 0.2.0 and earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     in_sync: Option<bool>,
@@ -287,6 +290,7 @@ impl<'a> WireHeartbeat<'a> {
             digest: names.json_cache.digest.write(&beat.digest, ToString::to_string)?,
             contents: (beat.contents != beat.digest).then(|| beat.contents.to_string()),
             loaded: (beat.loaded != beat.digest).then(|| beat.loaded.to_string()),
+            loadable: (beat.loadable != beat.loaded).then(|| beat.loadable.to_string()),
             in_sync: beat.in_sync,
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: WireReference::write(beat.reference, names)?,
@@ -318,6 +322,8 @@ impl<'a> WireHeartbeat<'a> {
 
     pub(super) fn decode(self, names: &Names) -> Result<Heartbeat, WireError> {
         let whole = names.json_cache.digest.read(&self.digest, |text: String| digest(&text))?;
+        let loaded = self.loaded.as_deref().map_or(Ok(whole), digest)?;
+
         Ok(Heartbeat {
             send: SendNumber(self.send),
             sent_at: Timestamp::from_nanos(self.sent_at_ns),
@@ -325,7 +331,8 @@ impl<'a> WireHeartbeat<'a> {
             standing: self.standing.into(),
             digest: whole,
             contents: self.contents.as_deref().map_or(Ok(whole), digest)?,
-            loaded: self.loaded.as_deref().map_or(Ok(whole), digest)?,
+            loaded,
+            loadable: self.loadable.as_deref().map_or(Ok(loaded), digest)?,
             in_sync: self.in_sync,
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: WireReference::read(self.reference, names)?,
