@@ -1,5 +1,7 @@
 //! Tests how IPv4 VIPs affect the source address of the host's own connections.
 
+use std::io;
+use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
@@ -15,6 +17,13 @@ async fn until_own_address_is_the_source_for(destination: &str) {
         }
     };
     assert!(timeout(TEST_TIMEOUT, repaired).await.is_ok(), "{}", ip("addr"));
+}
+
+/// Sends the SYN of a connection that nothing answers, and returns the unfinished attempt.
+async fn begin_attempt() -> Pin<Box<impl Future<Output = io::Result<TcpStream>>>> {
+    let mut attempt = Box::pin(TcpStream::connect("192.0.2.1:80"));
+    assert!(timeout(Duration::ZERO, &mut attempt).await.is_err());
+    attempt
 }
 
 isolated_test! {
@@ -49,17 +58,20 @@ isolated_test! {
         bench.want(Present);
         bench.told_is(Present).await;
 
-        let connect = || tokio::spawn(TcpStream::connect("192.0.2.1:80"));
-        let pause = || tokio::time::sleep(Duration::from_millis(300));
-        let with_source = connect();
-        pause().await;
+        let with_source = begin_attempt().await;
         ip("addr del 10.0.1.10/24 dev eth0");
-        let without_source = connect();
-        pause().await;
+        let without_source = begin_attempt().await;
+
+        // The restored VIP shows that the reconciler has read the addresses while the own one was missing.
+        // The extra address keeps the routes in place while the VIP is absent.
+        ip("addr add 10.0.1.99/32 dev eth0 scope host");
+        ip("addr del 10.0.1.50/32 dev eth0");
+        bench.told_is(Absent).await;
+        bench.told_is(Present).await;
 
         ip("addr add 10.0.1.10/24 dev eth0");
-        let error = timeout(TEST_TIMEOUT, without_source).await.unwrap().unwrap().unwrap_err();
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionAborted);
-        assert!(!with_source.is_finished());
+        let error = timeout(TEST_TIMEOUT, without_source).await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
+        assert!(timeout(Duration::ZERO, with_source).await.is_err());
     }
 }
