@@ -11,7 +11,7 @@ use crate::election::group::{Candidacy, Group, KnownMaster, Mastership, RenewedP
 use crate::election::voter::{CachedDenial, DeferredVote, Promise, Reservation};
 use crate::protocol::event::{Event, EventKind};
 use crate::protocol::message::{
-    Answer, Denial, DenialReason, Request, Vote, VoteAnswer, VoteRequest, Withdrawal,
+    Answer, Denial, DenialReason, Rank, Request, Vote, VoteAnswer, VoteRequest, Withdrawal,
     WithdrawalKind,
 };
 use crate::protocol::output::Output;
@@ -268,7 +268,7 @@ impl Group {
         self.learn_elected(cx, Elected { term, node: me });
 
         self.collisions = 0;
-        self.denied_for_self = false;
+        self.denied_for_better = false;
         self.record.is_needed = false;
         self.master = None;
         self.wait = ElectionWait::for_heartbeat_timeout(cx);
@@ -487,8 +487,8 @@ impl Group {
             }
         };
 
-        if let Some(own) = self.better_candidacy_at(shared, request) {
-            return Decision::Deny(DenialReason::BetterCandidate, own.left(now) + interval / 4);
+        if let Some(better) = self.better_candidacy_at(shared, *from, request.rank) {
+            return Decision::Deny(DenialReason::BetterCandidate, better.left(now) + interval / 4);
         }
 
         if request.lease > Timing::longest_lease() {
@@ -501,16 +501,22 @@ impl Group {
         Decision::Grant(exception)
     }
 
-    /// The start time of this node's own election, if that is a reason to deny the vote (rule: better candidate).
+    /// When a better node is expected to start its election, if that is a reason to deny the vote (rule: better
+    /// candidate).
     ///
-    /// This node must outrank the candidate, and be due to start within one heartbeat interval. It denies a vote this
-    /// way only once after each loss of a master, so that it cannot block other candidates forever.
-    fn better_candidacy_at(&self, shared: &Shared, request: &VoteRequest) -> Option<Timestamp> {
-        let better = self.own_rank(shared).is_some_and(|own| own > request.rank);
-        if self.denied_for_self || !better {
+    /// A voter denies a vote this way only once after each loss of a master, so that it cannot block other candidates
+    /// forever.
+    fn better_candidacy_at(&self, shared: &Shared, from: NodeId, rank: Rank) -> Option<Timestamp> {
+        let soon = shared.now + shared.interval();
+        if self.denied_for_better {
             return None;
         }
-        self.election_starts_at(shared).filter(|at| at.left(shared.now) <= shared.interval())
+        if self.overlooks_better_standby(shared, from, rank) {
+            return Some(soon);
+        }
+
+        self.own_rank(shared).filter(|own| *own > rank)?;
+        self.election_starts_at(shared).filter(|at| *at <= soon)
     }
 
     fn grant(&mut self, cx: &mut Cx<'_>, waiting: &DeferredVote, exception: Option<Exception>) {
@@ -542,7 +548,7 @@ impl Group {
     ) {
         let DeferredVote { from, boot, request, ids, .. } = waiting;
         if reason == DenialReason::BetterCandidate {
-            self.denied_for_self = true;
+            self.denied_for_better = true;
         }
 
         self.voter.seen = self.voter.seen.max(request.term);
@@ -613,7 +619,7 @@ impl Group {
         let me = cx.shared.config.me;
         let lease = cx.shared.lease();
 
-        self.denied_for_self = false;
+        self.denied_for_better = false;
         self.retry_at = cx.now;
         self.voter.reserved = None;
 

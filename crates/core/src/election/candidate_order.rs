@@ -200,6 +200,31 @@ impl Group {
         u32::try_from(better.count()).unwrap_or(u32::MAX)
     }
 
+    /// Whether a candidate for a failover fails its preflight, and cannot reach a better standby that could take over.
+    /// Such a candidate has not waited for that standby, and would not resign in its favour (rule: better candidate).
+    #[fault(HiddenStandbyIgnored = false)]
+    pub(crate) fn overlooks_better_standby(
+        &self,
+        shared: &Shared,
+        candidate: NodeId,
+        rank: Rank,
+    ) -> bool {
+        let former = self.elected.map(|elected| elected.node);
+        let is_failover = former.is_some_and(|node| node != candidate)
+            && !self.is_named_successor(shared, candidate);
+        let Some(beat) = shared.live_beat(candidate).filter(|_| is_failover) else { return false };
+        if self.expects_claims(beat.preflight_ok) {
+            return false;
+        }
+
+        self.standbys(shared, former).any(|node| {
+            ![candidate, shared.config.me].contains(&node)
+                && !beat.hears.contains(&node)
+                && self.obstacle(shared, node, None).is_none()
+                && self.peer_rank(shared, node).is_some_and(|other| other > rank)
+        })
+    }
+
     /// When this node will start an election, unless something changes. If it needs the arbiter's vote, it must acquire
     /// that first.
     pub(crate) fn election_starts_at(&self, shared: &Shared) -> Option<Timestamp> {

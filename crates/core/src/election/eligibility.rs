@@ -152,7 +152,7 @@ impl Group {
 
     /// Whether the master has just resigned in favour of `node`.
     #[fault(ResignedMasterBlocksSuccessor = false)]
-    fn is_named_successor(&self, shared: &Shared, node: NodeId) -> bool {
+    pub(crate) fn is_named_successor(&self, shared: &Shared, node: NodeId) -> bool {
         if node == shared.config.me {
             return self.wait.order == CandidateDelay::First
                 && shared.now < self.wait.from + shared.lease();

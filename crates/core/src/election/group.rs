@@ -61,7 +61,7 @@ pub(crate) struct Group {
     /// How many of this node's elections in a row have failed because a different node was also a candidate.
     pub(crate) collisions: u32,
     /// Whether this node has refused to vote for a lower-ranked candidate since the group last had a master.
-    pub(crate) denied_for_self: bool,
+    pub(crate) denied_for_better: bool,
     /// For each node, when it last answered a heartbeat, and any vote that it had promised to a different node.
     pub(crate) answers: Vec<Option<(Timestamp, Option<Promised>)>>,
     pub(crate) withdrawals: Vec<PendingWithdrawal>,
@@ -218,7 +218,7 @@ impl Group {
             wait: ElectionWait::for_start(shared),
             retry_at: shared.now,
             collisions: 0,
-            denied_for_self: false,
+            denied_for_better: false,
             answers: vec![None; nodes],
             withdrawals: Vec::new(),
             handover: None,

@@ -434,7 +434,7 @@ pub enum DenialReason {
     Reserved(NodeId),
     /// The voter has seen the requested term or a higher one.
     TermTooLow,
-    /// The voter is a better candidate, and will start an election within one heartbeat interval.
+    /// The voter expects a better candidate, such as itself, to start an election within one heartbeat interval.
     BetterCandidate,
     /// The candidate's eligibility state prevents it from becoming master.
     Standing(Standing),

@@ -471,3 +471,38 @@ fn failover_prefers_standby_with_config_drift_to_one_that_lacks_cloud_permission
         assert_eq!(net.moves, [successor]);
     }
 }
+
+/// Three load balancers whose standbys cannot reach each other. The preferred standby, `lb-b`, fails its preflight.
+fn separated_standbys() -> Net {
+    let mut net = running([A, B, W].map(three_balancers));
+    net.input(B, Input::Preflight { problems: vec!["no permission".into()] });
+    net.cut(B, W);
+    net.run(LEASE * 2);
+    net
+}
+
+#[test]
+fn failover_prefers_standby_with_cloud_permission_although_standbys_are_partitioned() {
+    let mut net = separated_standbys();
+
+    set_health(&mut net, A, false);
+    net.run(LEASE);
+
+    assert_eq!(net.moves, [W]);
+}
+
+#[test]
+fn voter_denies_its_vote_only_once_for_better_standby_that_starts_no_election() {
+    let mut net = separated_standbys();
+
+    // The master still receives the heartbeats of `lb-c`, which misses the resignation.
+    net.cut_one_way(A, W);
+    set_health(&mut net, A, false);
+    net.run(H * 2 + H / 4);
+
+    assert_eq!(net.moves, [B]);
+    let is_denial = |kind: &EventKind| {
+        matches!(kind, EventKind::VoteDenied { reason: DenialReason::BetterCandidate, .. })
+    };
+    assert_eq!(net.journal.iter().filter(|(_, _, event)| is_denial(&event.kind)).count(), 1);
+}
