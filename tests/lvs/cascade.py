@@ -87,11 +87,21 @@ class Clients:
         self.process.end()
 
 
+def require_whole(cluster, master):
+    """Every daemon runs, and the group has not moved by itself. Otherwise the next death would cause no failover."""
+    stopped = [machine for machine in cluster.machines.values() if not machine.running()]
+    demand(not stopped, f"the daemon has exited on {stopped}")
+
+    actual = cluster[master].group("lvs" if master in DIRECTORS else "web")["master"]
+    demand(actual in (master, None), f"{actual} replaced {master}, which had not died")
+
+
 def dies(cluster, victim, successor, address, clients):
     """What clients saw of it. The machine is back, and the cluster whole, when this returns."""
     broken = clients.download.broken
     if victim in DIRECTORS:  # The kernel tells the other one of a connection when the next one begins.
         wait_until(f"{successor} knows the download", lambda: knows(successor, clients.download.port))
+    require_whole(cluster, victim)
     died = cluster[victim].fail()
     cluster.moved(address, cluster[successor], since=died)
     outage = clients.outage_ms(since=died)

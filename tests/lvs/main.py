@@ -26,6 +26,7 @@ from waiting import Unmet
 
 MODULES = ("ip_vs", "ip_vs_rr", "ip_vs_mh", "ip_vs_wlc", "ip_vs_wrr", "veth", "bridge", "ipip", "vxlan")
 TESTS = {**failover.TESTS, **returning.TESTS, **checker.TESTS, **cascade.TESTS, **cleanup.TESTS, **differential.TESTS, **managed.TESTS, **recipes.TESTS}
+LAST_EVENTS = 8
 COMMANDS = {"table": table.show, "load": load.show, "check-load": check_load.show}
 
 
@@ -41,7 +42,16 @@ def attempt(title, test, directory):
         failure = repr(error)
     seconds = f"({time.monotonic() - began:.1f} s)"
     print(f"   FAILED: {title} {seconds}: {failure}" if failure else f"   ok: {title} {seconds}: {account}")
+    if failure:
+        print_last_events(directory)
     return not failure
+
+
+def print_last_events(directory):
+    """Prints how each daemon's log ends, because CI keeps only the output of a run."""
+    for log in sorted(directory.glob("*/log")):
+        for line in log.read_text(encoding="utf-8", errors="replace").splitlines()[-LAST_EVENTS:]:
+            print(f"      {log.parent.name}: {line.replace('INFO vipward::journal: ', '')[:240]}")
 
 
 def directory(name):
