@@ -153,6 +153,11 @@ impl Assignments {
         self.questions.iter().any(|question| question.slot == slot && !question.presumed)
     }
 
+    /// Whether this node has configured `assignment`, but does not use it until the peers have confirmed it.
+    pub(crate) fn awaits(&self, assignment: &Assignment) -> bool {
+        self.questions.iter().any(|it| it.assignment == *assignment && !it.presumed)
+    }
+
     /// The VIP-to-group assignments that the next heartbeat asks peers to confirm. They rotate if there are too many
     /// for one heartbeat.
     pub(crate) fn next_questions(&mut self) -> Vec<Assignment> {

@@ -38,9 +38,10 @@ impl Node {
         let contents = if self.first_master() == Some(shared.config.me) {
             Reference { digest: shared.contents().known()?, ..shared.consistency.reference? }
         } else if let Some(beat) = self.master_heartbeat() {
-            // Ignore the master's configuration files while they add VIPs that peers have not confirmed. A node that
-            // starts without saved state would use those VIPs without waiting for confirmation.
-            let digest = beat.contents.known().filter(|_| beat.assignments.is_empty())?;
+            // If the master's files add unconfirmed VIPs, they count only for a node that also waits for confirmation.
+            // A node that starts without saved state would use those VIPs at once.
+            let is_safe = beat.assignments.iter().all(|it| shared.assignments.awaits(it));
+            let digest = beat.contents.known().filter(|_| is_safe)?;
             Reference { digest, ..beat.reference? }
         } else {
             shared.consistency.master_contents?

@@ -6,9 +6,11 @@ use std::time::Duration;
 use vipward_core::*;
 
 use crate::arbiter_membership::replaced;
+use crate::config_class::scan_of;
 use crate::fixture::*;
 use crate::handover::switchover;
 use crate::network::Net;
+use crate::oracle::Files;
 use crate::outputs::*;
 use crate::starting_states::*;
 use crate::storage::pair;
@@ -559,4 +561,40 @@ fn former_master_stays_electable_if_last_vip_is_removed_just_after_failover() {
     net.kill(B);
     net.run(SETTLE * 6);
     assert_eq!(net.masters(), [A]);
+}
+
+#[test]
+fn standby_with_same_unloaded_edit_rejoins_while_added_vip_waits_for_reference() {
+    let scanned = |node| with(config(node), |config| config.scanned = true);
+    let scan = |disk| Input::Manifest(scan_of(Files { disk, loaded: 0 }));
+    let mut net = Net::new([A, B, W].map(|node| one(scanned(node))));
+    [A, B].into_iter().for_each(|node| net.input(node, scan(0)));
+    net.run(SETTLE * 2);
+
+    // The master's unloaded file keeps the new `vipward.toml` from becoming the reference.
+    net.input(B, Input::Maintenance { id: OperatorId(1), node: B, on: true });
+    for node in [A, B, W] {
+        net.input(node, scan(1));
+        reload(&mut net, node, two(scanned(node)));
+    }
+    net.input(B, Input::Maintenance { id: OperatorId(2), node: B, on: false });
+    net.run(SETTLE * 4);
+
+    assert_eq!(net.standing(B), Standing::Ready);
+    assert!(!net.alarms(A).contains(&AlarmName::ConfigDrift(B)));
+    assert_eq!(net.node_status(B).pending.len(), 1);
+
+    // A node without stored addresses would use the added VIP at once.
+    let mut wiped = net.clone();
+    wiped.kill(B);
+    wiped.lose_disk(B);
+    wiped.start(B);
+    wiped.input(B, scan(1));
+    wiped.run(SETTLE * 4);
+    assert_eq!(wiped.standing(B), Standing::Quarantined);
+
+    // Reloading the master's load balancer ends the wait.
+    net.input(A, Input::Manifest(scan_of(Files { disk: 1, loaded: 1 })));
+    net.run(SETTLE);
+    assert_eq!(claims(&net).last(), Some(&(A, WEB, SECOND)));
 }

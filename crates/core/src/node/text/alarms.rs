@@ -254,7 +254,8 @@ impl Node {
 
         let nodes: Vec<&str> = first.waits_for.iter().map(|node| config.name(*node)).collect();
         let why = if nodes.is_empty() {
-            "it waits for a membership change or for the reference configuration to be updated"
+            "it waits for a membership change or for a new reference configuration; if the master has changed \
+             files that are not loaded, reload its load balancer"
                 .to_owned()
         } else {
             format!(
