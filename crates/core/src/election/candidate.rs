@@ -257,8 +257,9 @@ impl Group {
             until: sent.at + own_lease(sent.lease),
         };
         let renewals = granted.iter().map(|granted| granted.then_some(renewed)).collect();
-        let from = self.elected.map(|elected| elected.node);
+        let last_known = self.elected;
         let previous_term = Some(self.term()).filter(|it| *it != Term::default());
+        let from = last_known.filter(|it| Some(it.term) == previous_term).map(|it| it.node);
 
         self.change_role(cx, cause, "elected by a majority", |group, _| {
             group.candidacy = None;
@@ -277,7 +278,7 @@ impl Group {
             group: self.id,
             term,
             previous_term,
-            // After a restart of all nodes, the previous master is unknown. Use the VIPs' owner in the cloud instead.
+            // If every node that knew the previous master has restarted, use the VIPs' owner in the cloud instead.
             from: from.or_else(|| previous_term.and(self.ownership.previous_owner(me))),
             to: me,
             cause: Some(cause),
@@ -291,7 +292,7 @@ impl Group {
 
         // If this node was the last master, or knows of none, it only verifies the addresses that it appears to own.
         // Otherwise it claims them all (rule: reads only verify).
-        let verify_only = from.is_none_or(|from| from == me);
+        let verify_only = last_known.is_none_or(|it| it.node == me);
         self.ownership.mastership_won(cx.now, verify_only);
         if returned {
             self.ownership.cancel_failover(); // Resuming after a planned restart is not a failover.

@@ -7,7 +7,8 @@ use vipward_core::*;
 use crate::ability::with_two_vips;
 use crate::fixture::*;
 use crate::network::Net;
-use crate::takeover::{running, set_health, verdict};
+use crate::storage::pair;
+use crate::takeover::{announced, running, set_health, verdict};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -173,4 +174,21 @@ fn standby_reports_cluster_key_mismatch_although_arbiter_is_reachable() {
     }
     let Verdict { remedy, .. } = verdict(&net, B);
     assert!(remedy[0].contains("copy the correct key"), "{remedy:?}");
+}
+
+#[test]
+fn return_of_former_master_is_a_failover_although_it_never_learned_who_replaced_it() {
+    let mut net = running([A, B].map(|me| announced(pair(me))));
+    net.isolate(A);
+    net.run(MINUTE);
+    assert_eq!(net.masters(), [B]);
+
+    // A restarted node knows the last elected term, but not the winner.
+    net.kill(B);
+    net.start(B);
+    set_health(&mut net, B, false);
+    net.heal();
+    net.run(MINUTE);
+
+    assert_eq!(failovers(&net), [(Some(A), B, true), (None, A, true)]);
 }
