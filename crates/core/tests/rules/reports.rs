@@ -8,7 +8,7 @@ use crate::ability::with_two_vips;
 use crate::fixture::*;
 use crate::network::Net;
 use crate::storage::pair;
-use crate::takeover::{announced, running, set_health, verdict};
+use crate::takeover::{running, set_health, verdict};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -178,8 +178,10 @@ fn standby_reports_cluster_key_mismatch_although_arbiter_is_reachable() {
 
 #[test]
 fn return_of_former_master_is_a_failover_although_it_never_learned_who_replaced_it() {
-    let mut net = running([A, B].map(|me| announced(pair(me))));
+    // Without cloud addresses, the cloud cannot name the previous master either.
+    let mut net = running([A, B].map(|me| with(pair(me), |it| it.groups[0].addresses.clear())));
     net.isolate(A);
+    net.storage.unreachable.insert(A);
     net.run(MINUTE);
     assert_eq!(net.masters(), [B]);
 
@@ -188,6 +190,7 @@ fn return_of_former_master_is_a_failover_although_it_never_learned_who_replaced_
     net.start(B);
     set_health(&mut net, B, false);
     net.heal();
+    net.storage.unreachable.clear();
     net.run(MINUTE);
 
     assert_eq!(failovers(&net), [(Some(A), B, true), (None, A, true)]);
