@@ -69,6 +69,8 @@ pub(crate) struct Ownership {
     /// of every VIP.
     claimed_by_peer_at: Option<Timestamp>,
     peer_claim: Option<PeerClaim>,
+    /// The last peer that reported as master that it owns every VIP, and when it first did.
+    reported_owner: Option<(NodeId, Timestamp)>,
     /// The ID by which the cloud refers to this node as an owner. The provider reports it, or an owned route shows it.
     pub(crate) route_target: Option<AssociationId>,
     failover: Option<PendingFailover>,
@@ -197,6 +199,7 @@ impl Ownership {
             recheck_at: Timestamp::NEVER,
             claimed_by_peer_at: None,
             peer_claim: None,
+            reported_owner: None,
             route_target: None,
             failover: None,
         };
@@ -332,6 +335,7 @@ impl Ownership {
         self.verifying_since = Some(now);
         self.claimed_by_peer_at = None;
         self.peer_claim = None;
+        self.reported_owner = None;
 
         for address in self.addresses.values_mut() {
             address.claimed = false;

@@ -144,10 +144,14 @@ impl Node {
     /// still serve the clients.
     fn assess_unclaimed(&self, group: &Group, master: NodeId) -> Finding {
         let shared = &self.shared;
+        let is_last_owner = |node| match group.ownership.is_claim_unrefuted(master) {
+            true => node == master,
+            false => group.ownership.was_last_seen_at(node),
+        };
         let serves = |node: &NodeId| {
             let only_claims_fail =
                 self.failing(group.id, *node).is_some_and(|it| it.starts_with(VIP_CLAIM));
-            group.ownership.was_last_seen_at(*node)
+            is_last_owner(*node)
                 && (*node == shared.config.me || shared.is_reachable(shared.now, *node))
                 && (!self.fails(group, *node) || only_claims_fail)
                 && self.has_vips_configured(group, *node)

@@ -195,3 +195,23 @@ fn return_of_former_master_is_a_failover_although_it_never_learned_who_replaced_
 
     assert_eq!(failovers(&net), [(Some(A), B, true), (None, A, true)]);
 }
+
+#[test]
+fn stale_read_does_not_make_served_vip_count_as_down_while_cloud_api_hangs() {
+    let mut net = running([A, B, W].map(config));
+    let before = net.held.clone();
+    set_health(&mut net, A, false);
+    net.run(H / 2);
+    assert_eq!(net.holder(), Some(B));
+
+    // The last read that `lb-a` completes shows the previous owner.
+    net.held = before;
+    net.kill(B);
+    net.run(H * 2);
+    net.failing.extend([A, B].map(|node| (node, CallOutcome::Timeout)));
+    net.start(B);
+    net.run(MINUTE);
+
+    let finding = verdict(&net, A).finding;
+    assert!(matches!(finding, Finding::AtRisk { holder: B, .. }), "{finding:?}");
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::departure::Departure;
 use super::reader::{Demand, Reader};
-use super::reconcile::VERIFY_READ_DELAYS;
+use super::reconcile::{STALE_READ_PERIOD, VERIFY_READ_DELAYS};
 use super::release::ExpectedRefusal;
 use super::{
     Address, CallAuthorization, MAX_RETRY_DELAY, MIN_RETRY_DELAY, Ownership, OwnershipState,
@@ -59,7 +59,10 @@ impl Ownership {
     }
 
     /// Records `node` as the last known owner of every VIP, because it has reported as master that it owns them.
-    pub(crate) fn note_holder(&mut self, node: NodeId) {
+    pub(crate) fn note_holder(&mut self, now: Timestamp, node: NodeId) {
+        let known = self.reported_owner.filter(|(owner, _)| *owner == node);
+        self.reported_owner = known.or(Some((node, now)));
+
         self.addresses
             .values_mut()
             .for_each(|address| address.last_holder = Some(Holder::Node(node)));
@@ -73,6 +76,14 @@ impl Ownership {
     /// Whether the cloud or a master last reported every cloud VIP on `node`.
     pub(crate) fn was_last_seen_at(&self, node: NodeId) -> bool {
         self.last_holders().all(|holder| holder == Some(&Holder::Node(node)))
+    }
+
+    /// Whether `master` has reported that it owns every VIP, and only reads that may be stale have shown a different node.
+    pub(crate) fn is_claim_unrefuted(&self, master: NodeId) -> bool {
+        let shows_nodes = self.last_holders().all(|holder| matches!(holder, Some(Holder::Node(_))));
+        self.reported_owner.is_some_and(|(owner, at)| {
+            owner == master && shows_nodes && !self.was_read_since(at + STALE_READ_PERIOD)
+        })
     }
 
     /// Issues the cloud API calls that are due to claim the group's addresses.
