@@ -502,8 +502,8 @@ impl Group {
         Decision::Grant(exception)
     }
 
-    /// When a better node is expected to start its election, if that is a reason to deny the vote (rule: better
-    /// candidate).
+    /// When a better node is expected to start its election, if that is a reason to deny the vote
+    /// (rule: better candidate).
     ///
     /// A voter denies a vote this way only once after each loss of a master, so that it cannot block other candidates
     /// forever.
