@@ -170,7 +170,7 @@ pub(crate) struct RawGroup {
     /// Whether a higher-priority node takes over from a running master (failback).
     #[schemars(extend("x-change" = "reload"))]
     pub preempt: bool,
-    /// With `preempt`, how long a standby must have had a higher priority than the master before taking over.
+    /// With `preempt`, how long a higher-priority standby waits before taking over. It waits at least one heartbeat interval.
     #[schemars(extend("x-minimum" = "0s", "x-maximum" = "1day"))]
     #[schemars(extend("x-change" = "reload"))]
     pub preempt_delay: HumanDuration,

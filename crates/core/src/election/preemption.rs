@@ -51,8 +51,10 @@ impl Group {
     /// The target and the earliest time of the next failback.
     fn next_failback(&self, shared: &Shared) -> Option<(NodeId, Timestamp)> {
         let (node, since) = self.better?;
-        let due =
-            shared.lvs_sync_deadline(node, since + shared.config.group(self.id)?.preempt_delay);
+
+        // Two moves in immediate succession would interrupt clients twice, and this node would serve none of them.
+        let delay = shared.config.group(self.id)?.preempt_delay.max(shared.interval());
+        let due = shared.lvs_sync_deadline(node, since + delay);
         let retry_at = self.failed_moves.retry_at(node, shared.lease());
         Some((node, due.max(retry_at).max(shared.arbiter_dispensable_at(node))))
     }

@@ -8,6 +8,7 @@ use crate::fixture::*;
 use crate::network::Net;
 use crate::outputs::*;
 use crate::starting_states::*;
+use crate::takeover::running;
 
 pub(crate) fn switchover(to: Option<NodeId>, force: bool) -> Input {
     Input::Switchover { id: OperatorId(1), switchover: Switchover { group: WEB, to, force } }
@@ -444,6 +445,28 @@ fn better_node_preempts_after_preempt_delay_and_no_earlier() {
         if elected { event.cause } else { None }
     });
     assert_eq!(cause, Some(Cause::Preempt));
+}
+
+#[test]
+fn failback_without_delay_lets_the_new_master_serve_for_one_heartbeat_interval() {
+    let preempting = |me| {
+        with(config(me), |it| {
+            (it.groups[0].preempt, it.groups[0].preempt_delay) = (true, Duration::ZERO)
+        })
+    };
+    let mut net = running([A, B, W].map(preempting));
+
+    net.input(A, switchover(Some(B), false));
+    let mut served = Duration::ZERO;
+    for _ in 0..500 {
+        net.run(H / 100);
+        if net.holder() == Some(B) {
+            served += H / 100;
+        }
+    }
+
+    assert_eq!(net.moves, [B, A]);
+    assert!((H..H * 2).contains(&served), "lb-b served for {served:?}");
 }
 
 #[test]

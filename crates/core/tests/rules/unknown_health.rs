@@ -40,7 +40,7 @@ fn preferred_node_preempts_only_after_its_fatal_check_has_passed() {
     }
 
     net.input(A, result(true));
-    net.run(H);
+    net.run(H * 2);
     assert_eq!(net.moves, [B, A]);
 }
 
