@@ -99,13 +99,18 @@ def request(address: str, source: str | None = None, service: Service = PLAIN_HT
     info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, RETRANSMISSIONS_OFFSET + 4)
     (retransmissions,) = struct.unpack_from("I", info, RETRANSMISSIONS_OFFSET)
 
+    # A hung request dates from its first unanswered message. On a busy machine, a TLS handshake can take almost 1 s.
+    unanswered = sent
     try:
         with connection, secure(connection, service) as channel:
-            return replace(
-                exchange(channel, service, "/", "Connection: close"), sent=sent, is_delayed=retransmissions > 0
-            )
+            if retransmissions == 0:
+                unanswered = time.monotonic()
+            response = exchange(channel, service, "/", "Connection: close")
+            return replace(response, sent=sent, is_delayed=retransmissions > 0)
+    except TimeoutError:
+        return Sample(unanswered, time.monotonic(), "", HUNG)
     except OSError as error:
-        return Sample(sent, time.monotonic(), "", HUNG if isinstance(error, TimeoutError) else str(error))
+        return Sample(sent, time.monotonic(), "", str(error))
 
 
 class Client:
