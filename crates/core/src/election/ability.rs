@@ -312,16 +312,30 @@ impl Group {
         is_disconnected
             || peers.any(|node| self.can_serve_more(shared, node))
             || self.would_interrupt_last_master(shared)
+            || self.yields_to_unreachable_standby(shared)
+    }
+
+    /// Whether an interface or a default route is missing for every VIP.
+    fn lacks_network(&self) -> bool {
+        self.ownership.in_service().all(|id| {
+            let problem = self.ability.problems.get(&id);
+            matches!(problem, Some(Problem::Interface(_) | Problem::DefaultRoute))
+        })
+    }
+
+    /// Whether this master can serve no VIP, while a standby behind a partition may (rule: failed resignation).
+    #[fault(UnableMasterIgnoresPartition = false)]
+    fn yields_to_unreachable_standby(&self, shared: &Shared) -> bool {
+        let mut standbys = self.standbys(shared, Some(shared.config.me));
+        self.lacks_network()
+            && standbys
+                .any(|node| self.owes_chance_to(shared, node) && self.can_serve_more(shared, node))
     }
 
     /// Whether this node can serve no VIP, while the last master could. The cloud keeps delivering to that master even if
     /// its daemon is unreachable, so a takeover could end a working service.
     #[fault(UnableNodeTakesOver = false)]
     fn would_interrupt_last_master(&self, shared: &Shared) -> bool {
-        let fails_check = |id| {
-            let problem = self.ability.problems.get(&id);
-            matches!(problem, Some(Problem::Interface(_) | Problem::DefaultRoute))
-        };
         let may_be_serving = |node: NodeId| {
             let beat = shared.peer(node).and_then(|peer| peer.group(self.id));
             beat.is_some_and(|(_, it)| it.failing.is_none()) && self.can_serve_more(shared, node)
@@ -330,7 +344,7 @@ impl Group {
         let last_master = self.elected.map(|it| it.node).filter(|node| *node != shared.config.me);
         self.ownership.cloud_addresses() > 0
             && !self.releases(shared)
-            && self.ownership.in_service().all(fails_check)
+            && self.lacks_network()
             && last_master.is_some_and(may_be_serving)
     }
 

@@ -98,6 +98,27 @@ impl Group {
                 || self.successor_due_by(shared) <= shared.now)
     }
 
+    /// Whether this master, or resigned master, must still give the unreachable standby `node` a chance to take over.
+    ///
+    /// Only a report from this node's own term counts. Otherwise two nodes with the same problem would keep yielding to
+    /// each other's outdated reports.
+    pub(super) fn owes_chance_to(&self, shared: &Shared, node: NodeId) -> bool {
+        let is_waiting = match self.role {
+            Role::Master(_) => true,
+            Role::Holding(_) => shared.now < self.successor_due_by(shared),
+            _ => false,
+        };
+        let last_report = shared.peer(node).and_then(|peer| peer.group(self.id));
+        let was_ready = last_report.is_some_and(|(beat, it)| {
+            it.elected_term == self.term() && it.healthy && beat.standing.is_eligible()
+        });
+
+        is_waiting
+            && was_ready
+            && shared.live_beat(node).is_none()
+            && self.possible_standby(shared, node).is_some()
+    }
+
     /// The time by which a standby that this node cannot observe would have taken over.
     fn successor_due_by(&self, shared: &Shared) -> Timestamp {
         let longest = shared.arbiter_lease().max(shared.lease() * SUCCESSOR_LEASES) * 2;

@@ -227,7 +227,7 @@ fn third_node_takes_over_from_two_failing_nodes_despite_flap_damping() {
     assert_eq!(net.masters(), [W]);
 }
 
-fn default_route(state: DefaultRoute) -> Input {
+pub(crate) fn default_route(state: DefaultRoute) -> Input {
     Input::DefaultRoutes([((WEB, AddressId(0)), state)].into())
 }
 

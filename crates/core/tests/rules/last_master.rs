@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use vipward_core::*;
 
+use crate::ability::default_route;
 use crate::fixture::*;
 use crate::network::Net;
 use crate::slow_storage::{default_pair, power_off, slow_down};
-use crate::takeover::{announced, running, set_health};
+use crate::takeover::{announced, kernel, running, set_health};
 
 fn with_arbiter() -> Net {
     running([A, B].map(default_pair).map(announced))
@@ -94,6 +95,70 @@ fn partitioned_standby_takes_record_before_unhealthy_master_resumes() {
             );
         }
     }
+}
+
+#[test]
+fn master_that_can_serve_no_vip_yields_to_partitioned_standby() {
+    let no_carrier = || kernel(KernelState::Interface { problem: Some("no carrier".into()) });
+    let in_cloud = || running([A, B, W].map(secondary));
+    for (mut net, problem) in [
+        (with_witness(), default_route(DefaultRoute::Lost)),
+        (with_arbiter(), default_route(DefaultRoute::Lost)),
+        (in_cloud(), default_route(DefaultRoute::Lost)),
+        (in_cloud(), no_carrier()),
+    ] {
+        net.cut(A, B);
+        net.run(H * 20);
+
+        net.input(A, problem);
+        net.run(LEASE * 3);
+        assert_eq!(net.masters(), [B]);
+
+        net.run(H * 300);
+        assert_eq!((net.masters(), interruptions(&net).len()), (vec![B], 1));
+    }
+}
+
+#[test]
+fn partitioned_nodes_that_both_lack_a_default_route_do_not_alternate() {
+    for mut net in [with_witness(), with_arbiter()] {
+        net.cut(A, B);
+        net.run(H * 20);
+
+        [A, B].into_iter().for_each(|node| net.input(node, default_route(DefaultRoute::Lost)));
+        net.run(H * 600);
+
+        assert_eq!((net.masters().len(), interruptions(&net).len()), (1, 1));
+    }
+}
+
+#[test]
+fn master_without_default_route_resumes_if_partitioned_standby_cannot_take_over() {
+    for (mut net, limit) in [(with_witness(), LEASE * 12), (with_arbiter(), LEASE * 3)] {
+        net.cut(A, B);
+        net.run(H * 20);
+        set_health(&mut net, B, false);
+
+        // Clients on the local network still reach the VIP.
+        net.input(A, default_route(DefaultRoute::Lost));
+        net.run(H * 600);
+
+        let gaps = interruptions(&net);
+        assert_eq!((net.masters(), gaps.len()), (vec![A], 1));
+        assert!(gaps[0] <= limit, "{gaps:?}");
+    }
+}
+
+#[test]
+fn master_without_default_route_keeps_its_role_if_the_witness_has_lost_the_standby_too() {
+    let mut net = with_witness();
+    power_off(&mut net, B);
+    net.run(H * 20);
+
+    net.input(A, default_route(DefaultRoute::Lost));
+    net.run(H * 100);
+
+    assert_eq!(interruptions(&net), []);
 }
 
 #[test]
