@@ -106,7 +106,7 @@ impl Group {
         let is_waiting = match self.role {
             Role::Master(_) => true,
             Role::Holding(_) => shared.now < self.successor_due_by(shared),
-            _ => false,
+            Role::None | Role::Backup => false,
         };
         let last_report = shared.peer(node).and_then(|peer| peer.group(self.id));
         let was_ready = last_report.is_some_and(|(beat, it)| {
