@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from harness.catalogue.sites import Nginx
-from harness.client import REFUSED, Sample
+from harness.client import HUNG, REFUSED, Sample
 from harness.cloud import Transfer
 from harness.lasting_client import Session, Wait
 
@@ -15,6 +15,7 @@ from .history import History, Period, Report, Snapshot
 from .layout import BALANCERS, Layout
 from .plan import Plan, Step, draw
 from .properties import evaluate
+from .properties.outages import without_handovers
 
 END = 40
 TIMES = [tenth / 10 for tenth in range(10 * END)]
@@ -129,6 +130,14 @@ class PropertyTests(unittest.TestCase):
         history.requests["web", 80] = requests({0: answer("lb-a"), 20: LOST, 20.1: answer("lb-a")})
         history.sessions["stream"] = [Session(0, "lb-a", cut=20)]
         self.assert_violates(history, "harm", "streams")
+
+    def test_move_may_lose_one_request_beside_the_reset_connections(self) -> None:
+        reset, hung = Sample(10.01, 10.3, "", "closed"), Sample(10.02, 11.8, "", HUNG)
+        before, after = Sample(10, 10, "lb-a"), Sample(10.1, 10.1, "lb-b")
+        self.assertEqual(without_handovers([before, reset, hung, after]), [before, after])
+
+        lost = [hung, replace(hung, sent=10.03)]
+        self.assertEqual(without_handovers([before, reset, *lost, after]), [before, *lost, after])
 
     def test_one_failure_justifies_one_move(self) -> None:
         history = failover(CLOUD, 0.5)

@@ -24,10 +24,11 @@ def without_handovers(samples: list[Sample]) -> list[Sample]:
 
     for last, first in itertools.pairwise(answered):
         if last.server != first.server:
-            between = [it for it in samples if last.sent < it.sent < first.sent]
-            omitted.update(between if len(between) == 1 else [])
             # On a busy machine, several established connections can be open at once.
             omitted.update(it for it in samples if it.is_cut and it.sent < first.sent <= it.ended + UNCERTAINTY_SECONDS)
+
+            lost = [it for it in samples if last.sent < it.sent < first.sent and it not in omitted]
+            omitted.update(lost if len(lost) == 1 else [])
 
     return [it for it in samples if it not in omitted]
 
