@@ -13,6 +13,8 @@ from .network import inside
 
 INTERVAL = 0.25
 CONNECT_TIMEOUT = 0.5
+# A socket option of Linux 6.15, for which Python has no name.
+TCP_RTO_MAX_MS = 44
 
 
 @dataclass
@@ -51,8 +53,20 @@ def stream(connection: socket.socket, service: Service, session: Session) -> Non
         raise ConnectionError("closed")
 
 
+def send_every_second(connection: socket.socket) -> None:
+    """A reset can only answer a packet. An idle client therefore probes, and a waiting one retransmits, once per second."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in [(socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1), (socket.TCP_KEEPCNT, 127)]:
+        connection.setsockopt(socket.IPPROTO_TCP, option, value)
+
+    with contextlib.suppress(OSError):
+        connection.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MAX_MS, 1000)
+        # The kernel would otherwise give up after 15 retransmissions, which would look like a reset.
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 127_000)
+
+
 class LastingClient:
-    """Uses one connection at a time. It has no timeout, so a hung connection stays visible, but it sends TCP keepalive probes."""
+    """Uses one connection at a time. It has no timeout, so a hung connection stays visible."""
 
     def __init__(
         self, space: str, address: str, service: Service, use: Callable[[socket.socket, Service, Session], None]
@@ -77,9 +91,7 @@ class LastingClient:
 
     def _hold(self, connection: socket.socket) -> None:
         connection.settimeout(None)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in [(socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1), (socket.TCP_KEEPCNT, 127)]:
-            connection.setsockopt(socket.IPPROTO_TCP, option, value)
+        send_every_second(connection)
 
         now = time.monotonic()
         session = Session(now, waits=[Wait(now)])
