@@ -1,4 +1,4 @@
-//! Records the client connections that vipward resets, and starts closing a former master's dead sockets.
+//! Records the client connections that vipward resets, and starts the tasks that clean up connections after a move.
 
 use std::sync::Arc;
 
@@ -15,6 +15,10 @@ pub(super) fn spawn(
     handler: Arc<AdminHandler>,
 ) {
     let me = context.me;
+    context.spawn({
+        let (config, handler) = (config.clone(), Arc::clone(&handler));
+        async move { kernel::forget_closed_connections(me, config, || handler.status()).await }
+    });
     context.spawn(async move {
         kernel::close_dead_sockets(me, config, || handler.status(), |it| record(&handler, it))
             .await;

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from harness.commands import run
-from harness.network import inside
+from harness.network import fetch, inside
 from harness.site import CLIENT
 from harness.waiting import require
 
@@ -27,6 +27,8 @@ TRANSFER_BYTES = 16 << 20
 STALL_SECONDS = 12
 # The host's own nft. Version 0.9.8 cannot print the fence's tables.
 SYSTEM_NFT = "/usr/sbin/nft"
+# Outside the range from which the kernel chooses the other clients' ports.
+REUSED_PORT = 20080
 BLOCKED_INPUT = 'iifname "vipward-bridge" tcp dport 80 drop'
 
 
@@ -195,6 +197,32 @@ def a_former_master_closes_its_sockets_on_an_announced_vip(cluster: Cluster, *_:
     connect(standby, (ANNOUNCED_IP,))
 
 
+def a_failback_resets_a_client_that_has_reused_a_port(cluster: Cluster, *_: Node) -> None:
+    def connect_from_same_port(server: Node) -> socket.socket:
+        with inside(CLIENT):
+            client = socket.create_connection((ANNOUNCED_IP, 80), 60, ("", REUSED_PORT))
+        require_served([client], server)
+        return client
+
+    def switch_over(successor: Node) -> None:
+        successor.command("switchover", "lan", "--to", successor.name)
+        cluster.wait(f"{successor.name} serves", lambda: fetch(CLIENT, ANNOUNCED_IP, 80, "/") == successor.name)
+
+    master, standby = cluster.roles("lan")
+    with filtering(master, "input", "ct state invalid drop"):
+        # The master closes the connection first, and therefore remembers it.
+        with connect_from_same_port(master) as client:
+            client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            while client.recv(4096):
+                pass
+
+        switch_over(standby)
+        with connect_from_same_port(standby) as client:
+            switch_over(master)
+            client.sendall(REQUEST)
+            cluster.wait("the client is reset", lambda: select.select([client], [], [], 0)[0])
+
+
 def clients_are_released_from_a_hung_load_balancer(cluster: Cluster, master: Node, standby: Node) -> None:
     clients = connect_through_bridge(cluster, master, standby)
     with logging_resets(cluster, standby, "hung"):
@@ -273,6 +301,7 @@ CASES = (
     no_client_waits_for_a_drain_that_an_output_rule_blocks,
     clients_of_the_standbys_own_address_outlast_a_drain,
     a_former_master_closes_its_sockets_on_an_announced_vip,
+    a_failback_resets_a_client_that_has_reused_a_port,
     clients_are_released_from_a_hung_load_balancer,
     a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload,
     a_failed_tunnel_ends_its_connections_on_both_nodes,

@@ -6,6 +6,7 @@
 
 mod address_state;
 mod announce;
+mod closed_connections;
 mod conflicts;
 mod dead_sockets;
 mod default_route;
@@ -28,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+pub use closed_connections::forget_closed_connections;
 pub use conflicts::ConflictMonitor;
 pub use dead_sockets::close_dead_sockets;
 pub use default_route::watch_default_routes;

@@ -52,12 +52,12 @@ const SUBSYSTEM: u16 = 10;
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
 const REQUEST: u16 = 1;
-const ACKNOWLEDGE: u16 = 4;
+pub(super) const ACKNOWLEDGE: u16 = 4;
 /// `NLM_F_CREATE | NLM_F_APPEND`: create the object unless it exists, and append it.
 const CREATE: u16 = 0x400 | 0x800;
 /// Requests all matching objects.
-const DUMP: u16 = 0x300;
-const NESTED: u16 = 0x8000;
+pub(super) const DUMP: u16 = 0x300;
+pub(super) const NESTED: u16 = 0x8000;
 /// The size of a netlink message header, without the four bytes of netfilter's own header.
 const HEADER: usize = 16;
 
@@ -110,7 +110,13 @@ impl Batch {
         &self.messages
     }
 
-    fn message(&mut self, kind: u16, flags: u16, (family, resource): (u8, u16), rest: &[u8]) {
+    pub(super) fn message(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        (family, resource): (u8, u16),
+        rest: &[u8],
+    ) {
         let length = u32::try_from(HEADER + 4 + rest.len()).unwrap_or(u32::MAX);
         self.messages.extend(length.to_ne_bytes());
         self.messages.extend(kind.to_ne_bytes());
@@ -127,6 +133,10 @@ impl Batch {
 pub(crate) struct Attributes(Vec<u8>);
 
 impl Attributes {
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     pub(crate) fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
         let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
         self.0.extend(length.to_ne_bytes());
@@ -176,9 +186,9 @@ pub(super) fn refusal(datagram: &[u8]) -> Option<i32> {
     codes.find(|code| *code != 0).map(i32::wrapping_neg)
 }
 
-/// The [`MessageType`] and the attributes of each nftables message in a datagram.
+/// The [`MessageType`] and the attributes of each message in a datagram, except netlink's own control messages.
 pub(super) fn messages(datagram: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    let own = split(datagram).filter(|(kind, _)| kind >> 8 == SUBSYSTEM);
+    let own = split(datagram).filter(|(kind, _)| kind >> 8 != 0);
     own.filter_map(|(kind, payload)| Some((kind as u8, payload.get(4..)?)))
 }
 

@@ -1,6 +1,7 @@
-//! Netlink access to nftables, for changes that must not wait for the `nft` program.
+//! Netlink access to nftables, for changes that must not wait for the `nft` program, and to connection tracking.
 
 mod batch;
+pub(crate) mod conntrack;
 mod socket;
 
 pub(crate) use batch::{Attributes, Batch, Family, MessageType, attribute_values, find_attribute};

@@ -129,6 +129,11 @@ pub(super) fn ownerless(socket: &[u8]) -> Option<(u16, u64)> {
     Some((u16::from_be_bytes(bytes_at(socket, LOCAL_PORT)?), u64_at(socket, COOKIE)?))
 }
 
+/// The local address and the ID of a socket in any state.
+pub(super) fn identity(socket: &[u8]) -> Option<(SocketAddr, SocketId)> {
+    Some((address(socket, LOCAL_IP, LOCAL_PORT)?, id(socket)?))
+}
+
 /// `None` for the remnant of a closed socket, which has no `tcp_info`.
 pub(super) fn connection(socket: &[u8]) -> Option<Connection> {
     let mut attributes = NlasIterator::new(socket.get(ATTRIBUTES..)?).map_while(Result::ok);
@@ -150,8 +155,12 @@ pub(super) fn connection(socket: &[u8]) -> Option<Connection> {
         unacknowledged,
         transferred: read.saturating_add(written),
         silent_for: Duration::from_millis(silent_ms.into()),
-        id: SocketId { family: *socket.first()?, bytes: bytes_at(socket, ID)? },
+        id: id(socket)?,
     })
+}
+
+fn id(socket: &[u8]) -> Option<SocketId> {
+    Some(SocketId { family: *socket.first()?, bytes: bytes_at(socket, ID)? })
 }
 
 fn address(socket: &[u8], ip_offset: usize, port_offset: usize) -> Option<SocketAddr> {

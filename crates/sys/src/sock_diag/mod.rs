@@ -153,6 +153,19 @@ impl SockDiag {
         Ok(destroyed)
     }
 
+    /// Destroys the sockets in `TIME_WAIT` whose local address `is_wanted` selects. This sends no packet. Requires
+    /// `CAP_NET_ADMIN` and Linux 6.0.
+    pub fn destroy_closed(&mut self, is_wanted: impl Fn(SocketAddr) -> bool) -> io::Result<()> {
+        let mut found = Vec::new();
+        for request in message::list_requests(&[TcpState::TimeWait], Detail::Queues) {
+            self.exchange(&request, |socket| {
+                found.extend(message::identity(socket).filter(|(local, _)| is_wanted(*local)));
+            })?;
+        }
+
+        found.iter().try_for_each(|(_, id)| self.destroy_one(id).map(drop))
+    }
+
     /// Tests whether the kernel can list and destroy sockets. This needs no privileges, and destroys nothing.
     pub fn check_support(&mut self) -> io::Result<()> {
         self.listeners()?;
