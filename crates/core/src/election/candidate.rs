@@ -259,7 +259,7 @@ impl Group {
         let renewals = granted.iter().map(|granted| granted.then_some(renewed)).collect();
         let last_known = self.elected;
         let previous_term = Some(self.term()).filter(|it| *it != Term::default());
-        let from = last_known.filter(|it| Some(it.term) == previous_term).map(|it| it.node);
+        let from = self.last_winner();
 
         self.change_role(cx, cause, "elected by a majority", |group, _| {
             group.candidacy = None;
@@ -299,6 +299,13 @@ impl Group {
             self.ownership.resume_reserved_role(cx.now);
         }
         self.begin_attempt(cx);
+    }
+
+    /// The winner of the latest known election. If this node missed that election, the arbiter record may have shown it.
+    fn last_winner(&self) -> Option<NodeId> {
+        let evidence = self.record.last_peer_vote.into_iter().chain(self.elected);
+        let latest = evidence.max_by_key(|it| it.term)?;
+        (latest.term >= self.term()).then_some(latest.node)
     }
 
     /// Handles a candidate's vote request.

@@ -29,11 +29,7 @@ impl Node {
                 self.shared.peers.get_mut(index).and_then(|peer| peer.take_unreported_death())
             {
                 let mut cx = Cx { now, shared: &mut self.shared, out };
-                let current = cx.shared.peer(node).is_some_and(|peer| peer.boot == Some(boot));
-                if current {
-                    if let Some(peer) = cx.shared.peers.get_mut(index) {
-                        peer.up = false;
-                    }
+                if cx.shared.peers.get_mut(index).is_some_and(|peer| peer.mark_crashed(boot)) {
                     let reason = "its daemon is not running: connections are refused";
                     cx.event(Event::node(EventKind::PeerDown { peer: node, reason }));
                 }

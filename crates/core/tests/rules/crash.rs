@@ -39,6 +39,21 @@ fn crash_is_detected_when_connections_close_and_all_links_refuse_new_ones() {
 }
 
 #[test]
+fn crash_is_logged_once_although_a_rejected_daemon_keeps_connecting() {
+    let mut rig = standby_of(config(B));
+    let mut out = Vec::new();
+    for _ in 0..5 {
+        out.extend(rig.input(Input::Connections { peer: A, open: 1 }));
+        out.extend(rig.input(Input::Connections { peer: A, open: 0 }));
+        out.extend(rig.connection_refused(A, LINK));
+    }
+
+    let logged =
+        events(&out).into_iter().filter(|it| matches!(it.kind, EventKind::PeerDown { .. }));
+    assert_eq!(logged.count(), 1);
+}
+
+#[test]
 fn refused_connection_on_one_of_two_links_does_not_prove_crash() {
     let mut rig = two_links();
     rig.input(Input::Connections { peer: A, open: 0 });

@@ -176,14 +176,62 @@ fn standby_reports_cluster_key_mismatch_although_arbiter_is_reachable() {
     assert!(remedy[0].contains("copy the correct key"), "{remedy:?}");
 }
 
-#[test]
-fn return_of_former_master_is_a_failover_although_it_never_learned_who_replaced_it() {
-    // Without cloud addresses, the cloud cannot name the previous master either.
-    let mut net = running([A, B].map(|me| with(pair(me), |it| it.groups[0].addresses.clear())));
+fn pair_without_addresses(me: NodeId) -> Config {
+    with(pair(me), |it| it.groups[0].addresses.clear())
+}
+
+/// `lb-b` has replaced `lb-a`, which can reach neither its peer nor the arbiter.
+fn after_unnoticed_failover(config: fn(NodeId) -> Config) -> Net {
+    let mut net = running([A, B].map(config));
     net.isolate(A);
     net.storage.unreachable.insert(A);
     net.run(MINUTE);
     assert_eq!(net.masters(), [B]);
+    net
+}
+
+#[test]
+fn arbiter_record_identifies_a_dead_master_whose_election_was_missed() {
+    for restarts in [false, true] {
+        let mut net = after_unnoticed_failover(pair_without_addresses);
+        net.kill(B);
+        if restarts {
+            net.kill(A);
+            net.start(A);
+            set_health(&mut net, A, true);
+        }
+        net.storage.unreachable.clear();
+        net.run(MINUTE);
+
+        assert_eq!(failovers(&net), [(Some(A), B, true), (Some(B), A, true)], "{restarts}");
+    }
+}
+
+#[test]
+fn cloud_identifies_a_stopped_master_whose_election_was_missed() {
+    for is_api_down in [false, true] {
+        let mut net = running([A, B].map(pair));
+        net.isolate(A);
+        net.storage.unreachable.insert(A);
+        net.reads_fail = is_api_down;
+        net.run(MINUTE);
+
+        // A stopping daemon releases the arbiter's vote, so the record does not identify it.
+        net.input(B, Input::Stop);
+        net.run(MINUTE);
+        net.storage.unreachable.clear();
+        net.run(MINUTE);
+        net.reads_fail = false;
+        net.run(MINUTE * 2);
+
+        assert_eq!(failovers(&net).last(), Some(&(Some(B), A, true)), "{is_api_down}");
+    }
+}
+
+#[test]
+fn return_of_former_master_is_a_failover_although_it_never_learned_who_replaced_it() {
+    // Without cloud addresses, the cloud cannot name the previous master either.
+    let mut net = after_unnoticed_failover(pair_without_addresses);
 
     // A restarted node knows the last elected term, but not the winner.
     net.kill(B);

@@ -234,6 +234,7 @@ impl Ownership {
                 }
                 self.changed(cx, authority, id, before, "the cloud reports a different owner");
                 if master {
+                    self.note_missed_master();
                     self.repair(cx, authority, id);
                 }
             }

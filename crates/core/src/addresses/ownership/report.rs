@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use vipward_faults::fault;
+
 use super::{Ownership, OwnershipState};
 use crate::cluster::shared::Cx;
 use crate::protocol::event::{Event, EventKind};
@@ -38,6 +40,25 @@ impl Ownership {
                     is_reported: false,
                     is_abandoned: false,
                 });
+            }
+        }
+
+        self.note_missed_master();
+    }
+
+    /// If this node knows of no other previous master, but a peer owns a VIP, reports the failover as one from that peer.
+    #[fault(MissedMasterUnreported = ())]
+    pub(super) fn note_missed_master(&mut self) {
+        let Some(PendingFailover { report, .. }) = &mut self.failover else { return };
+        if report.previous_term.is_none() || report.from.is_some_and(|from| from != report.to) {
+            return;
+        }
+
+        for address in self.addresses.values() {
+            if let OwnershipState::NotOwned(Some(Holder::Node(owner))) = address.known
+                && owner != report.to
+            {
+                report.from = Some(owner);
             }
         }
     }

@@ -148,6 +148,7 @@ impl Group {
         let version = read.as_ref().map(|(_, version)| version);
         let is_rewritten = self.record.known.as_ref().is_some_and(|it| it.version() != version);
         self.record.update(cx.now, read);
+        self.record.note_peer_vote(cx.shared);
         if is_rewritten {
             self.note_holder_alive(cx.shared);
         }
