@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from harness.commands import run
 from harness.network import fetch, inside
-from harness.site import CLIENT
+from harness.site import CLIENT, ROUTER, ROUTER6
 from harness.waiting import require
 
 from . import stalls
@@ -67,13 +67,16 @@ def require_served(clients: list[socket.socket], server: Node) -> None:
         require(response_body(client) == server.name.encode(), f"{client} is not served by {server.name}")
 
 
-def wait_for_resets(cluster: Cluster, clients: list[socket.socket], server: Node) -> None:
-    """The clients send nothing, so they only notice a reset that vipward causes."""
+def wait_for_client_resets(cluster: Cluster, clients: list[socket.socket]) -> None:
     cluster.wait("the clients are reset", lambda: select.select(clients, [], [], 0)[0] == clients)
     for client in clients:
         with client, contextlib.suppress(ConnectionResetError):
             raise RuntimeError(f"{client} received {client.recv(100)!r} instead of a reset")
 
+
+def wait_for_resets(cluster: Cluster, clients: list[socket.socket], server: Node) -> None:
+    """The clients send nothing, so they only notice a reset that vipward causes."""
+    wait_for_client_resets(cluster, clients)
     cluster.wait(f"{server.name} has closed its sockets", lambda: server.sockets() == 0)
 
 
@@ -278,6 +281,37 @@ def a_failed_tunnel_ends_its_connections_on_both_nodes(cluster: Cluster, master:
     standby.run("nft", "delete table ip fault")
 
 
+def require_resets_without_route(cluster: Cluster, node: Node, router: str, clients: list[socket.socket]) -> None:
+    node.run("ip", "route", "delete", "default", "via", router)
+    for client in clients:
+        client.sendall(REQUEST)
+    wait_for_client_resets(cluster, clients)
+    node.run("ip", "route", "add", "default", "via", router)
+
+
+def clients_leave_a_node_without_a_daemon_and_a_default_route(cluster: Cluster, master: Node, standby: Node) -> None:
+    *ipv4_clients, ipv6_client = connect_through_bridge(cluster, master, standby)
+    ipv6_client.close()
+
+    standby.daemon.send_signal(signal.SIGSTOP)
+    try:
+        require_resets_without_route(cluster, standby, ROUTER, ipv4_clients)
+    finally:
+        standby.daemon.send_signal(signal.SIGCONT)
+    cluster.wait("the sockets are closed", lambda: standby.sockets() == 0)
+
+
+def only_ipv6_clients_leave_a_node_without_an_ipv6_default_route(cluster: Cluster, master: Node, standby: Node) -> None:
+    *ipv4_clients, ipv6_client = connect_through_bridge(cluster, master, standby)
+
+    require_resets_without_route(cluster, standby, ROUTER6, [ipv6_client])
+    require_served(ipv4_clients, standby)
+
+    for client in ipv4_clients:
+        client.close()
+    cluster.wait("the sockets are closed", lambda: standby.sockets() == 0)
+
+
 def a_saved_ruleset_loads_at_boot(_: Cluster, *nodes: Node) -> None:
     for node in nodes:
         saved = node.run(SYSTEM_NFT, "list", "ruleset")
@@ -305,6 +339,8 @@ CASES = (
     clients_are_released_from_a_hung_load_balancer,
     a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload,
     a_failed_tunnel_ends_its_connections_on_both_nodes,
+    clients_leave_a_node_without_a_daemon_and_a_default_route,
+    only_ipv6_clients_leave_a_node_without_an_ipv6_default_route,
     *stalls.CASES,
     a_saved_ruleset_loads_at_boot,
     turning_the_bridge_off_resets_its_connections,
