@@ -60,6 +60,16 @@ def made(node, fault, *arguments):
     return drill(node, fault, *arguments)
 
 
+# A drill tolerates that 1 % of its probes are sent 25 ms late, so it needs at least 100 of them.
+ENOUGH_PROBES = ("--after", "5s")
+
+
+def check_probes_on_time(lab, report, since):
+    """Records late probes as a timing failure. Other labs would delay the probes, so the scenario must run alone."""
+    message = f"{report['fault']}: the observer sent its probes late"
+    lab.timely("observer-busy" not in report["codes"], message, since, now(), min_stall_ms=20)
+
+
 def restart(node):
     """What systemd does with a daemon that was killed."""
     while node.daemon.running():
@@ -92,9 +102,8 @@ def each(lab):
         # when the master suffers the fault,
         lasting = [] if fault in ("switchover", "crash") else ["--for", "3s"]
         since = now()
-        # The drill tolerates that 1 % of its probes are sent 25 ms late, so it needs at least 100 of them.
-        report, code = made(master, fault, *lasting, "--after", "5s")
-        lab.timely("observer-busy" not in report["codes"], f"{fault}: the observer sent its probes late", since, now(), min_stall_ms=20)
+        report, code = made(master, fault, *lasting, *ENOUGH_PROBES)
+        check_probes_on_time(lab, report, since)
         # then what was expected happened, and nothing else.
         # So short a fault falls between two proofs that the API could be called.
         expected = ("inconclusive", 1) if fault == "api" or report["codes"] == ["observer-busy"] else ("passed", 0)
@@ -165,18 +174,22 @@ def killed(lab):
     lab.healthy()
 
 
-@scenario("drill", "a drill is refused when something is wrong, and beside another one", **SETTINGS)
+@scenario("drill", "a drill is refused when something is wrong, and beside another one", alone=True, **SETTINGS)
 def refused(lab):
     # Given a cluster in which a drill would begin,
     master, standby = lab.start()
     conditions, code = drill(master, "crash", "--dry-run")
     demand(code == 0 and all(condition["ok"] for condition in conditions), f"it would be refused: {conditions}")
     # when two nodes begin one at the same time,
-    both = [begin(node, "link", "--for", "3s") for node in (master, standby)]
+    since = now()
+    both = [begin(node, "link", "--for", "3s", *ENOUGH_PROBES) for node in (master, standby)]
     reports = [json.loads(running.communicate(timeout=100)[0]) for running in both]
-    verdicts = sorted(report["verdict"] for report in reports)
+    admitted = [report for report in reports if report["verdict"] != "refused"]
     # then one of them at most is made;
-    demand(verdicts in (["passed", "refused"], ["refused", "refused"]), f"two at once: {reports}")
+    demand(len(admitted) <= 1, f"two at once: {reports}")
+    for report in admitted:
+        check_probes_on_time(lab, report, since)
+        demand(report["verdict"] == "passed" or report["codes"] == ["observer-busy"], f"the drill did not pass: {report}")
     # and with a node in maintenance there is none.
     wait_until("all is well", lambda: not any(node.alarms() for node in lab))
     standby.command("maintenance", "on")
