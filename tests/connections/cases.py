@@ -281,33 +281,50 @@ def a_failed_tunnel_ends_its_connections_on_both_nodes(cluster: Cluster, master:
     standby.run("nft", "delete table ip fault")
 
 
-def require_resets_without_route(cluster: Cluster, node: Node, router: str, clients: list[socket.socket]) -> None:
+@contextlib.contextmanager
+def without_default_route(node: Node, router: str) -> Iterator[None]:
     node.run("ip", "route", "delete", "default", "via", router)
+    try:
+        yield
+    finally:
+        node.run("ip", "route", "add", "default", "via", router)
+
+
+@contextlib.contextmanager
+def without_daemon(node: Node) -> Iterator[None]:
+    node.daemon.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.daemon.send_signal(signal.SIGCONT)
+
+
+def require_prompt_resets(cluster: Cluster, master: Node, clients: list[socket.socket]) -> None:
+    """The end of forwarding would reset the clients too, but later."""
     for client in clients:
         client.sendall(REQUEST)
     wait_for_client_resets(cluster, clients)
-    node.run("ip", "route", "add", "default", "via", router)
+    require(master.status()["drains"], "the clients waited until forwarding ended")
 
 
 def clients_leave_a_node_without_a_daemon_and_a_default_route(cluster: Cluster, master: Node, standby: Node) -> None:
-    *ipv4_clients, ipv6_client = connect_through_bridge(cluster, master, standby)
-    ipv6_client.close()
+    clients = connect_through_bridge(cluster, master, standby)
+    with without_daemon(standby), without_default_route(standby, ROUTER), without_default_route(standby, ROUTER6):
+        require_prompt_resets(cluster, master, clients)
 
-    standby.daemon.send_signal(signal.SIGSTOP)
-    try:
-        require_resets_without_route(cluster, standby, ROUTER, ipv4_clients)
-    finally:
-        standby.daemon.send_signal(signal.SIGCONT)
     cluster.wait("the sockets are closed", lambda: standby.sockets() == 0)
 
 
-def only_ipv6_clients_leave_a_node_without_an_ipv6_default_route(cluster: Cluster, master: Node, standby: Node) -> None:
+def only_clients_without_a_route_leave_a_node(cluster: Cluster, master: Node, standby: Node) -> None:
     *ipv4_clients, ipv6_client = connect_through_bridge(cluster, master, standby)
+    direct_clients = connect(master)
 
-    require_resets_without_route(cluster, standby, ROUTER6, [ipv6_client])
-    require_served(ipv4_clients, standby)
+    with without_daemon(standby), without_default_route(standby, ROUTER6):
+        require_prompt_resets(cluster, master, [ipv6_client])
+        require_served(ipv4_clients, standby)
+        require_served(direct_clients, master)
 
-    for client in ipv4_clients:
+    for client in ipv4_clients + direct_clients:
         client.close()
     cluster.wait("the sockets are closed", lambda: standby.sockets() == 0)
 
@@ -340,7 +357,7 @@ CASES = (
     a_graceful_stop_keeps_a_stalled_download_and_a_throttled_upload,
     a_failed_tunnel_ends_its_connections_on_both_nodes,
     clients_leave_a_node_without_a_daemon_and_a_default_route,
-    only_ipv6_clients_leave_a_node_without_an_ipv6_default_route,
+    only_clients_without_a_route_leave_a_node,
     *stalls.CASES,
     a_saved_ruleset_loads_at_boot,
     turning_the_bridge_off_resets_its_connections,

@@ -20,23 +20,13 @@ const MISSES: u32 = 3;
 
 /// The lookups of one address family's default route.
 #[derive(Default)]
-pub(crate) struct RouteHistory {
+struct RouteHistory {
     /// `None` until a lookup has succeeded.
     state: Option<DefaultRoute>,
     misses: u32,
 }
 
 impl RouteHistory {
-    /// Looks up the route of the family whose unspecified address is `any`.
-    pub(crate) async fn look_up(&mut self, netlink: &Netlink, any: IpAddr) {
-        let link = netlink.egress_link(any, remote_address(any)).await;
-        self.note(&link.map(|it| it.is_some()));
-    }
-
-    pub(crate) fn is_lost(&self) -> bool {
-        self.state == Some(DefaultRoute::Lost)
-    }
-
     fn note(&mut self, lookup: &io::Result<bool>) {
         let Ok(exists) = *lookup else { return };
         self.misses = if exists { 0 } else { self.misses.saturating_add(1) };
@@ -60,8 +50,8 @@ pub async fn watch_default_routes(context: Context, config: watch::Receiver<Arc<
         if !groups.is_empty()
             && let Ok(netlink) = Netlink::open()
         {
-            ipv4.look_up(&netlink, Ipv4Addr::UNSPECIFIED.into()).await;
-            ipv6.look_up(&netlink, Ipv6Addr::UNSPECIFIED.into()).await;
+            ipv4.note(&has_route(&netlink, Ipv4Addr::UNSPECIFIED.into()).await);
+            ipv6.note(&has_route(&netlink, Ipv6Addr::UNSPECIFIED.into()).await);
         }
 
         let mut routes = BTreeMap::new();
@@ -80,6 +70,10 @@ pub async fn watch_default_routes(context: Context, config: watch::Receiver<Arc<
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+async fn has_route(netlink: &Netlink, any: IpAddr) -> io::Result<bool> {
+    Ok(netlink.egress_link(any, remote_address(any)).await?.is_some())
 }
 
 #[cfg(test)]

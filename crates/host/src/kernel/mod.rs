@@ -32,7 +32,6 @@ use std::time::Duration;
 pub use closed_connections::forget_closed_connections;
 pub use conflicts::ConflictMonitor;
 pub use dead_sockets::close_dead_sockets;
-pub(crate) use default_route::RouteHistory;
 pub use default_route::watch_default_routes;
 pub use egress::{EgressMismatch, egress_mismatches};
 pub(crate) use inventory::{forget_addresses, recorded_addresses};

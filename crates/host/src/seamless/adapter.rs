@@ -45,8 +45,6 @@ pub(super) struct Published {
     pub(super) installed: Option<(Arc<Layout>, Endpoint)>,
     /// Why the bridge cannot be set up on this node.
     pub(super) problem: Option<String>,
-    /// Whether this node cannot reply to remote IPv6 clients, so that its peers must not forward them.
-    pub(super) has_lost_ipv6_route: bool,
     /// For each group, [`Bridge::stop_timeout`] of a daemon stop and of a system shutdown.
     pub(super) stop_timeouts: BTreeMap<GroupId, [Duration; 2]>,
     pub(super) forwarding: BTreeMap<GroupId, Forwarding>,
@@ -447,12 +445,11 @@ impl<A: BridgeContext> Adapter<A> {
                 published.installed = installed.map(|it| (Arc::clone(&it.layout), it.endpoint));
             } else if self.unrouted_since.is_some_and(|it| clock::now().since(it) >= ROUTE_TIMEOUT)
             {
-                // No socket can reply to a remote client. The peers need seconds longer to miss their probes.
+                // The probes still return, but a socket cannot reply to a client to which it has no route.
                 published.installed = None;
             }
 
             published.problem = problem;
-            published.has_lost_ipv6_route = self.kernel.ipv6_default_route.is_lost();
             published.restricted_services = self.path_tests.restricted_services();
             published.forwarding = Forwarding::of_groups(&self.bridge, &self.settings);
             let partly_hung =

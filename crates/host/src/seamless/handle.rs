@@ -73,7 +73,6 @@ impl Handle {
         let Published {
             installed,
             problem,
-            has_lost_ipv6_route,
             partly_hung,
             restricted_services,
             mut unreachable_backends,
@@ -95,8 +94,7 @@ impl Handle {
         for group in &layout.settings.groups {
             let bridged =
                 group.services(layout.address).filter(|(_, it)| layout.services.contains(it));
-            let routed = bridged.filter(|(_, it)| it.is_ipv4() || !has_lost_ipv6_route);
-            let services = routed.map(|(vip, it)| SocketAddr::new(vip.alias, it.port())).collect();
+            let services = bridged.map(|(vip, it)| SocketAddr::new(vip.alias, it.port())).collect();
 
             let census = connections.get(&group.id);
             let connections = census.map(|it| it.connections);

@@ -15,7 +15,6 @@ use super::coverage::{self, Exclusion};
 use super::layout::{Layout, Settings};
 use super::{elements, routing, rules, ufw};
 use crate::Owner;
-use crate::kernel::RouteHistory;
 use crate::nftables::{Attributes, Batch, Family, MessageType, Monitor, Socket};
 
 /// The timeout for `nft`, which takes milliseconds unless the machine is overloaded.
@@ -122,8 +121,6 @@ impl Installed {
 pub(super) struct Kernel {
     /// `None` if the rules have to be installed.
     pub(super) installed: Option<Installed>,
-    /// The tunnel works without this route, but the sockets of remote IPv6 clients do not.
-    pub(super) ipv6_default_route: RouteHistory,
     /// The layout that was installed last. It remembers the listeners when the rules are lost.
     last_layout: Option<Arc<Layout>>,
 }
@@ -139,11 +136,6 @@ impl Kernel {
         let label = routing::tunnel_label(&netlink).await?.unwrap_or_default();
         if !label.is_empty() && label != settings.owner.label() {
             return Err(KernelError::OtherCluster(label));
-        }
-
-        let any_ipv6 = Ipv6Addr::UNSPECIFIED.into();
-        if settings.uses_family(any_ipv6) {
-            self.ipv6_default_route.look_up(&netlink, any_ipv6).await;
         }
 
         let route =

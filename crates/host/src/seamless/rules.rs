@@ -52,8 +52,8 @@ const FRAGMENTS: [(&str, &str); 14] = [
     // The response of a host that does not know the connection. An abort has the ACK flag too.
     ("stray_reset", "tcp flags & (rst | ack) == rst"),
     ("invert_source", "$ip saddr set $ip saddr ^ $all_ones"),
-    // Turns a next hop, 169.254.76.x, into the remote address 192.0.2.x, or back.
-    ("toggle_remote", "ip daddr set ip daddr ^ 105.254.78.0"),
+    // The urgent pointer of a returned request. The path test's stages have lower numbers.
+    ("no_route", "255"),
     // Any connection may have to cross the tunnel later, and must then fit without fragments.
     ("clamp", "tcp option maxseg size > $mss tcp option maxseg size set $mss"),
     // How long a packet shows the path for replies, and how long a connection's record lasts.
