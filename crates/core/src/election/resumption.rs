@@ -140,7 +140,7 @@ impl Group {
 
     fn possible_standbys(&self, shared: &Shared) -> impl Iterator<Item = PossibleStandby> {
         // A running machine that this node has removed may still be elected by voters that have not removed it yet.
-        let has_removed = !shared.members.is_settled()
+        let has_removed = shared.members.settled_voters().is_none()
             && shared.other_cluster().unlisted_senders().next().is_some();
 
         let members = self.standbys(shared, Some(shared.config.me));

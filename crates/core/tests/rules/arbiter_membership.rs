@@ -9,6 +9,7 @@ use crate::fixture::*;
 use crate::network::Net;
 use crate::starting_states::TERM;
 use crate::storage::{Storage, pair};
+use crate::takeover::{checked, set_health};
 
 /// A pair's configuration before or after `lb-b` is replaced. The new machine has different links and the last ID.
 pub(crate) fn replaced(me: NodeId, is_done: bool) -> Config {
@@ -87,6 +88,26 @@ fn removed_machine_gets_no_arbiter_vote() {
     net.start(new);
     net.run(H * 200);
     assert_eq!(net.masters(), [new]);
+}
+
+#[test]
+fn unhealthy_master_yields_to_standby_whose_removal_it_cannot_store() {
+    let new = W;
+    let configs = [replaced(A, false), replaced(B, false), replaced(new, true)];
+    let mut net = Net::new(configs.map(checked));
+    net.kill(new);
+    net.run(H * 200);
+
+    // The master rejects the old machine, but the new one cannot join until the change is stored.
+    net.unwritable.extend([A]);
+    net.start(new);
+    assert_eq!(net.try_reload(A, checked(replaced(A, true))), Vec::<String>::new());
+    net.run(H * 200);
+    assert_eq!(net.masters(), [A]);
+
+    set_health(&mut net, A, false);
+    net.run(H * 200);
+    assert_eq!(net.masters(), [B]);
 }
 
 #[test]
