@@ -329,6 +329,20 @@ def only_clients_without_a_route_leave_a_node(cluster: Cluster, master: Node, st
     cluster.wait("the sockets are closed", lambda: standby.sockets() == 0)
 
 
+def a_client_survives_repeated_brief_losses_of_its_route(cluster: Cluster, master: Node, standby: Node) -> None:
+    clients = connect_through_bridge(cluster, master, standby)
+    ipv6_client = clients[-1]
+
+    for _ in range(3):
+        with without_default_route(standby, ROUTER6):
+            ipv6_client.sendall(REQUEST)
+        require(response_body(ipv6_client) == standby.name.encode(), "the standby did not respond")
+        time.sleep(1)  # longer than the wait for a route
+
+    for client in clients:
+        client.close()
+
+
 def a_saved_ruleset_loads_at_boot(_: Cluster, *nodes: Node) -> None:
     for node in nodes:
         saved = node.run(SYSTEM_NFT, "list", "ruleset")
@@ -358,6 +372,7 @@ CASES = (
     a_failed_tunnel_ends_its_connections_on_both_nodes,
     clients_leave_a_node_without_a_daemon_and_a_default_route,
     only_clients_without_a_route_leave_a_node,
+    a_client_survives_repeated_brief_losses_of_its_route,
     *stalls.CASES,
     a_saved_ruleset_loads_at_boot,
     turning_the_bridge_off_resets_its_connections,
