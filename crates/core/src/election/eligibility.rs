@@ -253,6 +253,6 @@ impl Shared {
     /// Whether a node that reaches the voters in `hears` could get a quorum of votes.
     fn can_be_elected(&self, node: NodeId, hears: &[NodeId]) -> bool {
         let votes = |voter| voter == node || hears.contains(&voter);
-        self.electorate.has(node) && self.electorate.is_majority(votes, true)
+        self.electorate.has(node) && self.electorate_of(node).is_majority(votes, true)
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use vipward_core::*;
 
 use crate::fixture::*;
+use crate::network::Net;
 use crate::outputs::*;
+use crate::rejoin_fixture::OTHER;
 use crate::starting_states::*;
 
 /// The node that the tests add to the three-node cluster. It gets the highest node ID, whatever its name.
@@ -79,6 +81,27 @@ fn restarting_master_waits_for_quorum_of_new_voter_list_to_reserve_its_role() {
     let mut out = reload(&mut rig, config);
     out.extend(rig.pass(H));
     assert!(!stopped(&out), "two of four voters are not a quorum");
+}
+
+#[test]
+fn drifted_node_does_not_wait_for_a_peer_that_lacks_a_quorum_of_its_new_voters() {
+    let without_d = |me| with(added(config(me)), |it| it.nodes[D.index()].gone = true);
+    let only_d = with(added(config(A)), |it| it.me = D);
+    let mut net = Net::new([without_d(A), without_d(B), without_d(W), only_d]);
+    net.kill(D);
+    net.run(H * 200);
+
+    // Only the master lists the new node, which answers its heartbeats but cannot join.
+    net.start(D);
+    net.reload(B, OTHER);
+    assert_eq!(net.try_reload(A, added(config(A))), Vec::<String>::new());
+    net.run(H * 20);
+    assert_eq!(net.masters(), [A]);
+
+    // The two load balancers are a majority of the standby's three voters, but not of the master's four.
+    net.kill(W);
+    net.run(H * 40);
+    assert_eq!(net.masters(), [B]);
 }
 
 #[test]

@@ -146,7 +146,9 @@ impl Observer {
         }
 
         let fit = |node: usize, reported: Option<PeerReport>| {
-            let lists = [incarnation.lists_before, incarnation.lists];
+            // During a membership change, the node may need more votes than the voter's lists require.
+            let lists =
+                [incarnation.lists_before, incarnation.lists, self.incarnations[node].lists];
             reported.is_some_and(|reported| {
                 reported.serves(digest, group)
                     && (reported.preflight_ok || !candidacy.can_claim)
