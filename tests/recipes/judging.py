@@ -16,11 +16,12 @@ def demand(condition, sentence):
 
 
 def wait_until(what, condition, within=DEADLINE_SECONDS):
-    """Returns when `condition` is true."""
+    """Returns the first true value of `condition`."""
     deadline = time.monotonic() + within
-    while not condition():
+    while not (value := condition()):
         demand(time.monotonic() < deadline, f"{what}: not within {within} s")
         time.sleep(0.02)
+    return value
 
 
 def judge(title, test, *arguments):

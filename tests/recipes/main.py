@@ -9,7 +9,7 @@ from pathlib import Path
 
 from application import signed_cookie
 from judging import demand, judge, wait_until
-from world import CLIENTS, LB_A, LB_B, SENTINELS, World, replicates, watched
+from world import CLIENTS, LB_A, LB_B, World, agreed_master
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 NAMES = {"nginx": "Nginx", "haproxy": "HAProxy"}
@@ -134,31 +134,39 @@ def in_redis(world, program):
     return survive_both(world, program, "redis")
 
 
-@recipe("sessions in Redis, {}: the master crashes and is started again at once", haproxy=())
+@recipe("sessions in Redis, {}: the master crashes on a slow disk and is started again at once", haproxy=())
 def redis_restarts(world, program):
+    master = wait_for_master()
     with world.serving(program, "redis"):
         people = log_in(world.people(), "/")
-        world["redis-1"].kill(world.stores["redis-1"])
-        world.stores["redis-1"] = world.start_store("redis-1")
+
+        # With `appendfsync everysec`, the first login after a pause starts a sync. The second is then acknowledged but not written.
+        world.slow_down_disk(master)
+        time.sleep(2.5)
+        for person in people[:2]:
+            person.log_in(LB_A, "/")
+
+        world[master].kill(world.stores[master])
+        world.stores[master] = world.start_store(master)
         return after_outage(people)
 
 
 @recipe("sessions in Redis, {}: the master's machine dies", nginx=())
 def redis_dies(world, program):
-    wait_for_sentinels()
+    master = wait_for_master()
     with world.serving(program, "redis"):
         people = log_in(world.people(), "/")
-        world["redis-1"].kill()
+        world[master].kill()
         told = after_outage(people)
         people[0].log_in(LB_A, "/")
-    world.stores["redis-1"] = world.start_store("redis-1")
-    world.start_sentinel("redis-1")
+    world.stores[master] = world.start_store(master)
+    world.start_sentinel(master)
     return told
 
 
-def wait_for_sentinels():
-    for name, address in SENTINELS.items():
-        wait_until(f"the Sentinel on {name} knows all others", lambda address=address: watched(address))
+def wait_for_master():
+    """Returns the master's name when a failover is possible. Even a quick restart may have swapped the roles."""
+    return wait_until("all Sentinels agree on a master with a replica", agreed_master)
 
 
 def after_outage(people):
@@ -222,11 +230,10 @@ def table_of_one(world, program):
 
 @recipe("sessions in Redis, {}: it came back as replica, and the other dies", nginx=())
 def redis_returns(world, program):
-    wait_until("redis-1 is a replica", lambda: replicates("redis-1", "redis-2"))
-    wait_for_sentinels()
+    master = wait_for_master()
     with world.serving(program, "redis"):
         people = log_in(world.people(), "/")
-        world["redis-2"].kill()
+        world[master].kill()
         return after_outage(people)
 
 

@@ -2,7 +2,7 @@
 
 import socket
 
-TIMEOUT_SECONDS = 0.5
+TIMEOUT_SECONDS = 5  # Allows for a slow disk. A killed Redis refuses connections at once.
 PASSWORD = "change-this-password"  # As the shipped files have it.
 
 

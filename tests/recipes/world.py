@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import itertools
 import secrets
 import signal
 import socket
@@ -35,13 +36,21 @@ def replicates(name, master):
     return False
 
 
-def watched(sentinel):
-    """Whether a Sentinel knows the two others, and the replica."""
+def watched(sentinel, master):
+    """Whether a Sentinel knows the two others, this master, and the replica."""
     with contextlib.suppress(OSError), resp.Redis(sentinel, 26379) as ask:
         told = ask("SENTINEL", "MASTER", "sessions")
         known = dict(zip(told[::2], told[1::2]))
-        return (known["num-slaves"], known["num-other-sentinels"], known["flags"]) == ("1", "2", "master")
+        return (known["ip"], known["num-slaves"], known["num-other-sentinels"], known["flags"]) == (STORES[master], "1", "2", "master")
     return False
+
+
+def agreed_master():
+    """The Redis that the other one replicates and that every Sentinel names, or None."""
+    for master, replica in itertools.permutations(STORES):
+        if replicates(replica, master) and all(watched(sentinel, master) for sentinel in SENTINELS.values()):
+            return master
+    return None
 
 
 class World:
@@ -133,6 +142,12 @@ class World:
 
     def start_store(self, name):
         return self.start_redis(name, "redis-server", "redis.conf")
+
+    def slow_down_disk(self, name):
+        """Delays each of this Redis's disk syncs by 300 ms, until it exits."""
+        pid = self.stores[name].pid
+        self[name].start("strace", "-f", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=300ms", "-p", pid)
+        wait_until("strace is attached to Redis", lambda: "TracerPid:\t0" not in Path(f"/proc/{pid}/status").read_text())
 
     def start_sentinel(self, name):
         return self.start_redis(name, "redis-sentinel", "sentinel.conf")
