@@ -110,6 +110,9 @@ install_prerequisites() {
 # Always the whole workspace: with -p, cargo selects other features and rebuilds the dependencies.
 cargo_test() { RUST_TEST_THREADS=$(nproc) cargo test --no-fail-fast "$@"; }
 
+# Lets rustc's allocator use huge pages for the rest of this part, which speeds up the AWS SDK's large crates.
+use_huge_pages() { export MALLOC_CONF=thp:always,metadata_thp:always; }
+
 shellcheck_all() {
     local scripts
     mapfile -t scripts < <(
@@ -155,6 +158,8 @@ suite() {
 part_build() {
     install_prerequisites >"$logs/prerequisites.log" 2>&1 &
     local installation=$!
+
+    use_huge_pages
     rm -f "$target/tested/vipward"
     check "cargo test --no-run" cargo_test --no-run
     install -Ds "$target/debug/vipward" "$target/tested/vipward"
@@ -162,6 +167,7 @@ part_build() {
 }
 
 part_lints() {
+    use_huge_pages
     if cargo fmt --version >/dev/null 2>&1; then
         check "cargo fmt" cargo fmt --all --check
     else
@@ -174,8 +180,12 @@ part_lints() {
         skip "clippy" "not installed (rustup component add clippy)"
     fi
     check "no statement borrows a watch channel twice" no_nested_borrows
-    check "mutations" cargo check --bin vipward --features mutations --target-dir "$target/lints"
-    check "rustdoc" env RUSTDOCFLAGS=-Dwarnings cargo doc --no-deps --document-private-items --target-dir "$target/lints"
+
+    # With the same features, rustdoc reuses the checked crates. The feature hides no item.
+    local with_mutations=(--features mutations --target-dir "$target/lints")
+    check "mutations" cargo check --bin vipward "${with_mutations[@]}"
+    check "rustdoc" env RUSTDOCFLAGS=-Dwarnings cargo doc --no-deps --document-private-items "${with_mutations[@]}"
+
     if need_cargo_deny; then
         check "cargo deny" cargo deny check licenses sources
     else
