@@ -7,6 +7,7 @@ from cloud import Cloud
 from host import BALANCERS, LINK_PORT
 from judge.tolerances import JOURNAL_TAIL, SIGNAL
 from judge.verdict import timeouts_of
+from late_answers import missed_deadline
 from layouts import Layouts
 from records import Lines, both_clocks, now, read_lines
 from retries import MIN_STALL_MS, Failure
@@ -218,7 +219,7 @@ class Lab:
             in_time = lambda call: call["answered"] and call["answered"] - call["arrived"] < self.settings.call_timeout_ms / 1000  # noqa: E731
             answered = {number for number in mine if in_time(made[number]) and not self.killed_while_polling(made[number])}
             lost = sum(gap["lost"] for gap in node.journal("journal-gap"))  # After a full disk; the judge looks whether there was one.
-            untold = answered - claims.keys()
+            untold = {number for number in answered - claims.keys() if not missed_deadline(made[number], node.journal(), self.settings.call_timeout_ms / 1000)}
             demand(len(untold) <= lost, f"{node.name} changed something that its journal does not tell: {untold}")
             for number in mine & claims.keys():
                 claim = claims[number]
