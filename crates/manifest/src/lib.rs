@@ -12,6 +12,7 @@ mod entry;
 mod exclusions;
 mod external;
 mod lines;
+mod mask;
 mod normalise;
 mod patterns;
 mod printable;

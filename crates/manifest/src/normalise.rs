@@ -1,14 +1,17 @@
-//! Hashes content without the node-specific lines that the `ignore` rules match.
+//! Hashes content without the node-specific lines that the `ignore` rules match. A rule with an `{{only:...}}`
+//! variable masks only that value, and the rest of its line is hashed.
 //!
 //! A line ends with `\n`, and a preceding `\r` is not matched. A line longer than [`MAX_IGNORED_LINE_LENGTH`] is
 //! never ignored, so that content can be hashed in chunks.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
-use regex::bytes::{RegexSet, RegexSetBuilder};
+use regex::bytes::{Regex, RegexBuilder, RegexSet, RegexSetBuilder};
 use sha2::{Digest as _, Sha256};
 
 use crate::Hash;
+use crate::mask::{self, Mask, MaskedVariable};
 
 /// The maximum length in bytes of an ignored line, including `\r` and excluding `\n`.
 pub const MAX_IGNORED_LINE_LENGTH: usize = 64 << 10;
@@ -29,11 +32,12 @@ pub struct Variables {
     pub links: Vec<IpAddr>,
 }
 
-/// The compiled `ignore` rules, which select the lines that are not compared.
+/// The compiled `ignore` rules, which select the lines and values that are not compared.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
-    /// A line that matches any of these is ignored. `None` if there are no rules, so content is hashed unchanged.
+    /// A line that matches any of these is ignored. `None` if there are no such rules.
     lines: Option<RegexSet>,
+    masks: Vec<Mask>,
 }
 
 impl Rules {
@@ -45,11 +49,11 @@ impl Rules {
     pub fn parse(texts: &[String], variables: &Variables) -> Result<Self, Vec<(usize, String)>> {
         let mut mistakes = Vec::new();
         let mut expressions = Vec::new();
+        let mut masks = Vec::new();
         for (index, text) in texts.iter().enumerate() {
-            match substitute(text, variables)
-                .and_then(|expression| compile(&[&expression]).map(|_| expression))
-            {
-                Ok(expression) => expressions.push(expression),
+            match parse_rule(text, variables) {
+                Ok(Rule::Line(expression)) => expressions.push(expression.as_str().to_owned()),
+                Ok(Rule::Mask(mask)) => masks.push(mask),
                 Err(sentence) => mistakes.push((index, sentence)),
             }
         }
@@ -65,19 +69,42 @@ impl Rules {
         }
 
         if expressions.is_empty() {
-            return Ok(Self { lines: None });
+            return Ok(Self { lines: None, masks });
         }
-        let lines = compile(&expressions).map_err(|sentence| vec![(0, sentence)])?;
-        Ok(Self { lines: Some(lines) })
+        let lines = RegexSetBuilder::new(expressions)
+            .size_limit(MAX_COMPILED_SIZE)
+            .dfa_size_limit(MAX_COMPILED_SIZE)
+            .build()
+            .map_err(|error| vec![(0, describe(&error))])?;
+        Ok(Self { lines: Some(lines), masks })
     }
 
     /// Whether the line is ignored. It may include its `\n` or `\r\n`.
     #[must_use]
     pub fn drops(&self, line: &[u8]) -> bool {
         let Some(lines) = &self.lines else { return false };
-        let line = line.strip_suffix(b"\n").unwrap_or(line);
-        line.len() <= MAX_IGNORED_LINE_LENGTH
-            && lines.is_match(line.strip_suffix(b"\r").unwrap_or(line))
+        matchable(line).is_some_and(|text| lines.is_match(text))
+    }
+
+    /// The line as it is compared, or `None` if it is ignored. A masked value becomes its variable's name between
+    /// NUL bytes, which no text file contains. Digests depend on that form.
+    pub(crate) fn compared<'l>(&self, line: &'l [u8]) -> Option<Cow<'l, [u8]>> {
+        let placeholder = |variable: &MaskedVariable| format!("\0{}\0", variable.name).into_bytes();
+        (!self.drops(line)).then(|| self.replace_masked(line, placeholder))
+    }
+
+    /// Replaces the masked values in a line.
+    pub(crate) fn replace_masked<'l>(
+        &self,
+        line: &'l [u8],
+        replacement: impl Fn(&MaskedVariable) -> Vec<u8>,
+    ) -> Cow<'l, [u8]> {
+        match matchable(line) {
+            Some(text) if !self.masks.is_empty() => {
+                mask::replace(&self.masks, line, text, replacement)
+            }
+            Some(_) | None => Cow::Borrowed(line),
+        }
     }
 
     /// Hashes `content` without its ignored lines.
@@ -108,7 +135,7 @@ pub struct Hasher<'r> {
 impl Hasher<'_> {
     /// Adds the next chunk.
     pub fn update(&mut self, mut piece: &[u8]) {
-        if self.rules.lines.is_none() {
+        if self.rules.lines.is_none() && self.rules.masks.is_empty() {
             self.hash.update(piece);
             return;
         }
@@ -124,20 +151,22 @@ impl Hasher<'_> {
     /// Returns the hash of all chunks.
     #[must_use]
     pub fn finish(mut self) -> Hash {
-        if !self.rules.drops(&self.begun) {
-            self.hash.update(&self.begun);
+        if let Some(line) = self.rules.compared(&self.begun) {
+            self.hash.update(line);
         }
         Hash(self.hash.finalize().into())
     }
 
-    /// Hashes complete lines, with one update for each run of lines that are not ignored.
+    /// Hashes complete lines, with one update for each run of lines that no rule changes.
     fn whole_lines(&mut self, lines: &[u8]) {
         let mut kept = 0;
         let mut at = 0;
         for line in lines.split_inclusive(|&byte| byte == b'\n') {
             let end = at + line.len();
-            if self.rules.drops(line) {
+            let compared = self.rules.compared(line);
+            if !matches!(compared, Some(Cow::Borrowed(_))) {
                 self.hash.update(&lines[kept..at]);
+                self.hash.update(compared.unwrap_or_default());
                 kept = end;
             }
             at = end;
@@ -173,49 +202,73 @@ impl Hasher<'_> {
     }
 }
 
-fn compile<T: AsRef<str>>(expressions: &[T]) -> Result<RegexSet, String> {
-    let set = RegexSetBuilder::new(expressions)
-        .size_limit(MAX_COMPILED_SIZE)
-        .dfa_size_limit(MAX_COMPILED_SIZE)
-        .build();
-    set.map_err(|error| {
-        if matches!(error, regex::Error::CompiledTooBig(_)) {
-            return "the regular expression is too large: reduce its repetition counts".to_owned();
-        }
-        // The message has several lines that point to the position. The last line describes the error.
-        let message = error.to_string();
-        let last = message.lines().last().unwrap_or_default();
-        format!("invalid regular expression: {}", last.trim_start_matches("error: "))
-    })
+/// The line without its line break, unless it is too long for the rules.
+fn matchable(line: &[u8]) -> Option<&[u8]> {
+    let line = line.strip_suffix(b"\n").unwrap_or(line);
+    (line.len() <= MAX_IGNORED_LINE_LENGTH).then(|| line.strip_suffix(b"\r").unwrap_or(line))
 }
 
-/// Replaces the variables in a rule with their escaped values.
-fn substitute(text: &str, variables: &Variables) -> Result<String, String> {
+fn describe(error: &regex::Error) -> String {
+    if matches!(error, regex::Error::CompiledTooBig(_)) {
+        return "the regular expression is too large: reduce its repetition counts".to_owned();
+    }
+
+    // The message has several lines that point to the position. The last line describes the error.
+    let message = error.to_string();
+    let last = message.lines().last().unwrap_or_default();
+    format!("invalid regular expression: {}", last.trim_start_matches("error: "))
+}
+
+enum Rule {
+    Line(Regex),
+    Mask(Mask),
+}
+
+/// Compiles a rule with the escaped values of its variables.
+fn parse_rule(text: &str, variables: &Variables) -> Result<Rule, String> {
     let mut expression = String::new();
+    let mut masked: Option<Vec<MaskedVariable>> = None;
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
         let Some((name, after)) = after.split_once("}}") else {
             return Err(format!("`{text}` has a {{{{ without }}}}"));
         };
+        let masked_name = name.strip_prefix("only:");
+        let value = value(masked_name.unwrap_or(name), variables)?;
+
         expression.push_str(before);
-        expression.push_str(&value(name, variables)?);
+        expression.push_str(&value.as_deref().map_or_else(|| NEVER.to_owned(), regex::escape));
+        if let Some(name) = masked_name {
+            let variable = value.map(|value| MaskedVariable { name: name.to_owned(), value });
+            masked.get_or_insert_default().extend(variable);
+        }
         rest = after;
     }
     expression.push_str(rest);
-    Ok(expression)
+
+    let expression = RegexBuilder::new(&expression)
+        .size_limit(MAX_COMPILED_SIZE)
+        .dfa_size_limit(MAX_COMPILED_SIZE)
+        .build()
+        .map_err(|error| describe(&error))?;
+    Ok(match masked {
+        Some(variables) => Rule::Mask(Mask { expression, variables }),
+        None => Rule::Line(expression),
+    })
 }
 
-fn value(name: &str, variables: &Variables) -> Result<String, String> {
+/// A variable's value, which is `None` for a link that the node lacks.
+fn value(name: &str, variables: &Variables) -> Result<Option<String>, String> {
     if name == "node" {
-        return Ok(regex::escape(&variables.node));
+        return Ok(Some(variables.node.clone()));
     }
+
     let link = name.strip_prefix("link:").and_then(|index| index.parse::<u8>().ok());
     let Some(link) = link else {
         let known = "use {{node}}, {{link:0}}, {{link:1}} and so on";
         return Err(format!("{{{{{name}}}}} is not a variable: {known}"));
     };
-    let address = variables.links.get(usize::from(link));
-    Ok(address.map_or_else(|| NEVER.to_owned(), |address| regex::escape(&address.to_string())))
+    Ok(variables.links.get(usize::from(link)).map(ToString::to_string))
 }
 
 #[cfg(test)]
@@ -269,6 +322,32 @@ mod tests {
 
         for (texts, content, left) in rows {
             assert_left(&rules(texts), content.as_bytes(), left.as_bytes());
+        }
+    }
+
+    #[test]
+    fn a_mask_hides_only_its_value_within_its_matches() {
+        let rules = rules(&[
+            r"bind \S*{{only:link:0}}",
+            r"bind \S*({{only:link:0}}|{{only:link:1}})",
+            "^name {{only:node}}$",
+            "absent|{{only:link:7}}",
+            "^#",
+        ]);
+
+        for (content, left) in [
+            ("a\nbind 10.0.1.10:80 ssl\nb", "a\nbind \0link:0\0:80 ssl\nb"),
+            ("bind 10.0.1.10:1,[fd00::1]:2", "bind \0link:0\0:1,[\0link:1\0]:2"),
+            ("to 10.0.1.10 bind 10.0.1.10 lb.a", "to 10.0.1.10 bind \0link:0\0 lb.a"),
+            ("bind 10.0.1.100,110.0.1.10", "bind 10.0.1.100,110.0.1.10"),
+            ("name lb.a\r\n", "name \0node\0\r\n"),
+            ("absent\n# bind 10.0.1.10\n", "absent\n"),
+        ] {
+            assert_left(&rules, content.as_bytes(), left.as_bytes());
+
+            let mut hasher = rules.hasher();
+            content.as_bytes().chunks(3).for_each(|chunk| hasher.update(chunk));
+            assert_eq!(hasher.finish(), Hash::of(left.as_bytes()), "{content}");
         }
     }
 

@@ -3,6 +3,7 @@
 //!
 //! Ignored lines are counted but not shown. Line numbers refer to the original files.
 
+use std::borrow::Cow;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -233,21 +234,22 @@ impl ContentDiff {
 }
 
 /// A line that is compared, and where it is in its file.
-#[derive(Clone, Copy)]
 struct Numbered<'a> {
     number: usize,
     line: &'a [u8],
+    /// The line without its masked values.
+    compared: Cow<'a, [u8]>,
 }
 
 impl PartialEq for Numbered<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.line == other.line
+        self.compared == other.compared
     }
 }
 impl Eq for Numbered<'_> {}
 impl std::hash::Hash for Numbered<'_> {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        self.line.hash(state);
+        self.compared.hash(state);
     }
 }
 
@@ -256,10 +258,9 @@ fn compared<'a>(content: &'a [u8], rules: &Rules) -> (Vec<Numbered<'a>>, usize) 
     let mut ignored = 0;
     let mut kept = Vec::new();
     for (index, line) in lines(content).enumerate() {
-        if rules.drops(line) {
-            ignored += 1;
-        } else {
-            kept.push(Numbered { number: index + 1, line });
+        match rules.compared(line) {
+            Some(compared) => kept.push(Numbered { number: index + 1, line, compared }),
+            None => ignored += 1,
         }
     }
     (kept, ignored)
@@ -273,7 +274,8 @@ pub(crate) fn diff(nodes: &DiffNodes<'_>, contents: &Contents, room: usize) -> C
     let here = contents.here.as_deref().unwrap_or_default();
     let there = contents.there.as_deref().unwrap_or_default();
 
-    if here == there {
+    // A verbatim copy differs if it has one node's address where each node needs its own.
+    if here == there && nodes.own.hash(here) == nodes.theirs.hash(there) {
         return ContentDiff::Same;
     }
     if here.contains(&0) || there.contains(&0) {

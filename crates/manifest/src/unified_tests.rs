@@ -135,3 +135,18 @@ fn the_document_survives_json() {
     );
     assert_eq!(serde_json::from_str::<DiffDocument>(&text).unwrap(), found);
 }
+
+#[test]
+fn a_masked_line_is_shown_unless_only_the_nodes_own_value_differs() {
+    let rules = |node: &str| {
+        let variables = Variables { node: node.to_owned(), links: Vec::new() };
+        Rules::parse(&["{{only:node}}".to_owned()], &variables).unwrap()
+    };
+    let nodes =
+        DiffNodes { here: "lb-a", there: "lb-b", own: &rules("lb-a"), theirs: &rules("lb-b") };
+
+    for (there, shown_lines) in [("bind lb-b:80", 0), ("bind lb-b:81", 2), ("bind lb-a:80", 2)] {
+        let contents = Contents { here: Some("bind lb-a:80".into()), there: Some(there.into()) };
+        assert_eq!(diff(&nodes, &contents, 10).line_count(), shown_lines, "{there}");
+    }
+}

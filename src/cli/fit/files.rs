@@ -32,7 +32,7 @@ impl Subject<'_> {
                 self.warn_about_sandbox(balancer);
                 Recommendation {
                     pid_file: balancer.pid_file.clone(),
-                    ignore: self.node_specific_lines(balancer, config, me),
+                    ignore: node_specific_lines(balancer, config, me),
                     ..files
                 }
             }
@@ -50,32 +50,6 @@ impl Subject<'_> {
 
         self.handle_unreadable(&mut files, Settings::new(config, me));
         files
-    }
-
-    /// The `ignore` expressions for the lines that must differ between the nodes.
-    fn node_specific_lines(
-        &mut self,
-        balancer: &Balancer,
-        config: &Config,
-        me: NodeId,
-    ) -> Vec<String> {
-        let address = |node: &vipward_config::Node| Some(node.links.first()?.ip());
-        let Some(own) = config.nodes.get(me.index()).and_then(address) else { return Vec::new() };
-        let peers: Vec<_> =
-            config.nodes.iter().filter_map(address).filter(|it| *it != own).collect();
-
-        let mut lines = NodeLines::default();
-        for content in balancer.files.parsed.iter().flat_map(|it| read_regular_file(it)) {
-            lines.read(&content, own, &peers);
-        }
-
-        for directive in lines.embedded() {
-            self.warn(&format!(
-                "`{directive} {own}` shares its line with other settings, so the load balancers' files will never \
-                 match; put it on a line of its own on each load balancer"
-            ));
-        }
-        lines.ignore()
     }
 
     /// Excludes the files that the service cannot read, except those that the load balancer uses.
@@ -125,6 +99,19 @@ impl Subject<'_> {
             }
         }
     }
+}
+
+/// The `ignore` expressions for the lines that must differ between the nodes.
+fn node_specific_lines(balancer: &Balancer, config: &Config, me: NodeId) -> Vec<String> {
+    let address = |node: &vipward_config::Node| Some(node.links.first()?.ip());
+    let Some(own) = config.nodes.get(me.index()).and_then(address) else { return Vec::new() };
+    let peers: Vec<_> = config.nodes.iter().filter_map(address).filter(|it| *it != own).collect();
+
+    let mut lines = NodeLines::default();
+    for content in balancer.files.parsed.iter().flat_map(|it| read_regular_file(it)) {
+        lines.read(&content, own, &peers);
+    }
+    lines.ignore()
 }
 
 /// How to let the service read the `unreadable` configuration files, if there are any.

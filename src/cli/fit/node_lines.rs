@@ -19,10 +19,8 @@ const ADDRESS_DIRECTIVES: [&str; 9] = [
 /// What the files that have been read so far contain.
 #[derive(Debug, Default)]
 pub(super) struct NodeLines {
-    /// The directives that begin a line, and have this node's address.
-    leading: BTreeSet<&'static str>,
-    /// The directives that have this node's address, but follow other text on their line.
-    embedded: BTreeSet<&'static str>,
+    /// The directives that have this node's address.
+    own: BTreeSet<&'static str>,
     /// The directives that also occur with a peer's address. With `ip_nonlocal_bind`, one file can serve all nodes.
     shared: BTreeSet<&'static str>,
     has_local_peer: bool,
@@ -36,48 +34,47 @@ impl NodeLines {
                 code.split([' ', '\t', ';', '{']).filter(|it| !it.is_empty()).collect();
             self.has_local_peer |= words.first() == Some(&"localpeer");
 
-            for (index, (word, argument)) in words.iter().zip(words.iter().skip(1)).enumerate() {
+            for (word, argument) in words.iter().zip(words.iter().skip(1)) {
                 let Some(directive) = ADDRESS_DIRECTIVES.into_iter().find(|it| it == word) else {
                     continue;
                 };
 
-                match address(argument) {
-                    Some(ip) if ip == own && index == 0 => self.leading.insert(directive),
-                    Some(ip) if ip == own => self.embedded.insert(directive),
-                    Some(ip) if peers.contains(&ip) => self.shared.insert(directive),
-                    _ => continue,
-                };
+                for ip in argument.split(',').filter_map(address) {
+                    if ip == own {
+                        self.own.insert(directive);
+                    } else if peers.contains(&ip) {
+                        self.shared.insert(directive);
+                    }
+                }
             }
         }
     }
 
-    /// The expressions for `consistency.ignore`. They also cover an embedded directive once it has its own line.
+    /// The expressions for `consistency.ignore`, which hide the node's address in a directive's first argument.
     pub(super) fn ignore(&self) -> Vec<String> {
-        let own = self.leading.union(&self.embedded).filter(|it| !self.shared.contains(*it));
-        let mut expressions: Vec<String> =
-            own.map(|it| format!(r"^\s*{it}\s+\[?{{{{link:0}}}}\]?([:;\s]|$)")).collect();
+        let directives = self.own.difference(&self.shared);
+        let mut expressions: Vec<String> = directives
+            .map(|directive| format!(r"\b{directive}\s+\S*{{{{only:link:0}}}}"))
+            .collect();
 
         if self.has_local_peer {
             expressions.push(r"^\s*localpeer\s".to_owned());
         }
         expressions
     }
-
-    /// The node-specific directives that cannot be ignored, because that would hide the rest of their line.
-    pub(super) fn embedded(&self) -> impl Iterator<Item = &'static str> {
-        self.embedded.difference(&self.shared).copied()
-    }
 }
 
-/// The address of `IP`, `[IP]`, `IP:PORT` or `IP:FIRST-LAST`.
+/// The address of `IP`, `[IP]`, `IP:PORT` or `IP:FIRST-LAST`, which may have quotes or a prefix such as `quic4@`.
 fn address(argument: &str) -> Option<IpAddr> {
-    let first = argument.split(['-', ',']).next()?;
+    let first = argument.trim_matches(['"', '\'']).rsplit('@').next()?.split('-').next()?;
     let with_port = first.parse::<SocketAddr>().map(|it| it.ip());
     with_port.or_else(|_| first.trim_matches(['[', ']']).parse()).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use vipward_manifest::{Rules, Variables};
+
     use super::*;
 
     fn read(text: &str) -> NodeLines {
@@ -87,16 +84,27 @@ mod tests {
     }
 
     #[test]
-    fn lines_with_the_nodes_own_identity_are_ignored() {
-        for line in [
-            "listen 10.0.1.10:80;",
-            "\tbind 10.0.1.10:5000-5010",
-            "  proxy_bind 10.0.1.10;",
-            "source 10.0.1.10",
-            "localpeer lb-a",
+    fn only_the_nodes_own_address_may_differ() {
+        for template in [
+            "listen OWN:80;",
+            "listen \"OWN:80\";",
+            "\tbind OWN:80-90",
+            "bind :80,OWN:81,quic4@OWN:443",
+            "server { listen OWN:80; listen OWN:81; proxy_bind OWN; }",
+            "server first 10.0.1.10:80 source OWN",
         ] {
-            let lines = read(line);
-            assert_eq!((lines.ignore().len(), lines.embedded().count()), (1, 0), "{line}");
+            let ignore = read(&template.replace("OWN", "10.0.1.10")).ignore();
+            let hash = |text: &str, link: &str| {
+                let variables =
+                    Variables { node: "lb".to_owned(), links: vec![link.parse().unwrap()] };
+                Rules::parse(&ignore, &variables)
+                    .unwrap()
+                    .hash(text.replace("OWN", link).as_bytes())
+            };
+
+            let original = hash(template, "10.0.1.10");
+            assert_eq!(original, hash(template, "10.0.1.11"), "{template}");
+            assert_ne!(original, hash(&template.replace("80", "79"), "10.0.1.11"), "{template}");
         }
     }
 
@@ -113,8 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directive_that_shares_its_line_is_reported() {
-        let lines = read("server { listen 10.0.1.10:8080; return 200; }");
-        assert_eq!(lines.embedded().collect::<Vec<_>>(), ["listen"]);
+    fn haproxys_local_peer_is_ignored() {
+        assert_eq!(read("localpeer lb-a").ignore(), [r"^\s*localpeer\s"]);
     }
 }

@@ -21,7 +21,8 @@ pub(crate) struct RawConsistency {
     #[schemars(length(max = 16))]
     pub packages: Vec<String>,
     /// Regular expressions for lines to exclude from comparison. `{{node}}` expands to the node's name, and
-    /// `{{link:0}}` to the first IP address in the node's `links`.
+    /// `{{link:0}}` to the first IP address in the node's `links`. With `{{only:node}}` or `{{only:link:0}}`, only that
+    /// value may differ, and the rest of the line is compared.
     #[schemars(length(max = 64))]
     pub ignore: Vec<String>,
     /// Verifies that the load balancer has loaded the current version of the files listed in `files`.

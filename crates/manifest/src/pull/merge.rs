@@ -1,11 +1,11 @@
-//! Preserves this node's node-specific (ignored) lines in a pulled file.
-
-use std::net::IpAddr;
+//! Preserves this node's ignored lines, name and addresses in a pulled file.
 
 use crate::lines::{lines, split_break};
+use crate::mask::occurs_at;
 use crate::{Rules, Variables};
 
-/// Replacements of the peer's name and addresses by this node's, applied to the ignored lines of a new file.
+/// Replacements of the peer's name and addresses by this node's, applied to masked values and to the ignored lines of
+/// a new file.
 #[derive(Clone, Debug, Default)]
 pub struct Substitutions(Vec<(String, String)>);
 
@@ -31,7 +31,7 @@ impl Substitutions {
         let mut replaced = Vec::with_capacity(line.len());
         let mut at = 0;
         while let Some(byte) = line.get(at) {
-            let here = self.0.iter().find(|(theirs, _)| stands_at(line, at, theirs));
+            let here = self.0.iter().find(|(theirs, _)| occurs_at(line, at, theirs));
             if let Some((theirs, own)) = here {
                 replaced.extend_from_slice(own.as_bytes());
                 at += theirs.len();
@@ -44,32 +44,8 @@ impl Substitutions {
     }
 }
 
-/// Whether `value` occurs at this offset as a whole word: 10.0.1.1 does not occur in 10.0.1.11.
-fn stands_at(line: &[u8], at: usize, value: &str) -> bool {
-    let Some(rest) = line.get(at..).and_then(|rest| rest.strip_prefix(value.as_bytes())) else {
-        return false;
-    };
-
-    let before = line.get(..at).unwrap_or_default();
-    let joins = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    if before.last().is_some_and(joins) || rest.first().is_some_and(joins) {
-        return false;
-    }
-
-    let digit = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_hexdigit);
-    match value.parse() {
-        // An address may be followed by a port or a full stop, but must not be part of a longer address.
-        Ok(IpAddr::V4(_)) => {
-            let goes_on = rest.first() == Some(&b'.') && digit(rest.get(1));
-            let began = before.last() == Some(&b'.');
-            !goes_on && !began
-        }
-        Ok(IpAddr::V6(_)) => rest.first() != Some(&b':') && before.last() != Some(&b':'),
-        Err(_) => true,
-    }
-}
-
-/// The fetched content with this node's own lines in place of those that are dropped.
+/// The fetched content with this node's own lines in place of those that are dropped, and its own values in place of
+/// those that are masked.
 ///
 /// `local` is what this node has now, if it has the file at all.
 pub(super) fn merge(
@@ -78,9 +54,15 @@ pub(super) fn merge(
     (theirs, own): (&Rules, &Rules),
     substitutions: &Substitutions,
 ) -> Result<Vec<u8>, String> {
+    let with_own_values = |line: &[u8]| {
+        theirs
+            .replace_masked(line, |variable| substitutions.apply(variable.value.as_bytes()))
+            .into_owned()
+    };
+
     let Some(local) = local else {
         let line = |line: &[u8]| {
-            if theirs.drops(line) { substitutions.apply(line) } else { line.to_vec() }
+            if theirs.drops(line) { substitutions.apply(line) } else { with_own_values(line) }
         };
         return Ok(lines(fetched).flat_map(line).collect());
     };
@@ -102,7 +84,7 @@ pub(super) fn merge(
                 merged.extend_from_slice(split_break(own).0);
                 merged.extend_from_slice(split_break(line).1);
             }
-            None => merged.extend_from_slice(line),
+            None => merged.extend(with_own_values(line)),
         }
     }
     Ok(merged)
@@ -133,6 +115,30 @@ mod tests {
         ] {
             let found = substitutions().apply(given.as_bytes());
             assert_eq!(String::from_utf8(found).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn masked_lines_are_copied_with_this_nodes_address() {
+        let rules = |link: &str| {
+            let variables = Variables { node: "lb".to_owned(), links: vec![link.parse().unwrap()] };
+            Rules::parse(&["(bind|source) {{only:link:0}}".to_owned()], &variables).unwrap()
+        };
+        let (theirs, own) = (rules("10.0.1.1"), rules("10.0.1.2"));
+
+        for template in [
+            "bind OWN:80 ssl crt lb-a.pem\nbind OWN:81\n",
+            "bind OWN:81\r\nbind OWN:80",
+            "bind OWN:80\nbind OWN:81\nserver lb-a 10.0.1.1 source OWN\n",
+            "bind :80\n",
+        ] {
+            for local in [Some(&b"bind 10.0.1.2:80\nbind 10.0.1.2:81\n"[..]), None] {
+                let fetched = template.replace("OWN", "10.0.1.1").into_bytes();
+                let merged = merge(&fetched, local, (&theirs, &own), &substitutions()).unwrap();
+
+                assert_eq!(String::from_utf8_lossy(&merged), template.replace("OWN", "10.0.1.2"));
+                assert_eq!(own.hash(&merged), theirs.hash(&fetched));
+            }
         }
     }
 
