@@ -33,6 +33,7 @@ mkdir -p usr/share/licenses/vipward usr/share/zsh/site-functions
 mv usr/share/zsh/vendor-completions/* usr/share/zsh/site-functions
 rmdir usr/share/zsh/vendor-completions
 mv usr/share/doc/vipward/copyright usr/share/licenses/vipward/LICENSE
+rm -r etc/needrestart
 rm usr/share/doc/vipward/changelog.Debian.gz
 gunzip -r usr/share/doc/vipward
 find . -exec touch --date "@$SOURCE_DATE_EPOCH" {} +
