@@ -31,6 +31,7 @@ mod consistency;
 mod kernel;
 mod lvs;
 mod machine;
+mod patterns;
 mod service;
 mod site;
 

@@ -89,11 +89,11 @@ fn files(settings: &Consistency, Balancer { name, files, unknown, .. }: &Balance
         ))
     }));
 
-    let trusted: Vec<_> = files.client_trust.iter().filter(|it| !is_compared(it)).collect();
+    let trusted: Vec<_> = files.client_verification().filter(|it| !is_compared(it)).collect();
     gaps.extend(list(&trusted).map(|paths| {
         GapKind::Accepted.with(&format!(
             "{name} verifies clients with {paths}, which vipward does not compare, so the nodes can trust different \
-             clients; make `consistency.files` match it on every node"
+             clients; on every node, make `consistency.files` match it, and add \"!!PATH\" if an exclusion applies"
         ))
     }));
 

@@ -470,7 +470,7 @@ fn a_certificate_is_monitored_without_http_or_a_client_certificate() {
         node.assert_has(&output, &["monitored on port 443, 8883", "on port 443 expired"]);
         let warnings = node.check(&file).stderr;
         assert!(
-            !warnings.contains("HTTPS check") && warnings.contains("verifies clients"),
+            !warnings.contains("HTTPS check") && !warnings.contains("verifies clients"),
             "{warnings}"
         );
         node.wait_for_status("8883");
@@ -530,5 +530,34 @@ fn a_renamed_nginx_is_found_by_its_title() {
         node.shell("ln -s /usr/sbin/nginx ROOT/edge");
         node.start(&node.expand("ROOT/edge"), "-p ROOT -c conf/main");
         node.assert_has(&node.init(LAN).1, &["process = \"edge\"", "ROOT/sites/*.conf"]);
+    });
+}
+
+#[test]
+fn check_names_the_patterns_that_init_would_not_write() {
+    on_node(|node| {
+        node.shell(
+            "mkdir ROOT/conf; cd ROOT/conf; cp ../site.pem own; cp own ca.pem; cp /bin/true module",
+        );
+        node.start_haproxy(
+            "frontend web\n bind :80\n bind 10.0.1.10:443 ssl crt ROOT/conf/own ca-file ROOT/conf/ca.pem verify required",
+        );
+
+        let (_, file) = node.init(LAN);
+        let warnings = node.check(&file).stderr;
+        assert!(!warnings.contains("`consistency."), "{warnings}");
+
+        let is_discovered =
+            |line: &str| ["conf/own", "conf/module", "!!"].iter().any(|text| line.contains(text));
+        let earlier: Vec<_> = file.lines().filter(|line| !is_discovered(line)).collect();
+        node.assert_has(
+            &node.check(&earlier.join("\n").replace("only:", "")).stderr,
+            &[
+                r#"add "!ROOT/conf/own""#,
+                r#"add "!ROOT/conf/module""#,
+                "verifies clients with ROOT/conf/ca.pem",
+                r#"replace it with "\\bbind\\s+\\S*{{only:link:0}}""#,
+            ],
+        );
     });
 }

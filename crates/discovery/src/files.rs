@@ -24,6 +24,10 @@ pub struct Files {
     pub includes: BTreeSet<String>,
     /// The certificates and keys that a reload loads, and directories of them.
     pub certificates: BTreeSet<PathBuf>,
+    /// The node's own certificates and keys among them, which it may renew independently of its peers.
+    pub server_certificates: BTreeSet<PathBuf>,
+    /// The CA certificates and revocation lists among them that verify backends.
+    pub backend_trust: BTreeSet<PathBuf>,
     /// The CA certificates and revocation lists among them that decide which clients may connect.
     pub client_trust: BTreeSet<PathBuf>,
     /// The files that take effect without a reload, such as nginx's password files.

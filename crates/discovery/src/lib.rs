@@ -14,6 +14,7 @@ mod files;
 mod haproxy;
 mod listener;
 mod nginx;
+mod non_configuration;
 mod process;
 mod reader;
 mod recommendation;
@@ -31,7 +32,9 @@ pub use balancer::Balancer;
 pub use files::{Files, is_private};
 pub use listener::{Frontend, HEALTH_LISTENER, Listener, Protocol, Purpose, Site};
 pub use nginx::backends::Backend;
+pub use non_configuration::NonConfiguration;
 pub use reader::read_regular_file;
+pub use recommendation::exclusions;
 pub use vipward_manifest::Proxy;
 
 const TIME_LIMIT: Duration = Duration::from_secs(20);

@@ -1,4 +1,4 @@
-//! Chooses the patterns of `[consistency]` for discovered files. No exclusion may match a parsed file.
+//! Chooses the patterns of `[consistency]` for discovered files. Every input file must remain compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,6 @@ const MAX_SUBDIRECTORIES: usize = 50;
 /// `consistency.files` holds 64 patterns. Longer lists are combined, so that room remains for exclusions.
 const MAX_COMPARED: usize = 32;
 const MAX_LISTED: usize = 8;
-const CERTIFICATE_NAMES: &str = "*.{crt,cer,csr,der,ocsp,p12,pfx}";
 /// The names of manual backups, such as `nginx.conf.20261229`. They are less certain than the usual leftovers, so they
 /// are excluded only where discovery shows that the load balancer does not read them.
 const BACKUP_NAMES: &str =
@@ -32,9 +31,12 @@ impl Files {
         };
         patterns.compared.extend(self.outside(root));
 
-        for exclusions in [&mut patterns.keys, &mut patterns.leftovers, &mut patterns.state] {
+        for exclusions in [&mut patterns.binaries, &mut patterns.leftovers, &mut patterns.state] {
             exclusions.retain(|it| self.is_harmless(it));
         }
+
+        self.exclude_non_configuration(&mut patterns);
+        patterns.exemptions = self.exemptions(&patterns.patterns());
 
         // Once the daemon has access to a private directory, it can read the other files there too.
         let private = self.inputs().filter(|it| is_private(it)).map(|file| {
@@ -53,9 +55,39 @@ impl Files {
         Some(patterns)
     }
 
-    /// The files that determine what the load balancer serves, except keys and certificates.
+    /// The files that determine what the load balancer serves, except its own keys and certificates.
     pub fn inputs(&self) -> impl Iterator<Item = &PathBuf> {
-        self.parsed.iter().chain(&self.referenced)
+        self.parsed.iter().chain(&self.referenced).chain(self.client_verification())
+    }
+
+    /// The files that verify clients, except any that is also a server certificate.
+    pub fn client_verification(&self) -> impl Iterator<Item = &PathBuf> {
+        self.client_trust.difference(&self.server_certificates)
+    }
+
+    /// The `!!` patterns of the configuration that the patterns `texts` exclude, such as `ssl/clients.pem`. Blocks.
+    fn exemptions(&self, texts: &[String]) -> Vec<String> {
+        let patterns = Patterns::parse(texts).unwrap_or_default();
+        let backend_trust = self.backend_trust.difference(&self.server_certificates);
+        let used = self.inputs().chain(backend_trust.filter(|path| !is_private(path)));
+
+        // A repair copies a link only with its target.
+        let with_targets =
+            used.flat_map(|path| path.canonicalize().into_iter().chain([path.clone()]));
+        let excluded: Vec<PathBuf> = with_targets.filter(|path| patterns.excludes(path)).collect();
+        by_directory(excluded.iter())
+            .take(MAX_LISTED)
+            .map(|pattern| format!("!!{pattern}"))
+            .collect()
+    }
+
+    /// Excludes the server certificates and binaries that do not have the usual names.
+    fn exclude_non_configuration(&self, patterns: &mut Recommendation) {
+        let found =
+            self.non_configuration(&Patterns::parse(&patterns.patterns()).unwrap_or_default());
+
+        patterns.keys.extend(exclusions(&found.certificates));
+        patterns.binaries.extend(exclusions(&found.binaries));
     }
 
     fn compare_directory(&self, proxy: Proxy, root: &Path) -> Recommendation {
@@ -70,11 +102,10 @@ impl Files {
         }
 
         // A directory of certificates may also contain configuration, such as ssl/options.conf.
-        for exclusion in
-            patterns.keys.iter_mut().filter(|it| it.ends_with("/**") && !self.is_harmless(it))
-        {
-            *exclusion = format!("{exclusion}/{CERTIFICATE_NAMES}");
-        }
+        patterns.keys.retain(|pattern| {
+            !pattern.ends_with("/**")
+                || matches_none(pattern, self.parsed.iter().chain(&self.referenced))
+        });
 
         patterns.state.extend(combine(self.outputs(root)).iter().map(|it| format!("!{it}")));
         patterns
@@ -136,14 +167,9 @@ impl Files {
         let mut includes = self.includes.clone();
         includes.retain(|it| is_outside(Path::new(it)) && is_valid(&from_shell(it)));
 
-        let mut directories: BTreeMap<&Path, Vec<String>> = BTreeMap::new();
-        for file in self.inputs().filter(|it| is_outside(it) && !matches_any(&includes, it)) {
-            let Some((directory, name)) = file.parent().zip(file.file_name()) else { continue };
-            directories.entry(directory).or_default().push(literal_pattern(name.as_ref()));
-        }
-        let files = directories.into_iter().map(|(directory, names)| {
-            format!("{}/{}", literal_pattern(directory).trim_end_matches('/'), alternatives(&names))
-        });
+        let files = by_directory(
+            self.inputs().filter(|file| is_outside(file) && !matches_any(&includes, file)),
+        );
 
         includes
             .iter()
@@ -153,11 +179,36 @@ impl Files {
             .collect()
     }
 
-    /// Whether a pattern, with or without its `!`, is valid and matches no input file.
     fn is_harmless(&self, exclusion: &str) -> bool {
-        let filter = Patterns::parse_filter(&[exclusion.trim_start_matches('!').to_owned()]);
-        filter.is_ok_and(|filter| !self.inputs().any(|it| filter.matches(it)))
+        matches_none(exclusion, self.inputs())
     }
+}
+
+/// At most two patterns that exclude these files and directories. Blocks.
+#[must_use]
+pub fn exclusions(paths: &BTreeSet<PathBuf>) -> Vec<String> {
+    let below = |path: &Path| if path.is_dir() { "/**" } else { "" };
+    let patterns = paths.iter().map(|path| literal_pattern(path) + below(path)).collect();
+    merge(&patterns).iter().map(|pattern| format!("!{pattern}")).collect()
+}
+
+/// Whether a pattern, with or without its `!`, is valid and matches none of the files.
+fn matches_none<'a>(pattern: &str, mut files: impl Iterator<Item = &'a PathBuf>) -> bool {
+    let filter = Patterns::parse_filter(&[pattern.trim_start_matches('!').to_owned()]);
+    filter.is_ok_and(|filter| !files.any(|file| filter.matches(file)))
+}
+
+/// The patterns that match exactly these files, one for each directory.
+fn by_directory<'a>(files: impl Iterator<Item = &'a PathBuf>) -> impl Iterator<Item = String> {
+    let mut directories: BTreeMap<&Path, BTreeSet<String>> = BTreeMap::new();
+    for (directory, name) in files.filter_map(|file| file.parent().zip(file.file_name())) {
+        directories.entry(directory).or_default().insert(literal_pattern(name.as_ref()));
+    }
+
+    directories.into_iter().map(|(directory, names)| {
+        let names = alternatives(&Vec::from_iter(names));
+        format!("{}/{names}", literal_pattern(directory).trim_end_matches('/'))
+    })
 }
 
 /// Whether a directory belongs to the load balancer, unlike `/etc` or a home directory.
@@ -173,12 +224,13 @@ fn from_shell(pattern: &str) -> String {
         .fold(pattern.to_owned(), |text, it| text.replace(it, &format!("\\{it}")))
 }
 
-/// Combines a long list of absolute patterns into one. Whole directories stay separate, so that a scan skips them.
+/// Merges a list of absolute patterns if it is long.
 fn combine(patterns: BTreeSet<String>) -> Vec<String> {
-    if patterns.len() <= MAX_LISTED {
-        return patterns.into_iter().collect();
-    }
+    if patterns.len() <= MAX_LISTED { patterns.into_iter().collect() } else { merge(&patterns) }
+}
 
+/// Merges absolute patterns into one. Whole directories stay separate, so that a scan skips them.
+fn merge(patterns: &BTreeSet<String>) -> Vec<String> {
     let (mut directories, mut files) = (Vec::new(), Vec::new());
     for pattern in patterns.iter().map(|it| it.trim_start_matches('/')) {
         match pattern.strip_suffix("/**") {

@@ -9,6 +9,10 @@ use globset::Glob;
 const LEFTOVERS: &str = "*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}";
 /// The names of the files of an open editor. A load balancer skips hidden files when it includes a whole directory.
 const EDITOR_FILES: &str = ".{*.sw?,#*}";
+/// The usual names of keys, certificates and the files that are renewed with them.
+const CERTIFICATES: &str = "*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}";
+/// The names of dynamic modules and libraries.
+const LIBRARIES: &str = "*.{so,so.[0-9]*}";
 /// Version control data differs between two checkouts of one commit. In a submodule, `.git` is a file.
 const VERSION_CONTROL: [&str; 2] = ["!**/.{git,hg,svn,bzr}/**", "!**/.git"];
 
@@ -51,12 +55,16 @@ pub struct Recommendation {
     pub compared: Vec<String>,
     /// The exclusions of keys and certificates.
     pub keys: Vec<String>,
+    /// The exclusions of programs and their modules.
+    pub binaries: Vec<String>,
     /// The exclusions of editor, backup and package leftovers.
     pub leftovers: Vec<String>,
     /// The exclusions of version control data, logs and state files.
     pub state: Vec<String>,
     /// The exclusions of files that the daemon cannot read.
     pub unreadable: Vec<String>,
+    /// The `!!` patterns of the configuration files that an exclusion would match.
+    pub exemptions: Vec<String>,
     /// The patterns of the files whose content is never transmitted.
     pub digest_only: Vec<String>,
     /// The regular expressions of the lines that differ between nodes.
@@ -91,7 +99,8 @@ impl Recommendation {
         let root = literal_pattern(root);
         let mut files = Self {
             compared: vec![format!("{root}/**/*")],
-            keys: vec![format!("!{root}/{{ssl,certs}}/**"), format!("!{root}/**/*.{{key,pem}}")],
+            keys: vec![format!("!{root}/{{ssl,certs}}/**"), format!("!{root}/**/{CERTIFICATES}")],
+            binaries: vec![format!("!{root}/**/{LIBRARIES}")],
             ..Self::without_files()
         };
 
@@ -133,15 +142,23 @@ impl Recommendation {
         text
     }
 
-    fn sections(&self) -> [(Option<&str>, &[String]); 5] {
+    fn sections(&self) -> [(Option<&str>, &[String]); 7] {
         let leftovers =
             "Editor, backup and package leftovers, except in directories that are included whole.";
         [
             (None, &self.compared),
-            (Some("Keys and certificates, which only root can usually read."), &self.keys),
+            (
+                Some("Keys and server certificates, which each node may renew separately."),
+                &self.keys,
+            ),
+            (
+                Some("Program binaries, which differ while the nodes are being patched."),
+                &self.binaries,
+            ),
             (Some(leftovers), &self.leftovers),
             (Some("Version control data, logs and state files."), &self.state),
             (Some("Not compared, because the vipward user cannot read them."), &self.unreadable),
+            (Some("Configuration that is compared despite these exclusions."), &self.exemptions),
         ]
     }
 }

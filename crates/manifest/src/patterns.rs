@@ -1,7 +1,7 @@
 //! Glob patterns of absolute paths that select the configuration files.
 //!
 //! `*` and `?` do not match `/`, but `**` does. `{a,b}` and `[ab]` are supported. A pattern that starts with `!`
-//! excludes its matches.
+//! excludes its matches, and one that starts with `!!` exempts its matches from all exclusions.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -26,6 +26,8 @@ pub struct Patterns {
     towards: GlobSet,
     /// Directories that are excluded entirely.
     pruned: GlobSet,
+    /// The files to which no exclusion applies.
+    exempt: Option<Box<Self>>,
     /// Where scans start: the literal prefixes of the patterns, without nested ones.
     roots: Vec<PathBuf>,
 }
@@ -40,9 +42,10 @@ impl Patterns {
         let mut sets = Sets::default();
         let mut mistakes = too_many(texts);
         for (index, text) in texts.iter().enumerate().take(MAX_PATTERNS) {
-            let added = match text.strip_prefix('!') {
-                Some(text) => sets.unwanted(text),
-                None => sets.wanted(text),
+            let added = match (text.strip_prefix("!!"), text.strip_prefix('!')) {
+                (Some(text), _) => sets.exempt.get_or_insert_default().wanted(text),
+                (None, Some(text)) => sets.unwanted(text),
+                (None, None) => sets.wanted(text),
             };
             mistakes.extend(added.err().map(|sentence| (index, sentence)));
         }
@@ -69,13 +72,14 @@ impl Patterns {
     /// Whether the patterns select this path. Files staged by a pull never match.
     #[must_use]
     pub fn matches(&self, path: &Path) -> bool {
-        self.wanted.is_match(path) && !self.unwanted.is_match(path) && !is_staged(path)
+        self.wanted.is_match(path) && !self.excludes(path) && !is_staged(path)
     }
 
     /// Whether a `!` pattern excludes this path.
     #[must_use]
     pub fn excludes(&self, path: &Path) -> bool {
         self.unwanted.is_match(path)
+            && !self.exempt.as_ref().is_some_and(|exempt| exempt.matches(path))
     }
 
     /// The patterns that match none of these paths, as they were written.
@@ -106,8 +110,14 @@ impl Patterns {
         }
         let above = |root: &PathBuf| root.starts_with(directory);
         (self.towards.is_match(directory) || self.roots.iter().any(above))
-            && !self.pruned.is_match(directory)
+            && !self.is_pruned(directory)
             && !is_staged(directory)
+    }
+
+    /// A scan enters an excluded directory only on the way to an exempt file.
+    fn is_pruned(&self, directory: &Path) -> bool {
+        let Some(exempt) = &self.exempt else { return self.pruned.is_match(directory) };
+        !exempt.may_hold(directory) && directory.ancestors().any(|path| self.pruned.is_match(path))
     }
 }
 
@@ -130,6 +140,7 @@ struct Sets {
     unwanted: Vec<Glob>,
     towards: Vec<Glob>,
     pruned: Vec<Glob>,
+    exempt: Option<Box<Self>>,
     roots: Vec<PathBuf>,
 }
 
@@ -189,6 +200,7 @@ impl Sets {
             unwanted: set(&self.unwanted)?,
             towards: set(&self.towards)?,
             pruned: set(&self.pruned)?,
+            exempt: self.exempt.map(|sets| sets.build().map(Box::new)).transpose()?,
             roots: self.roots,
         })
     }
@@ -238,6 +250,20 @@ mod tests {
     fn patterns(texts: &[&str]) -> Patterns {
         let texts: Vec<String> = texts.iter().map(|&text| text.to_owned()).collect();
         Patterns::parse(&texts).unwrap()
+    }
+
+    #[test]
+    fn an_exemption_overrides_exclusions_but_selects_nothing() {
+        let texts =
+            ["/lb/**/*", "!!/lb/ssl/ca/*.pem", "!/lb/ssl/**", "!**/*.pem", "!!/other/ca.pem"];
+        let patterns = Patterns::parse(&texts.map(str::to_owned)).unwrap();
+
+        let files = ["/lb/ssl/ca/a.pem", "/lb/ssl/site.pem", "/other/ca.pem"];
+        assert_eq!(files.map(|path| patterns.matches(path.as_ref())), [true, false, false]);
+
+        let directories = ["/lb/ssl", "/lb/ssl/ca", "/lb/ssl/private"];
+        assert_eq!(directories.map(|path| patterns.may_hold(path.as_ref())), [true, true, false]);
+        assert!(Patterns::parse(&["!!ca.pem".to_owned()]).is_err());
     }
 
     #[test]

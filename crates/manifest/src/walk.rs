@@ -5,7 +5,7 @@
 //! walk is bounded, and an exceeded limit is reported as an entry with a `problem`.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 use walkdir::{DirEntry, WalkDir};
@@ -59,6 +59,13 @@ pub(crate) fn walk(patterns: &Patterns, most: usize) -> Walk {
     }
     walk.found.sort_by(|a, b| a.path.cmp(&b.path));
     walk
+}
+
+impl Patterns {
+    /// The paths on this machine that the patterns select. Blocks.
+    pub fn existing_paths(&self) -> impl Iterator<Item = PathBuf> {
+        walk(self, MAX_VISITED).found.into_iter().map(|entry| entry.path.into())
+    }
 }
 
 /// Iterates over everything below `root`. Follows links, but not into a loop.

@@ -5,13 +5,13 @@ use tokio::time::timeout;
 use vipward_admin::api::StatusDocument;
 use vipward_config::{Config, Group};
 use vipward_core::NodeId;
-use vipward_discovery::{Balancer, Discovery};
+use vipward_discovery::{Balancer, Discovery, Files};
 use vipward_host::checks::health_listener;
 use vipward_host::consistency::Settings;
 use vipward_manifest::{EntryName, ExternalInputs, Patterns, Scanner, printable};
 use vipward_sys::http::HttpClient;
 
-use super::Findings;
+use super::{Findings, patterns};
 use crate::cli::fit;
 use crate::cli::print::err;
 use crate::site::{self, GapKind};
@@ -68,6 +68,10 @@ pub(super) async fn check(
             fit::why_unknown(&found)
         ));
     }
+
+    let unknown = Files::default();
+    let files = balancer.map_or(&unknown, |balancer| &balancer.files);
+    warnings.extend(patterns::warnings(&config.consistency, files));
 
     // The daemon has capabilities that this command may lack.
     for warning in status.iter().flat_map(|it| &it.site_warnings) {

@@ -79,6 +79,11 @@ module "vipward" {
     [consistency]
     files    = [
       "/etc/haproxy/**/*",
+      # Keys and server certificates, which each node may renew separately.
+      "!/etc/haproxy/{ssl,certs}/**",
+      "!/etc/haproxy/**/*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}",
+      # Program binaries, which differ while the nodes are being patched.
+      "!/etc/haproxy/**/*.{so,so.[0-9]*}",
       # Editor, backup and package leftovers, except in directories that are included whole.
       "!/etc/haproxy/**/.{*.sw?,#*}",
       "!/etc/haproxy/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",

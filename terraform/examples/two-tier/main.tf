@@ -174,6 +174,11 @@ module "vipward" {
     [consistency]
     files    = [
       "/etc/nginx/**/*", "/etc/lvs.nft", "/usr/local/sbin/lvs",
+      # Keys and server certificates, which each node may renew separately.
+      "!/etc/nginx/{ssl,certs}/**",
+      "!/etc/nginx/**/*.{key,pem,crt,cer,csr,der,ocsp,p12,pfx}",
+      # Program binaries, which differ while the nodes are being patched.
+      "!/etc/nginx/**/*.{so,so.[0-9]*}",
       # Editor, backup and package leftovers, except in directories that are included whole.
       "!/etc/nginx/**/.{*.sw?,#*}",
       "!/etc/nginx/*{~,#,.bak,.bak.*,.old,.orig,.save,.dpkg-*,.ucf-*,.rpmnew,.rpmsave}",

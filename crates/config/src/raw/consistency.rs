@@ -11,7 +11,8 @@ use crate::scalars::{Command, Kind};
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RawConsistency {
-    /// Glob patterns of files to compare by content, mode, owner and symlink target.
+    /// Glob patterns of files to compare by content, mode, owner and symlink target. A leading `!` excludes matches,
+    /// and a leading `!!` exempts matches from all exclusions.
     #[schemars(length(max = 64))]
     pub files: Vec<String>,
     /// Commands whose output is compared between nodes.

@@ -18,6 +18,8 @@ const FILE_KEYWORDS: [&str; 9] = [
     "h1-case-adjust-file",
     "crt-list",
 ];
+/// The extensions of the files that are renewed with a certificate.
+const CERTIFICATE_COMPANIONS: [&str; 4] = ["key", "issuer", "ocsp", "sctl"];
 const MAX_NAMES: usize = 16;
 
 /// The directories in which relative paths start.
@@ -89,17 +91,11 @@ impl Paths {
 
     fn arguments(&mut self, base: &Path, words: &[&str], reader: &mut Reader) {
         let selects_host = words.iter().any(|it| super::sections::is_host_sample(it));
+        self.trust(base, words, words.first() == Some(&"bind"), reader);
 
         for (&keyword, &value) in words.iter().zip(words.iter().skip(1)) {
             match keyword {
                 "crt" => self.certificate(base, value, reader),
-                "ca-file" | "ca-verify-file" | "crl-file" => {
-                    let file = resolve(&base.join(&self.ca_base), value);
-                    if words.first() == Some(&"bind") {
-                        reader.files.client_trust.insert(file.clone());
-                    }
-                    reader.files.certificates.insert(file);
-                }
                 "ssl-dh-param-file" | "tls-ticket-keys" => {
                     reader.files.certificates.insert(resolve(base, value));
                 }
@@ -110,16 +106,45 @@ impl Paths {
                 let file =
                     parsed(base, path, reader).filter(|_| keyword == "crt-list" || selects_host);
                 let text = file.and_then(|it| reader.read(&it)).unwrap_or_default();
-                let entries = text
-                    .lines()
-                    .filter_map(|line| line.split('#').next()?.split_whitespace().next());
 
-                for entry in entries {
-                    match keyword {
-                        "crt-list" => self.certificate(base, entry, reader),
-                        _ => self.suggest(entry, None),
+                for line in text.lines().filter_map(|line| line.split('#').next()) {
+                    let fields =
+                        line.split_whitespace().map(|field| field.trim_matches(['[', ']']));
+                    let fields: Vec<&str> = fields.collect();
+                    let Some(entry) = fields.first() else { continue };
+
+                    if keyword == "crt-list" {
+                        self.certificate(base, entry, reader);
+                        self.trust(base, &fields, true, reader);
+                    } else {
+                        self.suggest(entry, None);
                     }
                 }
+            }
+        }
+    }
+
+    /// Records the CA certificates and revocation lists of a line.
+    fn trust(&self, base: &Path, words: &[&str], is_for_clients: bool, reader: &mut Reader) {
+        let files = &mut reader.files;
+        let trusted =
+            if is_for_clients { &mut files.client_trust } else { &mut files.backend_trust };
+        // Without verification, a listener's `ca-file` only completes the chain of its own certificate.
+        let is_chain = words.first() == Some(&"bind")
+            && !words.iter().any(|word| matches!(*word, "required" | "optional" | "crt-list"));
+
+        for pair in words.windows(2) {
+            let ["ca-file" | "ca-verify-file" | "crl-file", name] = *pair else { continue };
+            let path = resolve(&base.join(&self.ca_base), name);
+            files.certificates.insert(path.clone());
+
+            // A name such as `@system-ca` is not a file.
+            if is_chain || !path.try_exists().unwrap_or(true) {
+                continue;
+            }
+            match path.read_dir() {
+                Ok(entries) => trusted.extend(entries.flatten().map(|entry| entry.path())),
+                Err(_) => trusted.extend([path]),
             }
         }
     }
@@ -133,6 +158,14 @@ impl Paths {
         {
             self.suggest(&file.file_stem().unwrap_or_default().to_string_lossy(), file.to_str());
         }
+
+        let companions =
+            CERTIFICATE_COMPANIONS.map(|extension| path.with_added_extension(extension));
+        reader
+            .files
+            .server_certificates
+            .extend(companions.into_iter().filter(|file| file.exists()));
+        reader.files.server_certificates.insert(path.clone());
 
         // HAProxy also loads a key beside the certificate.
         reader.files.certificates.extend([path.with_added_extension("key"), path]);

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::backends::Backends;
+use super::certificates::Certificates;
 use super::root_route::RootRoute;
 use super::syntax::{Statement, Statements};
 use crate::files::resolve;
@@ -35,6 +36,7 @@ pub(crate) fn read(prefix: &Path, main: &Path, command_line: &str, reader: &mut 
         blocks: Vec::new(),
         server: Server::default(),
         backends: Backends::default(),
+        certificates: Certificates::default(),
         limits_requests: false,
     };
     parser.text(command_line);
@@ -63,6 +65,8 @@ struct Parser<'a> {
     blocks: Vec<String>,
     server: Server,
     backends: Backends,
+    /// The settings outside the `server` blocks.
+    certificates: Certificates,
     limits_requests: bool,
 }
 
@@ -73,6 +77,7 @@ struct Server {
     listens: Vec<Vec<String>>,
     names: Vec<String>,
     certificate: Option<String>,
+    certificates: Certificates,
     /// The obsolete directive `ssl on`.
     tls: bool,
     has_status_page: bool,
@@ -186,11 +191,12 @@ impl Parser<'_> {
             self.server.certificate = Some(path.clone());
         }
 
-        let files = &mut self.reader.files;
-        if matches!(name, "ssl_client_certificate" | "ssl_crl") {
-            files.client_trust.insert(resolve(self.directory, path));
-        }
+        let is_in_server = self.blocks.iter().any(|block| block == "server");
+        let certificates =
+            if is_in_server { &mut self.server.certificates } else { &mut self.certificates };
+        certificates.setting(name, path);
 
+        let files = &mut self.reader.files;
         let (set, base) = match name {
             "auth_basic_user_file" => (&mut files.referenced, self.directory),
             "js_import" | "js_include" | "modsecurity_rules_file" => {
@@ -206,12 +212,15 @@ impl Parser<'_> {
         // A path with variables is resolved for each request, and a script may be found through a search path.
         let resolved = resolve(base, path);
         if !path.contains('$') && resolved.try_exists().unwrap_or(true) {
-            set.insert(resolved);
+            set.insert(resolved.clone());
+            certificates.file(name, resolved, files);
         }
     }
 
     fn finish_server(&mut self) {
         let mut server = std::mem::take(&mut self.server);
+        self.reader.files.client_trust.extend(server.certificates.client_trust(&self.certificates));
+
         let is_http = self.blocks.first().is_some_and(|it| it == "http");
         if is_http && server.listens.is_empty() {
             server.listens.push(vec!["80".to_owned()]);

@@ -53,7 +53,7 @@ fn leftovers_are_compared_only_where_nginx_may_read_them() {
 }
 
 #[test]
-fn haproxy_reads_every_file_of_a_certificate_directory_and_writes_its_state() {
+fn haproxys_certificate_directory_and_state_are_not_compared() {
     let main = "server-state-file haproxy/state\nbind :443 ssl crt ROOT/haproxy/tls/ alpn h2";
     let tree =
         Tree::new(&[("haproxy/main", main), ("haproxy/tls/a", ""), ("haproxy/errors/a", "")]);
@@ -62,8 +62,8 @@ fn haproxy_reads_every_file_of_a_certificate_directory_and_writes_its_state() {
     assert_compares(
         &tree,
         &files,
-        &["haproxy/tls/site.old"],
-        &["haproxy/errors/503.http.old", "haproxy/state"],
+        &["haproxy/main"],
+        &["haproxy/tls/a", "haproxy/tls/later", "haproxy/errors/503.http.old", "haproxy/state"],
     );
 }
 
@@ -117,4 +117,74 @@ fn a_shared_directory_is_not_compared_whole_and_private_files_are_only_hashed() 
 
     let expected = ["etc/private/**", "etc/secret"].map(|it| tree.path(it).display().to_string());
     assert_eq!(files.recommendation(Proxy::Nginx).unwrap().digest_only, expected);
+}
+
+/// A tree with one configuration file, and empty files of the other names.
+fn tree_with(main: (&str, &str), names: &[&[&str]]) -> Tree {
+    let empty = names.concat().into_iter().map(|name| (name, ""));
+    Tree::new(&empty.chain([main]).collect::<Vec<_>>())
+}
+
+#[test]
+fn nginxs_trust_is_compared_but_not_its_own_certificates() {
+    let main = "http { ssl_trusted_certificate inherited.pem;
+        server { ssl_certificate cert/site.crt; ssl_certificate_key ROOT/store/secret; ssl_verify_client on;
+                 ssl_client_certificate ssl/clients.pem; ssl_crl ROOT/pki/revoked.pem; }
+        server { ssl_certificate bundle; ssl_client_certificate bundle; proxy_ssl_trusted_certificate backends.crt;
+                 ssl_verify_client on; ssl_stapling on; ssl_trusted_certificate chain.pem; } }";
+    let compared =
+        ["nginx/ssl/clients.pem", "pki/revoked.pem", "nginx/inherited.pem", "nginx/backends.crt"];
+    let ignored = ["nginx/cert/site.crt", "nginx/bundle", "nginx/chain.pem", "store/secret"];
+    let tree = tree_with(("nginx/nginx.conf", main), &[&compared, &ignored]);
+    std::os::unix::fs::symlink("../store", tree.path("nginx/linked")).unwrap();
+
+    let files = tree.read_nginx("nginx/nginx.conf").files;
+    assert_compares(&tree, &files, &compared, &ignored);
+    assert_compares(
+        &tree,
+        &files,
+        &[],
+        &["nginx/linked/secret", "nginx/ssl/later", "nginx/later.pem"],
+    );
+}
+
+#[test]
+fn haproxys_trust_is_compared_but_not_its_own_certificates() {
+    let main = "crt-base haproxy\nca-base haproxy
+        bind :443 ssl crt site ca-file certs/clients crl-file revoked.pem verify required
+        bind :444 ssl crt site ca-file chain.pem
+        bind :445 ssl crt-list haproxy/list";
+    let compared = ["haproxy/certs/clients/a.pem", "haproxy/revoked.pem", "haproxy/partners.crt"];
+    let ignored = ["haproxy/site", "haproxy/site.issuer", "haproxy/chain.pem", "haproxy/listed"];
+    let tree = tree_with(("haproxy/main", main), &[&compared, &ignored]);
+    std::fs::write(tree.path("haproxy/list"), "listed [verify required ca-file partners.crt]")
+        .unwrap();
+
+    assert_compares(&tree, &tree.read_haproxy("haproxy/main").files, &compared, &ignored);
+}
+
+#[test]
+fn binaries_are_not_compared_but_a_site_with_such_a_name_is() {
+    let tree = Tree::new(&[
+        ("nginx/nginx.conf", "include sites/*;"),
+        ("nginx/sites/shop", ""),
+        ("nginx/sbin/nginx", "\x7fELF"),
+        ("lib/js.so", "\x7fELF"),
+    ]);
+    std::os::unix::fs::symlink("../lib", tree.path("nginx/modules")).unwrap();
+    let files = || tree.read_nginx("nginx/nginx.conf").files;
+    assert_compares(
+        &tree,
+        &files(),
+        &["nginx/modules/js.conf"],
+        &["nginx/sbin/nginx", "nginx/modules/later.so"],
+    );
+
+    std::fs::write(tree.path("nginx/sites/shop.so"), "").unwrap();
+    assert_compares(
+        &tree,
+        &files(),
+        &["nginx/sites/shop.so", "nginx/sites/later.so"],
+        &["nginx/modules/js.so"],
+    );
 }
