@@ -1,6 +1,6 @@
 //! The files of a load balancer, by the way in which it uses them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
@@ -39,17 +39,21 @@ pub struct Files {
 }
 
 impl Files {
-    /// Whether a change to `path` takes effect only at a reload. The file may have been removed. Blocks.
-    #[must_use]
-    pub fn needs_reload(&self, path: &Path) -> bool {
-        let loaded = || self.parsed.iter().chain(&self.certificates);
-        let is_linked = |real: PathBuf| {
-            loaded().any(|it| it.canonicalize().is_ok_and(|it| real.starts_with(it)))
-        };
+    /// Returns a test of whether a change to a file takes effect only at a reload. The file may have been removed.
+    /// Creating the test resolves the links of all loaded files, so create it once for many files. Blocks.
+    pub fn needs_reload(&self) -> impl Fn(&Path) -> bool + use<> {
+        let named = self.parsed.iter().chain(&self.certificates);
+        let resolved = named.clone().filter_map(|path| path.canonicalize().ok());
+        let loaded: HashSet<PathBuf> = named.cloned().chain(resolved).collect();
+        let includes: Vec<_> = self.includes.iter().flat_map(|text| Pattern::new(text)).collect();
 
-        loaded().any(|it| path.starts_with(it))
-            || matches_any(&self.includes, path)
-            || path.canonicalize().is_ok_and(is_linked)
+        move |path| {
+            let is_loaded = |path: &Path| path.ancestors().any(|path| loaded.contains(path));
+
+            is_loaded(path)
+                || path.canonicalize().is_ok_and(|resolved| is_loaded(&resolved))
+                || includes.iter().any(|pattern| pattern.matches_path_with(path, SHELL_RULES))
+        }
     }
 
     /// Whether the load balancer writes to `path`.

@@ -32,10 +32,8 @@ async fn problem(client: &Client) -> Result<Option<String>, ClientError> {
 
     let discovery = Discovery::run();
     let balancer = discovery.by_pid_file(&pid_file);
-    let needs_reload =
-        |path: &&String| balancer.is_none_or(|it| may_need_reload(it, Path::new(path)));
 
-    let pending: Vec<&String> = unloaded.files.iter().filter(needs_reload).collect();
+    let pending = may_need_reload(balancer, &unloaded.files);
     if let Some(files) = file_list(pending.into_iter()) {
         return Ok(Some(format!(
             "the load balancer has not loaded the change to {files}; reload it or, if it has rejected the reload, see \
@@ -85,9 +83,15 @@ async fn failed_test(balancer: &Balancer) -> Option<String> {
 }
 
 /// If discovery is incomplete, only the files that are known to take effect without a reload are exempt.
-fn may_need_reload(balancer: &Balancer, path: &Path) -> bool {
-    balancer.files.needs_reload(path)
-        || !balancer.unknown.is_empty() && !balancer.files.referenced.contains(path)
+fn may_need_reload<'a>(balancer: Option<&Balancer>, files: &'a [String]) -> Vec<&'a String> {
+    let Some(balancer) = balancer else { return files.iter().collect() };
+    let needs_reload = balancer.files.needs_reload();
+    let is_pending = |path: &Path| {
+        needs_reload(path)
+            || !balancer.unknown.is_empty() && !balancer.files.referenced.contains(path)
+    };
+
+    files.iter().filter(|path| is_pending(Path::new(path))).collect()
 }
 
 /// Names the place where a load balancer reports why it has rejected a reload.

@@ -1,3 +1,4 @@
+mod files;
 mod parsers;
 mod patterns;
 mod running;

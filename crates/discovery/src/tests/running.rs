@@ -73,8 +73,9 @@ fn nginx_under_any_prefix_has_the_files_that_it_lists_itself() {
             .lines()
             .filter_map(|it| it.strip_prefix("# configuration file ")?.strip_suffix(':'));
         assert_eq!(found.files.parsed, listed.map(PathBuf::from).collect::<BTreeSet<_>>());
-        assert!(found.files.needs_reload(&tree.path("sites/removed")));
-        assert!(!found.files.needs_reload(&tree.path("conf/users")));
+        let needs_reload = found.files.needs_reload();
+        assert!(needs_reload(&tree.path("sites/removed")));
+        assert!(!needs_reload(&tree.path("conf/users")));
 
         assert_eq!((&*found.name, found.error_log), ("openresty", Some(tree.path("errors"))));
         assert!(matches!(&found.listeners[..], [only] if only.frontend.proxy_protocol));
