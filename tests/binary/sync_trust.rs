@@ -111,6 +111,7 @@ impl Standby {
             owner: owner.uid().to_string().into(),
             group: owner.gid().to_string().into(),
             link: None,
+            relies_on_acl: false,
         };
         change(&mut facts);
 
@@ -187,11 +188,50 @@ fn nothing_is_written_outside_this_nodes_patterns() {
 
     let result = standby.sync(&["--yes", "--json"]).json();
 
-    assert_eq!(standby.read("site/main"), "new\n", "{result}");
+    assert_eq!(standby.read("site/main"), "old\n", "{result}");
     for path in paths.into_iter().chain(["site/setuid", "site/link", "site/detour"]) {
         assert!(!standby.has(path), "{path}");
         assert!(result["not_copied"].to_string().contains(&format!("{path} ")), "{path}: {result}");
     }
+}
+
+#[test]
+fn no_compared_file_is_installed_or_loaded_until_all_can_be_copied() {
+    let standby = Standby::new();
+    standby.offer_settings(&standby.read("lb-b.toml").replace("lb-b = 100", "lb-b = 90"));
+    fs::write(standby.plan.path("site/obsolete.key"), "x\n").unwrap();
+
+    let shown = standby.sync(&["--yes"]).stdout;
+
+    assert!(
+        shown.contains("obsolete.key is a private key") && shown.contains("resolve those first"),
+        "{shown}"
+    );
+    assert!(standby.read("lb-b.toml").contains("lb-b = 90") && !standby.has("loaded"));
+    assert_eq!(standby.read("site/main"), "old\n");
+
+    fs::remove_file(standby.plan.path("site/obsolete.key")).unwrap();
+    standby.offer("site/main", "new\n", |_| {});
+    standby.sync(&["--yes"]).exits(0);
+    assert_eq!(standby.read("loaded"), "new\n");
+}
+
+#[test]
+fn each_sync_names_a_backup_that_outlasts_the_next_sync() {
+    let standby = Standby::new();
+    let saved = |backup: &str| {
+        fs::read_to_string(format!("{backup}/files{}", standby.plan.path("site/main").display()))
+            .unwrap()
+    };
+
+    let first = standby.sync(&["--yes", "--json"]).exits(0).json();
+    standby.offer("site/main", "newer\n", |_| {});
+    let shown = standby.sync(&["--yes"]).exits(0).stdout;
+    let second =
+        shown.lines().find_map(|line| line.strip_prefix("the replaced files are saved in "));
+
+    assert_eq!(saved(first["backup"].as_str().unwrap()), "old\n");
+    assert_eq!(saved(second.unwrap()), "new\n");
 }
 
 #[test]
@@ -293,11 +333,17 @@ fn files_in_a_directory_that_the_master_cannot_read_are_not_removed() {
     for path in ["site/private/users", "site/obsolete"] {
         fs::write(standby.plan.path(path), "x\n").unwrap();
     }
-    let unreadable = json!({"digest": Hash::default(), "problem": "permission denied"});
+    let mut unreadable = json!({"digest": Hash::default(), "problem": "permission denied"});
+    standby.offer_entry(standby.name("site/private"), "", unreadable.clone());
+
+    standby.sync(&["--yes"]);
+    assert!(standby.has("site/private/users") && standby.has("site/obsolete"));
+
+    // With the same metadata on both nodes, the directory is not known to differ.
+    unreadable["metadata"] = json!(Hash::default());
     standby.offer_entry(standby.name("site/private"), "", unreadable);
 
     standby.sync(&["--yes"]);
-
     assert!(standby.has("site/private/users") && !standby.has("site/obsolete"));
 }
 

@@ -146,9 +146,9 @@ def restart_procedure(cluster: Cluster) -> None:
 
 def pull_repair(cluster: Cluster) -> None:
     master, standby = cluster.settle()
-    manual = (REPOSITORY / "docs/consistency.md").read_text(encoding="utf-8")
-    keys = re.findall(r'## `repair = "pull"`.*?```toml\n(.*?)```', manual, re.S)[0]
-    install = re.findall(r'## `repair = "pull"`.*?```sh\n(.*?)```', manual, re.S)[0]
+    manual = (REPOSITORY / "docs/sync.md").read_text(encoding="utf-8")
+    keys = re.findall(r"## Automatic repair.*?```toml\n(.*?)```", manual, re.S)[0]
+    install = re.findall(r"## Automatic repair.*?```sh\n(.*?)```", manual, re.S)[0]
 
     def configure(name: str, text: str) -> None:
         cluster.shell(

@@ -218,20 +218,34 @@ def a_new_hook_needs_a_second_answer(cluster: Cluster) -> None:
     cluster.run(ON_TERMINAL, "now matches", answers="y\ny\n")
 
 
-def a_private_key_is_named_and_the_other_files_are_copied(cluster: Cluster) -> None:
+def no_file_is_installed_until_a_private_key_has_been_copied(cluster: Cluster) -> None:
     cluster.master.shell(
         "cd /etc/nginx; install -m 644 ssl/new.key bundle; echo 'bob:{PLAIN}b' >htpasswd; for n in {1..300}; do echo $n >maps/$n; done"
     )
     wait("the master's scan", lambda: "maps/300" in cluster.standby.inside("vipward", "diff", cluster.master.name))
 
+    files = cluster.files()
     cluster.run(
-        "set -o pipefail; vipward sync --yes | grep -A 20 'Not copied'",
-        "/etc/nginx/bundle is a private key",
-        "still differs",
-        succeeds=False,
+        "vipward sync --yes --json", "/etc/nginx/bundle is a private key", '"outcome":"incomplete"', succeeds=False
     )
-    cluster.run("cd /etc/nginx; test ! -e bundle; cat htpasswd maps/300", "bob", "300")
-    cluster.master.shell("rm /etc/nginx/bundle")
+    require(cluster.files() == files, "the incomplete sync has changed files")
+
+    cluster.standby.shell("install -m 644 <(cat) /etc/nginx/bundle", cluster.master.read("/etc/nginx/bundle"))
+    cluster.run("vipward sync --yes | tail", "now matches", f"saved in {RECORDS}/pull/backups/")
+    cluster.run("cd /etc/nginx; cat htpasswd maps/300", "bob", "300")
+    cluster.run(f"cat {RECORDS}/pull/backups/0001-*/files{cluster.site}", " v1")
+    for machine in (cluster.master, cluster.standby):
+        machine.shell("rm /etc/nginx/bundle")
+
+
+def uncompared_certificates_are_named_even_if_nothing_differs(cluster: Cluster) -> None:
+    for machine in (cluster.master, cluster.standby):
+        machine.shell(f"{NEW_KEY}; mkdir /srv/certs; cat new.pem new.key >/srv/certs/site.pem")
+        machine.write(cluster.site, machine.read(cluster.site) + "    bind :8445 ssl crt /srv/certs/\n")
+    cluster.roll_out(4)
+    cluster.run("vipward sync --yes", "now matches")
+
+    cluster.run("vipward sync", "already matches", "neither compared nor copied: /srv/certs/site.pem\n")
 
 
 def a_load_balancer_that_cannot_start_is_repaired(cluster: Cluster) -> None:
@@ -288,6 +302,7 @@ def wait_accepts_an_unloaded_acl_only_on_request(cluster: Cluster) -> None:
 
 def a_node_that_joins_with_pull_repairs_itself(cluster: Cluster) -> None:
     cluster.standby.shell("systemctl stop vipward; rm -r /etc/vipward")
+    cluster.standby.shell(f"setfacl -m u:www-data:r {cluster.site}")
     cluster.master.write(CONFIG, cluster.master.read(CONFIG).replace("[consistency]\n", PULL))
     cluster.master.shell("vipward reload")
     cluster.roll_out(5)
@@ -296,6 +311,8 @@ def a_node_that_joins_with_pull_repairs_itself(cluster: Cluster) -> None:
     cluster.run("vipward init --join --start", "pull.conf", answers=token)
     cluster.run("vipward wait --timeout 60s")
     wait_for_version(cluster, 5)
+    cluster.run(f"getfacl {cluster.site}", "user:www-data:r--")
+    cluster.run("journalctl -u vipward", "replaced files in /var/lib/vipward/pull/backups/0001-")
 
 
 def terraforms_script_installs_the_same_drop_in_except_on_a_witness(cluster: Cluster) -> None:
@@ -364,7 +381,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         the_standby_is_ready_after_a_sync_and_its_probation,
         a_witness_gets_only_the_settings,
         a_new_hook_needs_a_second_answer,
-        a_private_key_is_named_and_the_other_files_are_copied,
+        no_file_is_installed_until_a_private_key_has_been_copied,
         a_load_balancer_that_cannot_start_is_repaired,
         a_load_balancer_without_a_unit_is_reloaded_by_signal,
         wait_fails_after_a_rejected_reload_but_not_for_a_password_file,
@@ -379,6 +396,7 @@ CASES: dict[str, list[Callable[[Cluster], None]]] = {
         a_rejected_reload_is_rolled_back,
         the_standby_is_ready_after_a_sync_and_its_probation,
         a_load_balancer_that_cannot_start_is_repaired,
+        uncompared_certificates_are_named_even_if_nothing_differs,
         wait_fails_for_a_removed_acl,
         wait_accepts_an_unloaded_acl_only_on_request,
         no_request_was_lost,

@@ -283,6 +283,7 @@ mod tests {
             owner: "root".into(),
             group: "root".into(),
             link: None,
+            relies_on_acl: false,
         };
         let digest = Hash([digest; 32]);
         Entry {

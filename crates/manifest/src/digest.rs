@@ -242,6 +242,7 @@ mod tests {
             owner: "root".into(),
             group: "www".into(),
             link: None,
+            relies_on_acl: false,
         };
         let changed = [
             FileFacts { content: Hash([2; 32]), ..facts.clone() },

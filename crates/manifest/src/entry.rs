@@ -79,6 +79,9 @@ pub struct FileFacts {
     /// The target, if the path is a symbolic link. `content` then refers to the file that the link resolves to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
+    /// Whether the file has an ACL and is not world-readable. This is not compared, but a repair must not lose the ACL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relies_on_acl: bool,
 }
 
 /// All items of a node's configuration.

@@ -358,7 +358,12 @@ fn facts(content: Hash, meta: &Meta, found: &WalkEntry, accounts: &Accounts) -> 
         owner: accounts.user_label(meta.user),
         group: accounts.group_label(meta.group),
         link: found.link.as_deref().map(|(target, _)| target.clone()),
+        relies_on_acl: meta.mode & 0o004 == 0 && has_acl(&found.path),
     }
+}
+
+fn has_acl(path: &str) -> bool {
+    rustix::fs::getxattr_query(path, "system.posix_acl_access").is_ok()
 }
 
 fn is_denied(path: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Applies a proposal with the repair transaction, and rolls it back after a failure or an interruption.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -16,7 +16,12 @@ use crate::cli::{SocketArgs, print};
 
 pub(super) const INTERRUPTED: &str = "the sync was interrupted";
 
-pub(super) async fn apply(client: &Client, proposal: &Proposal, records: &Records) -> Result<()> {
+/// Returns the backup directory, if a file was replaced or removed.
+pub(super) async fn apply(
+    client: &Client,
+    proposal: &Proposal,
+    records: &Records,
+) -> Result<Option<PathBuf>> {
     let interrupted = catch_signals()?;
     let mut reloads = Reloads {
         balancer: proposal.balancer.clone(),
@@ -52,7 +57,15 @@ pub(super) async fn recover(config: &Path, daemon: &SocketArgs) -> Result<(Outco
                 Transaction { client: &client, records: &records, reloads: &mut reloads };
             format!("{INTERRUPTED}; {}", transaction.finish_rollback(restored).await?)
         }
-        Recovered::Nothing | Recovered::Cleaned | Recovered::Committed => {
+        Recovered::Committed => {
+            records.mark_finished()?;
+            let backups = records.directory.join("pull/backups");
+            format!(
+                "the sync is now complete; any files that it replaced are in {}",
+                backups.display()
+            )
+        }
+        Recovered::Nothing | Recovered::Cleaned => {
             records.mark_finished()?;
             format!("{INTERRUPTED}, but no change was incomplete")
         }
@@ -69,7 +82,11 @@ struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    async fn run(&mut self, proposal: &Proposal, interrupted: &CancellationToken) -> Result<()> {
+    async fn run(
+        &mut self,
+        proposal: &Proposal,
+        interrupted: &CancellationToken,
+    ) -> Result<Option<PathBuf>> {
         let mut swapped = match self.swap(proposal).await {
             Ok(swapped) => swapped,
             Err(error) => return self.fail(error, RolledBack::default()).await,
@@ -80,9 +97,9 @@ impl Transaction<'_> {
             return self.fail(error, swapped.rollback().unwrap_or_default()).await;
         }
 
-        let cleanup = match swapped.commit() {
-            Ok(CommitOutcome::Archived) => self.records.mark_finished(),
-            Ok(CommitOutcome::CleanupPending(error)) => Err(error.into()),
+        let (backup, cleanup) = match swapped.commit() {
+            Ok(CommitOutcome::Complete { backup }) => (backup, self.records.mark_finished()),
+            Ok(CommitOutcome::CleanupPending(error)) => (None, Err(error.into())),
             Err(error) => return self.fail(error.into(), RolledBack::default()).await,
         };
         if let Err(error) = cleanup {
@@ -90,7 +107,7 @@ impl Transaction<'_> {
                 "warning: {error}; finish the cleanup with `sudo vipward sync --recover`"
             ));
         }
-        Ok(())
+        Ok(backup)
     }
 
     async fn swap(&self, proposal: &Proposal) -> Result<Swapped> {
@@ -122,7 +139,7 @@ impl Transaction<'_> {
     }
 
     /// Completes the rollback, and returns `cause` together with the state of the files.
-    async fn fail(&self, cause: anyhow::Error, restored: RolledBack) -> Result<()> {
+    async fn fail<T>(&self, cause: anyhow::Error, restored: RolledBack) -> Result<T> {
         let cause = super::report::describe(&cause);
         match self.finish_rollback(restored).await {
             Ok(state) => bail!("{cause}\n{state}"),

@@ -16,7 +16,6 @@ use vipward_manifest::{ExternalInputs, Patterns, RawScanSettings, Scanner, Setti
 use super::apply::INTERRUPTED;
 use super::settings::LocalFile;
 use crate::cli::config_test::{COMMAND_TIMEOUT, ConfigTest, shell_line};
-use crate::cli::print::file_list;
 use crate::cli::wait::error_log;
 
 /// The time for new workers to appear after a reload command, in addition to twice the duration of the test.
@@ -46,17 +45,15 @@ enum Reload {
 }
 
 impl Balancer {
-    /// Returns `None` if no way to reload is known. Adds whatever cannot be verified or copied to `warnings`.
+    /// Returns `None` if no way to reload is known. Adds whatever cannot be verified to `warnings`.
     pub(super) fn find(
         local: &LocalFile,
-        compared: &Patterns,
+        instance: Option<&Instance>,
         warnings: &mut Vec<String>,
     ) -> Option<Self> {
         let configured =
             |key: &str| Vec::<String>::deserialize(&local.shared["consistency"][key]).ok();
         let configured_pid_file = local.config.consistency.pid_file.as_deref();
-        let instance = running_instance(configured_pid_file, compared);
-        let instance = instance.as_ref();
         let pid_file =
             configured_pid_file.map(Path::to_owned).or_else(|| instance?.pid_file.clone());
 
@@ -74,15 +71,6 @@ impl Balancer {
         if pid_file.is_none() {
             warnings.push("without `consistency.applied`, only the reload command can report a rejected reload".into());
         }
-
-        let named = instance.into_iter().map(|it| &it.files);
-        let named =
-            named.flat_map(|it| it.parsed.iter().chain(&it.certificates).chain(&it.referenced));
-        let uncompared =
-            file_list(named.filter(|path| !compared.matches(path)).map(|path| path.display()));
-        warnings.extend(uncompared.map(|files| {
-            format!("used by the load balancer, but neither compared nor copied: {files}")
-        }));
 
         Some(Self { test, reload, pid_file, error_log: error_log(instance) })
     }
@@ -176,7 +164,7 @@ impl Balancer {
 }
 
 /// Any user can start a program named nginx, so without a pid file, only root's instances count.
-fn running_instance(pid_file: Option<&Path>, compared: &Patterns) -> Option<Instance> {
+pub(super) fn running_instance(pid_file: Option<&Path>, compared: &Patterns) -> Option<Instance> {
     let discovery = Discovery::run();
     let is_compared = |it: &Instance| it.files.parsed.iter().any(|path| compared.matches(path));
 

@@ -1,11 +1,15 @@
 //! Divides the differences between two nodes into those that a sync can copy and those that it cannot.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Result;
 use vipward_admin::api::SyncManifests;
+use vipward_discovery::Files;
 use vipward_manifest::pull::{Plan, PullContext};
-use vipward_manifest::{Difference, EntryName, Manifest, compare, printable};
+use vipward_manifest::{Difference, EntryName, Manifest, Patterns, compare, printable};
+
+use crate::cli::print::file_list;
 
 /// The differences on disk that the daemons see. Files that neither daemon can read are compared by their metadata.
 pub(super) fn differences(manifests: &SyncManifests) -> Vec<Difference> {
@@ -26,8 +30,8 @@ pub(super) fn unloaded_here(manifests: &SyncManifests) -> impl Iterator<Item = &
     manifests.own.unapplied().filter(is_loaded_there)
 }
 
-/// Plans the changes to `scanned`, which is this process's own scan. Also returns a sentence for each difference that
-/// the plan leaves out.
+/// Plans the changes to `scanned`, which is this process's own scan. Also returns a sentence for each differing
+/// file that cannot be copied.
 pub(super) fn plan(
     mut scanned: Manifest,
     manifests: &SyncManifests,
@@ -77,9 +81,30 @@ pub(super) fn plan(
     };
 
     let omitted = omitted.into_iter().filter(|(name, _)| !is_unverified(manifests, name));
-    let packages = differences(manifests).into_iter().map(|difference| difference.name);
-    let packages = packages
+    Ok((plan, omitted.map(explain).collect()))
+}
+
+/// A sentence for each package whose version differs.
+pub(super) fn differing_packages(manifests: &SyncManifests, from: &str) -> Vec<String> {
+    let names = differences(manifests).into_iter().map(|difference| difference.name);
+    names
         .filter(|name| matches!(name, EntryName::Package(_)))
-        .map(|name| format!("{} differs: install the version that {from} has", name.describe()));
-    Ok((plan, omitted.map(explain).chain(packages).collect()))
+        .map(|name| format!("{} differs: install the version that {from} has", name.describe()))
+        .collect()
+}
+
+/// Names the existing files that the load balancer uses, and that no pattern selects.
+pub(super) fn uncompared_warning(used: &Files, compared: &Patterns) -> Option<String> {
+    let mut paths = BTreeSet::new();
+    for path in used.parsed.iter().chain(&used.certificates).chain(&used.referenced) {
+        // HAProxy loads whole directories of certificates.
+        match path.read_dir() {
+            Ok(entries) => paths.extend(entries.flatten().map(|entry| entry.path())),
+            Err(_) => paths.extend(path.try_exists().unwrap_or(true).then(|| path.clone())),
+        }
+    }
+    paths.retain(|path| !compared.matches(path));
+
+    let files = file_list(paths.iter().map(|path| path.display()))?;
+    Some(format!("used by the load balancer, but neither compared nor copied: {files}"))
 }

@@ -90,8 +90,11 @@ async fn run(args: &SyncArgs, report: &mut Report) -> Result<(Outcome, String)> 
         report.require_consent(args)?;
 
         let _guard = records::RecoveryGuard::start(&args.config, &socket)?;
-        apply::apply(&client, &proposal, &records).await?;
+        report.backup = apply::apply(&client, &proposal, &records).await?;
         report.applied = true;
+        if !args.json {
+            report.show_backup();
+        }
     }
 
     report.remaining = proposal.remaining_differences(&client).await?;

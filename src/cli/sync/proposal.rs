@@ -10,7 +10,7 @@ use vipward_host::consistency::{PULL_DROP_IN_ADVICE, Settings};
 use vipward_manifest::pull::{Plan, Preview, PullContext};
 use vipward_manifest::{EntryName, ExternalInputs, Hash, Manifest, Scanner};
 
-use super::balancer::Balancer;
+use super::balancer::{Balancer, running_instance};
 use super::records::Records;
 use super::report::Report;
 use super::settings::LocalFile;
@@ -193,15 +193,32 @@ impl<'a> Source<'a> {
         let scanned = Scanner::new(settings).scan(&ExternalInputs::default());
         let (plan, omitted) =
             files::plan(scanned, &self.manifests, &context, &local.path, self.name)?;
-        report.not_copied = omitted;
+        let is_whole = omitted.is_empty();
+        report.not_copied = files::differing_packages(&self.manifests, self.name);
+        report.not_copied.extend(omitted);
+
+        let compared = &context.settings.files;
+        let instance = running_instance(local.config.consistency.pid_file.as_deref(), compared);
         report.warnings.extend(self.warnings());
+        if let Some(instance) = &instance {
+            report.warnings.extend(files::uncompared_warning(&instance.files, compared));
+        }
 
         if plan.is_empty() && files::unloaded_here(&self.manifests).next().is_none() {
             return Ok((no_files(context)?, None));
         }
 
-        let Some(balancer) = Balancer::find(local, &context.settings.files, &mut report.warnings)
-        else {
+        // Even a reload alone would load a mixture of files that neither node has run.
+        if !is_whole {
+            report.not_copied.push(
+                "the other compared files, because they may depend on the files above: resolve those first, and run \
+                 `sudo vipward sync` again"
+                    .to_owned(),
+            );
+            return Ok((no_files(context)?, None));
+        }
+
+        let Some(balancer) = Balancer::find(local, instance.as_ref(), &mut report.warnings) else {
             report.not_copied.push(
                 "the compared files, because the command that loads them is unknown: start the load balancer or set \
                  `consistency.pull_reload`, and run `sudo vipward sync` again"

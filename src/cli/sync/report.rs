@@ -1,6 +1,7 @@
 //! What a sync shows and asks. Text from the daemon is escaped before it reaches a terminal.
 
 use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use serde::Serialize;
@@ -38,6 +39,7 @@ pub(super) struct Report {
     outcome: Outcome,
     message: String,
     pub(super) applied: bool,
+    pub(super) backup: Option<PathBuf>,
     pub(super) node: String,
     pub(super) from: String,
     pub(super) changes: Vec<EntryDiff>,
@@ -67,6 +69,13 @@ impl Report {
         let is_shown = sections.is_empty() || print::out(sections.join("\n")) == Exit::Done;
         ensure!(is_shown, "nothing was changed");
         Ok(())
+    }
+
+    /// Prints the location of the replaced files, if there are any.
+    pub(super) fn show_backup(&self) {
+        if let Some(backup) = &self.backup {
+            print::out(format!("the replaced files are saved in {}", backup.display()));
+        }
     }
 
     /// Fails unless the operator accepts the changes, with options or on a terminal.
@@ -112,7 +121,7 @@ impl Report {
                 let state = if applied {
                     "the changes were applied, but"
                 } else {
-                    "nothing can be copied, and"
+                    "nothing was changed, and"
                 };
                 (Outcome::Incomplete, format!("{state} {node} still differs from {from}"))
             }

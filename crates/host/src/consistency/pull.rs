@@ -131,8 +131,16 @@ impl<P: ManifestPeers> ConsistencyChecker<P> {
             }
         }
 
-        if let CommitOutcome::CleanupPending(why) = blocking(move || swapped.commit()).await? {
-            tracing::warn!("the fetched files are installed and loaded, but cleanup failed: {why}");
+        match blocking(move || swapped.commit()).await? {
+            CommitOutcome::Complete { backup: None } => {}
+            CommitOutcome::Complete { backup: Some(backup) } => {
+                tracing::info!("the repair saved the replaced files in {}", backup.display());
+            }
+            CommitOutcome::CleanupPending(why) => {
+                tracing::warn!(
+                    "the fetched files are installed and loaded, but cleanup failed: {why}"
+                );
+            }
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ fn child() {
         "read-only" => expect(world.swap(), "Read-only file system"),
         "not permitted" => expect(world.swap(), "mode and owner: Operation not permitted"),
         "not writable" => expect(world.swap(), "Permission denied"),
+        "attribute" => expect(world.swap(), "security.label cannot be preserved"),
         "another mount" => expect(world.swap(), "cannot move "),
         "full later" => full_later(&world),
         case => panic!("{case}?"),
@@ -101,6 +102,13 @@ fn full_later(world: &World) {
     assert_eq!(recover(&world.state()).unwrap(), owed);
     confirm_reload(&world.state()).unwrap();
     assert_eq!(recover(&world.state()).unwrap(), Recovered::Nothing);
+
+    // A rollback can also end while the disk is still full.
+    let swapped = world.swap().unwrap();
+    fill();
+    swapped.rollback().unwrap();
+    confirm_reload(&world.state()).unwrap();
+    assert_eq!(recover(&world.state()).unwrap(), Recovered::Nothing);
 }
 
 /// A world on a file system of its own, so that the mounts of a case can be below it.
@@ -132,6 +140,19 @@ fn a_read_only_disk() {
 fn a_directory_on_another_mount() {
     let mount = "mkdir $W/d; cp -a $W/own/conf.d/. $W/d; mount --bind $W/d $W/own/conf.d";
     run(&example(), "another mount", mount, &[]);
+}
+
+#[test]
+fn an_extended_attribute_that_cannot_be_set() {
+    if !rustix::process::geteuid().is_root() {
+        return vipward_test_support::skip("only root can set a security attribute");
+    }
+
+    let world = example();
+    let flags = rustix::fs::XattrFlags::empty();
+    rustix::fs::setxattr(world.own().join("nginx.conf"), "security.label", b"web", flags).unwrap();
+
+    run(&world, "attribute", "true", &["setpriv", "--bounding-set=-sys_admin", "--inh-caps=-all"]);
 }
 
 #[test]

@@ -138,12 +138,20 @@ impl World {
         staged.swap()
     }
 
+    /// The backup directories, oldest first.
+    pub(super) fn backups(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(self.state().join("pull/backups")).into_iter().flatten();
+        let mut backups: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+        backups.sort();
+        backups
+    }
+
     /// Asserts that the pull has left no files behind.
     pub(super) fn assert_clean(&self) {
         assert!(!self.own().join(STAGING_DIR).exists(), "staged files are left");
         let pull = self.state().join("pull");
         let left: Vec<_> = fs::read_dir(pull).into_iter().flatten().flatten().collect();
-        let known = ["previous", "displaced"];
+        let known = ["backups", "changes.json", "previous", "displaced"];
         let unknown =
             left.iter().find(|entry| !known.contains(&entry.file_name().to_str().unwrap()));
         assert!(unknown.is_none(), "{unknown:?} is left");

@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use super::fixture::{FileSnapshot, World, directories, example_in, files};
+use super::fixture::{FileSnapshot, World, directories, example_in, files, write};
 use super::*;
 use crate::compare;
 
@@ -81,6 +81,7 @@ struct Before {
 impl Before {
     fn of(world: &World) -> Self {
         load(world, "old");
+        write(&world.state(), "pull/previous/files/earlier", "saved by 0.3.0", 0o644);
         Self { files: files(&world.own()), directories: directories(&world.own()) }
     }
 }
@@ -97,6 +98,12 @@ fn assert_whole(world: &World, before: &Before, what: &str) -> &'static str {
     let tree = if old { "old" } else { "new" };
     world.assert_clean();
     if new {
+        let backups = world.backups();
+        assert!(
+            backups.len() == 2 && backups[0].join("files/earlier").exists(),
+            "{what}: {backups:?}"
+        );
+
         let kept = world.state().join("pull/previous/files");
         let kept = files(&kept.join(world.root().trim_start_matches('/')));
         let content = |kept: &FileSnapshot| kept.content.clone();

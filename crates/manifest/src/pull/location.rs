@@ -49,6 +49,12 @@ pub(super) fn open_directory(parent: &OwnedFd, name: &str) -> io::Result<OwnedFd
     Ok(rustix::fs::openat(parent, name, DIRECTORY, Mode::empty())?)
 }
 
+/// Opens a file for reading. The entry may have been replaced meanwhile, so this neither follows a link nor blocks.
+pub(super) fn open_file(directory: &OwnedFd, name: &str) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(rustix::fs::openat(directory, name, flags, Mode::empty())?)
+}
+
 pub(super) fn open_beneath(root: OwnedFd, directories: &[String]) -> io::Result<OwnedFd> {
     directories.iter().try_fold(root, |parent, name| open_directory(&parent, name))
 }
@@ -86,9 +92,7 @@ impl Identity {
 
         let (stat, content) = match FileType::from_raw_mode(found.st_mode) {
             FileType::RegularFile => {
-                // The entry may have been replaced meanwhile, so neither follow a link nor block.
-                let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-                let file = rustix::fs::openat(directory, name, flags, Mode::empty())?;
+                let file = open_file(directory, name)?;
                 let stat = rustix::fs::fstat(&file)?;
                 (stat, read_bounded(file, limit)?)
             }

@@ -23,6 +23,8 @@
 //! - **Confinement**: paths are resolved from the pattern's fixed directory, one component at a time, and never
 //!   through a symbolic link.
 
+mod attributes;
+mod backup;
 mod crash_point;
 mod location;
 mod merge;
@@ -94,6 +96,10 @@ fn changed_meanwhile(path: &str) -> PullError {
     ))
 }
 
+#[cfg(test)]
+mod attribute_tests;
+#[cfg(test)]
+mod backup_tests;
 #[cfg(test)]
 mod concurrent_tests;
 #[cfg(test)]

@@ -124,7 +124,8 @@ impl Plan {
         planner.finish()
     }
 
-    /// Plans the changes that a pull can make, and returns each of the other differences with its reason.
+    /// Plans the changes that a pull can make, and returns each of the other differences with its reason. The
+    /// plan must not be applied while one of those files is known to differ.
     ///
     /// # Errors
     ///
@@ -215,6 +216,11 @@ impl Planner<'_> {
             return Ok(());
         }
 
+        if loaded && self.is_alias(path) {
+            self.plan.dependent_entries.push(difference.name.clone());
+            return Ok(());
+        }
+
         self.check_entries(path, [here, there])?;
         let wanted = match there {
             None => Action::Remove,
@@ -291,6 +297,23 @@ impl Planner<'_> {
         let mut names = above.map(|path| EntryName::File(path.to_owned()));
         let link = names.find(|name| is_link(name, self.own) || is_link(name, self.theirs));
         link.map(|name| name.describe())
+    }
+
+    /// Whether a linked directory makes `path` a second name of a compared file, so that copying that file is enough.
+    fn is_alias(&self, path: &str) -> bool {
+        let name = |path: &str| EntryName::File(path.to_owned());
+        let target = Path::new(path).ancestors().skip(1).find_map(|directory| {
+            let directory = directory.to_str()?;
+            let text = self.theirs.entries.get(&name(directory))?.file.as_ref()?.link.as_ref()?;
+            let target = resolve(directory, text)? + path.strip_prefix(directory)?;
+            links_to(self.own.entries.get(&name(directory)), text).then_some(target)
+        });
+        let Some(target) = target else { return false };
+
+        [self.own, self.theirs].iter().all(|manifest| {
+            let digest = |path| manifest.entries.get(&name(path)).map(|entry| entry.digest);
+            digest(path) == digest(&target)
+        })
     }
 
     fn check_entries(&self, path: &str, entries: [Option<&Entry>; 2]) -> Result<(), String> {

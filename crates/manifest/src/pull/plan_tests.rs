@@ -22,6 +22,7 @@ fn entry(change: impl FnOnce(&mut Entry)) -> Option<Entry> {
         owner: "root".into(),
         group: "root".into(),
         link: None,
+        relies_on_acl: false,
     };
     let mut entry = Entry {
         digest: file.digest(),

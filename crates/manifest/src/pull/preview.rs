@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::Path;
 
+use super::attributes::Attributes;
 use super::location::{FileLocation, Identity};
 use super::plan::{Action, Change, MAX_FILE_SIZE, Plan, PullItem};
 use super::record::Step;
@@ -80,11 +81,15 @@ impl Preview {
                     printable(&change.path)
                 )));
             }
-            Action::Write { facts, .. } => Some(NewVersion::File {
-                content: self.context.merge(&change, facts, fetched, old.as_ref())?,
-                mode: facts.mode,
-                owner: self.accounts.owner(&change, facts, old.as_ref())?,
-            }),
+            Action::Write { facts, .. } => {
+                Attributes::for_new_version(&change.place, old.as_ref())?
+                    .require_acl_like(facts, &change.path)?;
+                Some(NewVersion::File {
+                    content: self.context.merge(&change, facts, fetched, old.as_ref())?,
+                    mode: facts.mode,
+                    owner: self.accounts.owner(&change, facts, old.as_ref())?,
+                })
+            }
             Action::Link { text } => Some(NewVersion::Link { target: text.clone() }),
             Action::Remove => None,
         };
@@ -93,7 +98,7 @@ impl Preview {
         Ok(())
     }
 
-    /// Adds an edit of a regular file, which keeps its mode and owner. No pattern confines `path`, so it must never
+    /// Adds an edit of a regular file, which keeps its permissions. No pattern confines `path`, so it must never
     /// come from a peer.
     ///
     /// # Errors
@@ -206,7 +211,8 @@ impl FileChange {
         let staging = work.beside(&self.place)?;
         let written = match &self.new {
             Some(NewVersion::File { content, mode, owner }) => {
-                stage::write(staging, &slot, content, *mode, *owner)
+                let attributes = Attributes::for_new_version(&self.place, old.as_ref())?;
+                stage::write(staging, &slot, content, *mode, *owner, &attributes)
             }
             Some(NewVersion::Link { target }) => {
                 rustix::fs::symlinkat(target, staging, &slot).map_err(Into::into)

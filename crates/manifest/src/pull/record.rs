@@ -164,15 +164,7 @@ impl RecordStore {
         Ok(path)
     }
 
-    /// Puts a directory in place of another.
-    pub(super) fn replace(&self, new: &str, old: &str) -> io::Result<()> {
-        ignore_missing(fs::remove_dir_all(self.0.join(old)))?;
-        step();
-        fs::rename(self.0.join(new), self.0.join(old))?;
-        File::open(&self.0)?.sync_all()
-    }
-
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: impl AsRef<Path>) -> PathBuf {
         self.0.join(name)
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rustix::fs::{Gid, Mode, OFlags, Uid};
 
+use super::attributes::Attributes;
 use super::crash_point::step;
 use super::location::Identity;
 use super::merge::{Substitutions, merge};
@@ -154,7 +155,10 @@ impl Staging {
                 let content = content.ok_or_else(missing)?;
                 let merged = self.setup.merge(change, facts, content, local.as_ref())?;
                 let owner = self.accounts.owner(change, facts, local.as_ref())?;
-                write(beside, &slot, &merged, facts.mode, owner)
+                let attributes = Attributes::for_new_version(&change.place, local.as_ref())?;
+                attributes.require_acl_like(facts, &change.path)?;
+
+                write(beside, &slot, &merged, facts.mode, owner, &attributes)
                     .map_err(|error| cannot_write(&change.path, error))?;
             }
             Action::Link { text } => {
@@ -293,13 +297,14 @@ pub(super) fn local(
     if same { Ok(Some((identity, content))) } else { Err(changed()) }
 }
 
-/// Writes a new file with its mode and owner.
+/// Writes a new file with its mode, owner and extended attributes.
 pub(super) fn write(
     directory: &OwnedFd,
     name: &str,
     content: &[u8],
     mode: u32,
     (user, group): (u32, u32),
+    attributes: &Attributes,
 ) -> io::Result<()> {
     step();
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -314,7 +319,9 @@ pub(super) fn write(
     if (stat.st_uid, stat.st_gid) != (user, group) {
         rustix::fs::fchown(&file, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
     }
-    // Set the mode last, because changing the owner may clear mode bits.
+    attributes.apply(&file)?;
+
+    // Set the mode last, because a new owner or ACL may change mode bits.
     rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?;
     Ok(())
 }

@@ -1,16 +1,15 @@
 //! The second phase of a pull: swaps the files into place, then commits or rolls back.
 
-use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::PathBuf;
 
 use rustix::fs::{Gid, Mode, Uid};
 
 use super::crash_point::step;
 use super::location::{FileLocation, Identity, exchange, move_to, open_directory};
 use super::plan::MAX_FILE_SIZE;
-use super::record::{Record, RecordStore, Stage, Step};
+use super::record::{Stage, Step};
 use super::transaction::{Transaction, over};
 use super::undo::{self, RolledBack};
 use super::{PullError, changed_meanwhile};
@@ -19,9 +18,12 @@ use crate::{Manifest, compare, printable};
 /// The state of the cleanup after a commit.
 #[derive(Debug)]
 pub enum CommitOutcome {
-    /// The replaced files are archived in the state directory.
-    Archived,
-    /// Archiving or removing the staging directories failed. [`super::recover`] completes the cleanup.
+    /// The cleanup has finished.
+    Complete {
+        /// The backup directory, if the pull has replaced or removed a file.
+        backup: Option<PathBuf>,
+    },
+    /// Saving the backup or removing the staging directories failed. [`super::recover`] completes the cleanup.
     CleanupPending(PullError),
 }
 
@@ -74,8 +76,7 @@ impl Swapped {
         Err(PullError::Refused(format!("after the pull {total} entries still differ: {examples}")))
     }
 
-    /// Makes the new files permanent. The replaced files are kept in `pull/previous` in the state directory until
-    /// the next pull.
+    /// Makes the new files permanent, and saves the replaced files in a backup in the state directory.
     ///
     /// # Errors
     ///
@@ -92,7 +93,7 @@ impl Swapped {
         }
         let Transaction { store, mut record, .. } = work;
         Ok(match undo::forward(&store, &mut record) {
-            Ok(()) => CommitOutcome::Archived,
+            Ok(backup) => CommitOutcome::Complete { backup },
             Err(error) => CommitOutcome::CleanupPending(error),
         })
     }
@@ -186,41 +187,4 @@ fn make_directory(parent: &OwnedFd, made: &FileLocation) -> io::Result<()> {
         rustix::fs::fchown(&directory, Some(user), Some(group))?;
     }
     Ok(rustix::fs::fchmod(&directory, Mode::from_raw_mode(like.st_mode & 0o7777))?)
-}
-
-/// Copies what a pull replaced or removed to the state directory.
-pub(super) fn keep_previous(store: &RecordStore, record: &Record) -> io::Result<()> {
-    step();
-    let target = store.fresh("previous.new")?;
-    for change in record.steps.iter().filter(|change| change.old.is_some()) {
-        let beside = undo::open_beside(&change.place.root)?;
-        if let Some(kept) = Identity::read(&beside, &change.slot, MAX_FILE_SIZE)? {
-            step();
-            keep(&target, &change.place.path(), &kept)?;
-        }
-    }
-    step();
-    // This list of all changes is the only record of which files were new.
-    fs::write(target.join("changes.json"), serde_json::to_vec_pretty(&record.steps)?)?;
-    rustix::fs::syncfs(fs::File::open(&target)?)?;
-    step();
-    store.replace("previous.new", "previous")
-}
-
-/// Copies a file to its full path below `below`, a directory that is private to vipward.
-pub(super) fn keep(below: &Path, path: &str, kept: &(Identity, Vec<u8>)) -> io::Result<()> {
-    use std::ffi::OsStr;
-    use std::os::unix::ffi::OsStrExt as _;
-    let (identity, content) = kept;
-    let target = below.join("files").join(path.trim_start_matches('/'));
-    if let Some(parent) = target.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    super::record::ignore_missing(fs::remove_file(&target))?;
-    if identity.is_link() {
-        return std::os::unix::fs::symlink(OsStr::from_bytes(content), &target);
-    }
-    fs::write(&target, content)?;
-    use std::os::unix::fs::PermissionsExt as _;
-    fs::set_permissions(&target, fs::Permissions::from_mode(identity.permissions() & 0o777))
 }

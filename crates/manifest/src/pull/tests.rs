@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::fixture::{World, directories, example, files, write};
+use super::fixture::{World, directories, example, files, link, write};
 use super::*;
 use crate::{EntryName, compare};
 
@@ -38,6 +38,18 @@ fn syncs_this_node_and_keeps_its_own_lines() {
 
     // And there is nothing more to do.
     assert!(world.plan().is_empty());
+}
+
+#[test]
+fn a_second_name_below_a_linked_directory_does_not_prevent_a_pull() {
+    let world = World::in_memory();
+    for (tree, version) in [(world.own(), "old"), (world.theirs(), "new")] {
+        write(&tree, "available/shop", version, 0o644);
+        write(&tree, &format!("available/{version}"), "", 0o644);
+        link(&tree, "enabled", "available");
+    }
+
+    world.swap().unwrap().verify(&world.scan(&world.own())).unwrap();
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Dir, FileType};
 
@@ -11,8 +11,7 @@ use super::crash_point::step;
 use super::location::{Identity, exchange, look, move_to, open_directory, open_root};
 use super::plan::MAX_FILE_SIZE;
 use super::record::{Record, RecordStore, Stage, Step};
-use super::swap::{keep, keep_previous};
-use super::{PullError, STAGING_DIR};
+use super::{PullError, STAGING_DIR, backup};
 use crate::printable;
 
 /// The result of a successful rollback.
@@ -61,7 +60,7 @@ pub fn recover(state: &Path) -> Result<Recovered, PullError> {
             Ok(Recovered::Cleaned)
         }
         Stage::Swapping | Stage::Reloading => undo(&store, &mut record).map(Recovered::RolledBack),
-        Stage::Committed => forward(&store, &mut record).map(|()| Recovered::Committed),
+        Stage::Committed => forward(&store, &mut record).map(|_| Recovered::Committed),
         Stage::Clearing => {
             clear_all(&record)?;
             store.remove()?;
@@ -75,35 +74,57 @@ pub fn recover(state: &Path) -> Result<Recovered, PullError> {
     }
 }
 
-/// Records that the reload which [`RolledBack::reload`] requested is done, or is superseded by a new pull.
+/// Ends a rollback, once the reload that [`RolledBack::reload`] requested is done, or is superseded by a new pull.
 ///
 /// # Errors
 ///
 /// The record cannot be updated. The reload will then be requested again.
 pub fn confirm_reload(state: &Path) -> Result<(), PullError> {
     let store = RecordStore::of(state);
-    match store.load()? {
-        Some(record) if record.stage == Stage::Owed => store.remove(),
-        Some(_) | None => Ok(()),
+    let Some(record) = store.load()? else { return Ok(()) };
+
+    match record.stage {
+        Stage::Staging | Stage::Committed => return Ok(()),
+        // On a full disk, the rollback could not record that it had restored the files.
+        Stage::Swapping | Stage::Reloading => drop(restore(&store, &record)?),
+        Stage::Clearing | Stage::ClearingOwed | Stage::Owed => {}
     }
+
+    // In this order, no free space is needed, and no record can refer to files that have been cleared.
+    store.remove()?;
+    clear_all(&record)
 }
 
-/// Completes a committed pull: archives the old files, and removes the staging directories.
-pub(super) fn forward(store: &RecordStore, record: &mut Record) -> Result<(), PullError> {
+/// Completes a committed pull: saves the old files, and removes the staging directories. Returns the backup, if any.
+pub(super) fn forward(
+    store: &RecordStore,
+    record: &mut Record,
+) -> Result<Option<PathBuf>, PullError> {
     let failed = |error| {
         let what = "the new files are in place, but the previous files could not be saved";
         PullError::failed(what, error)
     };
-    keep_previous(store, record).map_err(failed)?;
+    let backup = backup::save(store, &record.steps).map_err(failed)?;
+
     record.stage = Stage::Clearing;
     store.save(record)?;
     clear_all(record)?;
-    store.remove()
+    store.remove()?;
+    Ok(backup)
 }
 
-/// Restores the old tree.
+/// Restores the old tree, and cleans up.
 pub(super) fn undo(store: &RecordStore, record: &mut Record) -> Result<RolledBack, PullError> {
     let reload = record.stage == Stage::Reloading;
+    let displaced = restore(store, record)?;
+
+    // If the cleanup fails, as on a full disk, `recover` or `confirm_reload` completes it.
+    let _ = end_undo(store, record, reload);
+    Ok(RolledBack { reload, displaced })
+}
+
+/// Restores the old tree. Returns the files that a different process had changed.
+fn restore(store: &RecordStore, record: &Record) -> Result<Vec<String>, PullError> {
     let mut displaced = Vec::new();
     let mut failure = None;
     for change in record.steps.iter().rev() {
@@ -120,11 +141,7 @@ pub(super) fn undo(store: &RecordStore, record: &mut Record) -> Result<RolledBac
 
     remove_made(record);
     sync(record).map_err(|error| PullError::torn("cannot write", error))?;
-
-    // The tree is back. Where cleaning up fails (a full disk), the record stays as it is, and
-    // `recover` does all this again.
-    let _ = end_undo(store, record, reload);
-    Ok(RolledBack { reload, displaced })
+    Ok(displaced)
 }
 
 fn end_undo(store: &RecordStore, record: &mut Record, reload: bool) -> Result<(), PullError> {
@@ -212,7 +229,7 @@ fn displace(store: &RecordStore, beside: &OwnedFd, change: &Step) -> io::Result<
         return Ok(false);
     };
     step();
-    keep(&store.path("displaced"), &change.place.path(), &found)?;
+    backup::copy_file(beside, change, &found, &store.path("displaced"))?;
     Ok(true)
 }
 
