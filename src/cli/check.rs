@@ -280,7 +280,7 @@ fn check_files(config: &Config, findings: &mut Findings) {
         return;
     }
 
-    for problem in daemon::machine_problems(config) {
+    for problem in daemon::machine_problems(config, vipward_config::FullDisk::Reported) {
         findings.problem(&problem.to_string());
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use vipward_admin::api::{Client, StatusDocument};
+use vipward_core::ChangedSide;
 
 use super::{Exit, operator, print};
 
@@ -24,21 +25,38 @@ pub(super) async fn diff(socket: &Path, node: &str, json: bool) -> Exit {
 fn describe_classes(status: &StatusDocument, peer: &str) -> Vec<String> {
     let is_balancer = status.groups.iter().any(|group| group.priority.is_some());
     let own = status.reference.as_ref().filter(|_| is_balancer);
-    let own = own.and_then(|it| describe_class(&status.node, &status.standing, it.consistent?));
+    let own = own.filter(|reference| reference.consistent == Some(false));
+    let own = own.map(|reference| {
+        describe_class(&status.node, &status.standing, reference.changed.as_deref())
+    });
 
-    let peer = status.peers.iter().find(|it| it.name == peer && it.role != "witness");
-    let peer =
-        peer.and_then(|it| describe_class(&it.name, it.standing.as_deref()?, it.consistent?));
+    let peer = status.peers.iter().find(|node| node.name == peer && node.role != "witness");
+    let peer = peer.filter(|peer| peer.consistent == Some(false));
+    let peer = peer.and_then(|peer| {
+        Some(describe_class(&peer.name, peer.standing.as_deref()?, peer.changed.as_deref()))
+    });
 
     own.into_iter().chain(peer).collect()
 }
 
-fn describe_class(node: &str, standing: &str, is_in_sync: bool) -> Option<String> {
-    (!is_in_sync).then(|| match standing {
+fn describe_class(node: &str, standing: &str, changed: Option<&str>) -> String {
+    let class = match standing {
         "quarantined" => format!("{node} is outdated, and therefore quarantined"),
         "maintenance" => format!("{node} is not in sync with the master"),
         _ => format!(
             "{node} has drifted: it can replace a failed master, but a switchover requires --force"
         ),
-    })
+    };
+
+    let Some(side) = changed.and_then(ChangedSide::parse) else {
+        return format!("{class}\nit is unknown which side has changed");
+    };
+    let action = match side {
+        ChangedSide::Node => "finish the rollout on the master, or undo the change".to_owned(),
+        ChangedSide::Master => {
+            format!("make the same change on {node}, or run `sudo vipward sync` there")
+        }
+        ChangedSide::Both => "merge the changes".to_owned(),
+    };
+    format!("{class}\n{}: {action}", side.describe(node, "the master"))
 }

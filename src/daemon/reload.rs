@@ -165,9 +165,9 @@ impl Reloader<'_> {
         // The event loop may have stopped already, so send errors are ignored.
         if vipward_sys::systemd::is_shutting_down().await {
             let _ = self.daemon.context.inputs.send(Input::ShutsDown).await;
-        } else {
-            self.subsystems.handler.consistency.refresh().await;
         }
+        // An edit just before the stop must not be mistaken for an edit while the daemon was stopped.
+        self.subsystems.handler.consistency.refresh().await;
         let _ = self.daemon.context.inputs.send(Input::Stop).await;
     }
 
@@ -309,9 +309,15 @@ impl Reloader<'_> {
             return Err(refusals.join("\n"));
         }
 
+        // A membership change takes effect only once it is on disk (rule: stored membership).
+        let full_disk = match new.config.nodes == self.daemon.identified.config.nodes {
+            true => config::FullDisk::Tolerated,
+            false => config::FullDisk::Reported,
+        };
+
         // Refuse a file that would fail at the next start, while this daemon is still serving.
         let file = new.config.clone();
-        let unfit = from_disk("the key file", move || machine_problems(&file)).await?;
+        let unfit = from_disk("the key file", move || machine_problems(&file, full_disk)).await?;
         if !unfit.is_empty() {
             return Err(unfit.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
         }

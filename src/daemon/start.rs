@@ -14,7 +14,7 @@ use vipward_admin::names::Names;
 use vipward_admin::telemetry::{Telemetry, TelemetryError};
 use vipward_aws::arbiter::Arbiter;
 use vipward_aws::ec2::CloudStartError;
-use vipward_config::ConfigErrors;
+use vipward_config::{ConfigErrors, FullDisk};
 use vipward_core::{BootId, Input, Node, OperatorId, PersistentState};
 use vipward_host::kernel::{self, ConflictMonitor, PermitError, Permits};
 use vipward_host::state::{self, StateError};
@@ -169,7 +169,7 @@ impl Daemon {
             let _ = writeln!(std::io::stderr(), "warning: {warning}"); // stderr may be closed.
         }
 
-        let problems = startup_checks::machine_problems(config);
+        let problems = startup_checks::machine_problems(config, FullDisk::Tolerated);
         if !problems.is_empty() {
             let lines: Vec<String> = problems.iter().map(|it| format!("error: {it}")).collect();
             return Err(RunError::Machine(lines.join("\n")));

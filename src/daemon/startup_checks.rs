@@ -3,7 +3,7 @@
 
 use vipward_admin::telemetry;
 use vipward_aws::ec2;
-use vipward_config::{self as config, Config, ConfigProblem};
+use vipward_config::{self as config, Config, ConfigProblem, FullDisk};
 use vipward_core::NodeId;
 use vipward_transport::Keys;
 
@@ -28,9 +28,9 @@ pub(crate) fn check_startable(config: &Config) -> Result<(), String> {
 
 /// Returns the problems with the key file and the directories that the configuration refers to.
 #[must_use]
-pub(crate) fn machine_problems(config: &Config) -> Vec<ConfigProblem> {
+pub(crate) fn machine_problems(config: &Config, full_disk: FullDisk) -> Vec<ConfigProblem> {
     let key_fault = |text: &str| Keys::parse(text).map(|_| ()).map_err(|error| error.to_string());
-    config::file_problems(config, &key_fault)
+    config::file_problems(config, &key_fault, full_disk)
 }
 
 #[cfg(test)]

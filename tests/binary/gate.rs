@@ -279,9 +279,9 @@ fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
 
     site(&cluster.plan, 1, "2");
     cluster.ask(1, &["diff", "lb-a"]).exits(0);
-    cluster.wait_status(0, "warns of the standby's reboot", |status| {
-        let message = status["reboot_warnings"][1]["message"].as_str().unwrap_or_default();
-        message.starts_with("lb-b would be quarantined") && message.contains("cat site.conf")
+    cluster.wait_status(0, "warns of its own reboot", |status| {
+        let message = status["reboot_warnings"][0]["message"].as_str().unwrap_or_default();
+        message.starts_with("lb-a would be quarantined") && message.contains("cat site.conf")
     });
 
     assert!(!restart(&mut cluster, false));
@@ -293,6 +293,34 @@ fn restarting_or_upgrading_the_daemon_keeps_drift_and_keeps_a_quarantine() {
     wait_standing(&cluster, 1, "quarantined");
     assert!(restart(&mut cluster, false));
     assert!(restart(&mut cluster, true));
+}
+
+#[test]
+fn standby_with_newer_files_survives_a_clean_reboot_but_not_a_crash() {
+    let mut cluster = compared();
+    site(&cluster.plan, 1, "2");
+    cluster.ask(1, &["diff", "lb-a"]).exits(0);
+    cluster.wait_status(0, "knows which side changed", |status| {
+        status["peers"][0]["changed"] == "node"
+    });
+    let shown = cluster.ask(0, &["diff", "lb-b"]).exits(0).stdout;
+    assert!(
+        shown.contains("lb-b has a change that the master lacks: finish the rollout"),
+        "{shown}"
+    );
+
+    for (signal, expected) in [(Signal::TERM, "ready"), (Signal::KILL, "quarantined")] {
+        cluster.node(1).signal(signal);
+        cluster.node(1).wait_end();
+
+        let path = cluster.plan.path(NAMES[1]).join("state/state.json");
+        let mut state: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        state["rejoin"].as_object_mut().unwrap().remove("in_service"); // As a reboot does.
+        std::fs::write(path, state.to_string()).unwrap();
+
+        cluster.start_again(1);
+        wait_standing(&cluster, 1, expected);
+    }
 }
 
 #[test]

@@ -87,7 +87,7 @@ def interpret(action: str, node: str) -> Steps:
         "fix or restart the load balancer|fix the service": {
             (host, "systemctl kill -s CONT nginx || true; systemctl restart nginx")
         },
-        "and fix the differences": {
+        "and fix the differences|or undo the change": {
             (host, f"{command} || true"),
             *((name, "rm -f conf.d/extra.conf; systemctl reload nginx") for name in BALANCERS),
         },

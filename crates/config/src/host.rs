@@ -105,13 +105,27 @@ fn first_label(name: &str) -> &str {
     name.split('.').next().unwrap_or(name)
 }
 
+/// Whether a full disk is a problem for a node that already has a state file.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum FullDisk {
+    /// The daemon can run with the state that it has stored (rule: failing disk).
+    Tolerated,
+    /// The caller needs to store something, or reports every problem.
+    Reported,
+}
+
 /// Checks the key file, the state directory and the admin socket's directory on this host. `validate_keys` checks the
 /// key file's contents.
 #[must_use]
 pub fn file_problems(
     config: &Config,
     validate_keys: &dyn Fn(&str) -> Result<(), String>,
+    full_disk: FullDisk,
 ) -> Vec<ConfigProblem> {
+    let has_state = config.state.directory.join(STATE_FILE).exists();
+    let full_disk = if has_state { full_disk } else { FullDisk::Reported };
+    let directory_fault = |path| directory_fault(path, full_disk);
+
     let place = |path: &str, fault: Option<String>| Some(config.locations.problem(path, fault?));
     let socket_directory = config.admin.socket.parent().filter(|path| *path != Path::new(""));
     [
@@ -129,8 +143,9 @@ pub fn file_problems(
     .collect()
 }
 
+const STATE_FILE: &str = "state.json";
 /// The files that a previous run may have left in the state directory.
-const STATE_FILES: [&str; 2] = ["state.json", "journal.jsonl"];
+const STATE_FILES: [&str; 2] = [STATE_FILE, "journal.jsonl"];
 
 /// Reports a state file that this user may not read and write.
 fn state_file_fault(path: &Path) -> Option<String> {
@@ -188,7 +203,7 @@ fn key_file_fault(
 
 /// Checks that a directory is writable by writing a temporary file.
 #[allow(clippy::wildcard_enum_match_arm, reason = "the kinds of I/O errors are an open list")]
-fn directory_fault(path: &Path) -> Option<String> {
+fn directory_fault(path: &Path, full_disk: FullDisk) -> Option<String> {
     let shown = path.display();
     match fs::metadata(path) {
         Ok(metadata) if !metadata.is_dir() => {
@@ -218,6 +233,11 @@ fn directory_fault(path: &Path) -> Option<String> {
             "{shown} is on a read-only file system; remount it read-write, or choose a \
              different directory"
         ),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+            if full_disk == FullDisk::Tolerated =>
+        {
+            return None;
+        }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             format!(
                 "the file system of {shown} is full; free some space, or choose a different \

@@ -54,7 +54,7 @@ pub use changes::KeyChange;
 pub use drill_id::drill_id;
 pub use effective::{EffectiveConfig, RenderError, load_effective};
 pub use host::{
-    HostIdentity, file_problems, hostname, missing_addresses, port_problems, resolve_auto,
+    FullDisk, HostIdentity, file_problems, hostname, missing_addresses, port_problems, resolve_auto,
 };
 pub use lvs::{
     LvsCheck, LvsForward, LvsOnDown, LvsProbe, LvsProtocol, LvsServer, LvsService, LvsServiceName,

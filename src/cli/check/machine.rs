@@ -21,7 +21,7 @@ const FATAL_ADVICE: &str =
 
 /// Checks the key file and the directories of a node whose daemon is not running.
 pub(super) fn check_stopped_node(config: &Config, findings: &mut Findings) {
-    for problem in daemon::machine_problems(config) {
+    for problem in daemon::machine_problems(config, vipward_config::FullDisk::Reported) {
         let directory = match problem.path() {
             "state.directory" => Some(config.state.directory.as_path()),
             "admin.socket" => config.admin.socket.parent(),

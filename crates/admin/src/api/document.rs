@@ -182,6 +182,10 @@ pub struct ReferenceDocument {
     pub version: String,
     /// Whether this node is in sync: it would serve what the master serves.
     pub consistent: Option<bool>,
+    /// If the node differs from the master, which of the two has changed since they were last the same: `node`,
+    /// `master` or `both`. Null if that is unknown.
+    #[serde(default)]
+    pub changed: Option<String>,
 }
 
 /// The state of one group.
@@ -299,6 +303,10 @@ pub struct PeerDocument {
     /// Whether the peer is in sync: it would serve what the master serves.
     #[serde(default)]
     pub consistent: Option<bool>,
+    /// If the node differs from the master, which of the two has changed since they were last the same: `node`,
+    /// `master` or `both`. Null if that is unknown.
+    #[serde(default)]
+    pub changed: Option<String>,
     /// The peer's failing fatal checks, with their reasons.
     #[serde(default)]
     pub failing: Option<String>,

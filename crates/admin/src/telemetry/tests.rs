@@ -45,6 +45,7 @@ fn status() -> Status {
             digest: Digest([1; 32]),
         }),
         consistent: Some(true),
+        changed: None,
         drift_since: None,
         pending: Vec::new(),
         groups: vec![GroupStatus {
@@ -80,6 +81,7 @@ fn status() -> Status {
             standing: None,
             digest: Some(Digest([2; 32])),
             consistent: Some(false),
+            changed: None,
             drift_since: Some(Timestamp::from_millis(0)),
             failing: None,
             is_weakened: false,

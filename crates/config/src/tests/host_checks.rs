@@ -102,7 +102,10 @@ fn key_file_and_state_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = in_directory(directory.path());
     let told = || -> Vec<String> {
-        file_problems(&config, &key_syntax).iter().map(ToString::to_string).collect()
+        file_problems(&config, &key_syntax, crate::FullDisk::Tolerated)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     };
     let (key, state) = (directory.path().join("key"), directory.path().join("state"));
 
@@ -136,7 +139,7 @@ fn key_file_and_state_directory() {
 #[test]
 fn a_directory_that_cannot_be_written() {
     let config = good(&config_with("[state]", "[state]\ndirectory = \"/proc\""));
-    let problems = file_problems(&config, &key_syntax);
+    let problems = file_problems(&config, &key_syntax, crate::FullDisk::Tolerated);
     let problem = problems.iter().find(|problem| problem.path() == "state.directory");
     assert!(problem.is_some_and(|problem| problem.message().contains("/proc")), "{problems:?}");
 }

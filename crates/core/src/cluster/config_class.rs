@@ -18,7 +18,7 @@ pub(crate) enum ConfigClass {
     Same,
     /// The node differs, but a rollout may be in progress. It replaces a failed master if no healthy node is the same.
     Drifted,
-    /// The node differs, and was away during a change. It is quarantined.
+    /// The node differs, and has missed a change or has an unknown history. It is quarantined.
     Outdated,
 }
 
@@ -36,11 +36,15 @@ pub(crate) struct ConfigFacts {
     pub(crate) loads: Loads,
 }
 
-/// Whether a node can have missed a change.
+/// How a node returns to service.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Attendance {
-    MissedNothing,
-    AwayDuringChange,
+    /// Its machine has kept running, and either nothing has changed or it is the last master.
+    Continuous,
+    /// From maintenance mode, or from a clean stop with the files that it had in service (rule: planned absence).
+    Planned { has_missed_change: bool },
+    /// After a failure, after an edit while it was stopped, or with an unknown history.
+    Unplanned,
 }
 
 /// The only comparison on which elections, moves, quarantine and the status are based.
@@ -55,12 +59,15 @@ pub(crate) fn classify(facts: &ConfigFacts, attendance: Attendance) -> ConfigCla
         None => facts.has_reference,
     };
 
-    if is_same {
-        ConfigClass::Same
-    } else if facts.has_reference || attendance == Attendance::MissedNothing {
-        ConfigClass::Drifted
-    } else {
-        ConfigClass::Outdated
+    match attendance {
+        _ if is_same => ConfigClass::Same,
+        _ if facts.has_reference => ConfigClass::Drifted,
+        Attendance::Continuous | Attendance::Planned { has_missed_change: false } => {
+            ConfigClass::Drifted
+        }
+        Attendance::Unplanned | Attendance::Planned { has_missed_change: true } => {
+            ConfigClass::Outdated
+        }
     }
 }
 
@@ -84,7 +91,7 @@ impl Shared {
 
     /// Whether this node's class is [`ConfigClass::Same`]. True if there is no reference configuration yet.
     pub(crate) fn is_in_sync(&self) -> bool {
-        self.config_class(Attendance::MissedNothing) == ConfigClass::Same
+        self.config_class(Attendance::Continuous) == ConfigClass::Same
     }
 
     /// Whether a heartbeat shows that its sender's class is [`ConfigClass::Same`]. The digest decides if the sender

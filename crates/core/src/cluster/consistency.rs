@@ -12,6 +12,7 @@ use crate::cluster::commands::ReplyTarget;
 use crate::cluster::peer::Peer;
 use crate::cluster::shared::Shared;
 use crate::protocol::command::Refusal;
+use crate::protocol::history::ChangeHistory;
 use crate::protocol::input::{ConfigScan, Differences, PersistentState};
 use crate::protocol::message::Heartbeat;
 use crate::protocol::reference::{Admission, InService, Loads, Reference, ReferenceVersion};
@@ -44,6 +45,7 @@ pub(crate) struct Consistency {
     pub(crate) was_in_sync: bool,
     /// The configuration with which this node is in service, or was until it began to rejoin.
     pub(crate) in_service: Option<InService>,
+    pub(crate) history: ChangeHistory,
     /// For each node, the latest operator override (`vipward admit`) that still allows its configuration to differ.
     pub(crate) admissions: Vec<Admission>,
     /// When this node entered its current eligibility state.
@@ -142,6 +144,7 @@ impl Consistency {
             loads: disk.loads,
             was_in_sync: false,
             in_service: disk.in_service,
+            history: disk.history.clone(),
             admissions: disk.admissions.clone(),
             since: now,
             joined_at: now,

@@ -502,7 +502,7 @@ impl Group {
         if request.lease > Timing::longest_lease() {
             return Decision::Deny(DenialReason::LeaseNotDurable, interval);
         }
-        if !shared.lease_is_durable(request.lease) {
+        if request.lease > shared.durable_lease() {
             return Decision::Wait(DenialReason::LeaseNotDurable, waiting.until);
         }
 

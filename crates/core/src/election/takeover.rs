@@ -99,6 +99,7 @@ impl Group {
             Some(voter) != dead
                 && shared.can_get_vote(node, voter)
                 && !shared.lacks_group(voter, self.id)
+                && !shared.exceeds_lease_limit(node, voter)
         };
         if !shared.electorate_of(node).is_majority(votes, shared.has_arbiter()) {
             let missing =

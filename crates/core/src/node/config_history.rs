@@ -1,5 +1,5 @@
 //! Records the history on which a node's configuration class depends: the master's files, what each load balancer has
-//! loaded, and whether this node was away during a change.
+//! loaded, and how this node left service.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use vipward_faults::fault;
 
 use super::Node;
 use crate::cluster::config_class::{Attendance, ConfigClass, ConfigFacts, classify};
+use crate::protocol::history::ChangedSide;
 use crate::protocol::message::Heartbeat;
 use crate::protocol::reference::{InService, Loads, Reference};
 use crate::protocol::types::{NodeId, Standing};
@@ -63,6 +64,7 @@ impl Node {
         if self.shared.config.scanned {
             self.shared.consistency.loads = self.loads();
         }
+        self.shared.record_changes();
     }
 
     /// What this node's load balancer and the master's have loaded.
@@ -106,13 +108,18 @@ impl Node {
         Loads { own, reload_id, master, master_loadable, is_ahead }
     }
 
-    /// Whether this node can have missed a change since it was last in service, whatever the reason for its absence
-    /// (rule: missed change).
+    /// How this node returns to service.
+    #[fault(UpkeepQuarantines: is_planned = false)]
+    #[fault(FailureCountsAsPlanned: is_planned = true)]
     pub(super) fn attendance(&self) -> Attendance {
+        let is_planned = self.shared.is_absence_planned();
+
         if self.is_unchanged_since_service() || self.is_last_master() {
-            Attendance::MissedNothing
+            Attendance::Continuous
+        } else if is_planned {
+            Attendance::Planned { has_missed_change: self.shared.has_missed_change() }
         } else {
-            Attendance::AwayDuringChange
+            Attendance::Unplanned
         }
     }
 
@@ -170,10 +177,11 @@ impl Node {
                 .in_service
                 .map(|it| InService { digest: it.digest.known().unwrap_or(digest), ..it }),
         };
+        self.shared.update_absence();
     }
 
-    /// Predicts whether a reboot would leave `node` quarantined. If so, returns the node that would then be master of
-    /// the first group.
+    /// Predicts whether a clean reboot would leave `node` quarantined. If so, returns the node that would then be master
+    /// of the first group.
     pub(super) fn master_after_quarantining_reboot(&self, node: NodeId) -> Option<NodeId> {
         let shared = &self.shared;
         let (contents, reference) = (shared.contents_of(node)?, shared.consistency.reference?);
@@ -195,7 +203,16 @@ impl Node {
             master_contents: Some(shared.contents_of(master)?),
             loads: Loads::default(),
         };
-        let is_accepted = classify(&facts, Attendance::AwayDuringChange) != ConfigClass::Outdated
+        let is_ahead = match node == shared.config.me {
+            true => shared.has_peer_changed(master) == Some(false),
+            false => {
+                shared.changed_side(node) == Some(ChangedSide::Node)
+                    || shared.changed_side(master) == Some(ChangedSide::Master)
+            }
+        };
+
+        let attendance = Attendance::Planned { has_missed_change: !is_ahead };
+        let is_accepted = classify(&facts, attendance) != ConfigClass::Outdated
             || reference_then == reference.digest
                 && shared.is_admitted(node, contents, Some(reference));
         (!is_accepted).then_some(master)

@@ -145,6 +145,10 @@ impl Node {
             loaded: self.shared.consistency.loads.own.unwrap_or(self.shared.digest()),
             loadable: self.shared.loadable(),
             in_sync: Some(self.shared.is_in_sync()),
+            revision: self.shared.revision(),
+            changed: self.shared.changed_side(self.shared.config.me),
+            lease: (!self.shared.is_witness()).then(|| self.shared.lease()),
+            lease_limit: self.shared.lease_limit(),
             shared: self.shared.config.shared,
             reference: self.shared.consistency.reference,
             admissions: self.shared.consistency.admissions.clone(),
@@ -206,7 +210,7 @@ impl Node {
                 && !group.awaits_kernel_removal(&self.shared)
             });
 
-        if (given_up || until <= now) && !self.shared.stopped {
+        if (given_up && self.shared.is_absence_stored() || until <= now) && !self.shared.stopped {
             self.shared.stopped = true;
             self.each_group(now, out, Group::run_hooks);
             out.push(Output::Stopped);

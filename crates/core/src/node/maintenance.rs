@@ -8,6 +8,7 @@ use crate::cluster::consistency::{Absence, PendingMaintenance};
 use crate::cluster::shared::Cx;
 use crate::election::group::{Group, Role};
 use crate::protocol::command::{Done, Refusal};
+use crate::protocol::history::PlannedAbsence;
 use crate::protocol::output::Output;
 use crate::protocol::types::{Standing, Timestamp};
 
@@ -95,6 +96,7 @@ impl Node {
         }
 
         self.shared.consistency.pending_maintenance = None;
+        self.shared.begin_absence(PlannedAbsence::Maintenance);
         let reason = "an operator enabled maintenance mode";
         self.change_standing(now, Standing::Maintenance, reason, out);
         self.shared.consistency.maintenance_replies.push((leaving.reply, true));

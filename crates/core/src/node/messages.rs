@@ -189,6 +189,8 @@ impl Node {
         let copy = peer.receive(now, boot, beat);
 
         self.learn_ceiling(node, beat.ceiling);
+        // Storing a standby's longer lease now reveals a failing disk before an election depends on it.
+        self.shared.leases.record_request(beat.lease.unwrap_or_default());
         // Apply resignations before the rest of the heartbeat that carries them.
         self.on_withdrawals(now, from, &beat.withdrawals, out);
         self.learn_reference(now, beat.reference, &beat.admissions, out);

@@ -121,8 +121,13 @@ impl Node {
         if now < self.pulls_at() {
             return;
         }
-        if let Some((from, digest)) = self.pullable() {
-            self.shared.consistency.pull.running = Some((from, now));
+        let Some((from, digest)) = self.pullable() else { return };
+
+        self.shared.consistency.pull.running = Some((from, now));
+        if self.shared.has_unshared_maintenance_edit() {
+            let what = text::alarms::REPAIR_WOULD_OVERWRITE.into();
+            self.on_pull_finished(now, PullOutcome::Failed { what }, out);
+        } else {
             out.push(Output::Pull { from, digest });
         }
     }

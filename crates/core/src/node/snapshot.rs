@@ -38,6 +38,7 @@ impl Node {
             digest: shared.digest().known().unwrap_or(shared.config.shared),
             reference: shared.consistency.reference,
             consistent: shared.is_consistent(shared.config.me),
+            changed: shared.changed_side(shared.config.me),
             drift_since: shared.consistency.drift_since,
             reboot_warnings: self.reboot_warnings(),
             groups: self.groups.iter().map(|group| group_status(group, shared, now)).collect(),
@@ -219,6 +220,7 @@ fn peer_status(shared: &Shared, node: NodeId, peer: &Peer, now: Timestamp) -> Pe
         standing: beat.map(|beat| beat.standing),
         digest: beat.and_then(|beat| beat.digest.known()),
         consistent: shared.is_consistent(node),
+        changed: shared.changed_side(node),
         drift_since: peer.drift_since,
         failing: beat.and_then(|beat| beat.groups.iter().find_map(|group| group.failing.clone())),
         // A peer with different settings may have a different configured priority.

@@ -50,6 +50,8 @@ pub(super) enum MissingInput {
     Agreement,
     Terms,
     Scan,
+    /// The record of a clean stop counts only once it has been removed from the disk.
+    Disk,
     Balancers,
 }
 
@@ -315,7 +317,7 @@ impl Node {
         if !self.is_fit() || !self.is_healthy_with_quorum(now) {
             self.shared.consistency.healthy_since = now;
         } else if self.probation_ends_at() <= now {
-            let reason = "in sync and healthy throughout probation";
+            let reason = "up to date and healthy throughout probation";
             self.change_standing(now, Standing::Ready, reason, out);
         }
     }
@@ -351,13 +353,17 @@ impl Node {
             && (just_back || self.shared.config.repair == Repair::Pull)
     }
 
-    /// Whether this node is in sync, has the reference configuration, or has a configuration that
-    /// an operator accepted. Probation advances only while this is true, and restarts otherwise.
+    /// Whether this node is in sync, has the reference configuration, is ahead of the master, or has a configuration
+    /// that an operator accepted. Probation advances only while this is true, and restarts otherwise.
     #[fault(ProbationIgnoresDrift = true)]
     pub(super) fn is_fit(&self) -> bool {
         let shared = &self.shared;
+        let has_known_history =
+            shared.consistency.in_service.is_some() || shared.is_absence_planned();
+
         shared.matches_reference()
             || shared.is_in_sync()
+            || has_known_history && !shared.has_missed_change()
             || shared.is_admitted(shared.config.me, shared.digest(), shared.consistency.reference)
     }
 
@@ -414,8 +420,13 @@ impl Node {
         if digest == reference.digest {
             return ComparisonResult::Class(class);
         }
-        // The last master does not depend on an admission, so the end of one must not quarantine it.
-        if shared.is_admitted(shared.config.me, digest, Some(reference)) && !self.is_last_master() {
+        if class == ConfigClass::Outdated && joining && shared.is_clearing_stop() {
+            return ComparisonResult::Wait(MissingInput::Disk);
+        }
+        // Only an outdated node depends on an admission, so the end of one must quarantine no other.
+        if class == ConfigClass::Outdated
+            && shared.is_admitted(shared.config.me, digest, Some(reference))
+        {
             return ComparisonResult::Admitted;
         }
         if self.is_unchanged_since_service() {

@@ -238,7 +238,7 @@ impl Node {
     }
 
     /// Whether an alarm is active on this node, or in a peer's last heartbeat.
-    fn has_alarm(&self, node: NodeId, name: AlarmName) -> bool {
+    pub(super) fn has_alarm(&self, node: NodeId, name: AlarmName) -> bool {
         if node == self.shared.config.me {
             return self.shared.alarms.contains_key(&name);
         }

@@ -10,6 +10,7 @@ use crate::protocol::assignment::Assignment;
 use crate::protocol::command::Switchover;
 use crate::protocol::config::Config;
 use crate::protocol::drill::DrillCommand;
+use crate::protocol::history::ChangeHistory;
 use crate::protocol::message::{Answer, Request};
 use crate::protocol::output::Presence;
 use crate::protocol::reference::{Admission, InService, Loads, Reference};
@@ -495,6 +496,8 @@ pub struct PersistentState {
     pub in_service: Option<InService>,
     /// What this node's load balancer and the master's have loaded.
     pub loads: Loads,
+    /// The history of the three-way comparison.
+    pub history: ChangeHistory,
     /// The last known operator overrides of the consistency check.
     pub admissions: Vec<Admission>,
     /// Whether this node is in maintenance mode.

@@ -9,6 +9,7 @@ use crate::protocol::alarm::Severity;
 use crate::protocol::arbiter::ArbiterReport;
 use crate::protocol::assignment::{Assignment, AssignmentReply};
 use crate::protocol::command::{OperatorAnswer, OperatorRequest};
+use crate::protocol::history::{ChangedSide, Revision};
 use crate::protocol::reference::{Admission, Exception, Reference};
 use crate::protocol::types::{
     AssociationId, BootId, Cause, Digest, Elected, GroupId, NameRank, NodeId, Priority, SendNumber,
@@ -82,6 +83,14 @@ pub struct Heartbeat {
     /// Whether the sender would serve what the master serves (rule: configuration class). `None` from release 0.2.0 or
     /// earlier.
     pub in_sync: Option<bool>,
+    /// The revision of the sender's configuration. `None` before its first scan, and from release 0.3.0 or earlier.
+    pub revision: Option<Revision>,
+    /// Which side has changed, if the sender differs from the master and knows that. For display only.
+    pub changed: Option<ChangedSide>,
+    /// The lease that the sender would request as a candidate. `None` from a witness, and from release 0.3.0 or earlier.
+    pub lease: Option<Duration>,
+    /// The longest lease that the sender can grant while its disk is failing (rule: failing disk).
+    pub lease_limit: Option<Duration>,
     /// The digest of the vipward settings that all nodes share, including witnesses.
     pub shared: Digest,
     /// The newest reference configuration that the sender knows.

@@ -9,6 +9,7 @@ pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod drill;
 pub(crate) mod event;
+pub(crate) mod history;
 pub(crate) mod input;
 pub(crate) mod message;
 pub(crate) mod output;

@@ -9,6 +9,7 @@ use crate::protocol::arbiter::{ArbiterStatus, WriteBudget};
 use crate::protocol::config::OnIsolation;
 use crate::protocol::drill::Drill;
 use crate::protocol::event::{CheckState, OwnershipName, RoleName};
+use crate::protocol::history::ChangedSide;
 use crate::protocol::message::AlarmSummary;
 use crate::protocol::output::Presence;
 use crate::protocol::reference::Reference;
@@ -41,6 +42,8 @@ pub struct Status {
     pub reference: Option<Reference>,
     /// Whether the node is in sync with the master; `None` if unknown.
     pub consistent: Option<bool>,
+    /// Which side has changed, if the node differs from the master; `None` if unknown.
+    pub changed: Option<ChangedSide>,
     /// When the node's configuration began to differ from the reference configuration.
     pub drift_since: Option<Timestamp>,
     /// The load balancers that are eligible now but would be quarantined after a reboot, each with the reason.
@@ -203,6 +206,8 @@ pub struct PeerStatus {
     pub digest: Option<Digest>,
     /// Whether the peer is in sync with the master; `None` if unknown.
     pub consistent: Option<bool>,
+    /// Which side has changed, if the node differs from the master; `None` if unknown.
+    pub changed: Option<ChangedSide>,
     /// When this node saw the peer's configuration begin to differ from the reference configuration.
     pub drift_since: Option<Timestamp>,
     /// The peer's failing fatal checks, with reasons; `None` if there are none or the peer is unreachable.

@@ -35,6 +35,10 @@ pub(crate) struct Rejoin {
     pub(crate) is_last_master: bool,
     /// Whether the node's files and the release are as they were when it left service, and it has not rebooted.
     pub(crate) is_unchanged: bool,
+    /// Whether the node returns from maintenance mode, or from a clean stop with the files that it had in service.
+    pub(crate) is_planned: bool,
+    /// Whether the master has changed its own files since the two nodes were last the same.
+    pub(crate) has_missed_change: bool,
 }
 
 impl Rejoin {
@@ -44,5 +48,6 @@ impl Rejoin {
             || self.release.map(Files::applied) == Some(self.files)
             || self.is_last_master
             || self.is_unchanged
+            || self.is_planned && !self.has_missed_change
     }
 }

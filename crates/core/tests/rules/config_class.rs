@@ -58,7 +58,7 @@ pub(crate) fn fail_weighted_check(net: &mut Net, node: NodeId) {
     net.run(H);
 }
 
-fn write(net: &mut Net, nodes: &[NodeId], files: Files) {
+pub(crate) fn write(net: &mut Net, nodes: &[NodeId], files: Files) {
     for node in nodes {
         net.input(*node, Input::Manifest(scan_of(files)));
     }

@@ -175,8 +175,6 @@ fn every_node_warns_if_reboot_would_quarantine_load_balancer() {
             [
                 "lb-a would be quarantined at its next reboot: its configuration differs from that of lb-b, which \
                  would take over; run `sudo vipward diff lb-b` on lb-a",
-                "lb-b would be quarantined at its next reboot: its configuration differs from that of lb-a, the \
-                 master; run `sudo vipward diff lb-a` on lb-b",
             ]
         );
     }

@@ -20,7 +20,7 @@ const INVALID: u8 = 0x20;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Action {
-    /// Writes the next version. Both nodes go through the same versions.
+    /// Writes the next version, even on a machine that is down. Both nodes go through the same versions.
     Edit,
     /// Restores the first version.
     Revert,
@@ -28,20 +28,23 @@ enum Action {
     /// Writes an invalid file, with which reloads fail and the load balancer cannot start.
     RejectedReload,
     DaemonRestart,
-    /// Also starts a dead machine.
+    /// Resets a running machine without stopping its daemon, or starts a machine that is down.
     Reboot,
+    /// Stops the daemon cleanly, and powers the machine off.
+    Shutdown,
     /// Enters or leaves maintenance mode.
     Maintenance,
     Death,
 }
 
-const ACTIONS: [Action; 8] = [
+const ACTIONS: [Action; 9] = [
     Action::Edit,
     Action::Revert,
     Action::Reload,
     Action::RejectedReload,
     Action::DaemonRestart,
     Action::Reboot,
+    Action::Shutdown,
     Action::Maintenance,
     Action::Death,
 ];
@@ -58,6 +61,16 @@ struct Machine {
     /// The master's files when this node and a master were last running together.
     seen_master: Option<Files>,
     has_missed_election: bool,
+    /// Whether the node went from service into maintenance mode, and has not returned.
+    is_maintained: bool,
+    /// The version on disk when the node's daemon stopped cleanly in service, until the node returns.
+    stopped_with: Option<u8>,
+    /// The files that the node's daemon last saw.
+    scanned: Files,
+    /// Whether those files have changed since the two nodes were last the same.
+    has_changed: bool,
+    /// Whether the node had missed a change of the last master that it saw, or the release has changed since.
+    is_behind_release: bool,
 }
 
 impl Machine {
@@ -122,7 +135,7 @@ impl State {
     fn after(&self, node: NodeId, action: Action) -> Option<Self> {
         let machine = &self.machines[node.index()];
         let files = machine.files;
-        if machine.is_down && action != Action::Reboot
+        if machine.is_down && !matches!(action, Action::Reboot | Action::Edit)
             || action == Action::Reload && files.disk & INVALID != 0
         {
             return None;
@@ -139,6 +152,7 @@ impl State {
             }
             Action::DaemonRestart => next.restart_daemon(node),
             Action::Reboot => next.reboot(node),
+            Action::Shutdown => next.shut_down(node),
             Action::Maintenance => next.toggle_maintenance(node),
             Action::Death => next.kill(node),
         }
@@ -146,7 +160,7 @@ impl State {
 
         let was_serving =
             self.master.is_running && self.machines[self.master.node.index()].can_serve();
-        if was_serving && !matches!(action, Action::Reboot | Action::Death) {
+        if was_serving && !matches!(action, Action::Reboot | Action::Shutdown | Action::Death) {
             let is_kept =
                 next.master.node == self.master.node || self.may_be_same(next.master.files);
             next.require(
@@ -160,13 +174,16 @@ impl State {
     fn write(&mut self, node: NodeId, files: Files) {
         let machine = &mut self.machines[node.index()];
         machine.files = files;
+        if machine.is_down {
+            return;
+        }
 
+        // A stopped load balancer will load the files on disk.
         let passed = machine.has_balancer();
-        let scan = if passed {
-            scan_of(files)
-        } else {
-            ConfigScan { stopped: true, ..scan_of(Files::applied(files.disk)) }
-        };
+        let scanned = if passed { files } else { Files::applied(files.disk) };
+        machine.has_changed |= std::mem::replace(&mut machine.scanned, scanned) != scanned;
+
+        let scan = ConfigScan { stopped: !passed, ..scan_of(scanned) };
         self.net.input(node, Input::Manifest(scan));
         self.net.input(node, Input::CheckResult { check: CheckId(0), passed });
     }
@@ -186,13 +203,22 @@ impl State {
         self.write(node, Files::applied(self.machines[node.index()].files.disk));
     }
 
-    fn restart_daemon(&mut self, node: NodeId) {
-        self.net.input(node, Input::Stop);
-        while self.net.status(node).is_some() {
-            self.net.run(H / 4);
-        }
+    fn stop_daemon(&mut self, node: NodeId) {
+        let machine = &mut self.machines[node.index()];
+        machine.stopped_with = (!machine.is_away).then_some(machine.files.disk);
 
+        self.net.stop(node);
         self.record_handover();
+    }
+
+    fn shut_down(&mut self, node: NodeId) {
+        self.net.input(node, Input::ShutsDown);
+        self.stop_daemon(node);
+        self.kill(node);
+    }
+
+    fn restart_daemon(&mut self, node: NodeId) {
+        self.stop_daemon(node);
 
         self.net.start(node);
         self.machines[node.index()].is_away = true;
@@ -209,6 +235,7 @@ impl State {
 
         let machine = &mut self.machines[node.index()];
         machine.is_in_maintenance = self.net.standing(node) == Standing::Maintenance;
+        machine.is_maintained |= machine.is_in_maintenance && !machine.is_away;
         machine.is_away |= machine.is_in_maintenance;
     }
 
@@ -230,6 +257,7 @@ impl State {
         }
 
         self.record_service();
+        self.record_base();
         let is_served = master.is_some_and(|it| self.machines[it.index()].can_serve());
         self.require(
             is_served || !self.machines.iter().any(Machine::can_serve),
@@ -242,6 +270,33 @@ impl State {
         if let Some(master) = self.net.masters().pop() {
             self.record_master(master);
             self.record_service();
+        }
+    }
+
+    /// Forgets the changes of two running nodes that are the same. `check_moves` verifies the standby's claim to be so.
+    fn record_base(&mut self) {
+        let [a, b] = &self.machines;
+        let is_in_sync = |node| self.net.node_status(node).consistent == Some(true);
+        let is_same = !a.is_down
+            && !b.is_down
+            && a.scanned.disk == b.scanned.disk
+            && (a.scanned.is_applied() == b.scanned.is_applied() || is_in_sync(A) && is_in_sync(B));
+        if is_same {
+            self.machines.iter_mut().for_each(|machine| machine.has_changed = false);
+        }
+
+        for node in [A, B] {
+            if !self.machines[node.index()].is_down {
+                self.machines[node.index()].is_behind_release = self.has_missed_change(node);
+            }
+        }
+    }
+
+    fn has_missed_change(&self, node: NodeId) -> bool {
+        let master = self.master.node;
+        match self.master.is_running && !self.machines[master.index()].is_down {
+            true => master != node && self.machines[master.index()].has_changed,
+            false => self.machines[node.index()].is_behind_release,
         }
     }
 
@@ -259,6 +314,7 @@ impl State {
     fn record_master(&mut self, node: NodeId) {
         let files = self.machines[node.index()].files;
         (self.master.node, self.master.files) = (node, files);
+        let is_new_release = files.is_applied() && files.loaded != self.master.release;
         if files.is_applied() {
             self.master.release = files.loaded;
             self.master.drafts.clear();
@@ -268,6 +324,7 @@ impl State {
         let is_new_term =
             std::mem::replace(&mut self.term, self.net.term(node)) != self.net.term(node);
         for machine in &mut self.machines {
+            machine.is_behind_release |= is_new_term || is_new_release;
             machine.has_missed_election =
                 machine.is_down && (machine.has_missed_election || is_new_term);
             if !machine.is_down {
@@ -288,9 +345,7 @@ impl State {
             return;
         }
 
-        // A stopped load balancer will load the files on disk.
-        let files =
-            if machine.has_balancer() { machine.files } else { Files::applied(machine.files.disk) };
+        let files = machine.scanned;
         let seen_master = machine.seen_master.filter(|_| !machine.has_missed_election);
         let rejoin = Rejoin {
             files,
@@ -298,6 +353,8 @@ impl State {
             release: Some(self.master.release),
             is_last_master: self.master.node == node && machine.last_service.is_some(),
             is_unchanged: machine.last_service == Some((machine.files, self.master.release)),
+            is_planned: machine.is_maintained || machine.stopped_with == Some(files.disk),
+            has_missed_change: self.has_missed_change(node),
         };
         let is_required = !machine.is_away || rejoin.must_be_eligible();
         // A node cannot know of edits that a master made and never loaded, if that master died before the node returned.
@@ -311,6 +368,7 @@ impl State {
 
         let machine = &mut self.machines[node.index()];
         machine.is_away = !is_eligible;
+        (machine.is_maintained, machine.stopped_with) = (false, None);
         machine.last_service.take_if(|_| !is_eligible);
     }
 
@@ -322,6 +380,15 @@ impl State {
         if !self.master.is_running || machine.is_down || !machine.has_balancer() {
             return;
         }
+
+        let changed = self.net.node_status(W).peers[standby.index()].changed;
+        self.require(
+            changed.is_none_or(|side| {
+                (side != ChangedSide::Node) == self.has_missed_change(standby)
+                    && (side == ChangedSide::Master || machine.has_changed)
+            }),
+            "the wrong side is reported as changed",
+        );
 
         let is_in_sync = self.net.node_status(standby).consistent == Some(true);
         self.require(

@@ -400,6 +400,7 @@ fn node_is_quarantined_if_it_loses_saved_vip_list_while_vip_changes_group() {
         master_contents: None,
         in_service: None,
         loads: Loads::default(),
+        history: ChangeHistory::default(),
         ..net.disk(A).unwrap()
     };
     net.set_disk(A, disk);

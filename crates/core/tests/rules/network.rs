@@ -199,6 +199,14 @@ impl Net {
         }
     }
 
+    /// Stops the daemon cleanly, and waits for its exit.
+    pub(crate) fn stop(&mut self, id: NodeId) {
+        self.input(id, Input::Stop);
+        while self.status(id).is_some() {
+            self.run(H / 4);
+        }
+    }
+
     /// Sets the stored state of a stopped node.
     pub(crate) fn set_disk(&mut self, id: NodeId, disk: PersistentState) {
         self.hosts[id.index()].disk = Some(disk);

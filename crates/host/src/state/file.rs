@@ -13,6 +13,7 @@ use vipward_core::{
 };
 use vipward_sys::machine_boot;
 
+use super::history::HistoryState;
 use super::{MachineId, StateOwner};
 
 /// The file's name.
@@ -80,18 +81,18 @@ pub(super) enum StateFileError {
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-struct ReferenceState {
+pub(super) struct ReferenceState {
     term: u64,
     count: u64,
     digest: String,
 }
 
 impl ReferenceState {
-    fn encode(Reference { version, digest }: Reference) -> Self {
+    pub(super) fn encode(Reference { version, digest }: Reference) -> Self {
         Self { term: version.term.0, count: version.count, digest: digest.to_string() }
     }
 
-    fn decode(&self) -> Option<Reference> {
+    pub(super) fn decode(&self) -> Option<Reference> {
         let version = ReferenceVersion { term: Term(self.term), count: self.count };
         Some(Reference { version, digest: self.digest.parse::<Digest>().ok()? })
     }
@@ -108,6 +109,8 @@ struct RejoinState {
     in_service: Option<InServiceState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loads: Option<LoadsState>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    history: Option<HistoryState>,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -367,6 +370,10 @@ impl StateFile {
                 .and_then(|it| it.loads.as_ref())
                 .map(LoadsState::decode)
                 .unwrap_or_default(),
+            history: self
+                .rejoin()
+                .and_then(|rejoin| rejoin.history.as_ref()?.decode(nodes))
+                .unwrap_or_default(),
             admissions: (0..).map(NodeId).zip(nodes).filter_map(admission).collect(),
             maintenance: self.maintenance,
             membership: self.voters.clone().map(|voters| Membership {
@@ -429,6 +436,7 @@ impl StateFile {
                 master_contents: durable.master_contents.map(ReferenceState::encode),
                 in_service: durable.in_service.and_then(InServiceState::encode),
                 loads: LoadsState::encode(durable.loads),
+                history: HistoryState::encode(&durable.history, nodes),
             }),
             admissions: durable.admissions.iter().filter_map(admission).collect(),
             maintenance: durable.maintenance,

@@ -4,6 +4,7 @@
 //! requests one, and is notified when the value is on disk.
 
 mod file;
+mod history;
 mod machine_id;
 #[cfg(test)]
 mod tests;

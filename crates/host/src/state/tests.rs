@@ -40,6 +40,7 @@ fn durable(ceiling: u64, elected: &[u64]) -> PersistentState {
         master_contents: None,
         in_service: None,
         loads: vipward_core::Loads::default(),
+        history: vipward_core::ChangeHistory::default(),
         admissions: Vec::new(),
         maintenance: false,
         membership: None,
@@ -396,6 +397,31 @@ async fn being_in_service_survives_a_restart_but_not_a_reboot_or_an_earlier_rele
     assert_eq!(evidence(), (master_contents, None, false));
     edit("/ceiling", 1_100.into());
     assert_eq!(evidence(), (None, None, true));
+}
+
+#[tokio::test]
+async fn change_history_survives_a_restart_but_not_a_copy_to_a_different_node() {
+    use vipward_core::{Base, ChangeHistory, OwnRevision, PlannedAbsence, Revision};
+
+    let [digest, contents] = [Digest([1; 32]), Digest([2; 32])];
+    for absence in
+        [None, Some(PlannedAbsence::Maintenance), Some(PlannedAbsence::Stop { contents })]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let reopen = |node| open_as(directory.path(), owner("web-test", node));
+        let history = ChangeHistory {
+            own: Some(OwnRevision { revision: Revision(u64::MAX), digest, contents }),
+            bases: vec![Base { peer: vipward_core::NodeId(1), revision: Revision(7), contents }],
+            current_under: whole().reference,
+            absence,
+            has_maintenance_edit: true,
+        };
+
+        let _ =
+            write(reopen("lb-a").0, PersistentState { history: history.clone(), ..whole() }).await;
+        assert_eq!(reopen("lb-a").1.durable.unwrap().history, history);
+        assert_eq!(reopen("lb-b").1.durable.unwrap().history, ChangeHistory::default());
+    }
 }
 
 #[tokio::test]

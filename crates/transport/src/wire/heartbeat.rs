@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use vipward_core::{
-    AlarmSummary, ArbiterReport, AssociationId, DirectorBeat, Elected, GroupBeat, GroupBeatAnswer,
-    Heartbeat, HeartbeatAnswer, LvsReport, MasterLease, Membership, Promised, Renewal,
-    RestartReservation, SendNumber, Severity, Timestamp, VipReport, VipSet, Voters,
+    AlarmSummary, ArbiterReport, AssociationId, ChangedSide, DirectorBeat, Elected, GroupBeat,
+    GroupBeatAnswer, Heartbeat, HeartbeatAnswer, LvsReport, MasterLease, Membership, Promised,
+    Renewal, RestartReservation, Revision, SendNumber, Severity, Timestamp, VipReport, VipSet,
+    Voters,
 };
 
 use super::assignment::WireAssignment;
@@ -51,6 +52,18 @@ pub(super) struct WireHeartbeat<'a> {
     /// Whether the sender would serve what the master serves; absent in release 0.2.0 and earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     in_sync: Option<bool>,
+    /// Changes with every change of the sender's configuration; absent in release 0.3.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    /// Which side has changed, if the sender differs from the master.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    changed: Option<String>,
+    /// The lease that the sender would request as a candidate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lease_us: Option<u64>,
+    /// The longest lease that the sender can grant; absent unless its disk is failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lease_limit_us: Option<u64>,
     /// The digest of the settings that all nodes share, including vote-only witnesses; absent if it equals `digest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     shared: Option<String>,
@@ -292,6 +305,10 @@ impl<'a> WireHeartbeat<'a> {
             loaded: (beat.loaded != beat.digest).then(|| beat.loaded.to_string()),
             loadable: (beat.loadable != beat.loaded).then(|| beat.loadable.to_string()),
             in_sync: beat.in_sync,
+            revision: beat.revision.map(|revision| revision.0),
+            changed: beat.changed.map(|side| side.as_str().to_owned()),
+            lease_us: beat.lease.map(micros),
+            lease_limit_us: beat.lease_limit.map(micros),
             shared: (beat.shared != beat.digest).then(|| beat.shared.to_string()),
             reference: WireReference::write(beat.reference, names)?,
             admissions: WireAdmission::encode_all(&beat.admissions, names)?,
@@ -334,6 +351,10 @@ impl<'a> WireHeartbeat<'a> {
             loaded,
             loadable: self.loadable.as_deref().map_or(Ok(loaded), digest)?,
             in_sync: self.in_sync,
+            revision: self.revision.map(Revision),
+            changed: self.changed.as_deref().and_then(ChangedSide::parse),
+            lease: self.lease_us.map(bounds::lease).transpose()?,
+            lease_limit: self.lease_limit_us.map(Duration::from_micros),
             shared: self.shared.as_deref().map_or(Ok(whole), digest)?,
             reference: WireReference::read(self.reference, names)?,
             admissions: WireAdmission::decode_known(self.admissions, names)?,

@@ -73,6 +73,7 @@ impl StatusDocument {
                 digest: it.digest.to_string(),
                 version: format!("{}.{}", it.version.term.0, it.version.count),
                 consistent: status.consistent,
+                changed: status.changed.map(|side| side.as_str().to_owned()),
             }),
             reboot_warnings: (status.reboot_warnings.iter())
                 .map(|(node, message)| RebootWarningDocument {
@@ -262,6 +263,7 @@ impl StatusContext<'_> {
             standing: peer.standing.map(|standing| Standing::as_str(standing).to_owned()),
             digest: peer.digest.as_ref().map(Digest::to_string),
             consistent: peer.consistent,
+            changed: peer.changed.map(|side| side.as_str().to_owned()),
             weakened: peer.is_weakened,
             failing: peer.failing.as_deref().map(str::to_owned),
             preflight_ok: peer.preflight_ok,

@@ -37,6 +37,7 @@ pub(in crate::api) fn status() -> Status {
             digest: Digest([0xab; 32]),
         }),
         consistent: Some(true),
+        changed: None,
         drift_since: None,
         pending: vec![vipward_core::Pending {
             group: GroupId(0),
@@ -82,6 +83,7 @@ pub(in crate::api) fn status() -> Status {
                 standing: Some(Standing::Probation),
                 digest: Some(Digest([0xab; 32])),
                 consistent: Some(true),
+                changed: None,
                 drift_since: None,
                 failing: Some("nginx (status 503)".into()),
                 is_weakened: false,
@@ -103,6 +105,7 @@ pub(in crate::api) fn status() -> Status {
                 standing: None,
                 digest: None,
                 consistent: None,
+                changed: None,
                 drift_since: None,
                 failing: None,
                 is_weakened: false,
@@ -221,7 +224,7 @@ fn the_status_document_has_the_documented_format() {
         "cluster":"web-prod","node":"lb-a","links":["10.0.1.10:7400","10.0.9.10:7400"],"version":"0.1.0","verdict":verdict,
         "boot":"00000000000000000000000000000007","standing":"ready",
         "standing_reason":null,"muted_ms":0,"digest":digest,
-        "reference":{"digest":digest,"version":"42.1","consistent":true},
+        "reference":{"digest":digest,"version":"42.1","consistent":true,"changed":null},
         "groups":[{"name":"web","role":"master","term":42,"master":"lb-a","lease_left_ms":512,
             "priority":200,"effective_priority":150,"quorum":true,"held":null,"on_isolation":"hold",
             "arbiter":{"vote":"held","holder":"lb-b","lease_left_ms":3200,"problem":null,
@@ -232,12 +235,12 @@ fn the_status_document_has_the_documented_format() {
         "reboot_warnings":[{"node":"lb-b","message":"lb-b would be quarantined"}],
         "pending":[{"group":"web","address":"eipalloc-0abc","waits_for":["lb-b"]}],
         "peers":[
-            {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,
+            {"name":"lb-b","role":"balancer","standing":"probation","digest":digest,"consistent":true,"changed":null,
                 "failing":"nginx (status 503)","weakened":false,"preflight_ok":false,"preflight_reason":"no credentials",
                 "alarms":[{"name":"preflight","severity":"ticket","since":"2026-01-01T00:59:00.000Z"}],"one_way":null,"links":[
                 {"address":"10.0.1.11:7400","up":true,"rtt_us":310,"last_heard_ms":90},
                 {"address":"10.0.9.11:7400","up":false,"rtt_us":null,"last_heard_ms":null}]},
-            {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,
+            {"name":"witness","role":"witness","standing":null,"digest":null,"consistent":null,"changed":null,
                 "failing":null,"weakened":false,"preflight_ok":null,"preflight_reason":null,"alarms":[],"one_way":null,"links":[
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null},
                 {"address":"10.0.2.5:7400","up":false,"rtt_us":null,"last_heard_ms":null}]}],

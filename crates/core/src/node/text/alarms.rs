@@ -12,8 +12,10 @@ pub(crate) const TERMS_EXHAUSTED: &str = "the election term has reached its maxi
     their state directories, delete any arbiter records, and start them";
 pub(crate) const MOVES_EXHAUSTED: &str = "the group has reached moves_per_hour: optional moves are refused, and failover from an \
     unreachable master is delayed; find the cause with `sudo vipward events --all`";
-pub(crate) const STATE_NOT_WRITABLE: &str = "cannot write to the state directory; free disk space or fix its permissions, and do not \
-    restart this node until then";
+pub(crate) const STATE_NOT_WRITABLE: &str = "cannot write to the state directory; free disk space or fix its permissions, and avoid \
+    restarting this node until then";
+pub(crate) const REPAIR_WOULD_OVERWRITE: &str = "it would overwrite a change that was made in maintenance mode, \
+    which only `sudo vipward sync` may do";
 pub(crate) const REPAIR_TIMED_OUT: &str = "it timed out after ten minutes";
 pub(crate) const REPAIR_INEFFECTIVE: &str =
     "the configuration still differs after applying the fetched files";
@@ -151,7 +153,7 @@ pub(crate) fn repaired(name: &str, files: u32) -> String {
 
 pub(crate) fn repair_failed(name: &str, what: &str) -> String {
     format!(
-        "the repair from {name} failed: {what}; wait for the next attempt, or fix the differences by hand"
+        "the repair from {name} failed: {what}; if the next attempt fails too, fix the differences by hand"
     )
 }
 

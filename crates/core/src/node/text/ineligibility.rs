@@ -115,6 +115,9 @@ impl Node {
                 "its configuration is still being scanned or synced",
                 "wait; if a sync was interrupted, run `sudo vipward sync --recover` on that node",
             ),
+            ComparisonResult::Wait(MissingInput::Disk) => {
+                PendingCondition::transient("it is writing its state file")
+            }
             ComparisonResult::Wait(MissingInput::Balancers) => PendingCondition::transient(
                 "its configuration differs from the reference and there is no master, so it is waiting for the \
                  other load balancers",
@@ -287,14 +290,8 @@ impl Node {
             sentence += &format!("; the last repair failed: {}", failed.what);
         }
 
-        let look = match holder.or(compared.map(|it| self.shared.config.name(it.with))) {
-            Some(name) => format!("; run `sudo vipward diff {name}` and fix the differences"),
-            None => "; fix the differences".into(),
-        };
-        sentence
-            + &look
-            + &self.sync_remedy(self.shared.config.me)
-            + &format!(", or override with `sudo vipward admit {me}`")
+        let remedy = self.drift_remedy(self.shared.config.me);
+        format!("{sentence}; {remedy}; or override with `sudo vipward admit {me}`")
     }
 
     /// The message for a group that has neither a known master nor an eligible load balancer.

@@ -6,6 +6,7 @@ use super::{clause, entries};
 use crate::election::ability::{VIP_CLAIM, VIP_INTERFACE, VIP_KERNEL, VIP_LVS};
 use crate::node::Node;
 use crate::protocol::alarm::AlarmName;
+use crate::protocol::history::ChangedSide;
 use crate::protocol::input::Mismatch;
 use crate::protocol::types::{GroupId, NodeId, Standing};
 use crate::protocol::verdict::Obstacle;
@@ -81,11 +82,23 @@ impl Node {
     pub(crate) fn remedy(&self, group: GroupId, node: NodeId, obstacle: &Obstacle) -> String {
         let name = self.shared.config.name(node);
         let lacks_group = |it: &NodeId| self.shared.lacks_group(*it, group);
+        let has_failing_disk = |voter: &NodeId| {
+            self.shared.standing_of(*voter).is_some()
+                && self.has_alarm(*voter, AlarmName::StateNotWritable)
+        };
 
         match obstacle {
             Obstacle::Check if lacks_group(&node) => SAME_GROUPS_REMEDY.into(),
             Obstacle::NoMajority { missing } if missing.iter().any(lacks_group) => {
                 SAME_GROUPS_REMEDY.into()
+            }
+            Obstacle::NoMajority { missing }
+                if !missing.is_empty() && missing.iter().all(has_failing_disk) =>
+            {
+                format!(
+                    "on {}: free disk space, or make the state directory writable",
+                    self.names(missing)
+                )
             }
             Obstacle::Check if self.shared.is_peer_stopping(node) => {
                 self.remedy(group, node, &Obstacle::Stops)
@@ -201,14 +214,22 @@ impl Node {
         // A witness has no load balancer configuration to compare, so name a node on which to run the command.
         let on = self.reference_holder().filter(|_| self.shared.is_witness() && !me);
         let on = on.map_or_else(String::new, |on| format!("on {}: ", self.shared.config.name(on)));
-        format!(
-            "{on}run `sudo vipward diff {with}` and fix the differences{}",
-            self.sync_remedy(node)
-        )
+        let diff = format!("{on}run `sudo vipward diff {with}`");
+
+        let Some((side, master)) = self.shared.changed_side(node).zip(self.first_master()) else {
+            return format!("{diff} and fix the differences{}", self.sync_remedy(node));
+        };
+        let master = self.shared.config.name(master);
+        let action = match side {
+            ChangedSide::Node => format!("finish the rollout on {master}, or undo the change"),
+            ChangedSide::Master => format!("fix the differences{}", self.sync_remedy(node)),
+            ChangedSide::Both => "merge the changes".to_owned(),
+        };
+        format!("{}; {diff} and {action}", side.describe(self.shared.config.name(node), master))
     }
 
     /// The clause that suggests `vipward sync`; empty if there is no node to copy from.
-    pub(super) fn sync_remedy(&self, node: NodeId) -> String {
+    fn sync_remedy(&self, node: NodeId) -> String {
         let command = match (self.first_master(), self.reference_holder()) {
             (Some(master), _) if master != node => "`sudo vipward sync`".into(),
             (None, Some(holder)) if holder != node => {

@@ -4,11 +4,12 @@
 
 mod elected;
 mod messages;
+mod planned_absence;
 mod probation;
 
 use vipward_core::{
-    Admission, BootId, Digest, Heartbeat, Input, NodeId, PersistentState, Reference, Request,
-    Standing,
+    Admission, BootId, Digest, Heartbeat, Input, NodeId, PersistentState, PlannedAbsence,
+    Reference, Request, Standing,
 };
 
 use crate::clock::{Moment, Nanos};
@@ -57,6 +58,8 @@ pub(crate) struct ConsistencyState {
     mastered: [Option<u64>; MACHINES],
     /// Every configuration that a master of the first group has had.
     of_masters: Vec<MasterFiles>,
+    /// By node: every version of the files that its daemon has seen.
+    past_contents: [Vec<Digest>; MACHINES],
 }
 
 /// The configuration of a master of the first group.
@@ -94,6 +97,8 @@ pub(crate) struct Eligibility {
     newer_since: Option<Nanos>,
     passed: bool,
     absence: Absence,
+    /// How an operator took the node out of service, until it is in service or quarantined again.
+    planned: Option<PlannedAbsence>,
     /// When the node's probation began, on its own clock.
     probation_since: Nanos,
     /// When the node left the `Joining` state, in real time.
@@ -203,6 +208,7 @@ impl Eligibility {
             newer_since: None,
             passed: false,
             absence: Absence::Birth,
+            planned: None,
             probation_since: 0,
             joined_at: 0,
             answered: [None; VOTER_SLOTS],
@@ -322,8 +328,9 @@ impl Observer {
         let maintained = disk.is_some_and(|disk| disk.maintenance) && self.is_balancer(node);
         let configured = (!config.scanned).then_some((config.shared, true));
         let standing = if maintained { Standing::Maintenance } else { Standing::Joining };
+        let planned = disk.and_then(|disk| disk.history.absence);
         self.incarnations[node].eligibility =
-            Eligibility { configured, ..Eligibility::new(standing) };
+            Eligibility { configured, planned, ..Eligibility::new(standing) };
         self.consistency.candidacies[node] = [const { None }; GROUPS];
         self.lower_reference_floors();
         self.require_rejoin(node, Absence::Birth);
@@ -365,6 +372,8 @@ impl Observer {
     /// Marks a rejoining node as having passed the configuration check if it matches a recent enough reference
     /// configuration (version `floor` or newer).
     fn update_rejoin_passed(&mut self, node: usize) {
+        self.note_contents(node);
+
         let eligibility = &self.incarnations[node].eligibility;
         let Some((digest, _)) = eligibility.configured else { return };
         let restarted_under =
@@ -375,7 +384,8 @@ impl Observer {
         };
         let passes = eligibility.floor.is_none()
             || self.consistency.references.iter().any(accepts)
-            || self.has_master_contents(node, eligibility.floor);
+            || self.has_master_contents(node, eligibility.floor)
+            || self.returns_as_planned(node) && self.may_be_ahead(node, eligibility.floor);
         self.incarnations[node].eligibility.passed |= passes;
     }
 

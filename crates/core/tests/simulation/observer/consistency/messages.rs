@@ -170,5 +170,6 @@ impl Observer {
         self.record_reference(node, at, durable.reference, false);
         self.record_admissions(node, &durable.admissions);
         self.note_service(node, durable.reference);
+        self.check_stored_absence(node, durable);
     }
 }

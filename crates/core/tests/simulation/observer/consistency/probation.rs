@@ -119,6 +119,7 @@ impl Observer {
             self.incarnations[node].eligibility.passed |= cold || new;
             self.note_rejoin_without_missed_change(node);
         }
+        self.note_absence(node, *from, *to);
     }
 
     /// The last master has missed nothing at the time when it rejoins. An election during its probation does not undo
@@ -134,8 +135,8 @@ impl Observer {
     }
 
     /// Checks the configuration of a node that has completed its probation. It must match the reference configuration,
-    /// the master's files, or the node's own configuration before its absence. Otherwise an operator must have
-    /// admitted it.
+    /// the master's files, or the node's own configuration before its absence, or be ahead of the master. Otherwise an
+    /// operator must have admitted it.
     pub(in crate::observer) fn check_completed_probation(&mut self) {
         let Some(node) = self.consistency.served.take() else { return };
         let eligibility = &self.incarnations[node].eligibility;
@@ -144,11 +145,10 @@ impl Observer {
         // core may have ignored the received version, if its sender had died.
         let known = [eligibility.sent_reference, eligibility.received_reference];
         let equal = known.iter().any(|it| it.is_none_or(|reference| reference.digest == digest));
+        let oldest = eligibility.sent_reference.min(eligibility.received_reference);
         let equal = equal
-            || self.has_master_contents(
-                node,
-                eligibility.sent_reference.min(eligibility.received_reference),
-            );
+            || self.has_master_contents(node, oldest)
+            || eligibility.passed && self.may_be_ahead(node, oldest);
         let equal =
             equal || known.iter().flatten().any(|it| self.has_missed_nothing(node, digest, it));
         if !equal && !self.is_admitted(node, digest, eligibility.sent_reference) {

@@ -1,0 +1,131 @@
+//! Determines which load balancer has changed its configuration since two of them were last the same
+//! (rule: missed change).
+
+use vipward_faults::fault;
+
+use crate::cluster::random::Random;
+use crate::cluster::shared::Shared;
+use crate::protocol::history::{Base, ChangedSide, OwnRevision, PlannedAbsence, Revision};
+use crate::protocol::types::{Digest, NodeId, Standing};
+
+impl Shared {
+    /// Updates the history from this node's last scan and its peers' last heartbeats.
+    pub(crate) fn record_changes(&mut self) {
+        let Some(digest) = self.digest().known() else { return };
+
+        self.record_own_change(digest, self.contents());
+        for peer in (0..=u8::MAX).map(NodeId).take(self.peers.len()) {
+            self.record_base(peer);
+        }
+
+        if let Some(has_missed_change) = self.has_missed_change_of_master() {
+            let consistency = &mut self.consistency;
+            consistency.history.current_under =
+                consistency.reference.filter(|_| !has_missed_change);
+        }
+    }
+
+    #[fault(RollbackIsNoChange: seed = u64::from(digest.0[0]))]
+    fn record_own_change(&mut self, digest: Digest, contents: Digest) {
+        let history = &mut self.consistency.history;
+        if history.own.is_some_and(|own| (own.digest, own.contents) == (digest, contents)) {
+            return;
+        }
+
+        // After a restart, the first scan may end later than the maintenance.
+        let is_in_maintenance = self.standing == Standing::Maintenance
+            || history.absence == Some(PlannedAbsence::Maintenance);
+        history.has_maintenance_edit |=
+            is_in_maintenance && history.own.is_some_and(|own| own.contents != contents);
+
+        // The boot ID keeps a node that has lost a write, or its whole state, from repeating a revision.
+        let boot = u64::try_from(self.boot.0 % u128::from(u64::MAX)).unwrap_or_default();
+        let seed = boot ^ history.own.map_or(0, |own| own.revision.0);
+        let revision = Revision(Random::new(seed).draw());
+        history.own = Some(OwnRevision { revision, digest, contents });
+    }
+
+    /// Makes the present moment the base with `peer`, if that is a load balancer with the same configuration.
+    fn record_base(&mut self, peer: NodeId) {
+        let Some(beat) = self.live_beat(peer).filter(|_| self.config.is_balancer(peer)) else {
+            return;
+        };
+        let (contents, revision) = (beat.contents, beat.revision);
+        let is_same = contents == self.contents()
+            && (beat.digest == self.digest() || self.is_in_sync() && self.is_node_in_sync(peer));
+        if !is_same {
+            return;
+        }
+
+        let consistency = &mut self.consistency;
+        if [Some(peer), Some(self.config.me)].contains(&consistency.first_master) {
+            consistency.history.has_maintenance_edit = false;
+        }
+
+        let bases = &mut consistency.history.bases;
+        bases.retain(|base| base.peer != peer);
+        bases.extend(revision.map(|revision| Base { peer, revision, contents }));
+        bases.sort_unstable_by_key(|base| base.peer);
+    }
+
+    fn base(&self, peer: NodeId) -> Option<&Base> {
+        self.consistency.history.bases.iter().find(|base| base.peer == peer)
+    }
+
+    /// This node's revision. The stored one may be obsolete until the first scan.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        self.digest().known()?;
+        Some(self.consistency.history.own?.revision)
+    }
+
+    /// Whether `peer` has changed its configuration since the base; `None` if unknown.
+    pub(crate) fn has_peer_changed(&self, peer: NodeId) -> Option<bool> {
+        Some(self.live_beat(peer)?.revision? != self.base(peer)?.revision)
+    }
+
+    /// `None` if no master is reachable.
+    #[fault(UnknownHistoryMissesNothing: is_unchanged = self.has_peer_changed(master) != Some(true))]
+    fn has_missed_change_of_master(&self) -> Option<bool> {
+        let master = self.consistency.first_master?;
+        if master == self.config.me {
+            return Some(false);
+        }
+
+        self.live_beat(master)?;
+        let is_unchanged = self.has_peer_changed(master) == Some(false);
+        Some(!is_unchanged)
+    }
+
+    /// Whether the master may have a change that this node has never had. Without a master, the version of the
+    /// reference configuration must be unchanged, because its digest would hide a rollback.
+    #[fault(DeadMasterChangedNothing: is_reference_unchanged = true)]
+    pub(crate) fn has_missed_change(&self) -> bool {
+        let consistency = &self.consistency;
+        let is_reference_unchanged = consistency.history.current_under == consistency.reference;
+        self.has_missed_change_of_master().unwrap_or(!is_reference_unchanged)
+    }
+
+    /// Which of `node` and the master has changed; `None` if they are the same, or if that is unknown.
+    pub(crate) fn changed_side(&self, node: NodeId) -> Option<ChangedSide> {
+        let master = self.consistency.first_master.filter(|_| !self.is_node_in_sync(node))?;
+        if node != self.config.me {
+            return self.live_beat(node)?.changed;
+        }
+
+        let has_own_change = self.contents().known()? != self.base(master)?.contents
+            && Some(self.contents()) != self.contents_of(master);
+        match (has_own_change, self.has_peer_changed(master)?) {
+            (true, false) => Some(ChangedSide::Node),
+            (false, true) => Some(ChangedSide::Master),
+            (true, true) => Some(ChangedSide::Both),
+            (false, false) => None,
+        }
+    }
+
+    /// Whether copying the master's files could overwrite a change that was made in maintenance mode.
+    #[fault(PullOverwritesMaintenance = false)]
+    pub(crate) fn has_unshared_maintenance_edit(&self) -> bool {
+        self.consistency.history.has_maintenance_edit
+            && self.changed_side(self.config.me) != Some(ChangedSide::Master)
+    }
+}

@@ -1,0 +1,214 @@
+//! Maintenance, clean stops and full disks (rule: planned absence). `config_sequences` enumerates the short sequences.
+
+use vipward_core::*;
+
+use crate::config_class::{cluster, write};
+use crate::fixture::*;
+use crate::network::Net;
+use crate::oracle::Files;
+use crate::takeover::verdict;
+
+fn deploy(net: &mut Net, node: NodeId, version: u8) {
+    write(net, &[node], Files::applied(version));
+    net.run(H * 12);
+}
+
+fn set_maintenance(net: &mut Net, node: NodeId, on: bool) {
+    net.input(node, Input::Maintenance { id: OperatorId(1), node, on });
+    net.run(H * 12);
+}
+
+fn shut_down(net: &mut Net, node: NodeId) {
+    net.input(node, Input::ShutsDown);
+    net.stop(node);
+    net.run(H * 12);
+}
+
+fn boot_with(net: &mut Net, node: NodeId, version: u8) {
+    net.reboot(node);
+    deploy(net, node, version);
+}
+
+fn pulling(node: NodeId) -> Config {
+    with(config(node), |config| (config.repair, config.restart_grace) = (Repair::Pull, H * 5))
+}
+
+fn has_pulled(net: &Net) -> bool {
+    net.repair_outputs.iter().any(|(_, output)| matches!(output, Output::Pull { .. }))
+}
+
+#[test]
+fn node_patched_in_long_maintenance_becomes_ready_and_every_node_advises_finishing_the_rollout() {
+    let mut net = cluster(pulling);
+    set_maintenance(&mut net, B, true);
+    shut_down(&mut net, B);
+    boot_with(&mut net, B, 1);
+    set_maintenance(&mut net, B, false);
+
+    assert_eq!((net.standing(B), has_pulled(&net)), (Standing::Ready, false));
+    for node in [A, B, W] {
+        let remedy = verdict(&net, node).remedy.join("; ");
+        assert!(
+            remedy.contains("finish the rollout on lb-a") && !remedy.contains("sync"),
+            "{remedy}"
+        );
+    }
+}
+
+#[test]
+fn maintenance_may_end_before_the_first_scan_after_a_reboot() {
+    let mut net = cluster(config);
+    set_maintenance(&mut net, B, true);
+    net.reboot(B);
+    set_maintenance(&mut net, B, false);
+
+    deploy(&mut net, B, 1);
+    assert_eq!(net.standing(B), Standing::Ready);
+}
+
+#[test]
+fn patched_master_keeps_its_patch_when_it_reboots_before_the_standby_is_patched() {
+    let mut net = cluster(pulling);
+    deploy(&mut net, A, 1);
+    shut_down(&mut net, A);
+    boot_with(&mut net, A, 1);
+
+    assert_eq!(
+        (net.masters(), net.standing(A), has_pulled(&net)),
+        (vec![B], Standing::Ready, false)
+    );
+}
+
+#[test]
+fn node_that_missed_a_rollback_is_quarantined_with_and_without_a_master() {
+    for (rolls_back, master_dies) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut net = cluster(config);
+        deploy(&mut net, B, 1);
+        shut_down(&mut net, B);
+
+        if rolls_back {
+            deploy(&mut net, A, 1);
+            deploy(&mut net, A, 0);
+        }
+        if master_dies {
+            net.kill(A);
+        }
+
+        boot_with(&mut net, B, 1);
+        assert_eq!(
+            net.standing(B) == Standing::Quarantined,
+            rolls_back,
+            "master dies: {master_dies}"
+        );
+    }
+}
+
+#[test]
+fn maintenance_before_the_consistency_check_avoids_no_quarantine() {
+    let cases = [
+        (true, 1, Standing::Ready),
+        (true, 2, Standing::Quarantined),
+        (false, 1, Standing::Quarantined),
+    ];
+    for (is_clean, version, expected) in cases {
+        let mut net = cluster(config);
+        deploy(&mut net, B, 1);
+        if is_clean {
+            shut_down(&mut net, B);
+        }
+
+        net.reboot(B);
+        set_maintenance(&mut net, B, true);
+        deploy(&mut net, B, version);
+        deploy(&mut net, B, 3);
+        set_maintenance(&mut net, B, false);
+        assert_eq!(net.standing(B), expected, "clean: {is_clean}, version {version}");
+    }
+}
+
+#[test]
+fn node_without_a_base_has_an_unknown_history() {
+    let mut net = cluster(config);
+    deploy(&mut net, B, 1);
+    shut_down(&mut net, B);
+
+    // A master on release 0.3.0 reports no revision, and so leaves no base.
+    let mut disk = net.disk(B).unwrap();
+    disk.history.bases.clear();
+    net.set_disk(B, disk);
+
+    boot_with(&mut net, B, 1);
+    assert_eq!((net.standing(B), net.node_status(B).changed), (Standing::Quarantined, None));
+}
+
+#[test]
+fn record_of_a_clean_stop_does_not_count_if_it_cannot_be_cleared() {
+    let mut net = cluster(config);
+    deploy(&mut net, B, 1);
+    shut_down(&mut net, B);
+
+    net.unwritable.insert(B);
+    boot_with(&mut net, B, 1);
+    assert_eq!(net.standing(B), Standing::Quarantined);
+}
+
+#[test]
+fn standby_exits_only_when_its_clean_stop_is_on_disk() {
+    let mut net = cluster(config);
+    net.input(B, Input::Stop);
+    assert_eq!(net.stopped, []);
+
+    net.run(millis(2));
+    assert_eq!(net.stopped, [B]);
+}
+
+#[test]
+fn repair_fails_instead_of_overwriting_a_change_made_in_maintenance() {
+    for is_undone in [false, true] {
+        let mut net = cluster(pulling);
+        set_maintenance(&mut net, B, true);
+        deploy(&mut net, B, 1);
+        deploy(&mut net, A, 2);
+        boot_with(&mut net, B, if is_undone { 0 } else { 1 });
+        set_maintenance(&mut net, B, false);
+
+        assert_eq!((net.standing(B), has_pulled(&net)), (Standing::Quarantined, is_undone));
+        assert_eq!(net.alarms(B).contains(&AlarmName::PullFailed), !is_undone);
+    }
+}
+
+#[test]
+fn unnecessary_admission_succeeds_and_its_end_quarantines_no_node() {
+    let mut net = cluster(config);
+    set_maintenance(&mut net, B, true);
+    deploy(&mut net, B, 1);
+    net.input(B, Input::Admit { id: OperatorId(2), node: B });
+    set_maintenance(&mut net, B, false);
+    assert!(net.command_results.contains(&Ok(Done::Admitted(B))));
+
+    deploy(&mut net, B, 2);
+    assert_eq!(net.standing(B), Standing::Ready);
+}
+
+#[test]
+fn status_is_at_risk_while_a_full_disk_would_block_a_failover() {
+    let slower = |node| with(config(node), |config| config.timing = timing(H, 10));
+    let mut net = Net::settled();
+    net.unwritable.insert(W);
+
+    assert!(net.try_reload(B, slower(B)).is_empty());
+    net.run(H * 3);
+    for node in [A, B, W] {
+        let verdict = verdict(&net, node);
+        assert_eq!(verdict.finding.level(), Level::AtRisk);
+        assert!(verdict.remedy[0].contains("free disk space"), "{verdict:?}");
+    }
+
+    assert!(net.try_reload(W, slower(W)).is_empty());
+    net.run(H * 3);
+    assert_eq!(verdict(&net, A).finding.level(), Level::Ok);
+
+    net.kill(A);
+    net.run(H * 20);
+    assert_eq!(net.masters(), [B]);
+}
